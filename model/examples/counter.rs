@@ -168,7 +168,12 @@ impl Cluster {
     }
 
     /// Gives a client's request to a node and returns the answer.
-    fn ask(&mut self, node: usize, number: u64, request: Request<Add, Value>) -> Option<OutcomeOf<Counters>> {
+    fn send_request_and_get_answer(
+        &mut self,
+        node: usize,
+        number: u64,
+        request: Request<Add, Value>,
+    ) -> Option<OutcomeOf<Counters>> {
         let msg = Message::Request { number, timeout_ms: 1000, request };
         self.input(node, Input::Deliver { src: CLIENT.into(), msg });
         self.run();
@@ -189,12 +194,12 @@ fn main() -> ExitCode {
     for (number, (name, by)) in (1..).zip(adds) {
         let node = number as usize % REPLICAS;
         let act = Act::Apply(Add { name: name.into(), by });
-        let outcome = cluster.ask(node, number, Request::Write { session: None, act });
+        let outcome = cluster.send_request_and_get_answer(node, number, Request::Write { session: None, act });
         println!("node {node}: add {by} to {name:6} -> {outcome:?}");
     }
 
     // A linearizable read at a node that does not lead.
-    let outcome = cluster.ask(2, 100, Request::Read(Value { of: "apples".into() }));
+    let outcome = cluster.send_request_and_get_answer(2, 100, Request::Read(Value { of: "apples".into() }));
     println!("node 2: how many apples? -> {outcome:?}");
 
     // The leader's next heartbeat tells the other replicas how far the log is decided.

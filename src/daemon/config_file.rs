@@ -29,14 +29,16 @@ fn expand_home(mut config: Options) -> Options {
     }
     if let Some(tls) = &mut config.tls {
         let optional = [&mut tls.ca, &mut tls.client_ca, &mut tls.revoked].into_iter().flatten();
-        optional.chain([&mut tls.certificate, &mut tls.key]).for_each(|file| *file = expand_path_template(file));
+        optional
+            .chain([&mut tls.certificate, &mut tls.key])
+            .for_each(|file| *file = expand_home_in_path_template(file));
     }
     config
 }
 
 /// Expands `~` in a path that may contain the placeholder `{node}`, using [`typed::path`]. Only the
 /// directory before the placeholder is expanded.
-fn expand_path_template(file: &Path) -> PathBuf {
+fn expand_home_in_path_template(file: &Path) -> PathBuf {
     let folder = file.ancestors().find(|it| !it.to_string_lossy().contains("{node}")).unwrap_or(file);
     match file.strip_prefix(folder) {
         Ok(rest) if folder != file => typed::path(folder).join(rest),

@@ -18,15 +18,15 @@ use std::time::{Duration, Instant};
 
 /// How long the process waits at exit, in total, for queued log lines and printed lines to be
 /// written.
-const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+const FLUSH_AT_EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 
-struct Outputs {
+struct ProcessOutputs {
     binary: &'static str,
     log: LineQueue,
     printed: LineQueue,
 }
 
-static OUTPUTS: OnceLock<Outputs> = OnceLock::new();
+static OUTPUTS: OnceLock<ProcessOutputs> = OnceLock::new();
 
 /// Starts the writer threads. Must be called before any other function of this module.
 pub fn start(binary: &'static str) -> io::Result<()> {
@@ -48,46 +48,46 @@ pub fn start_with(binary: &'static str, stream: impl AsFd, files: Vec<File>) -> 
     let printed = LineQueue::start(stdout_writer, false, |missing| {
         tracing::warn!(missing, "{missing} lines could not be printed: the standard output was not read fast enough");
     })?;
-    OUTPUTS.get_or_init(|| Outputs { binary, log, printed });
+    OUTPUTS.get_or_init(|| ProcessOutputs { binary, log, printed });
     // The default hook writes directly to the standard error, and would block if nobody reads it.
     panic::set_hook(Box::new(log_panic));
     Ok(())
 }
 
-fn outputs() -> &'static Outputs {
+fn process_outputs() -> &'static ProcessOutputs {
     OUTPUTS.get().expect("`output::start` should have been called before anything is logged or printed")
 }
 
 /// Returns the name of the running binary, as passed to [`start`]: `node` or `paxos-etcd`.
 pub(super) fn binary() -> &'static str {
-    outputs().binary
+    process_outputs().binary
 }
 
 /// Returns the queue to which log lines are written.
 pub fn log() -> LineQueue {
-    outputs().log.clone()
+    process_outputs().log.clone()
 }
 
 /// Prints a line to the standard output.
 pub fn print_line(line: Arguments<'_>) {
-    outputs().printed.push(&line.to_string());
+    process_outputs().printed.push(&line.to_string());
 }
 
 /// Logs why the process exits, as the last line of the log.
 pub fn log_exit_reason(why: &str) {
     // Flush the standard output first, because `why` may refer to lines that are still queued for
     // it.
-    outputs().printed.finish(FLUSH_TIMEOUT / 2);
-    outputs().log.push_last(&format!("{}: {why}", binary()));
+    process_outputs().printed.finish(FLUSH_AT_EXIT_TIMEOUT / 2);
+    process_outputs().log.push_last(&format!("{}: {why}", binary()));
 }
 
-/// Waits until all queued lines are written, but at most for [`FLUSH_TIMEOUT`]. Must be called
+/// Waits until all queued lines are written, but at most for [`FLUSH_AT_EXIT_TIMEOUT`]. Must be called
 /// before the process ends.
 #[allow(clippy::disallowed_methods, reason = "the actor has ended, and both waits share one timeout")]
 pub fn finish() {
     let began = Instant::now();
-    outputs().log.finish(FLUSH_TIMEOUT);
-    outputs().printed.finish(FLUSH_TIMEOUT.saturating_sub(began.elapsed()));
+    process_outputs().log.finish(FLUSH_AT_EXIT_TIMEOUT);
+    process_outputs().printed.finish(FLUSH_AT_EXIT_TIMEOUT.saturating_sub(began.elapsed()));
 }
 
 fn log_panic(panic: &PanicHookInfo<'_>) {
@@ -95,10 +95,10 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
     let name = thread.name().unwrap_or("unnamed");
     let place = panic.location().map(ToString::to_string).unwrap_or_default();
     let message = panic.payload_as_str().unwrap_or("no message");
-    outputs().log.push_last(&format!("node: thread {name:?} panicked at {place}: {message}"));
+    process_outputs().log.push_last(&format!("node: thread {name:?} panicked at {place}: {message}"));
     let backtrace = Backtrace::capture();
     if backtrace.status() == BacktraceStatus::Captured {
-        backtrace.to_string().lines().for_each(|line| outputs().log.push(line));
+        backtrace.to_string().lines().for_each(|line| process_outputs().log.push(line));
     }
     if name == "main" {
         finish();

@@ -34,6 +34,6 @@ pub(crate) fn notify(state: &str) {
 fn send_notification(socket: &OsStr, state: &str) -> io::Result<()> {
     let sender = UnixDatagram::unbound()?;
     sender.set_write_timeout(Some(SEND_TIMEOUT))?;
-    sender.send_to_addr(state.as_bytes(), &paxos_runtime::platform::unix_address(socket)?)?;
+    sender.send_to_addr(state.as_bytes(), &paxos_runtime::platform::parse_unix_socket_address(socket)?)?;
     Ok(())
 }

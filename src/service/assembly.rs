@@ -239,7 +239,11 @@ impl Service {
     /// This is normally linearizable. But a node started with etcd's flags falls back to a local
     /// read if no quorum responds, so that it still answers, as etcd would.
     pub(crate) async fn consistency_for_etcd_local_rpc(&self, context: &Context<'_>) -> Consistency {
-        if self.is_like_etcd() { self.node.best_consistency(context).await } else { Consistency::Linearizable }
+        if self.is_like_etcd() {
+            self.node.strongest_available_consistency(context).await
+        } else {
+            Consistency::Linearizable
+        }
     }
 
     /// Waits until the node should accept clients. A node that is bootstrapped from an etcd

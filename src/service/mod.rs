@@ -57,10 +57,10 @@ pub(crate) use admin::{
 pub use admin::{first_token, join_command};
 pub use assembly::Service;
 #[doc(hidden)]
+pub use backup::backup_from_data_directory as backup_of_directory;
+#[doc(hidden)]
 pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
-#[doc(hidden)]
-pub use backup::from_data_directory as backup_of_directory;
 pub(crate) use backup::{BackupFormat, BackupSource, RestoredBatch, permissions_to_restore, revision_jump};
 pub(crate) use lifecycle::LifecyclePhase;
 pub(crate) use monitor::{EtcdMetrics, NodeStatus};

@@ -8,7 +8,7 @@ use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, convert_command_type, new_voters};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
-use paxos_runtime::options::{check_advertised, split};
+use paxos_runtime::options::{check_advertised_address, split};
 use paxos_runtime::transport::has_quorum;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -71,7 +71,7 @@ impl<M: Hosted> Handle<M> {
     }
 
     async fn add_member(&self, address: &str, promotion: Promotion) -> Result<Ticket, Error> {
-        check_advertised(address).map_err(Error::NotDone)?;
+        check_advertised_address(address).map_err(Error::NotDone)?;
         if self.members().iter().any(|member| split(&member.address).is_some_and(|(_, port)| port == 0)) {
             return Err(Error::NotDone(
                 "cannot add a member, because the new member could not connect to this node's configured port 0: \

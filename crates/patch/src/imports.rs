@@ -13,7 +13,7 @@ impl Hunk {
     ///
     /// Returns `None` if this hunk changes lines other than imports, or if `text` has no `use`
     /// line.
-    pub(super) fn as_new_imports(&self, text: &str) -> Option<Hunk> {
+    pub(super) fn to_import_insertion(&self, text: &str) -> Option<Hunk> {
         let imports_of_kind = |wanted: LineKind| -> Option<Vec<String>> {
             let lines = self.lines.iter().filter(|(kind, _)| *kind == wanted).map(|(_, line)| imported_paths(line));
             Some(lines.collect::<Option<Vec<_>>>()?.concat())

@@ -134,9 +134,12 @@ impl PatchedSources<'_> {
         let mut shift = 0;
         for (index, hunk) in diff.hunks.iter().enumerate() {
             let source = self.text(&file)?.unwrap_or_default();
-            let mut hunk = renamed::with_new_names(&hunk.with_current_identifiers(&path_in_patch), &file, &source);
+            let mut hunk =
+                renamed::hunk_with_current_names(&hunk.with_current_identifiers(&path_in_patch), &file, &source);
             let mut found = self.locate_hunk(&hunk, &file, shift);
-            if let (Err(_), Some(imports)) = (&found, self.text(&file)?.and_then(|text| hunk.as_new_imports(&text))) {
+            if let (Err(_), Some(imports)) =
+                (&found, self.text(&file)?.and_then(|text| hunk.to_import_insertion(&text)))
+            {
                 found = self.locate_hunk(&imports, &file, 0);
                 hunk = imports;
             }

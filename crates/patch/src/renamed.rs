@@ -32,7 +32,7 @@ pub(super) fn renames() -> Vec<Rename> {
 /// Returns `hunk` with the identifiers of release 0.5 replaced by their current names. The hunk
 /// patches `file`, whose current text is `source`. An identifier that still occurs in `source` is
 /// kept.
-pub(super) fn with_new_names(hunk: &Hunk, file: &Path, source: &str) -> Hunk {
+pub(super) fn hunk_with_current_names(hunk: &Hunk, file: &Path, source: &str) -> Hunk {
     let identifiers = |text| tokens(text).into_iter().map(|token| token.text);
     let in_source = BTreeSet::from_iter(identifiers(source));
     let lines_before = hunk.lines.iter().filter(|(kind, _)| *kind != LineKind::Added);
@@ -45,11 +45,11 @@ pub(super) fn with_new_names(hunk: &Hunk, file: &Path, source: &str) -> Hunk {
         file.starts_with(rename.path) && is_meant && !in_source.contains(rename.old)
     };
     let new_names = BTreeMap::from_iter(renames().into_iter().filter(applies).map(|rename| (rename.old, rename.new)));
-    let lines = hunk.lines.iter().map(|(kind, line)| (*kind, renamed_line(line, &new_names)));
+    let lines = hunk.lines.iter().map(|(kind, line)| (*kind, replace_identifiers_in_line(line, &new_names)));
     Hunk { line: hunk.line, lines: lines.collect() }
 }
 
-fn renamed_line(line: &str, new_names: &BTreeMap<&str, &str>) -> String {
+fn replace_identifiers_in_line(line: &str, new_names: &BTreeMap<&str, &str>) -> String {
     let mut renamed = line.to_owned();
     // Replace the tokens from last to first, so that the offsets of the earlier tokens stay valid.
     for token in tokens(line).into_iter().rev() {

@@ -14,18 +14,18 @@ const WORKDIR_VARIABLE: &str = "PAXOS_IMAGE_WORKDIR";
 
 /// Identifies a file, even if the file is mounted at several places.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct FileId {
+struct DeviceAndInode {
     device: u64,
     inode: u64,
 }
 
 /// Returns the device and inode numbers of the file at `path`, if the file exists.
-fn file_id(path: impl AsRef<Path>) -> Option<FileId> {
-    path.as_ref().metadata().ok().map(|metadata| FileId { device: metadata.dev(), inode: metadata.ino() })
+fn file_id(path: impl AsRef<Path>) -> Option<DeviceAndInode> {
+    path.as_ref().metadata().ok().map(|metadata| DeviceAndInode { device: metadata.dev(), inode: metadata.ino() })
 }
 
 /// Returns the device and inode numbers of the database file in `directory`, if there is one.
-fn database_file_id(directory: &Path) -> Option<FileId> {
+fn database_file_id(directory: &Path) -> Option<DeviceAndInode> {
     file_id(data_directory(directory).join(STORE_FILE))
 }
 

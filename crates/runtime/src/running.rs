@@ -226,7 +226,7 @@ impl<M: Hosted> Running<M> {
         let queues = [tcp::queues(&book, &pins, config.memory), udp::queues(&book, (&datagrams).into(), config.memory)];
         drop(entered);
         let [tcp_queues, udp_queues] = queues.clone();
-        let network = Network::of_machine(transport_kind, tcp_queues, udp_queues).with_pins(&pins);
+        let network = Network::of_machine(transport_kind, tcp_queues, udp_queues).with_handshake_results(&pins);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
         let configuration = Configuration::of_voters(file.len());
         let configured = config.replica_options();

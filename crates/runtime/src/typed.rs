@@ -60,7 +60,7 @@ fn parse_duration_as_seconds(mut text: &str, extra_units: &[Unit]) -> Option<f64
 }
 
 /// Parses a duration such as `1h30m`, as Go's `time.ParseDuration` does.
-pub fn go_duration(text: &str) -> Option<Duration> {
+pub fn parse_go_duration(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(parse_duration_as_seconds(text, &[])?).ok()
 }
 
@@ -99,7 +99,7 @@ pub fn duration<T: TryFrom<u64>>(unit: Unit, range: RangeInclusive<u64>) -> impl
 
 /// Deserializes a duration from JSON, and returns it as a whole number of the time unit `unit`. The
 /// JSON value is either that number, or a string such as `"90s"` (see [`duration`]).
-pub fn duration_in_json<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, json: D) -> Result<T, D::Error> {
+pub fn deserialize_duration<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, json: D) -> Result<T, D::Error> {
     struct DurationVisitor(Unit);
 
     impl de::Visitor<'_> for DurationVisitor {
@@ -179,7 +179,7 @@ mod tests {
             assert!(parse(text).is_err(), "{text}");
         }
         assert_eq!(duration::<u32>(MILLISECONDS, 1..=1000)("0.3s"), Ok(300));
-        assert_eq!((go_duration("1h30m"), go_duration("1d")), (Some(Duration::from_secs(5400)), None));
+        assert_eq!((parse_go_duration("1h30m"), parse_go_duration("1d")), (Some(Duration::from_secs(5400)), None));
     }
 
     #[test]

@@ -196,7 +196,7 @@ impl Kv {
     /// The comparison skips the parts of the map that both states share in memory, so it is fast
     /// when little has changed.
     pub fn changes<'a>(&'a self, before: &'a Kv) -> impl Iterator<Item = (StoreKey, Option<Versioned>)> + 'a {
-        let floor = (self.floor != before.floor).then(|| (StoreKey::Floor, Some(self.absent_keys_snapshot_item())));
+        let floor = (self.floor != before.floor).then(|| (StoreKey::Floor, Some(self.version_floor_snapshot_item())));
         let keys = before.entries.diff(&self.entries).map(|change| match change {
             DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => {
                 (StoreKey::Key(key.clone()), Some(value.clone()))
@@ -206,7 +206,7 @@ impl Kv {
         floor.into_iter().chain(keys)
     }
 
-    fn absent_keys_snapshot_item(&self) -> Versioned {
+    fn version_floor_snapshot_item(&self) -> Versioned {
         Versioned { val: Arc::from(""), ver: self.floor }
     }
 
@@ -281,7 +281,7 @@ impl Kv {
     /// Yields the snapshot records that follow the record `after`, or all records if `after` is
     /// `None`. Unlike [`StateMachine::items`], takes `after` by value.
     pub fn items_after(&self, after: Option<StoreKey>) -> impl Iterator<Item = (StoreKey, Versioned)> {
-        let floor = (after.is_none() && self.floor > 0).then(|| (StoreKey::Floor, self.absent_keys_snapshot_item()));
+        let floor = (after.is_none() && self.floor > 0).then(|| (StoreKey::Floor, self.version_floor_snapshot_item()));
         let from = match after {
             Some(StoreKey::Key(key)) => Excluded(key),
             Some(StoreKey::Floor) | None => Unbounded,

@@ -10,20 +10,20 @@ use std::collections::BTreeMap;
 /// The reads that wait for a read barrier, which confirms that the node's state is up to date.
 /// Several barriers may be in progress, and may end in any order.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Barriers<R> {
+pub struct ReadBarrierQueue<R> {
     /// The reads of each barrier in progress, by barrier number.
     in_progress: BTreeMap<u64, Vec<R>>,
     /// The reads that wait for the next barrier to begin.
     next: Vec<R>,
 }
 
-impl<R> Default for Barriers<R> {
+impl<R> Default for ReadBarrierQueue<R> {
     fn default() -> Self {
-        Barriers { in_progress: BTreeMap::new(), next: Vec::new() }
+        ReadBarrierQueue { in_progress: BTreeMap::new(), next: Vec::new() }
     }
 }
 
-impl<R> Barriers<R> {
+impl<R> ReadBarrierQueue<R> {
     /// Queues a read for the next barrier, and returns the number of queued reads.
     pub fn join(&mut self, read: R) -> usize {
         self.next.push(read);

@@ -20,7 +20,7 @@ const SHORT_KEY_BYTES_MAX: usize = 32;
 const DELETION_MEMORY_PER_KEY_BYTE: u64 = 6;
 /// The memory to keep free for the log and for other requests while one request deletes all keys,
 /// in bytes. Under a small memory quota, the amount is capped at 3/8 of the quota.
-const WORKING_MEMORY_BYTES: u64 = 128 << 20;
+const RESERVED_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Returns how many more bytes of memory are needed to delete `key` than to delete a key of at most
 /// 32 bytes.
@@ -31,24 +31,24 @@ pub fn long_key_deletion_bytes(key: &[u8]) -> u64 {
 
 /// The estimated memory of a set of keys and leases, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Footprint {
+pub struct MemoryFootprint {
     /// The memory that the keys and leases use while they exist.
     pub data: u64,
     /// The additional memory needed to delete all the keys in one request.
     pub deletion: u64,
 }
 
-impl Footprint {
+impl MemoryFootprint {
     /// Adds the memory of a set of keys to the estimate. Their size is increased by a quarter,
     /// because the allocator may round allocations up by that much.
-    fn add_keys(&mut self, totals: KeyCountAndSize) {
+    fn add_memory_of_keys(&mut self, totals: KeyCountAndSize) {
         self.data += totals.bytes + totals.bytes / 4;
         self.deletion += MEMORY_BYTES_PER_DELETION * totals.keys + totals.long_key_deletion_bytes;
     }
 
     /// Adds the memory of one existing key to the estimate.
-    pub fn add_record(&mut self, record: &Record) {
-        self.add_keys(KeyCountAndSize::of_record(record));
+    pub fn add_memory_of_record(&mut self, record: &Record) {
+        self.add_memory_of_keys(KeyCountAndSize::of_record(record));
     }
 
     /// Returns the most memory that the keys and leases may use under this memory `quota`, in
@@ -56,22 +56,22 @@ impl Footprint {
     /// receives a snapshot. The limit is lower if too little memory would remain to delete all keys
     /// at once.
     pub fn data_memory_max(self, quota: u64) -> u64 {
-        let working = WORKING_MEMORY_BYTES.min(quota.saturating_mul(3) / 8);
+        let working = RESERVED_MEMORY_BYTES.min(quota.saturating_mul(3) / 8);
         StorePoint::DeletionLimitsData.hit_if((quota - working).saturating_sub(self.deletion) < quota / 2);
         (quota / 2).min((quota - working).saturating_sub(self.deletion))
     }
 
-    /// Whether the keys and leases use all the memory that [`Footprint::data_memory_max`] allows
+    /// Whether the keys and leases use all the memory that [`MemoryFootprint::data_memory_max`] allows
     /// under this memory `quota`.
-    pub fn fills_quota(self, quota: u64) -> bool {
+    pub fn is_at_data_memory_limit(self, quota: u64) -> bool {
         self.data >= self.data_memory_max(quota)
     }
 
     /// Returns the smallest memory quota, in bytes, that holds these keys and leases. It is the
-    /// inverse of [`Footprint::data_memory_max`], apart from rounding.
-    pub fn quota_needed(self) -> u64 {
+    /// inverse of [`MemoryFootprint::data_memory_max`], apart from rounding.
+    pub fn required_memory_quota(self) -> u64 {
         let peak = self.data + self.deletion;
-        (2 * self.data).max(peak + WORKING_MEMORY_BYTES.min(peak * 3 / 5))
+        (2 * self.data).max(peak + RESERVED_MEMORY_BYTES.min(peak * 3 / 5))
     }
 
     /// Returns the maximum memory for the history of revisions, in bytes.
@@ -83,7 +83,7 @@ impl Footprint {
         let unused = if has_retention { (quota / 2).saturating_sub(self.data) } else { 0 };
         let beside_deletion = quota.saturating_sub(self.data + self.deletion);
         StorePoint::RetentionTakesUnused.hit_if(unused > quota / 4);
-        (quota / 4).max(unused).min(beside_deletion).max(Footprint::history_memory_min(quota))
+        (quota / 4).max(unused).min(beside_deletion).max(MemoryFootprint::history_memory_min(quota))
     }
 
     /// Returns the size in bytes to which a node trims the history while it is short of memory.
@@ -96,13 +96,13 @@ impl Mvcc {
     /// Estimates the memory of the current keys and leases. Keys last written before feature level
     /// 2 are not included.
     #[doc(hidden)]
-    pub fn footprint(&self) -> Footprint {
-        let mut footprint = Footprint { data: MEMORY_BYTES_PER_LEASE * self.leases.len() as u64, deletion: 0 };
-        footprint.add_keys(self.keyspace.totals);
+    pub fn footprint(&self) -> MemoryFootprint {
+        let mut footprint = MemoryFootprint { data: MEMORY_BYTES_PER_LEASE * self.leases.len() as u64, deletion: 0 };
+        footprint.add_memory_of_keys(self.keyspace.totals);
         footprint
     }
 
-    /// Returns the memory of the current keys and leases in bytes: see [`Footprint::data`].
+    /// Returns the memory of the current keys and leases in bytes: see [`MemoryFootprint::data`].
     #[doc(hidden)]
     pub fn data_bytes(&self) -> u64 {
         self.footprint().data

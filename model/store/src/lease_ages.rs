@@ -25,7 +25,7 @@ const TIMER_LAG_MS_MAX: u64 = 1000;
 const AGE_RESOLUTION_MS: u64 = 250;
 /// How long a node that has reported its lease timers waits for other nodes to answer with theirs,
 /// in milliseconds.
-const ANSWER_WAIT_MS: u64 = 500;
+const AGE_REPORT_ANSWER_WAIT_MS: u64 = 500;
 /// The number of leases that a node is assumed to examine per millisecond. A node that has reported
 /// its lease timers waits correspondingly longer for answers, because the other nodes compare the
 /// report with every lease.
@@ -62,7 +62,7 @@ impl AgeReport {
 /// A node's state in the protocol by which the nodes align their lease timers: they report through
 /// the log how long ago each lease was renewed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(super) struct AgeExchange {
+pub(super) struct LeaseAgeExchangeState {
     /// Whether the cluster has reached feature level 3, which age reports need.
     pub(super) is_enabled: bool,
     /// How much more time the lease timers may miss, in milliseconds, before the node must report
@@ -114,14 +114,14 @@ impl LeaseTimers {
         let seen = exchange.last_report_serial.unwrap_or(serial);
         exchange.last_report_serial = Some(seen.max(serial));
         if let Some(report) = report.filter(|_| serial > seen) {
-            self.adopt_report(report);
+            self.align_timers_with_age_report(report);
         }
     }
 
     /// Shortens each lease timer that has more time left than the lease ages in `report` allow. If
     /// instead the report lags far behind this node's timers, schedules this node's own report, so
     /// that the reporting node can catch up.
-    fn adopt_report(&mut self, report: &AgeReport) {
+    fn align_timers_with_age_report(&mut self, report: &AgeReport) {
         let lag_ms_max = TIMER_LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
         let mut lag_ms = 0;
         for (id, lease) in self.leases.clone() {
@@ -133,7 +133,7 @@ impl LeaseTimers {
             lag_ms = reported.saturating_sub(own).max(lag_ms);
         }
         self.exchange.tolerated_lag_ms = lag_ms.checked_sub(lag_ms_max);
-        self.answer_report_unless_lag_tolerated();
+        self.schedule_report_if_peer_lags();
     }
 
     /// Schedules a report of this node's lease timers if another node's last report lagged behind
@@ -143,7 +143,7 @@ impl LeaseTimers {
     /// nodes would answer each other for ever. But a single stall can raise the tolerance far too
     /// much, and the lagging node does not report a second time. The answer is therefore only
     /// postponed, and is sent once the tolerance has fallen again.
-    pub(super) fn answer_report_unless_lag_tolerated(&mut self) {
+    pub(super) fn schedule_report_if_peer_lags(&mut self) {
         StorePoint::LagExcused.hit_if(self.exchange.tolerated_lag_ms.is_some_and(|ms| ms < self.allowance_ms));
         self.exchange.must_report |= self.exchange.tolerated_lag_ms.take_if(|ms| *ms >= self.allowance_ms).is_some();
     }
@@ -184,7 +184,8 @@ impl LeaseTimers {
     #[doc(hidden)]
     pub fn reported(&mut self, is_applied: bool) {
         if is_applied {
-            let wait_ms = ANSWER_WAIT_MS + self.allowance_ms / 2 + self.leases.len() as u64 / LEASES_EXAMINED_PER_MS;
+            let wait_ms =
+                AGE_REPORT_ANSWER_WAIT_MS + self.allowance_ms / 2 + self.leases.len() as u64 / LEASES_EXAMINED_PER_MS;
             self.exchange.answer_deadline_ms.get_or_insert(self.lease_clock_ms.saturating_add(wait_ms));
         } else {
             self.exchange.must_report = true;
@@ -196,7 +197,7 @@ impl LeaseTimers {
     /// since the last tick, and `level` is the cluster's feature level.
     #[doc(hidden)]
     pub fn is_catching_up(&self, since_tick_ms: u64, level: u32) -> bool {
-        let AgeExchange { ms_until_report, answer_deadline_ms, .. } = self.exchange;
+        let LeaseAgeExchangeState { ms_until_report, answer_deadline_ms, .. } = self.exchange;
         let may_have_missed =
             self.unconfirmed_ms.saturating_add(since_tick_ms) >= ms_until_report.saturating_add(AGE_RESOLUTION_MS);
         level >= LEVEL_3

@@ -17,7 +17,7 @@
 
 use super::Mvcc;
 use super::lease::{Expiry, Lease};
-use super::lease_ages::AgeExchange;
+use super::lease_ages::LeaseAgeExchangeState;
 use super::limits::LEASE_BATCH_MAX;
 use super::record::LeaseId;
 use crate::coverage::StorePoint;
@@ -68,7 +68,7 @@ pub struct LeaseTimers {
     pub(super) unconfirmed_ms: u64,
     /// The first slot that the node had not applied at the last tick.
     applied: Slot,
-    pub(super) exchange: AgeExchange,
+    pub(super) exchange: LeaseAgeExchangeState,
     /// The extra time, in milliseconds, that the timers grant because links or disks are slow.
     pub(super) allowance_ms: u64,
 }
@@ -89,7 +89,7 @@ impl LeaseTimers {
     #[doc(hidden)]
     pub fn set_allowance(&mut self, ms: u32) {
         self.allowance_ms = ms.into();
-        self.answer_report_unless_lag_tolerated();
+        self.schedule_report_if_peer_lags();
     }
 
     /// Returns the lease with this ID, as of the last tick.

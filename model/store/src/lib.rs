@@ -69,14 +69,14 @@ pub use alarms::{Alarm, AlarmKind};
 #[doc(hidden)]
 pub use auto_compaction::{AutoCompaction, HistoryRetention};
 #[doc(hidden)]
-pub use barriers::Barriers;
+pub use barriers::ReadBarrierQueue;
 pub use bytes::Bytes;
 pub use command::{Answer, Command, Maintenance, Query, Reply};
 #[doc(hidden)]
 pub use coverage::StorePoint;
 pub use error::Error;
 #[doc(hidden)]
-pub use footprint::{Footprint, long_key_deletion_bytes};
+pub use footprint::{MemoryFootprint, long_key_deletion_bytes};
 pub use idempotency::{IdempotencyKey, Remembered};
 pub use items::{HeadItem, Item, ItemKey, TableItem};
 #[doc(hidden)]

@@ -163,7 +163,7 @@ impl Mvcc {
     pub fn data_has_outgrown_node(state: &Executor<Mvcc>, node: u64) -> bool {
         let node_quota = state.machine.declared_memory_quota(node);
         StorePoint::MemberFilled.hit_if(state.machine.footprint().data >= node_quota / 2);
-        state.machine.footprint().fills_quota(node_quota)
+        state.machine.footprint().is_at_data_memory_limit(node_quota)
             && Mvcc::memory_quota(state).is_none_or(|quota| node_quota < quota)
     }
 

@@ -282,7 +282,7 @@ impl Request {
         // size, so that the largest key and value that can be written can also be restored.
         let revisions =
             if matches!(self, Request::Restore(Restore::Records(_))) { Record::default().size() } else { 0 };
-        check_size(self.size().saturating_sub(revisions), framing, limits)
+        check_request_size(self.size().saturating_sub(revisions), framing, limits)
     }
 
     /// Returns the permissions that the caller needs. All APIs authorize requests by this list.
@@ -330,7 +330,7 @@ impl Request {
 
 /// Fails if a request of `size` bytes is too large. `framing` is the part of that size which is
 /// neither keys nor values.
-fn check_size(size: usize, framing: usize, limits: Option<RequestLimits>) -> Result<(), Error> {
+fn check_request_size(size: usize, framing: usize, limits: Option<RequestLimits>) -> Result<(), Error> {
     let free = limits.map_or(0, |_| framing.min(REQUEST_OVERHEAD_BYTES_MAX));
     if size > limits.unwrap_or_default().bytes + free { Err(Error::RequestTooLarge) } else { Ok(()) }
 }
@@ -350,7 +350,7 @@ impl Read {
             Read::Txn(txn) => txn.validate(limits.unwrap_or_default()).map(|framing| (txn.size(), framing))?,
             Read::Lease { .. } | Read::Leases => (0, 0),
         };
-        check_size(size, framing, limits)
+        check_request_size(size, framing, limits)
     }
 
     /// Returns the permissions that the caller needs. All APIs authorize reads by this list.

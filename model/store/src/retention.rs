@@ -11,7 +11,7 @@
 
 use super::limits::HISTORY_BYTES;
 use super::record::Revision;
-use super::{Footprint, Maintenance, Mvcc};
+use super::{Maintenance, MemoryFootprint, Mvcc};
 use std::collections::VecDeque;
 
 /// The value of [`Mvcc::history_bytes_max`] that means "no fixed limit; trim the history by age".
@@ -82,7 +82,7 @@ impl Retention {
             };
         let by_size = if is_low_on_memory {
             revision_to_trim(
-                Footprint::history_memory_min(quota),
+                MemoryFootprint::history_memory_min(quota),
                 self.revision_at(now_ms.checked_sub(LOW_MEMORY_GRACE_MS)),
             )
         } else {

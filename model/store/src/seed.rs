@@ -51,16 +51,16 @@ pub struct EtcdDirectory {
 impl EtcdDirectory {
     /// Whether the etcd member that owns this directory was its cluster's only member. If so, no
     /// other member can have a write that the WAL lacks.
-    pub fn is_sole_member(&self) -> bool {
+    pub fn is_single_member_cluster(&self) -> bool {
         self.members == [self.own]
     }
 
     /// Whether etcd's database file `db` has every write that its cluster has acknowledged. The
     /// result is also false if `db` has applied more entries than the WAL has, because the two
     /// files then do not belong together.
-    pub fn has_all_writes(&self) -> bool {
+    pub fn db_has_all_acked_writes(&self) -> bool {
         StorePoint::EtcdLacksWrites.hit_if(self.applied < self.last_write);
-        self.is_sole_member() && (self.last_write..=self.last).contains(&self.applied)
+        self.is_single_member_cluster() && (self.last_write..=self.last).contains(&self.applied)
     }
 }
 
@@ -80,7 +80,7 @@ impl Mvcc {
     /// A node checks this before it proposes a request. Otherwise a single client write would make
     /// the store non-empty ([`Mvcc::is_seeded`]), and the snapshot would never be restored.
     #[doc(hidden)]
-    pub fn check_seeding_begun(&self, caller: &Caller) -> Result<(), Error> {
+    pub fn check_initial_restore_begun(&self, caller: &Caller) -> Result<(), Error> {
         let has_begun = self.head.is_restoring || self.is_seeded();
         if has_begun || *caller == Caller::InitialMember { Ok(()) } else { Err(Error::RestoreUnfinished) }
     }

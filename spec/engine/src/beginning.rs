@@ -31,13 +31,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let mut state = State {
             locals: SmallVec::new(),
             network: SmallVec::new(),
-            ghost: universe.intern_record(beginning.record),
+            ghost: universe.intern_history_record(beginning.record),
             ..(*self.start).clone()
         };
         for (node, (actor, stored, mut timers)) in beginning.locals.into_iter().enumerate() {
             timers.sort();
             let timers: Vec<u32> = timers.into_iter().map(|timer| universe.timers.intern(timer)).collect();
-            state.locals.push(universe.intern_local(node, actor, stored, &timers));
+            state.locals.push(universe.intern_local_state(node, actor, stored, &timers));
         }
         for (src, dst, msg) in beginning.network {
             insert_message(&universe, &mut state.network, universe.intern_envelope(src, dst, msg));

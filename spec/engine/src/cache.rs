@@ -3,7 +3,7 @@
 
 use crate::reduction::DeliveryEffectsInState;
 use crate::state::PredicateCacheKey;
-use crate::universe::{InputNumber, Observation};
+use crate::universe::{HistoryUpdate, InputNumber};
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -14,14 +14,14 @@ pub(crate) struct CachedStep {
     /// The index of the step in the shared table of all distinct steps (`Universe::steps`).
     pub(crate) step: u32,
     /// If the step delivers a message, whether that delivery has any effect.
-    pub(crate) delivery_kind: DeliveryKind,
+    pub(crate) delivery_kind: DeliveryLiveness,
 }
 
 /// Whether delivering a message to a node in a given local state has any effect. A message is
 /// *live* if its delivery changes that state or breaks a rule; [`reduction`](crate::reduction) has
 /// the full definition.
 #[derive(Clone, Copy)]
-pub(crate) enum DeliveryKind {
+pub(crate) enum DeliveryLiveness {
     /// This thread has not classified the message yet.
     Unknown,
     /// Delivering the message changes the node or breaks a rule, now or after a restart.
@@ -50,7 +50,7 @@ pub(crate) struct CachedPredicates {
 /// One thread's cache of lookups in a `Universe`, the shared tables that assign numbers to states,
 /// inputs and steps. The cache is cleared when the thread starts to use another `Universe`.
 #[derive(Default)]
-pub(crate) struct Cache {
+pub(crate) struct ThreadLookupCache {
     universe: u32,
     /// Caches the step that a node takes on each input, indexed by the number of the node's local
     /// state. Each local state has a small table of its own, because a search looks up many inputs
@@ -59,7 +59,7 @@ pub(crate) struct Cache {
     /// Caches the results of `Ghost::observe`, which checks a step and adds it to the recorded
     /// history. Each key combines two IDs in one integer: the ID of the history before the step,
     /// and the ID of the step's `Ghost::Effect`.
-    pub(crate) observed: FxHashMap<u64, Observation>,
+    pub(crate) observed: FxHashMap<u64, HistoryUpdate>,
     /// For each local state, a bit mask of the single-node predicates that hold in it.
     pub(crate) predicate_results: FxHashMap<u32, u64>,
     /// The most recent result of the predicates that read the nodes' local states or the recorded
@@ -70,7 +70,7 @@ pub(crate) struct Cache {
     pub(crate) expansion: Option<Rc<DeliveryEffectsInState>>,
 }
 
-impl Cache {
+impl ThreadLookupCache {
     /// Returns the step for this local state and input, if this thread has cached it.
     #[inline]
     pub(crate) fn step(&self, local: u32, input: InputNumber) -> Option<CachedStep> {
@@ -90,20 +90,20 @@ impl Cache {
 }
 
 thread_local! {
-    static CACHE: RefCell<Cache> = RefCell::default();
+    static CACHE: RefCell<ThreadLookupCache> = RefCell::default();
 }
 
 /// Calls `f` with this thread's cache for the `Universe` (the checker's shared tables) with the ID
 /// `universe`. The cache stays borrowed during the call, so `f` must not use it again, for example
 /// by running a node's message handler.
 #[inline]
-pub(crate) fn with_thread_cache<T>(universe: u32, f: impl FnOnce(&mut Cache) -> T) -> T {
+pub(crate) fn with_thread_cache<T>(universe: u32, f: impl FnOnce(&mut ThreadLookupCache) -> T) -> T {
     // Use `LocalKey::try_with` for speed: unlike `LocalKey::with`, it is inlined across codegen
     // units.
     let result = CACHE.try_with(|cache| {
         let cache = &mut *cache.borrow_mut();
         if cache.universe != universe {
-            reset(cache, universe);
+            reset_for_universe(cache, universe);
         }
         f(cache)
     });
@@ -111,6 +111,6 @@ pub(crate) fn with_thread_cache<T>(universe: u32, f: impl FnOnce(&mut Cache) -> 
 }
 
 #[cold]
-fn reset(cache: &mut Cache, universe: u32) {
-    *cache = Cache { universe, ..Cache::default() };
+fn reset_for_universe(cache: &mut ThreadLookupCache, universe: u32) {
+    *cache = ThreadLookupCache { universe, ..ThreadLookupCache::default() };
 }

@@ -76,7 +76,7 @@ pub(crate) fn step_record<A: Subject, G: Ghost<A>>(
     next: &State,
 ) -> StepRecord<A> {
     let universe = system.universe();
-    let step = universe.step(system.step_number(state, action));
+    let step = universe.step(system.cached_step_index(state, action));
     let timers = |numbers: &[u32]| numbers.iter().map(|timer| universe.timer(*timer).clone()).collect();
     let was_in_flight = |message: &u32| state.network.contains(message);
     let delivered = |message: u32| action.plain() == Action::Deliver(message);

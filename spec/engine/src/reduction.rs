@@ -29,10 +29,10 @@
 //! search checks this as the property `dead-stays-dead`: see
 //! [`dropped_messages`](crate::dropped_messages).
 
-use crate::cache::{self, CachedStep, DeliveryKind};
+use crate::cache::{self, CachedStep, DeliveryLiveness};
 use crate::state::State;
 use crate::step::LocalStep;
-use crate::universe::{InternedNumbers, Observation, RESTART_INPUT, Universe};
+use crate::universe::{HistoryUpdate, InternedNumbers, RESTART_INPUT, Universe};
 use crate::{Ghost, Subject, properties};
 use smallvec::SmallVec;
 use std::rc::Rc;
@@ -117,14 +117,14 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[inline]
     fn delivery(&self, local: u32, message: u32) -> (u32, Option<&InternedNumbers>) {
         let cached = cache::with_thread_cache(self.number, |cache| cache.step(local, message));
-        if let Some(CachedStep { step, delivery_kind: DeliveryKind::Live }) = cached {
+        if let Some(CachedStep { step, delivery_kind: DeliveryLiveness::Live }) = cached {
             return (step, None);
         }
         let step = cached.map_or_else(|| self.find_or_run_step(local, message), |cached| cached.step);
         match self.step(step).delivery_effect.get_or_init(|| self.classify_delivery(local, message)) {
             DeliveryEffect::Quiet(outputs) => (step, Some(outputs)),
             DeliveryEffect::Live => {
-                self.cache_delivery_kind(local, message, step, DeliveryKind::Live);
+                self.cache_delivery_kind(local, message, step, DeliveryLiveness::Live);
                 (step, None)
             }
         }
@@ -132,7 +132,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 
     #[cold]
     #[inline]
-    fn cache_delivery_kind(&self, local: u32, message: u32, step: u32, delivery_kind: DeliveryKind) {
+    fn cache_delivery_kind(&self, local: u32, message: u32, step: u32, delivery_kind: DeliveryLiveness) {
         cache::with_thread_cache(self.number, |cache| {
             cache.insert_step(local, message, CachedStep { step, delivery_kind })
         });
@@ -200,7 +200,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             let (step, Some(outputs)) = self.delivery(state.locals[self.destination(member)], member) else {
                 return false;
             };
-            if self.observe(state.ghost, self.step(step).effect) != Observation::unchanged(state.ghost) {
+            if self.observe(state.ghost, self.step(step).effect) != HistoryUpdate::unchanged(state.ghost) {
                 return false;
             }
             for output in outputs {
@@ -236,13 +236,15 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             }
             let local = state.locals[self.destination(*message)];
             let cached = cache::with_thread_cache(self.number, |cache| cache.step(local, *message));
-            match cached.map_or(DeliveryKind::Unknown, |cached| cached.delivery_kind) {
-                DeliveryKind::Live => kept.push(*message),
-                DeliveryKind::Ignored(effect)
-                    if self.observe(state.ghost, effect) == Observation::unchanged(state.ghost) => {}
-                DeliveryKind::Ignored(_) => kept.push(*message),
-                DeliveryKind::Unknown if !self.is_dead_message(state, *message, &mut closure) => kept.push(*message),
-                DeliveryKind::Unknown => {
+            match cached.map_or(DeliveryLiveness::Unknown, |cached| cached.delivery_kind) {
+                DeliveryLiveness::Live => kept.push(*message),
+                DeliveryLiveness::Ignored(effect)
+                    if self.observe(state.ghost, effect) == HistoryUpdate::unchanged(state.ghost) => {}
+                DeliveryLiveness::Ignored(_) => kept.push(*message),
+                DeliveryLiveness::Unknown if !self.is_dead_message(state, *message, &mut closure) => {
+                    kept.push(*message)
+                }
+                DeliveryLiveness::Unknown => {
                     for member in &closure {
                         if self.record_dead_message(state.locals[self.destination(*member)], *member) {
                             broken |= properties::DROPPED_MESSAGE_MATTERS_BIT;
@@ -267,7 +269,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             && outputs.is_empty()
             && !self.record_dead_message(local, message)
         {
-            self.cache_delivery_kind(local, message, number, DeliveryKind::Ignored(self.step(number).effect));
+            self.cache_delivery_kind(local, message, number, DeliveryLiveness::Ignored(self.step(number).effect));
         }
     }
 }

@@ -3,7 +3,7 @@
 //! state and input.
 
 use crate::arena::index_to_u32;
-use crate::universe::{InputNumber, InternedNumbers, RESTART_INPUT, TIMER_INPUT_BIT, Universe};
+use crate::universe::{INPUT_IS_TIMER_BIT, InputNumber, InternedNumbers, RESTART_INPUT, Universe};
 use crate::variants::{VARIANT_MASK, variant_of};
 use crate::{Cost, Ghost, StepView, Subject};
 use actor_step::OutputOf;
@@ -96,7 +96,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let timers_before = running.map_or(&[][..], |running| &running.timer_numbers);
         // A timer that has just fired is no longer set.
         let mut timers: InternedNumbers =
-            timers_before.iter().copied().filter(|timer| TIMER_INPUT_BIT | timer != input & !VARIANT_MASK).collect();
+            timers_before.iter().copied().filter(|timer| INPUT_IS_TIMER_BIT | timer != input & !VARIANT_MASK).collect();
         let saved = self.record_outputs(&mut step, &mut timers, result.outputs);
         step.touched = result.state.is_some();
         step.saved = saved.is_some();
@@ -107,7 +107,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 .state
                 .or_else(|| state.cloned())
                 .expect("the node should have a state, because starting a node always creates one");
-            self.intern_local(node, state, saved.or_else(|| stored.clone()), &timers)
+            self.intern_local_state(node, state, saved.or_else(|| stored.clone()), &timers)
         };
         step.local = local.unwrap_or(step.next);
 

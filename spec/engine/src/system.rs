@@ -8,7 +8,7 @@ use crate::properties::{
 };
 use crate::reduction::DeliveryEffectsInState;
 use crate::state::{Action, PredicateCacheKey, State};
-use crate::universe::{Observation, RESTART_INPUT, TIMER_INPUT_BIT, Universe};
+use crate::universe::{HistoryUpdate, INPUT_IS_TIMER_BIT, RESTART_INPUT, Universe};
 use crate::variants::VARIANT_MASK;
 use crate::{Cost, Ghost, Predicate, Rule, Settings, Subject, path, text};
 use smallvec::SmallVec;
@@ -27,7 +27,7 @@ pub type Svg<A, G> = fn(&System<A, G>, &[StepRecord<A>]) -> Option<String>;
 pub struct System<A: Subject, G: Ghost<A>> {
     pub(crate) universe: Arc<Universe<A, G>>,
     pub(crate) property_tables: Arc<PropertyTables>,
-    pub(crate) control: Arc<SearchControl>,
+    pub(crate) control: Arc<SearchOptionsAndFlags>,
     pub(crate) initial: Arc<State>,
     prefix: Arc<Vec<Action>>,
     pub(crate) start: Arc<State>,
@@ -62,7 +62,7 @@ pub(crate) struct PropertyTables {
 
 /// The options and flags of one search, shared by all its threads.
 #[derive(Default)]
-pub(crate) struct SearchControl {
+pub(crate) struct SearchOptionsAndFlags {
     /// Whether all invariants are combined into one property, which makes a search faster. If
     /// false, each property is listed under its own name, as stateright's web interface (the
     /// Explorer) needs.
@@ -220,7 +220,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns a clone of this system with its own search options and stop flags, given by
     /// `control`.
     #[inline]
-    pub(crate) fn with_control(&self, control: SearchControl) -> Self {
+    pub(crate) fn with_search_control(&self, control: SearchOptionsAndFlags) -> Self {
         System { control: Arc::new(control), ..self.clone() }
     }
 
@@ -228,7 +228,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// counterexample needs this, because the path may violate other properties on the way.
     #[inline]
     pub fn past_violations(&self) -> Self {
-        self.with_control(SearchControl { focus: Some(PropertyFilter::NOTHING), ..SearchControl::default() })
+        self.with_search_control(SearchOptionsAndFlags {
+            focus: Some(PropertyFilter::NOTHING),
+            ..SearchOptionsAndFlags::default()
+        })
     }
 
     /// Returns the table that stores each distinct node state, message and timer once. A [`State`]
@@ -300,10 +303,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns the index under which `Universe::steps` caches the result of running a node's
     /// handler for `action` in `state`.
     #[inline]
-    pub(crate) fn step_number(&self, state: &State, action: Action) -> u32 {
+    pub(crate) fn cached_step_index(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
             Action::Deliver(message) => (self.universe.destination(message & !VARIANT_MASK), message),
-            Action::Timeout(node, timer) => (node as usize, TIMER_INPUT_BIT | timer),
+            Action::Timeout(node, timer) => (node as usize, INPUT_IS_TIMER_BIT | timer),
             Action::Restart(node) => (node as usize, RESTART_INPUT),
         };
         self.universe.find_or_run_step(state.locals[node], input)
@@ -332,7 +335,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Whether `action` is possible in `state`, that is, whether [`System::list_actions`] would
     /// list it.
     #[inline]
-    pub(crate) fn is_possible(&self, state: &State, action: Action) -> bool {
+    pub(crate) fn is_action_enabled(&self, state: &State, action: Action) -> bool {
         match action {
             Action::Deliver(message) if message & VARIANT_MASK == 0 => state.network.contains(&message),
             Action::Timeout(node, timer) if timer & VARIANT_MASK == 0 => {
@@ -374,10 +377,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             (Some(expansion), Action::Deliver(message)) => expansion.delivery(message),
             _ => None,
         };
-        let number = number.unwrap_or_else(|| self.step_number(state, action));
+        let number = number.unwrap_or_else(|| self.cached_step_index(state, action));
         let step = universe.step(number);
         let action = action.plain();
-        let Observation { record: ghost, mut broken } = universe.observe(state.ghost, step.effect);
+        let HistoryUpdate { record: ghost, mut broken } = universe.observe(state.ghost, step.effect);
         broken |= step.breaks;
         if step.panicked.is_some() {
             broken |= PANIC_BIT;
@@ -461,7 +464,7 @@ fn initial_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
         salt: universe.settings.salt,
         locals: SmallVec::new(),
         network: SmallVec::new(),
-        ghost: universe.intern_record(universe.ghost.initial()),
+        ghost: universe.intern_history_record(universe.ghost.initial()),
         counters: SmallVec::from_elem(0, universe.settings.caps.len()),
         restarts: 0,
         broken: 0,
@@ -471,7 +474,7 @@ fn initial_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
         let step = universe.step(number);
         state.locals.push(step.next);
         state.broken |= step.breaks;
-        let Observation { record: ghost, broken } = universe.observe(state.ghost, step.effect);
+        let HistoryUpdate { record: ghost, broken } = universe.observe(state.ghost, step.effect);
         state.ghost = ghost;
         state.broken |= broken;
         for send in &step.sends {

@@ -82,7 +82,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     pub(crate) fn list_variants(&self, state: &State, actions: &mut Vec<Action>, first: usize) {
         for index in first..actions.len() {
             let action = actions[index];
-            for bits in self.universe.distinct_variants(self.universe.step(self.step_number(state, action))) {
+            for bits in self.universe.distinct_variants(self.universe.step(self.cached_step_index(state, action))) {
                 actions.push(action.with_variant_bits(*bits));
             }
         }

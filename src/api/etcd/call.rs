@@ -142,7 +142,7 @@ impl Call {
             share: client.share.clone(),
             over_limit: client.over_limit.clone(),
             is_encrypted: client.is_encrypted,
-            caller: Caller::new(credentials).with_address(Some(client.address)),
+            caller: Caller::new(credentials).with_remote_address(Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
             deadline_inputs: Arc::default(),
             occupies_connection: false,

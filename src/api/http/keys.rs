@@ -3,7 +3,7 @@
 use super::conditions;
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
-use super::records::{check_encodable, saturating_i64, write_field, write_keys};
+use super::records::{check_encoding_fits_data, saturating_i64, write_field, write_keys_as_json_array};
 use super::request::HttpRequest;
 use super::response::{self, HandlerResult, HttpResponse};
 use crate::api::body::Body;
@@ -52,7 +52,7 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
     let (keys, revision) =
         service.store.list(&request.context(), &prefix, &start, limit, request.consistency()?).await?;
     let mut body = Body::default();
-    write_keys(encoding, keys, &mut body).await?;
+    write_keys_as_json_array(encoding, keys, &mut body).await?;
     Ok(with_optional_revision(revision, response::json_body(200, body)))
 }
 
@@ -76,7 +76,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     } else if condition.none_of.is_some_and(|versions| versions.include(&record)) {
         Ok(with_optional_revision(revision, response::not_modified_response(record.ver)))
     } else {
-        check_encodable(encoding, [&record.key, &record.value])?;
+        check_encoding_fits_data(encoding, [&record.key, &record.value])?;
         let response = JsonEntry { record: &record, encoding, shows_lease: false }.response(200);
         Ok(with_optional_revision(revision, response::with_cluster_id(response, service.monitor.cluster_id())))
     }

@@ -3,12 +3,14 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::records::{json_response_with_revision, saturating_i64, streamed_response_with_revision, write_keys};
+use super::records::{
+    json_response_with_revision, saturating_i64, streamed_response_with_revision, write_keys_as_json_array,
+};
 use super::request::HttpRequest;
 use super::response::HandlerResult;
 use crate::api::body::Body;
 use crate::service::{Error, InMemoryPages, Service};
-use crate::typed::{SECONDS, duration_in_json, lease_id};
+use crate::typed::{SECONDS, deserialize_duration, lease_id};
 use paxos_model::mvcc::{self, LeaseId};
 use paxos_runtime::util::strict_json::Object;
 use serde::Deserialize;
@@ -34,7 +36,7 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
         id: LeaseId,
     }
     fn deserialize_seconds<'de, D: serde::Deserializer<'de>>(json: D) -> Result<u64, D::Error> {
-        duration_in_json(SECONDS, json)
+        deserialize_duration(SECONDS, json)
     }
 
     request.reject_unknown_parameters(&[])?;
@@ -90,7 +92,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
         Body::from(format!(r#"{{"lease":{id},"remaining":{},"ttl":{}"#, lease.remaining, lease.ttl).into_bytes());
     if wants_keys {
         body.push_str(r#","keys":"#);
-        write_keys(encoding, InMemoryPages::from(lease.keys), &mut body).await?;
+        write_keys_as_json_array(encoding, InMemoryPages::from(lease.keys), &mut body).await?;
     }
     body.push_str("}");
     Ok(streamed_response_with_revision(&found, body))

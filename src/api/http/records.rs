@@ -32,7 +32,7 @@ pub(super) fn saturating_i64(number: u64) -> i64 {
 }
 
 /// Fails if `encoding` is text and any of the keys or values is not UTF-8.
-pub(super) fn check_encodable<'a>(
+pub(super) fn check_encoding_fits_data<'a>(
     encoding: Encoding,
     all: impl IntoIterator<Item = &'a Bytes>,
 ) -> Result<(), HttpError> {
@@ -61,7 +61,8 @@ async fn check_items_are_text<P: Paged>(
         let check = |item: &P::Item| {
             let KeyAndValue { key, value } = parts(item);
             let parts = [Some(key), value].into_iter().flatten();
-            checked = std::mem::replace(&mut checked, Ok(())).and_then(|()| check_encodable(encoding, parts.clone()));
+            checked = std::mem::replace(&mut checked, Ok(()))
+                .and_then(|()| check_encoding_fits_data(encoding, parts.clone()));
             parts.map(|bytes| bytes.len()).sum()
         };
         body::total_bytes(items, check).await;
@@ -110,7 +111,7 @@ pub(super) fn write_records(encoding: Encoding, records: Records, to: &mut Body)
 }
 
 /// Writes `keys` as a JSON array. Fails if `encoding` cannot represent one of them.
-pub(super) async fn write_keys(
+pub(super) async fn write_keys_as_json_array(
     encoding: Encoding,
     keys: impl Paged<Item = Bytes>,
     to: &mut Body,

@@ -168,7 +168,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
                 waiter: service.waiter(client_timeout.is_some()),
                 has_key_parameter,
                 has_special_headers,
-                caller: Caller::new(credentials).with_address(from),
+                caller: Caller::new(credentials).with_remote_address(from),
                 connection,
                 credentials_error,
                 query,

@@ -126,7 +126,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
         };
         let api = api.clone();
         let connections_max = limit.current();
-        let free = permits.semaphore_for_limit(connections_max);
+        let free = permits.resize_and_get_semaphore(connections_max);
         if let Ok(permit) = free.clone().try_acquire_owned() {
             tokio::spawn(accepted.serve_with_permit(permit, api));
             continue;

@@ -1,7 +1,7 @@
 //! `kv config`, `kv upgrade` and `kv leader`: the commands that affect the whole cluster.
 
 use super::output;
-use super::status::{listed_members, query_every_node, require_all_answered};
+use super::status::{member_ids_and_addresses, query_every_node, require_all_nodes_answered};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::{Map, Value};
@@ -55,10 +55,10 @@ pub(crate) fn print_versions(client: &Client) -> Result<(), Failure> {
             ],
             Err(_) => ["-"; 3].map(str::to_owned),
         };
-        rows.push([node.number_cell(), node.address_cell()].into_iter().chain(cells).collect());
+        rows.push([node.node_id_cell(), node.address_cell()].into_iter().chain(cells).collect());
     }
     output::print_lines(output::format_table(&rows).iter().map(String::as_str))?;
-    require_all_answered(&nodes)
+    require_all_nodes_answered(&nodes)
 }
 
 /// Finishes an upgrade by raising the cluster's feature level (protocol version). This cannot be
@@ -74,7 +74,8 @@ pub(crate) fn finish_upgrade(client: &Client) -> Result<(), Failure> {
 pub(crate) fn move_leader(client: &Client, node: Option<u64>) -> Result<(), Failure> {
     let status = client.read(client.request("GET", "/status", paxos_client::answer::is_status))?;
     let leader = status["leader"].as_u64().ok_or_else(|| Failure::Refused("the cluster has no leader".into()))?;
-    let found = listed_members(client, [&status].into_iter()).into_iter().find(|(number, _)| *number == leader);
+    let found =
+        member_ids_and_addresses(client, [&status].into_iter()).into_iter().find(|(number, _)| *number == leader);
     let (_, address) =
         found.ok_or_else(|| Failure::Refused(format!("node {leader} is the leader, but its address is not known")))?;
     let path = node.map_or("/leader".to_owned(), |node| format!("/leader?node={node}"));

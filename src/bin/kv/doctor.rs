@@ -2,7 +2,7 @@
 
 use super::accept;
 use super::output::{self, Exit};
-use super::status::{get_from_node, listed_members, query_in_parallel};
+use super::status::{get_from_node, member_ids_and_addresses, query_in_parallel};
 use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
 use paxos::join_command::with_installed_binary_names;
 use paxos_client::answer;
@@ -35,7 +35,7 @@ fn query_all_nodes(client: &Client) -> Vec<Answer> {
         // longer timeout.
         let needs_more_time = statuses.len() < answers.len() && extra_timeout.as_secs() == 0 && needed.as_secs() > 0;
         extra_timeout = needed;
-        let members = statuses.into_iter().flat_map(|status| listed_members(client, [status].into_iter()));
+        let members = statuses.into_iter().flat_map(|status| member_ids_and_addresses(client, [status].into_iter()));
         nodes_by_address.extend(members.map(|(node, address)| (address, Some(node))));
         answers.iter_mut().for_each(|answer| answer.node = nodes_by_address[&answer.address]);
         if nodes_by_address.len() == answers.len() && !needs_more_time {

@@ -44,7 +44,7 @@ impl RangeCursor {
     /// Returns the cursor for the next request, or `None` if all keys have been read. `page` is
     /// etcd's answer for [`RangeCursor::range`], and `has_more` says whether that range has further
     /// keys.
-    pub(super) fn advance_past(self, page: &[Record], has_more: bool) -> Option<RangeCursor> {
+    pub(super) fn advance_past_page(self, page: &[Record], has_more: bool) -> Option<RangeCursor> {
         if let Some((first, last)) = page.first().zip(page.last()).filter(|_| has_more) {
             let prefix_bits =
                 common_prefix_bits(&first.key, &last.key).saturating_sub(RANGE_WIDENING_BITS_AFTER_FULL_PAGE);
@@ -91,7 +91,7 @@ mod tests {
             read.extend_from_slice(page);
             requests += 1;
             counted += count;
-            next = cursor.advance_past(page, count > limit);
+            next = cursor.advance_past_page(page, count > limit);
         }
         assert!(read == records, "{} of {} keys were read", read.len(), records.len());
         ImportCost { requests, counted }

@@ -14,7 +14,7 @@ use super::output::{self, Exit};
 use super::restore;
 use super::resume::RestoreSource;
 use paxos::backup::format2::{Preamble, Writer};
-use paxos::etcd_snapshot::check_users;
+use paxos::etcd_snapshot::check_users_are_restorable;
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
 use paxos::model::mvcc::{Account, LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles, UserRolesAndPassword};
 use paxos_client::answer::Failure;
@@ -129,7 +129,8 @@ fn read_into_backup(
     };
     let beginning =
         Preamble { revision, accounts: roles.holders.iter().map(account).collect(), roles, ..Preamble::default() };
-    check_users(&beginning.accounts, &beginning.roles, false).map_err(|why| Exit::new(2, format!("etcd {why}")))?;
+    check_users_are_restorable(&beginning.accounts, &beginning.roles, false)
+        .map_err(|why| Exit::new(2, format!("etcd {why}")))?;
     let writer = Writer::with_preamble(BufWriter::new(&file), "etcd", &beginning).map_err(temporary_file_error)?;
     let mut copier = EtcdCopier { etcd, writer, summary: ImportSummary { revision, ..ImportSummary::default() } };
     copier.copy_keys(count)?;
@@ -160,7 +161,7 @@ impl EtcdCopier<'_> {
         let mut next_cursor = Some(RangeCursor::new());
         while let Some(cursor) = next_cursor {
             let EtcdPage { records, has_more } = self.etcd.read_page(&cursor.range(), self.summary.revision)?;
-            next_cursor = cursor.advance_past(&records, has_more);
+            next_cursor = cursor.advance_past_page(&records, has_more);
             records.into_iter().try_for_each(|record| self.copy_key(record))?;
             let read = self.summary.keys + self.summary.expired;
             if read > count || next_cursor.is_none() && read < count {

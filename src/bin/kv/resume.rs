@@ -133,7 +133,9 @@ pub(super) fn check_earlier_restore(
         let Some(wanted) = wanted else { break };
         keys += 1;
         match next_present.take_if(|present| present.key == wanted.key) {
-            Some(present) if is_restored(&wanted, &present, has_revisions) => next_present = cluster.next_record()?,
+            Some(present) if matches_backup_record(&wanted, &present, has_revisions) => {
+                next_present = cluster.next_record()?
+            }
             Some(present) if input_kind == RestoreSource::File && present.ver >= wanted.ver => {
                 return Err(version_conflict_error(&present));
             }
@@ -216,7 +218,7 @@ fn has_unfinished_restore(client: &Client) -> Result<Option<bool>, Failure> {
 }
 
 /// Returns whether the cluster's record `present` is the result of restoring `wanted`.
-fn is_restored(wanted: &Record, present: &Record, has_revisions: bool) -> bool {
+fn matches_backup_record(wanted: &Record, present: &Record, has_revisions: bool) -> bool {
     match (wanted.exists(), present.exists()) {
         (true, true) if has_revisions => wanted == present,
         (true, true) | (false, false) => (&wanted.value, wanted.ver) == (&present.value, present.ver),

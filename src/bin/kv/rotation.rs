@@ -30,10 +30,11 @@ pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Re
     fs::read_dir(directory).map_err(|error| {
         file_operation_failure("--into needs an existing directory: cannot read", directory, &error)
     })?;
-    let name = backup_name_at(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
+    let name = backup_file_name_for_time(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default());
     let file = directory.join(&name);
     let mut summary = backup::write_backup(source, &file, false)?;
-    let expired = keep.map_or(Ok(Vec::new()), |keep| files_to_delete(directory, &name, &summary["cluster"], keep));
+    let expired =
+        keep.map_or(Ok(Vec::new()), |keep| expired_and_abandoned_files(directory, &name, &summary["cluster"], keep));
     let expired = expired
         .map_err(|error| file_operation_failure("the backup is complete, but kv cannot list", directory, &error))?;
 
@@ -96,7 +97,7 @@ fn open_backup_reader(file: &Path) -> Option<Reader<BufReader<File>>> {
 
 /// Returns the files to delete: the oldest backups, and abandoned temporary files. `keep` is the
 /// number of backups that remain, counting the one named `newest`.
-fn files_to_delete(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Result<Vec<String>> {
+fn expired_and_abandoned_files(directory: &Path, newest: &str, cluster: &Value, keep: u64) -> io::Result<Vec<String>> {
     let mut older = Vec::new();
     let mut abandoned = Vec::new();
     for entry in fs::read_dir(directory)? {
@@ -133,7 +134,7 @@ fn is_backup_of_cluster(file: &Path, cluster: &Value) -> bool {
 }
 
 /// Returns the file name for a backup that begins at `time`, counted from the Unix epoch.
-fn backup_name_at(time: Duration) -> String {
+fn backup_file_name_for_time(time: Duration) -> String {
     let date = date_from_epoch_days(time.as_secs() / SECONDS_PER_DAY);
     let hour = time.as_secs() / 3600 % 24;
     let minute = time.as_secs() / 60 % 60;
@@ -169,7 +170,7 @@ mod tests {
             (1_798_761_599_007, "20261231T235959.007"),
             (4_107_542_400_000, "21000301T000000.000"),
         ] {
-            let name = backup_name_at(Duration::from_millis(ms));
+            let name = backup_file_name_for_time(Duration::from_millis(ms));
             assert_eq!(name, format!("backup-{time}Z.ndjson"));
             assert!(is_backup_name(&name));
         }

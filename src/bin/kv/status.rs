@@ -50,7 +50,7 @@ pub(crate) fn query_in_parallel<A: Sync, T: Send>(targets: &[A], query: impl Fn(
 }
 
 /// Fails if any nodes did not answer, or refused to answer.
-fn fail_if_unanswered(silent: usize, nodes: usize) -> Result<(), Failure> {
+fn fail_if_nodes_are_silent(silent: usize, nodes: usize) -> Result<(), Failure> {
     if silent == 0 {
         Ok(())
     } else {
@@ -68,7 +68,7 @@ pub(crate) fn print_json_lines(client: &Client) -> Result<(), Failure> {
     };
     let lines: Vec<String> = client.endpoints.iter().zip(&statuses).map(line).collect();
     output::print_lines(lines.iter().map(String::as_str))?;
-    fail_if_unanswered(statuses.iter().filter(|status| status.is_err()).count(), statuses.len())
+    fail_if_nodes_are_silent(statuses.iter().filter(|status| status.is_err()).count(), statuses.len())
 }
 
 /// The status of one node: a row of the table.
@@ -100,7 +100,7 @@ impl NodeStatus {
     }
 
     /// Returns the node's number as a table cell, or `-` if the number is unknown.
-    pub(crate) fn number_cell(&self) -> String {
+    pub(crate) fn node_id_cell(&self) -> String {
         self.number.map_or("-".to_owned(), |number| number.to_string())
     }
 
@@ -116,7 +116,7 @@ impl NodeStatus {
             other => other.to_string(),
         };
         let field = |name: &&str| text(self.status.as_ref().map_or(&Value::Null, |status| &status[*name]));
-        let mut cells = vec![self.number_cell(), self.address_cell()];
+        let mut cells = vec![self.node_id_cell(), self.address_cell()];
         cells.extend(COLUMNS[2..6].iter().map(field));
         // For compatibility with existing programs, the field `role` of `/status` never says
         // `learner`. A learner sets the separate field `learner` instead.
@@ -143,11 +143,14 @@ impl NodeStatus {
 
 /// Returns the number and the address of each member, according to the first node that answered.
 fn members(client: &Client, nodes: &[NodeStatus]) -> Vec<(u64, String)> {
-    listed_members(client, nodes.iter().filter_map(|node| node.status.as_ref().ok()))
+    member_ids_and_addresses(client, nodes.iter().filter_map(|node| node.status.as_ref().ok()))
 }
 
 /// Returns the number and the address of each member, from the first status that lists members.
-pub(crate) fn listed_members<'a>(client: &Client, mut statuses: impl Iterator<Item = &'a Value>) -> Vec<(u64, String)> {
+pub(crate) fn member_ids_and_addresses<'a>(
+    client: &Client,
+    mut statuses: impl Iterator<Item = &'a Value>,
+) -> Vec<(u64, String)> {
     let listed = statuses.find_map(|status| status["members"].as_array());
     let member = |member: &Value| Some((member["node"].as_u64()?, client.member(member["store"].as_str()?)));
     listed.into_iter().flatten().filter_map(member).collect()
@@ -182,10 +185,10 @@ pub(crate) fn print_table(client: &Client, wide: bool) -> Result<(), Failure> {
     let nodes = query_in_parallel(&nodes, |node| NodeStatus::fetch(client, &node.endpoint, node.number));
     rows.extend(nodes.iter().zip(&ready).map(|(node, ready)| node.cells(ready, wide)));
     output::print_lines(output::format_table(&rows).iter().map(String::as_str))?;
-    require_all_answered(&nodes)
+    require_all_nodes_answered(&nodes)
 }
 
 /// Fails if any node did not answer.
-pub(crate) fn require_all_answered(nodes: &[NodeStatus]) -> Result<(), Failure> {
-    fail_if_unanswered(nodes.iter().filter(|node| node.status.is_err()).count(), nodes.len())
+pub(crate) fn require_all_nodes_answered(nodes: &[NodeStatus]) -> Result<(), Failure> {
+    fail_if_nodes_are_silent(nodes.iter().filter(|node| node.status.is_err()).count(), nodes.len())
 }

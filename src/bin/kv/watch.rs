@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// The pause after a response without a change. It prevents a busy loop if a proxy answers
 /// immediately.
-const POLL_PAUSE: Duration = Duration::from_millis(20);
+const PAUSE_AFTER_UNCHANGED_POLL: Duration = Duration::from_millis(20);
 /// The longest pause while no node answers.
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 
@@ -22,24 +22,24 @@ pub(crate) fn watch_entry(client: &Client, key: &str) -> Result<(), Failure> {
     let mut poller = Poller::new(key);
     // Do not retry the first poll: if no node answers it, the endpoints are probably wrong.
     let mut polled = Ok(poller.poll(client)?);
-    let mut pause = POLL_PAUSE;
+    let mut pause = PAUSE_AFTER_UNCHANGED_POLL;
     loop {
         match polled {
             Ok(Polled::Changed(entry)) => {
                 if let PrintOutcome::PipeClosed = output::print(&entry.to_string())? {
                     return Ok(());
                 }
-                pause = POLL_PAUSE;
+                pause = PAUSE_AFTER_UNCHANGED_POLL;
                 polled = poller.poll(client);
                 continue;
             }
             Ok(Polled::Restored(why)) => {
                 output::note(&format!("{why}; the watch continues by printing the key's current entry"));
-                pause = POLL_PAUSE;
+                pause = PAUSE_AFTER_UNCHANGED_POLL;
             }
-            Ok(_) => pause = POLL_PAUSE,
+            Ok(_) => pause = PAUSE_AFTER_UNCHANGED_POLL,
             Err(Failure::Refused(why) | Failure::Unknown(why) | Failure::SessionLost(why)) => {
-                if pause == POLL_PAUSE {
+                if pause == PAUSE_AFTER_UNCHANGED_POLL {
                     output::note(&format!("no node answers, retrying the watch: {why}"));
                 }
                 pause = (2 * pause).min(RETRY_PAUSE_MAX);

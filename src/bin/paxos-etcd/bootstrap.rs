@@ -9,7 +9,9 @@ use super::urls::{self, Url};
 use paxos::model::identity::lineage;
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::options::Options;
-use paxos_runtime::transport::joining::{InitialMemberId, JoinInfo, all_members_allow_bootstrap, find_join_info};
+use paxos_runtime::transport::joining::{
+    ClusterJoinParameters, InitialMemberId, all_members_allow_bootstrap, find_join_info,
+};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -112,7 +114,7 @@ impl Bootstrap {
             config,
         )
         .await?;
-        let JoinInfo { cluster, cluster_id, node, hosts } = join_info;
+        let ClusterJoinParameters { cluster, cluster_id, node, hosts } = join_info;
         tracing::info!(cluster, node, "this node joins an existing cluster instead of bootstrapping a new one");
         Ok(Bootstrap { cluster, node, initial_members: Vec::new(), cluster_id, hosts, ..initial_member })
     }

@@ -42,7 +42,7 @@ pub(crate) fn initial_member_from_etcd_data(
         snapshot.measure(limits.requests).map_err(unusable)?;
     for (flag, needed, available) in [
         ("quota-backend-bytes", stored_bytes, ((limits.store_mib as u64) << 20) / 10 * 9),
-        ("memory-max-mib", footprint.quota_needed(), limits.memory_quota_bytes),
+        ("memory-max-mib", footprint.required_memory_quota(), limits.memory_quota_bytes),
     ] {
         if needed >= available {
             let needed = needed.div_ceil(1 << 20);

@@ -10,7 +10,7 @@ use paxos::daemon::serve::LocalNode;
 use paxos::model::mvcc::{
     HistoryRetention, LABEL_BYTES_MAX, Label, LoginLifetime, MemberLabelKind, PasswordHash, RequestLimits, RevisionJump,
 };
-use paxos::typed::{MILLISECONDS, SECONDS, go_duration};
+use paxos::typed::{MILLISECONDS, SECONDS, parse_go_duration};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::options::{Listen, NodeConfig, Options, PasswordLogin, RequestLimitOverrides, ServingOptions};
 use paxos_runtime::storage::ETCD_SUBDIRECTORY;
@@ -38,11 +38,11 @@ fn parse_history_retention(flags: &Flags) -> Result<Option<HistoryRetention>, St
     let retention = if flags.one_of("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
         // As in etcd, a duration is converted to nanoseconds, and that number is taken as the count
         // of revisions.
-        let of_time = |why| go_duration(flags.text(FLAG_NAME)).map(|time| time.as_nanos() as u64).ok_or(why);
+        let of_time = |why| parse_go_duration(flags.text(FLAG_NAME)).map(|time| time.as_nanos() as u64).ok_or(why);
         HistoryRetention::Revisions(flags.number(FLAG_NAME).or_else(of_time)?)
     } else {
         let text = flags.text(FLAG_NAME);
-        let time = go_duration(text).or_else(|| go_duration(&format!("{text}h")));
+        let time = parse_go_duration(text).or_else(|| parse_go_duration(&format!("{text}h")));
         HistoryRetention::Time(
             time.ok_or_else(|| flags.invalid_value(FLAG_NAME, "a number of hours, or a time such as 30m"))?.as_millis()
                 as u64,
@@ -84,7 +84,7 @@ const ETCD_WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
 fn parse_watch_progress_interval(flags: &Flags) -> Result<Option<Duration>, String> {
     let names = ["watch-progress-notify-interval", "experimental-watch-progress-notify-interval"];
     let Some(name) = names.into_iter().find(|name| flags.given(name).is_some()) else { return Ok(None) };
-    let time = go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
+    let time = parse_go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
     Ok((!time.is_zero()).then(|| time.clamp(Duration::from_millis(100), Duration::from_secs(86_400))))
 }
 
@@ -93,7 +93,7 @@ fn parse_login_lifetime(flags: &Flags) -> Result<LoginLifetime, String> {
     match (options.next(), flags.time("auth-token-ttl", SECONDS)?) {
         (Some("simple"), 0) => Ok(LoginLifetime::default()),
         (Some("simple"), seconds) => Ok(LoginLifetime::Unused(seconds.saturating_mul(1000))),
-        (Some("jwt"), _) => go_duration(options.find_map(|option| option.strip_prefix("ttl=")).unwrap_or("5m"))
+        (Some("jwt"), _) => parse_go_duration(options.find_map(|option| option.strip_prefix("ttl=")).unwrap_or("5m"))
             .map(|time| LoginLifetime::Fixed(time.as_millis() as u64))
             .ok_or_else(|| flags.invalid_value("auth-token", "jwt with a token lifetime such as ttl=10m")),
         _ => Err(flags.invalid_value("auth-token", "`simple`, or `jwt` followed by its options")),
@@ -145,7 +145,7 @@ fn address_of_first_url(urls: &str) -> Result<String, String> {
 
 /// Returns the names and URLs that this member publishes in the member list: its own, and those of
 /// the other initial members.
-fn member_labels(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> {
+fn member_names_and_urls(name: &str, client_urls: &[Url], bootstrap: &Bootstrap) -> Vec<Label> {
     let label = |node, kind, text: &str| Label { node, kind, text: text.into() };
     let mut labels = vec![
         label(bootstrap.node, MemberLabelKind::Name, name),
@@ -198,16 +198,16 @@ pub(crate) struct NodeLimits {
 }
 
 /// The configuration that follows from the flags alone, before the member's identity is known.
-pub(crate) struct FlagOptions<'a> {
+pub(crate) struct ConfigFromFlags<'a> {
     flags: &'a Flags,
     config: Options,
     client_urls: Vec<Url>,
     peer_urls: Vec<Url>,
 }
 
-impl<'a> FlagOptions<'a> {
+impl<'a> ConfigFromFlags<'a> {
     /// Reads all flags except the TLS flags.
-    pub(crate) fn read(flags: &'a Flags, memory: Gauge) -> Result<FlagOptions<'a>, String> {
+    pub(crate) fn read(flags: &'a Flags, memory: Gauge) -> Result<ConfigFromFlags<'a>, String> {
         let name = flags.text("name");
         let mut config = Options { memory, ..Options::default() };
         if name.len() > LABEL_BYTES_MAX {
@@ -244,12 +244,12 @@ impl<'a> FlagOptions<'a> {
                 "--wal-dir has no effect on where this server writes: its log and all its other files are in --data-dir"
             );
         }
-        Ok(FlagOptions { flags, config: Options { serving, ..config }, client_urls, peer_urls })
+        Ok(ConfigFromFlags { flags, config: Options { serving, ..config }, client_urls, peer_urls })
     }
 
     /// Reads the TLS flags. Self-signed certificates are created below `folder`.
     pub(crate) fn read_tls(&mut self, folder: &Path) -> Result<(), String> {
-        let FlagOptions { flags, config, client_urls, peer_urls } = self;
+        let ConfigFromFlags { flags, config, client_urls, peer_urls } = self;
         let serving = &mut config.serving;
         let self_signed = |subdirectory: &str, urls: &[Url]| security::SelfSignedCertificateOptions {
             directory: folder.join(subdirectory),
@@ -286,13 +286,13 @@ impl<'a> FlagOptions<'a> {
 
     /// Completes the configuration for the member that `bootstrap` describes. Also returns which
     /// node of that configuration this member is.
-    pub(crate) fn complete_for_member(
+    pub(crate) fn into_member_config(
         &self,
         bootstrap: &Bootstrap,
         directory: &EtcdDirectory,
         has_store: bool,
     ) -> Result<(Options, LocalNode), String> {
-        let FlagOptions { flags, ref client_urls, ref peer_urls, .. } = *self;
+        let ConfigFromFlags { flags, ref client_urls, ref peer_urls, .. } = *self;
         let config = self.config.clone();
         let mut serving = self.config.serving.clone();
         let name = flags.text("name");
@@ -311,7 +311,7 @@ impl<'a> FlagOptions<'a> {
                 data.display()
             ));
         }
-        serving.labels = member_labels(name, client_urls, bootstrap);
+        serving.labels = member_names_and_urls(name, client_urls, bootstrap);
         serving.initial_members_digest = bootstrap.digest_of_initial_members();
         // As in etcd, an invalid `--initial-cluster` does not prevent the start of a member that
         // has already joined.

@@ -4,7 +4,7 @@
 use super::bootstrap::{Bootstrap, own_peer_urls};
 use super::directory::{self, read_bootstrap};
 use super::flags::Flags;
-use super::options::FlagOptions;
+use super::options::ConfigFromFlags;
 use super::{bootstrap_marker, founder, security, urls};
 use paxos::daemon::directory::{
     PlanInputs, RecoveredClusterState, Settings, StorePaths, apply, has_store, inspect, may_retire_old_data_directory,
@@ -25,7 +25,7 @@ pub(crate) async fn prepare(
     overrides: SafetyOverrides,
 ) -> Result<(Options, LocalNode), String> {
     let directory = directory::open(flags)?;
-    let mut options = FlagOptions::read(flags, memory)?;
+    let mut options = ConfigFromFlags::read(flags, memory)?;
     let paths = StorePaths::from(directory.clone());
     let force_new_cluster = flags.is_true("force-new-cluster");
     let missing_marker = bootstrap_marker::missing_marker_path(flags)?;
@@ -96,7 +96,7 @@ pub(crate) async fn prepare(
         }
     };
 
-    let (config, local_node) = options.complete_for_member(&bootstrap, &directory, has_store)?;
+    let (config, local_node) = options.into_member_config(&bootstrap, &directory, has_store)?;
     let start = || check_start_preconditions(&config, local_node, overrides, true);
     if plan.result == Outcome::Unchanged {
         retire_old_data_directory(&config, local_node.index(), bootstrap.node, start()).await?;
@@ -114,7 +114,7 @@ pub(crate) async fn prepare(
         options.read_tls(&directory.member)?;
     }
     security::copy_self_signed_certificates_to_etcd_paths(&directory);
-    let (config, local_node) = options.complete_for_member(&bootstrap, &directory, has_store)?;
+    let (config, local_node) = options.into_member_config(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
         // Create the marker file, which forbids bootstrapping again, only after
         // `check_start_preconditions` has passed. Otherwise a first start that fails because of a

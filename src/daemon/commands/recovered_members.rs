@@ -5,7 +5,7 @@ use crate::daemon::output::print_line;
 use crate::join_command::{guess_client_address, option, shell_quote, with_installed_binary_names};
 use crate::tls::authority::{Authority, Wanted};
 use paxos_model::replica::registration::TEXT_MAX;
-use paxos_runtime::options::{Options, check_advertised, split};
+use paxos_runtime::options::{Options, check_advertised_address, split};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ pub fn parse_added_nodes(add: &[String], own: &Addresses, lost: &[Addresses]) ->
         });
         let new = Addresses { rpc: rpc.into(), http };
         for address in new.iter() {
-            check_advertised(address).map_err(|why| format!("--add: {why}"))?;
+            check_advertised_address(address).map_err(|why| format!("--add: {why}"))?;
             if address.len() > TEXT_MAX {
                 return Err(format!("--add: the address {address:?} has more than {TEXT_MAX} bytes"));
             }

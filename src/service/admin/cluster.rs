@@ -109,7 +109,10 @@ impl Cluster {
         })?;
         self.gate.check_session_origin(context).await?;
         let audited = begin_audit();
-        let done = self.node.act(context.deadline, context.session_operation(), Act::ChangeSettings(changes)).await;
+        let done = self
+            .node
+            .act(context.deadline, context.operation_id_and_acked_sequence(), Act::ChangeSettings(changes))
+            .await;
         audited.end(done.and_then(|done| match done {
             Done::Set { allowed: true, settings } => Ok(self.collect_settings(settings, &state.machine)),
             Done::Set { allowed: false, .. } => Err(Error::invalid(

@@ -20,7 +20,7 @@ use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, new_voters};
 use paxos_runtime::node::{Common, Consistency, Waiter};
-use paxos_runtime::options::{check_advertised, split};
+use paxos_runtime::options::{check_advertised_address, split};
 use paxos_runtime::transport;
 use stateright::actor::Id;
 use std::fmt::Debug;
@@ -108,7 +108,7 @@ struct NewVotersQuorumCheck {
 
 /// Validates `address` and returns its port. The error message begins with the name of the `field`.
 fn validate_address(field: &str, address: &str) -> Result<u16, Error> {
-    check_advertised(address).map_err(|why| Error::invalid(format!("{field}: {why}")))
+    check_advertised_address(address).map_err(|why| Error::invalid(format!("{field}: {why}")))
 }
 
 /// Describes a membership change for the audit trail.
@@ -386,7 +386,7 @@ impl Cluster {
                 _ = status.wait_for(|status| status.removed) => {}
             }
         };
-        if self.node.within_sliding_deadline(context, pin!(complete)).await.is_none() {
+        if self.node.run_until_extensible_deadline(context, pin!(complete)).await.is_none() {
             return Err(Error::unknown_write_outcome(
                 "timed out while waiting for a membership change to complete; repeat the command",
             ));

@@ -127,7 +127,7 @@ impl Backups {
     /// Without a quorum, the snapshot has this node's local state. Runbooks rely on that to rebuild
     /// a lost cluster.
     pub(crate) async fn etcd_snapshot(&self, context: &Context<'_>) -> Result<(u64, mpsc::Receiver<Vec<u8>>), Error> {
-        let consistency = self.node.best_consistency(context).await;
+        let consistency = self.node.strongest_available_consistency(context).await;
         self.gate.authorize(context, &Required::Admin, consistency).await?;
         let permit = self.acquire_permit()?;
         // This read fails, even with local consistency, if the node has had no quorum since it
@@ -136,7 +136,7 @@ impl Backups {
         // A member without data does not know the cluster's feature level. So refuse here:
         // otherwise the feature level check below would fail, and wrongly tell the operator to
         // upgrade the cluster.
-        if consistency == Consistency::Local && has_no_data(&state) {
+        if consistency == Consistency::Local && node_has_no_data(&state) {
             let why = "this member has no data and no quorum: take the snapshot from another member";
             return Err(Rejection::LevelTooLow.because(why));
         }
@@ -156,7 +156,7 @@ impl Backups {
         let (length_sender, length) = oneshot::channel();
         let (sender, parts) = mpsc::channel(2);
         let store = state.machine.clone();
-        let settings = changeable_settings(&state);
+        let settings = runtime_changeable_settings(&state);
         spawn_blocking(move || {
             let _permit = permit;
             let export = Export::new(store, settings)?;
@@ -195,7 +195,7 @@ impl Backups {
         let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
         let state = self.node.applied_state(context.deadline, slot).await?;
         self.auth.authorize_with_permissions(context, &required, &state.machine.permissions())?;
-        if source.is_local && has_no_data(&state) {
+        if source.is_local && node_has_no_data(&state) {
             return Err(Unavailable::NotReady.because("this node has no data: take the backup from another node"));
         }
         if !source.may_be_unfinished {
@@ -208,7 +208,7 @@ impl Backups {
         // Use a blocking thread, because starting a backup can be slow: format 1 first scans every
         // key, and format 2 first scans every lease.
         let begun = spawn_blocking(move || {
-            Ok(Backup { parts: backup_parts(format, &cluster, &state, Some(&caller))?, stop, _permit: permit })
+            Ok(Backup { parts: start_backup_of_state(format, &cluster, &state, Some(&caller))?, stop, _permit: permit })
         });
         match timeout_at(context.deadline, begun).await {
             Ok(Ok(backup)) => {
@@ -225,7 +225,7 @@ impl Backups {
 
 /// Returns whether the node has no data. It is not enough to check that no log slot was applied,
 /// because imported data exists before the first slot.
-fn has_no_data(state: &Executor<Mvcc>) -> bool {
+fn node_has_no_data(state: &Executor<Mvcc>) -> bool {
     state.applied == 0 && fits_backup_format_1(&state.machine)
 }
 
@@ -233,7 +233,7 @@ fn has_no_data(state: &Executor<Mvcc>) -> bool {
 /// The backup includes the log entries that the node has accepted but does not know to be decided.
 /// The second return value is the number of those entries.
 #[doc(hidden)]
-pub fn from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
+pub fn backup_from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
     let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
     let stored = stored.filter(|stored| History::of_stored(stored) != History::Blank);
     let stored = stored.ok_or_else(|| format!("the data directory {} has no data", data.display()))?;
@@ -242,12 +242,12 @@ pub fn from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
     let state = replica.state_with_votes_applied((identity.node as usize).into(), stored);
     state.machine.check_no_unfinished_restore().map_err(|error| error.to_string())?;
     let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
-    Ok((backup_parts(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
+    Ok((start_backup_of_state(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
 }
 
 /// Starts a backup of `state`. `caller` is `None` if the backup is read directly from a data
 /// directory; no permission is then needed to include the users.
-fn backup_parts(
+fn start_backup_of_state(
     format: BackupFormat,
     cluster: &str,
     state: &Executor<Mvcc>,
@@ -263,13 +263,13 @@ fn backup_parts(
         }
         BackupFormat::Full => {
             require_store_with_revisions(&store)?;
-            Ok(Parts::start_format_2(cluster, state.applied, store, changeable_settings(state), caller))
+            Ok(Parts::start_format_2(cluster, state.applied, store, runtime_changeable_settings(state), caller))
         }
     }
 }
 
 /// Returns the settings that `PUT /config` can change.
-fn changeable_settings(state: &Executor<Mvcc>) -> BTreeMap<String, u64> {
+fn runtime_changeable_settings(state: &Executor<Mvcc>) -> BTreeMap<String, u64> {
     let in_log = state.settings.iter().flat_map(|settings| cluster_settings::fields(settings));
     let of_store = settings_of(&state.machine).into_iter().map(|(name, value)| (name.to_owned(), value));
     in_log.filter_map(|(name, value)| Some((name, value.as_u64()?))).chain(of_store).collect()

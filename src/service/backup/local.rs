@@ -50,7 +50,7 @@ impl LocalBackups {
         });
         let mut has_caught_up = false;
         loop {
-            let serving = self.node.check_serving();
+            let serving = self.node.check_may_serve_clients();
             match self.current_backup_conditions(serving.is_err(), has_caught_up, uptime()).decide() {
                 LocalBackupDecision::Serve => return Ok(()),
                 LocalBackupDecision::Refuse => return serving,

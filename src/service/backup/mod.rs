@@ -8,6 +8,6 @@ mod local;
 mod restore;
 pub(crate) mod revision_jump;
 
-pub use backups::from_data_directory;
+pub use backups::backup_from_data_directory;
 pub(crate) use backups::{BackupFormat, BackupSource, Backups};
 pub(crate) use restore::{RestoredBatch, permissions_to_restore};

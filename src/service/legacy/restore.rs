@@ -52,7 +52,7 @@ impl Legacy {
         self.check_restore_entry_count(context, entries.len()).await?;
         let put = |Entry { key, val, ver }: &Entry| Put { key: key.clone(), val: val.clone(), ver: Some(*ver) };
         let puts: Vec<Put> = entries.iter().map(put).collect();
-        let mut session = context.session_operation();
+        let mut session = context.operation_id_and_acked_sequence();
         loop {
             // This node may lag, so use a linearizable read. A stale state could show outdated
             // permissions, or a conflict that no longer exists.

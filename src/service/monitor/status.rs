@@ -239,7 +239,8 @@ impl Monitor {
             // Release this read lock on the node's status before taking the next lock. Otherwise a
             // deadlock is possible: this code would wait for the node's event loop, while the loop
             // waits for this lock.
-            let replica = Status { requests: self.node.waiting_requests(), ..self.node.status().borrow().clone() };
+            let replica =
+                Status { requests: self.node.unanswered_request_count(), ..self.node.status().borrow().clone() };
             let settings = self.node.common().borrow().settings.clone();
             let settings = self.gate.membership(settings);
             let members = self.node.members.of(Some(&settings));
@@ -297,7 +298,7 @@ impl Monitor {
             leases: store.leases().len(),
             data_bytes: store.data_bytes(),
             data_limit_bytes: Mvcc::data_bytes_at_full_quota(state),
-            quota_needed_bytes: store.footprint().quota_needed(),
+            quota_needed_bytes: store.footprint().required_memory_quota(),
             is_outgrown: Mvcc::data_has_outgrown_node(state, self.node.about.node),
         }))
     }

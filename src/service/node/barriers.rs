@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Cancelled reads are removed from the queue each time its length reaches a multiple of this
 /// number.
-const READS_BETWEEN_CLEANUPS: usize = 1024;
+const CANCELLED_READ_SWEEP_INTERVAL: usize = 1024;
 /// The maximum number of concurrent barriers. Without a limit, they would pile up while there is no
 /// leader.
 const CONCURRENT_BARRIERS_MAX: usize = 64;
@@ -28,7 +28,7 @@ const QUORUM_WAIT_BEFORE_LOCAL_READ: Duration = Duration::from_secs(1);
 
 /// The task that runs one read barrier. Dropping it sends the barrier's result to the reads that
 /// wait for the barrier. If the task was cancelled before it had a result, those reads fail.
-struct BarrierTask {
+struct ReadBarrierTask {
     node: Arc<Node>,
     consistency: Consistency,
     /// The sequence number that the read queue gives this barrier when it begins. `None` until
@@ -37,7 +37,7 @@ struct BarrierTask {
     result: Option<Result<State, Error>>,
 }
 
-impl BarrierTask {
+impl ReadBarrierTask {
     async fn run(mut self) {
         self.wait_until_barrier_may_begin().await;
         // Yield, so that other ready tasks can add their reads to this barrier. Skip the yield if
@@ -67,7 +67,7 @@ impl BarrierTask {
     }
 }
 
-impl Drop for BarrierTask {
+impl Drop for ReadBarrierTask {
     fn drop(&mut self) {
         let number = self.number.unwrap_or_else(|| self.node.lock_read_queue(self.consistency).begin().0);
         let served = self.node.lock_read_queue(self.consistency).end(number);
@@ -85,7 +85,7 @@ impl Node {
     /// Returns the number of unanswered requests. The node's event loop counts each read barrier as
     /// one request, however many reads share it. This function adds the remaining reads to that
     /// count.
-    pub(crate) fn waiting_requests(&self) -> usize {
+    pub(crate) fn unanswered_request_count(&self) -> usize {
         let batched_reads = [Consistency::Linearizable, Consistency::Local].map(|consistency| {
             let reads = self.lock_read_queue(consistency);
             reads.next_barrier_reads
@@ -110,12 +110,16 @@ impl Node {
             // If no other read is waiting, run the barrier in this task, since spawning a task
             // would wake another thread.
             if let Some(_guard) = self.try_begin_unbatched_read(consistency) {
-                self.check_serving()?;
+                self.check_may_serve_clients()?;
                 let state = Box::pin(self.state_after_barrier(context.latest_deadline(), consistency));
-                return self.within_sliding_deadline(context, state).await.ok_or(Refusal::Deadline)?;
+                return self.run_until_extensible_deadline(context, state).await.ok_or(Refusal::Deadline)?;
             }
-            let result =
-                self.within_sliding_deadline(context, self.join_barrier(context.latest_deadline(), consistency)?).await;
+            let result = self
+                .run_until_extensible_deadline(
+                    context,
+                    self.queue_read_for_next_barrier(context.latest_deadline(), consistency)?,
+                )
+                .await;
             return result.ok_or(Refusal::Deadline)?.unwrap_or_else(|_| Err(Error::overloaded()));
         }
         let result = self.state_after_shared_barrier(context.deadline, consistency).await;
@@ -130,7 +134,7 @@ impl Node {
 
     /// Returns the strongest consistency that is available now: `Linearizable` if a quorum responds
     /// soon, and `Local` otherwise. Waits for at most half of the request's remaining time.
-    pub(crate) async fn best_consistency(self: &Arc<Self>, context: &Context<'_>) -> Consistency {
+    pub(crate) async fn strongest_available_consistency(self: &Arc<Self>, context: &Context<'_>) -> Consistency {
         let halfway = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
         let quorum_responds_by = async |deadline| {
             matches!(
@@ -146,7 +150,11 @@ impl Node {
         // A node that was removed or is fenced (barred from voting and serving clients) must refuse
         // the request. Choose `Linearizable` for it, because the linearizable barrier then reports
         // that error.
-        if has_quorum || self.check_serving().is_err() { Consistency::Linearizable } else { Consistency::Local }
+        if has_quorum || self.check_may_serve_clients().is_err() {
+            Consistency::Linearizable
+        } else {
+            Consistency::Local
+        }
     }
 
     /// Returns a guard that lets a read run its barrier in its own task. Returns `None` if other
@@ -164,23 +172,23 @@ impl Node {
 
     /// Queues a read for the next barrier, and spawns the task for that barrier if there is none
     /// yet.
-    fn join_barrier(
+    fn queue_read_for_next_barrier(
         self: &Arc<Self>,
         deadline: Instant,
         consistency: Consistency,
     ) -> Result<oneshot::Receiver<Result<State, Error>>, Error> {
-        self.check_serving()?;
+        self.check_may_serve_clients()?;
         let (sender, result) = oneshot::channel();
         let has_pending_task = {
             let mut reads = self.lock_read_queue(consistency);
             reads.next_barrier_reads = reads.barriers.join(WaitingRead { deadline, reply: sender });
-            if reads.next_barrier_reads.is_multiple_of(READS_BETWEEN_CLEANUPS) {
+            if reads.next_barrier_reads.is_multiple_of(CANCELLED_READ_SWEEP_INTERVAL) {
                 reads.barriers.retain(|read| !read.reply.is_closed());
             }
             std::mem::replace(&mut reads.has_pending_task, true)
         };
         if !has_pending_task {
-            tokio::spawn(BarrierTask { node: self.clone(), consistency, number: None, result: None }.run());
+            tokio::spawn(ReadBarrierTask { node: self.clone(), consistency, number: None, result: None }.run());
         }
         Ok(result)
     }
@@ -191,7 +199,7 @@ impl Node {
         deadline: Instant,
         consistency: Consistency,
     ) -> Result<State, Error> {
-        let mut result = self.join_barrier(deadline, consistency)?;
+        let mut result = self.queue_read_for_next_barrier(deadline, consistency)?;
         let result = match timeout_at(deadline, &mut result).await {
             Ok(result) => result,
             Err(_)

@@ -73,8 +73,9 @@ impl Node {
         has_sent: &mut bool,
     ) -> Reply {
         loop {
-            if let Some(leader) = self.remote_leader().filter(|_| self.check_serving().is_ok())
-                && let Some(reply) = self.link.machine.delegate(leader, context.session_operation(), command.clone())
+            if let Some(leader) = self.remote_leader().filter(|_| self.check_may_serve_clients().is_ok())
+                && let Some(reply) =
+                    self.link.machine.delegate(leader, context.operation_id_and_acked_sequence(), command.clone())
             {
                 *has_sent = true;
                 // Poll for a change of leader instead of watching the status. The status changes at

@@ -4,7 +4,7 @@
 
 use super::link::State;
 use crate::service::request::Error;
-use paxos_model::mvcc::Barriers;
+use paxos_model::mvcc::ReadBarrierQueue;
 use std::collections::BTreeMap;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -26,7 +26,7 @@ pub(super) struct RunningBarrier {
 /// The waiting reads and the running barriers of one consistency level.
 #[derive(Default)]
 pub(super) struct ReadQueue {
-    pub(super) barriers: Barriers<WaitingRead>,
+    pub(super) barriers: ReadBarrierQueue<WaitingRead>,
     /// Whether a task has been spawned for the next barrier, and has not begun that barrier yet.
     pub(super) has_pending_task: bool,
     /// Whether reads are arriving concurrently. True if there was more than one read when the last

@@ -34,7 +34,7 @@ pub(crate) const INTERNAL_OPERATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// When the node's memory quota is used up, how long a write waits for the node to free memory by
 /// trimming its log and its history.
-const FREE_MEMORY_TIMEOUT: Duration = Duration::from_secs(2);
+const MEMORY_RECLAIM_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 const INTERRUPTED_MESSAGE: &str =
     "the node was interrupted before it could answer: it is stopping, its replica has restarted, or its disk hangs";
@@ -53,14 +53,18 @@ fn store_full_error() -> Error {
     )
 }
 
-fn no_memory_error() -> Error {
+fn memory_quota_exhausted_error() -> Error {
     Unavailable::StoreFull
         .because("the memory quota of a node is used up, so only deletes are accepted; the request was not carried out")
 }
 
 /// Returns the next state from `states`. Fails if that state has not applied every slot below
 /// `slot`, which means that the replica has restarted from an older state.
-async fn next_state(mut states: BoxStream<'static, State>, deadline: Instant, slot: Slot) -> Result<State, Error> {
+async fn next_applied_state(
+    mut states: BoxStream<'static, State>,
+    deadline: Instant,
+    slot: Slot,
+) -> Result<State, Error> {
     let state = timeout_at(deadline + DEADLINE_GRACE_PERIOD, states.next())
         .await
         .map_err(|_| Error::read_failed(TIMED_OUT_MESSAGE))?;
@@ -86,7 +90,7 @@ impl Node {
 
     /// Fails if this node may not serve clients: it was removed from the cluster, or it has stopped
     /// voting because its data cannot be trusted (it is fenced).
-    pub(crate) fn check_serving(&self) -> Result<(), Error> {
+    pub(crate) fn check_may_serve_clients(&self) -> Result<(), Error> {
         if self.is_removed() {
             return Err(Unavailable::Removed.because(self.node_removed_message()));
         }
@@ -103,7 +107,7 @@ impl Node {
         deadline: Instant,
         operation: RequestOf<Mvcc>,
     ) -> Result<OutcomeOf<Mvcc>, Error> {
-        self.check_serving()?;
+        self.check_may_serve_clients()?;
         let no_outcome = match &operation {
             Request::Write { .. } => Error::unknown_write_outcome,
             Request::Read(_) | Request::LocalRead(_) => Error::read_failed,
@@ -130,7 +134,9 @@ impl Node {
             }
             Some(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
             Some(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
-            Some(ClientAnswer::Full) => Err(if self.lacks_memory() { no_memory_error() } else { store_full_error() }),
+            Some(ClientAnswer::Full) => {
+                Err(if self.lacks_memory() { memory_quota_exhausted_error() } else { store_full_error() })
+            }
             Some(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED_MESSAGE)),
             None => Err(no_outcome(TIMED_OUT_MESSAGE)),
         }
@@ -142,7 +148,7 @@ impl Node {
     pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         if self.awaits_initial_snapshot.load(Relaxed) {
             let state = Box::pin(self.applied_state(context.deadline, 0)).await?;
-            state.machine.check_seeding_begun(&context.caller.to_store_caller())?;
+            state.machine.check_initial_restore_begun(&context.caller.to_store_caller())?;
             self.awaits_initial_snapshot.fetch_and(!state.machine.is_seeded(), Relaxed);
         }
         let reply = if is_safe_to_submit_twice(&command) {
@@ -167,8 +173,8 @@ impl Node {
             if self.memory().pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
                 let relieved = self.memory().wait_for_pressure(|pressure| pressure < Pressure::Exhausted);
                 let memory_deadline = *memory_deadline
-                    .get_or_insert_with(|| context.latest_deadline().min(Instant::now() + FREE_MEMORY_TIMEOUT));
-                Box::pin(timeout_at(memory_deadline, relieved)).await.map_err(|_| no_memory_error())?;
+                    .get_or_insert_with(|| context.latest_deadline().min(Instant::now() + MEMORY_RECLAIM_WAIT_TIMEOUT));
+                Box::pin(timeout_at(memory_deadline, relieved)).await.map_err(|_| memory_quota_exhausted_error())?;
             }
             let done = self.propose(&context, command.clone()).await;
             // Retry if the memory ran out while the write was queued for the node loop.
@@ -192,7 +198,7 @@ impl Node {
         };
         let _queued = self.health_samples().write_queues.enter(bytes);
         let since = Instant::now();
-        let permit = self.within_sliding_deadline(context, pin!(permit)).await.flatten();
+        let permit = self.run_until_extensible_deadline(context, pin!(permit)).await.flatten();
         sliding.waited += since.elapsed();
         context.waiter = Waiter::Sliding(sliding);
         permit.ok_or_else(Error::overloaded)
@@ -213,7 +219,7 @@ impl Node {
     /// Runs `work`, and returns `None` if the deadline of `context` passes first. A sliding
     /// deadline ([`Waiter::Sliding`]) is extended as long as this node makes progress on its queued
     /// writes.
-    pub(crate) async fn within_sliding_deadline<F: Future + Unpin>(
+    pub(crate) async fn run_until_extensible_deadline<F: Future + Unpin>(
         &self,
         context: &Context<'_>,
         mut work: F,
@@ -235,7 +241,7 @@ impl Node {
             .submit_action_with_waiter(
                 context.waiter,
                 context.deadline,
-                context.session_operation(),
+                context.operation_id_and_acked_sequence(),
                 Act::Apply(command),
             )
             .await?
@@ -313,7 +319,7 @@ impl Node {
     /// Runs a read barrier: waits until this node has applied everything that a read with this
     /// `consistency` must see. Returns the first slot that was not yet applied at that time.
     pub(crate) async fn barrier(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
-        self.check_serving()?;
+        self.check_may_serve_clients()?;
         self.queue_barrier(deadline, consistency)?.await
     }
 
@@ -349,7 +355,7 @@ impl Node {
 
     /// Returns the applied state. Fails unless every slot below `slot` is applied in it.
     pub(crate) async fn applied_state(&self, deadline: Instant, slot: Slot) -> Result<State, Error> {
-        next_state(self.states(), deadline, slot).await
+        next_applied_state(self.states(), deadline, slot).await
     }
 
     /// Runs a new read barrier, and returns the applied state after it.
@@ -364,7 +370,7 @@ impl Node {
         let interrupted_if_stopping =
             |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED_MESSAGE) } else { error };
         let passed = self.queue_barrier(deadline, consistency).map_err(interrupted_if_stopping)?;
-        next_state(states, deadline, passed.await?).await
+        next_applied_state(states, deadline, passed.await?).await
     }
 
     /// Wakes the node loop for queued requests. Never returns.

@@ -54,7 +54,7 @@ impl Caller {
         }
     }
 
-    pub(crate) fn with_address(self, address: Option<SocketAddr>) -> Caller {
+    pub(crate) fn with_remote_address(self, address: Option<SocketAddr>) -> Caller {
         Caller { address, ..self }
     }
 

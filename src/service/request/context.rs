@@ -49,7 +49,7 @@ impl Context<'_> {
 
     /// Returns the operation's ID, and the sequence number below which the caller has acknowledged
     /// all responses. Returns `None` without a session.
-    pub(crate) fn session_operation(&self) -> Option<(OperationId, u64)> {
+    pub(crate) fn operation_id_and_acked_sequence(&self) -> Option<(OperationId, u64)> {
         let SessionPosition { name, sequence } = self.session.as_ref()?;
         Some((OperationId { session: name.id, sequence: *sequence }, *sequence))
     }

@@ -10,13 +10,13 @@ use paxos_runtime::memory::{self, MEMORY_BYTES_PER_DELETED_KEY};
 use paxos_runtime::telemetry::log_throttle;
 
 /// A function that counts the keys in a range.
-type KeyCounter<'a> = &'a dyn Fn(&KeyRange) -> u64;
+type RangeKeyCountFn<'a> = &'a dyn Fn(&KeyRange) -> u64;
 
 /// Returns the largest sum of `weight` over the operations that `txn` may execute. Of the success
 /// and failure branches of each (nested) transaction, the one with the larger sum counts.
-fn heaviest_branch_weight(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
+fn max_weight_over_txn_branches(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 {
     let weight_of = |operation: &Operation| match operation {
-        Operation::Txn(nested) => heaviest_branch_weight(nested, weight),
+        Operation::Txn(nested) => max_weight_over_txn_branches(nested, weight),
         other => weight(other),
     };
     let sum = |branch: &[Operation]| branch.iter().map(weight_of).fold(0, u64::saturating_add);
@@ -24,17 +24,17 @@ fn heaviest_branch_weight(txn: &Txn, weight: &dyn Fn(&Operation) -> u64) -> u64 
 }
 
 /// Returns the maximum number of keys that `request` may delete.
-fn deleted_key_count_max(request: &Request, count: KeyCounter<'_>) -> u64 {
+fn deleted_key_count_max(request: &Request, count: RangeKeyCountFn<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
-    heaviest_branch_weight(txn, &|operation| {
+    max_weight_over_txn_branches(txn, &|operation| {
         if let Operation::Delete(delete) = operation { count(&delete.keys) } else { 0 }
     })
 }
 
 /// Returns the maximum number of bytes needed to sort the ranges that `request` reads.
-fn sort_bytes(request: &Request, count: KeyCounter<'_>) -> u64 {
+fn range_sort_memory_bytes(request: &Request, count: RangeKeyCountFn<'_>) -> u64 {
     let Request::Txn(txn) = request else { return 0 };
-    let records = heaviest_branch_weight(txn, &|operation| match operation {
+    let records = max_weight_over_txn_branches(txn, &|operation| match operation {
         Operation::Range(range) if !range.count_only && !range.is_in_key_order() => {
             count(&range.keys).min(range.result_records_max() as u64)
         }
@@ -62,10 +62,10 @@ impl Store {
         let upper_bound = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
         let lacks_headroom = self.node.health_samples().request_constraints().lacks_headroom;
         let sorted_max = sort_memory_bytes_max(self.node.memory());
-        let estimate = move |request: &Request, count: KeyCounter<'_>, as_short_keys: KeyCounter<'_>| {
+        let estimate = move |request: &Request, count: RangeKeyCountFn<'_>, as_short_keys: RangeKeyCountFn<'_>| {
             let deleted = if lacks_headroom { deleted_key_count_max(request, as_short_keys) } else { 0 };
             MemoryEstimate {
-                sorts_too_much: sort_bytes(request, count) > sorted_max,
+                sorts_too_much: range_sort_memory_bytes(request, count) > sorted_max,
                 large_deletion: Some(deleted).filter(|keys| *keys > INLINE_READ_KEYS_MAX as u64),
             }
         };

@@ -30,7 +30,7 @@ pub(super) async fn dispatch_states_to_watchers(node: Arc<Node>, streams: Arc<Ra
             tokio::select! {
                 _ = has_watchers.changed() => {}
                 () = forward_applied_states(&node, &streams) => {}
-                why = wait_until_quorum_contact_lost(&node, &streams) => streams.end_all_watches(&why, node.check_serving().is_err()),
+                why = wait_until_quorum_contact_lost(&node, &streams) => streams.end_all_watches(&why, node.check_may_serve_clients().is_err()),
             }
         } else {
             let _ = has_watchers.changed().await;
@@ -56,7 +56,7 @@ async fn forward_applied_states(node: &Node, streams: &RangeWatchers) {
 async fn wait_until_quorum_contact_lost(node: &Node, streams: &RangeWatchers) -> Error {
     loop {
         sleep(READ_BARRIER_INTERVAL).await;
-        if let Err(error) = node.check_serving() {
+        if let Err(error) = node.check_may_serve_clients() {
             return error;
         }
         let since = Instant::now();

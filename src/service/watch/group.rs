@@ -1,6 +1,6 @@
 //! Groups of watches that share one client stream. A single task polls them in turn.
 
-use super::streams::{Events, Notifier, Watcher};
+use super::streams::{Events, Watcher, WatcherNotifier};
 use super::watches::Watches;
 use crate::service::request::{AtRevision, Context, Error};
 use paxos_model::mvcc::dispatcher::stream_progress;
@@ -25,7 +25,7 @@ pub(crate) type WatchPollResult = (u64, Result<Events, Error>);
 /// number.
 pub(crate) struct WatchGroup {
     watches: Watches,
-    notifier: Arc<Notifier>,
+    notifier: Arc<WatcherNotifier>,
     watchers: BTreeMap<u64, Watcher>,
     /// The number of the watch that was polled last. Polling continues with the watch after it, so
     /// that all watches take turns.
@@ -132,7 +132,10 @@ impl WatchGroup {
             while numbers.len() < WATCHES_PER_SHARED_POLL_MAX
                 && events.batch.rest.is_none()
                 && let Some(number) = self.notifier.peek_notified_watcher_after(self.last_polled)
-                && self.watchers.get_mut(&number).is_some_and(|watcher| watcher.try_share_poll(&poll, &events.batch))
+                && self
+                    .watchers
+                    .get_mut(&number)
+                    .is_some_and(|watcher| watcher.try_reuse_event_batch(&poll, &events.batch))
             {
                 self.last_polled = number;
                 numbers.push(number);

@@ -102,12 +102,12 @@ struct WatcherRegistry {
 /// Wakes the task that serves one or more watchers, and records which of those watchers must poll
 /// for new events.
 #[derive(Default)]
-pub(super) struct Notifier {
+pub(super) struct WatcherNotifier {
     notified: Mutex<BTreeSet<u64>>,
     task: Notify,
 }
 
-impl Notifier {
+impl WatcherNotifier {
     pub(super) fn notify(&self, number: u64) {
         self.notified.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
         self.task.notify_one();
@@ -140,7 +140,7 @@ impl Notifier {
 struct WatcherEntry {
     /// The error that ended the watch, if it has ended.
     ended: Option<Error>,
-    notifier: Arc<Notifier>,
+    notifier: Arc<WatcherNotifier>,
 }
 
 impl WatcherRegistry {
@@ -185,7 +185,7 @@ impl RangeWatchers {
 
     /// Registers a watcher and returns its number. The watcher will never poll a state older than
     /// `state`.
-    fn add(&self, state: State, notifier: Arc<Notifier>) -> u64 {
+    fn add(&self, state: State, notifier: Arc<WatcherNotifier>) -> u64 {
         let mut registry = self.registry();
         registry.last_number += 1;
         let number = registry.last_number;
@@ -262,7 +262,7 @@ pub(crate) struct Watcher {
     caller: Caller,
     pub(super) number: u64,
     cursor: Cursor,
-    notifier: Arc<Notifier>,
+    notifier: Arc<WatcherNotifier>,
     /// The permit to hold a connection open. `None` for a watch in a `WatchGroup`, whose watches
     /// share one connection.
     _connection: Option<OwnedSemaphorePermit>,
@@ -277,7 +277,7 @@ impl Watcher {
         state: State,
         cursor: Cursor,
         caller: Caller,
-        notifier: Arc<Notifier>,
+        notifier: Arc<WatcherNotifier>,
         connection: Option<OwnedSemaphorePermit>,
     ) -> Watcher {
         let number = streams.add(state, notifier.clone());
@@ -347,7 +347,7 @@ impl Watcher {
     /// Tries to reuse `batch`, the events that another watcher has read with `poll`. If this
     /// watcher would read the same events, advances its cursor past them and returns true. Call
     /// this only for a watcher with a pending notification.
-    pub(super) fn try_share_poll(&mut self, poll: &Poll, batch: &Batch) -> bool {
+    pub(super) fn try_reuse_event_batch(&mut self, poll: &Poll, batch: &Batch) -> bool {
         let is_same =
             self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_reuse_result_of(poll));
         if is_same {
@@ -397,7 +397,7 @@ mod tests {
         let streams = RangeWatchers::default();
         let empty = state_after(&[]);
         let [(a, notifier_a), (b, notifier_b)] = ["a", "b"].map(|key| {
-            let notifier = Arc::<Notifier>::default();
+            let notifier = Arc::<WatcherNotifier>::default();
             let number = streams.add(empty.clone(), notifier.clone());
             let mut cursor = empty.machine.watch(KeyRange::one(key.into()), 0);
             let poll = streams.registry().resume(number, mvcc::Caller::Anonymous, &mut cursor).unwrap();

@@ -4,7 +4,7 @@
 use super::dispatcher::dispatch_states_to_watchers;
 use super::expiry;
 use super::keys::KeyWatches;
-use super::streams::{Notifier, RangeWatchers, Watcher};
+use super::streams::{RangeWatchers, Watcher, WatcherNotifier};
 use crate::service::auth::Authorizer;
 use crate::service::level::LevelGate;
 use crate::service::node::{Node, State};
@@ -152,7 +152,7 @@ impl Watches {
         state: State,
         keys: KeyRange,
         start: Revision,
-        group_notifier: Option<Arc<Notifier>>,
+        group_notifier: Option<Arc<WatcherNotifier>>,
     ) -> Result<AtRevision<Watcher>, Error> {
         let revision = state.machine.revision();
         let cursor = state.machine.watch(keys, start);
@@ -183,7 +183,7 @@ impl Watches {
             )
         };
         self.connections
-            .semaphore_for_limit(watches_max)
+            .resize_and_get_semaphore(watches_max)
             .try_acquire_owned()
             .map_err(|_| Unavailable::Busy.because(why()))
     }

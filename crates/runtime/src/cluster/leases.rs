@@ -34,7 +34,7 @@ const BARRIER_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// The TTL of a lease, and how much of it is left.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
-pub struct LeaseTimes {
+pub struct LeaseTtlAndRemaining {
     pub ttl: Duration,
     pub remaining: Duration,
 }
@@ -67,10 +67,10 @@ impl Timers {
 
     /// Returns the TTL of a lease and its remaining time, or `None` if the timers have not seen it.
     #[doc(hidden)]
-    pub fn ttl_and_remaining(&self, id: LeaseId) -> Option<LeaseTimes> {
+    pub fn ttl_and_remaining_time(&self, id: LeaseId) -> Option<LeaseTtlAndRemaining> {
         let timers = self.timers.lock();
         let lease = timers.lease(id)?;
-        Some(LeaseTimes {
+        Some(LeaseTtlAndRemaining {
             ttl: Duration::from_secs(lease.ttl.unsigned_abs()),
             remaining: Duration::from_millis(timers.remaining_ms(id, lease)),
         })

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 /// The pause between two scrubs (checks of the data directory for damage) is this many times the
 /// duration of the last scrub, and at least [`SCRUB_PAUSE_MIN`].
-const SCRUB_PAUSE_FACTOR: u32 = 4;
+const PAUSE_PER_SCRUB_DURATION: u32 = 4;
 const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(5);
 
 /// The handle of the thread that periodically checks the data directory for damage. Dropping the
@@ -74,7 +74,7 @@ fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &met
             Some(why) => Err(ScrubError::Damaged(why)),
             None => scrub.pass(&pause),
         };
-        wait = SCRUB_PAUSE_MIN.max(SCRUB_PAUSE_FACTOR * begin.elapsed());
+        wait = SCRUB_PAUSE_MIN.max(PAUSE_PER_SCRUB_DURATION * begin.elapsed());
         let damage = match ended {
             _ if !pause(Duration::ZERO) => return,
             Ok(()) => None,

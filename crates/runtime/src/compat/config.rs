@@ -88,19 +88,19 @@ pub struct NodeDetails {
     /// Peer addresses that override outdated ones in the log: `host:port`, by node number.
     pub peers: BTreeMap<u64, String>,
     spelling: OptionSpelling,
-    extra: ExtraOptions,
+    extra: OptionsWithoutConfigField,
 }
 
 /// Holds the options for which [`Config`] has no field. Options that do have a field keep their
 /// default values in this copy. It is stored in the first [`NodeDetails`], because that is the only
 /// part of a `Config` with private fields.
 #[derive(Clone, Debug, Default, Eq)]
-struct ExtraOptions(Box<Options>);
+struct OptionsWithoutConfigField(Box<Options>);
 
 /// Compares all options except `pipeline`. That way, a configuration file that sets `pipeline` to
 /// its default value compares equal to a file that omits it.
-impl PartialEq for ExtraOptions {
-    fn eq(&self, other: &ExtraOptions) -> bool {
+impl PartialEq for OptionsWithoutConfigField {
+    fn eq(&self, other: &OptionsWithoutConfigField) -> bool {
         Options { pipeline: other.0.pipeline, ..*self.0.clone() } == *other.0
     }
 }
@@ -128,7 +128,7 @@ macro_rules! conversions {
         impl Config {
             fn from_options(mut options: Options) -> Config {
                 let defaults = Options::default();
-                let extra = ExtraOptions::default();
+                let extra = OptionsWithoutConfigField::default();
                 let to_details = |NodeOptions { listen, peers, spelling }| {
                     NodeDetails { listen, peers, spelling, extra: extra.clone() }
                 };
@@ -140,7 +140,7 @@ macro_rules! conversions {
                 options.pipeline.take_if(|_| config.details.is_empty());
                 if options != *extra.0 {
                     config.details.resize_with(config.details.len().max(1), NodeDetails::default);
-                    config.details[0].extra = ExtraOptions(options.into());
+                    config.details[0].extra = OptionsWithoutConfigField(options.into());
                 }
                 config
             }

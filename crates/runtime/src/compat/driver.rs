@@ -90,7 +90,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// While the previous job is still running, this returns `None` and sends nothing, because any
     /// pending message may depend on a commit that is still in progress.
     pub fn next_order(&mut self, now: Instant) -> Option<Order<M>> {
-        Some(match self.next_job(now)? {
+        Some(match self.next_disk_job(now)? {
             Job::Commit(batch) => Order::Commit(batch),
             Job::Probe(_) => Order::Probe,
         })

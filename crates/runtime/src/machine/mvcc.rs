@@ -102,8 +102,9 @@ impl Hosted for Mvcc {
             awaits_restore: state.machine.check_no_unfinished_restore().is_err(),
             lacks_memory: Mvcc::lacks_memory(state),
             lacks_headroom: state.machine.is_upgraded()
-                && Mvcc::memory_quota(state)
-                    .is_none_or(|quota| state.machine.footprint().fills_quota(quota.saturating_add(quota / 16))),
+                && Mvcc::memory_quota(state).is_none_or(|quota| {
+                    state.machine.footprint().is_at_data_memory_limit(quota.saturating_add(quota / 16))
+                }),
             alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
                 .map(|kind| state.machine.alarms().iter().any(|it| it.kind == kind)),
             limits: state.machine.request_limits(),

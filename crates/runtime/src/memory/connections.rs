@@ -67,7 +67,7 @@ impl ConnectionPermits {
     /// Resizes the semaphore to `connections_max` permits, and returns it. If more connections than
     /// that are open, they stay open, and later calls remove the surplus permits as those
     /// connections close.
-    pub fn semaphore_for_limit(&self, connections_max: usize) -> Arc<Semaphore> {
+    pub fn resize_and_get_semaphore(&self, connections_max: usize) -> Arc<Semaphore> {
         let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
         if *total < connections_max {
             self.free.add_permits(connections_max - *total);
@@ -98,7 +98,7 @@ mod tests {
     #[test]
     fn a_lower_limit_closes_no_connection_and_admits_none_until_enough_have_ended() {
         let permits = ConnectionPermits::default();
-        let connect = |limit| permits.semaphore_for_limit(limit).try_acquire_owned().ok();
+        let connect = |limit| permits.resize_and_get_semaphore(limit).try_acquire_owned().ok();
         let mut open = Vec::from_iter(std::iter::from_fn(|| connect(4)));
         assert_eq!(open.len(), 4);
         open.truncate(2);

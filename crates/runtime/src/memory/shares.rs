@@ -5,7 +5,7 @@
 //! shares can be fully used at the same time. If more are in use, the node relies on the measured
 //! [`Pressure`](super::Pressure) to save memory. The shares of the current data and of old
 //! revisions depend on the keys, so the model computes them: see
-//! [`Footprint`](paxos_model::mvcc::Footprint).
+//! [`MemoryFootprint`](paxos_model::mvcc::MemoryFootprint).
 
 use paxos_model::replica::Options;
 
@@ -117,7 +117,7 @@ pub fn permits_for_bytes(bytes: usize, bytes_max: usize) -> u32 {
 mod tests {
     use super::super::{Pressure, pressure_of};
     use super::*;
-    use paxos_model::mvcc::Footprint;
+    use paxos_model::mvcc::MemoryFootprint;
 
     #[test]
     fn permits_are_proportional_to_size_and_capped_at_the_total() {
@@ -133,15 +133,16 @@ mod tests {
         let sum = |is_counted: &dyn Fn(&str) -> bool| -> u64 {
             ALL.iter().filter(|(group, _)| is_counted(group)).map(|(_, share)| QUOTA / share.divisor).sum()
         };
-        let data = Footprint::default().data_memory_max(QUOTA);
-        let history = Footprint { data, deletion: 0 }.history_memory_max(QUOTA, true);
+        let data = MemoryFootprint::default().data_memory_max(QUOTA);
+        let history = MemoryFootprint { data, deletion: 0 }.history_memory_max(QUOTA, true);
         let writes = sum(&|name| name == "writes");
         assert!(
             pressure_of(data + history + writes, QUOTA) < Pressure::Short,
             "writes alone must not force a compaction"
         );
         for (group, _) in ALL {
-            let used = data + Footprint::history_memory_min(QUOTA) + sum(&|name| name == "writes" || name == *group);
+            let used =
+                data + MemoryFootprint::history_memory_min(QUOTA) + sum(&|name| name == "writes" || name == *group);
             assert!(pressure_of(used, QUOTA) < Pressure::Exhausted, "values are refused because of {group}");
         }
         assert_eq!(data + history + sum(&|name| name != "per_item"), QUOTA / 64 * 102, "the sum in limits.md");

@@ -31,7 +31,7 @@ use std::time::{Duration, Instant};
 
 /// The maximum number of passes over the input queues between two checks of the timers. A pass
 /// takes at most one input from each queue.
-const INPUT_PASSES_MAX: usize = 1024;
+const INPUT_PASSES_PER_TIMER_CHECK: usize = 1024;
 /// The maximum number of rounds in which a thread other than the node's own (the actor thread)
 /// processes the messages that the node has sent to itself. Messages that remain after these rounds
 /// are left to the actor thread.
@@ -118,7 +118,7 @@ impl<M: Hosted> EventLoop<M> {
             options: options.clone(),
             configured,
         };
-        event_loop.update_admission();
+        event_loop.refresh_admission_state();
         event_loop
     }
 
@@ -132,7 +132,7 @@ impl<M: Hosted> EventLoop<M> {
             self.iterations += 1;
             self.router.keepalive.begin_iteration(self.iterations);
             if self.inbox.admission.has_changed().unwrap_or(false) {
-                self.update_admission();
+                self.refresh_admission_state();
             }
             match self.completions.try_recv() {
                 Ok(completion) => self.handle_disk_completion(completion)?,
@@ -207,7 +207,7 @@ impl<M: Hosted> EventLoop<M> {
         self.driver.awaits_disk()
     }
 
-    fn update_admission(&mut self) {
+    fn refresh_admission_state(&mut self) {
         self.current_admission = self.inbox.admission.borrow_and_update().clone();
         self.driver.set_participation(self.current_admission.participation);
     }
@@ -216,7 +216,7 @@ impl<M: Hosted> EventLoop<M> {
     fn update_memory_pressure(&mut self) {
         let now = now();
         let pressure = self.router.memory.pressure();
-        self.driver.set_pressure(pressure);
+        self.driver.set_memory_pressure(pressure);
         if now >= self.next_memory_check_at {
             self.next_memory_check_at =
                 now + if pressure == Pressure::Tight { TIGHT_MEMORY_SNAPSHOT_INTERVAL } else { LOOP_POLL_INTERVAL };
@@ -252,7 +252,7 @@ impl<M: Hosted> EventLoop<M> {
     /// Hands the waiting inputs to the driver.
     fn drain_inputs(&mut self) {
         while self.driver.take_own(now()) {}
-        for _ in 0..INPUT_PASSES_MAX {
+        for _ in 0..INPUT_PASSES_PER_TIMER_CHECK {
             if self.driver.is_stalled() {
                 return;
             }
@@ -302,10 +302,10 @@ impl<M: Hosted> EventLoop<M> {
         // Publish the applied state before any answer is sent, because a thread that sees an answer
         // or a new status may read the state immediately.
         self.publish.state.update(self.driver.applied());
-        if self.driver.take_progress() {
+        if self.driver.take_state_changed_flag() {
             self.publish_replica_state();
         }
-        if let Some(job) = self.driver.next_job(now()) {
+        if let Some(job) = self.driver.next_disk_job(now()) {
             self.jobs.send(job).expect("the disk thread should accept a job, because it outlives the node loop");
             self.signals.disk.ring();
         }

@@ -63,7 +63,7 @@ pub use driver::output_router::Envelope;
 pub use driver::output_router::{OutputRouter, Peers};
 pub use driver::{ReplicaDriver, Settings};
 #[doc(hidden)]
-pub use flow::{Addressed, Links};
+pub use flow::{AddressedMessages, Links};
 pub use handle::NodeHandle;
 #[doc(hidden)]
 pub use health::cluster_settings;

@@ -13,7 +13,7 @@ pub fn split(address: &str) -> Option<(&str, u16)> {
 }
 
 /// Whether `text` is a host without a port. An IPv6 address may be in brackets.
-pub(super) fn is_host(text: &str) -> bool {
+pub(super) fn is_host_without_port(text: &str) -> bool {
     is_ipv6(text) || (!text.is_empty() && !text.contains([':', '[', ']']))
 }
 
@@ -25,7 +25,7 @@ fn is_ipv6(host: &str) -> bool {
 }
 
 /// Fails if `text` is a URL, or contains a character that is not valid in an address.
-pub(super) fn check_text(text: &str) -> Result<(), String> {
+pub(super) fn reject_url_or_bad_characters(text: &str) -> Result<(), String> {
     if let Some((_, rest)) = text.split_once("://") {
         let address = rest.split(['/', '?', '#']).next().unwrap_or_default();
         let address = if split(address).is_some() { format!("{address:?}") } else { "host:port".into() };
@@ -39,7 +39,7 @@ pub(super) fn check_text(text: &str) -> Result<(), String> {
 
 /// Checks that `address` is `host:port`, and returns the port.
 pub fn check(address: &str) -> Result<u16, String> {
-    check_text(address)?;
+    reject_url_or_bad_characters(address)?;
     let (host, port) = split(address).ok_or_else(|| format!("{address:?} is not host:port"))?;
     if host.contains([':', '[', ']']) && !is_ipv6(host) {
         return Err(format!(
@@ -51,7 +51,7 @@ pub fn check(address: &str) -> Result<u16, String> {
 
 /// Like [`check`], but also refuses port 0. Use this for an address to which other nodes or clients
 /// will connect.
-pub fn check_advertised(address: &str) -> Result<u16, String> {
+pub fn check_advertised_address(address: &str) -> Result<u16, String> {
     match check(address)? {
         0 => Err(format!("the port of {address:?} cannot be 0, because others must know which port to connect to")),
         port => Ok(port),

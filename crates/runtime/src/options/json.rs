@@ -2,14 +2,14 @@
 //! mistakes that are common in hand-written files.
 
 use super::ConfigError;
-use crate::typed::{MILLISECONDS, duration_in_json};
+use crate::typed::{MILLISECONDS, deserialize_duration};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
 /// Parses JSON. An error message begins with the path of the invalid value, such as `nodes[0].rpc`.
 /// `root` is prepended to that path.
 pub(super) fn parse<T: DeserializeOwned>(root: &str, text: &str) -> Result<T, ConfigError> {
-    let describe = |why: serde_json::Error| match syntax_hint(text, &why) {
+    let describe = |why: serde_json::Error| match syntax_error_hint(text, &why) {
         Some(hint) => format!("{why}: {hint}"),
         None => why.to_string(),
     };
@@ -24,18 +24,18 @@ pub(super) fn parse<T: DeserializeOwned>(root: &str, text: &str) -> Result<T, Co
     Ok(parsed)
 }
 
-pub(super) fn milliseconds<'de, D: Deserializer<'de>, T: TryFrom<u64>>(json: D) -> Result<T, D::Error> {
-    duration_in_json(MILLISECONDS, json)
+pub(super) fn deserialize_milliseconds<'de, D: Deserializer<'de>, T: TryFrom<u64>>(json: D) -> Result<T, D::Error> {
+    deserialize_duration(MILLISECONDS, json)
 }
 
 pub(super) fn range_of_milliseconds<'de, D: Deserializer<'de>>(json: D) -> Result<[u64; 2], D::Error> {
     #[derive(Deserialize)]
-    struct End(#[serde(deserialize_with = "milliseconds")] u64);
-    <[End; 2]>::deserialize(json).map(|ends| ends.map(|End(ms)| ms))
+    struct RangeBoundMs(#[serde(deserialize_with = "deserialize_milliseconds")] u64);
+    <[RangeBoundMs; 2]>::deserialize(json).map(|ends| ends.map(|RangeBoundMs(ms)| ms))
 }
 
 /// Returns a hint for common mistakes, based on the character at which a syntax error occurred.
-fn syntax_hint(text: &str, why: &serde_json::Error) -> Option<String> {
+fn syntax_error_hint(text: &str, why: &serde_json::Error) -> Option<String> {
     if !why.is_syntax() {
         return None;
     }

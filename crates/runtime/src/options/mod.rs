@@ -16,7 +16,7 @@ mod serving;
 mod tls;
 mod transport;
 
-pub use address::{check as check_address, check_advertised, split};
+pub use address::{check as check_address, check_advertised_address, split};
 pub use node::{Listen, NodeConfig};
 pub use serving::{
     BootstrapSnapshot, CertificateFiles, CertificateLogin, PasswordLogin, Port, PortAudience, RequestLimitOverrides,
@@ -142,7 +142,7 @@ options! {
 
     /// The time between two heartbeats of a leader. Messages without an answer are sent again at
     /// the same interval.
-    #[serde(deserialize_with = "json::milliseconds")]
+    #[serde(deserialize_with = "json::deserialize_milliseconds")]
     resend_ms: u64 = to_millis(replica_defaults().resend),
         check |config| require_at_least(1, config.resend_ms);
 
@@ -183,7 +183,7 @@ options! {
     /// The timeout of a request that has no `timeout_ms` of its own. If this option has its default
     /// value, the node extends the timeout when links or disks are slow. Any other value is used as
     /// it is.
-    #[serde(deserialize_with = "json::milliseconds")]
+    #[serde(deserialize_with = "json::deserialize_milliseconds")]
     request_timeout_ms: u32 = DEFAULT_REQUEST_TIMEOUT_MS,
         check |config| require_between(1..=TIMEOUT_MS_MAX, config.request_timeout_ms);
 
@@ -194,12 +194,12 @@ options! {
         check |config| require_between(1..=1 << 20, config.connections_max);
 
     /// A client's session ends after this time without a write; 0 means never.
-    #[serde(deserialize_with = "json::milliseconds")]
+    #[serde(deserialize_with = "json::deserialize_milliseconds")]
     session_timeout_ms: u64 = 3_600_000;
 
     /// The leader raises the feature level, which enables the features of newer releases, once all
     /// nodes have supported the next level for this long. With 0, only an operator raises it.
-    #[serde(deserialize_with = "json::milliseconds")]
+    #[serde(deserialize_with = "json::deserialize_milliseconds")]
     raise_level_after_ms: u64 = 0;
 
     /// The options for TLS. Without them, no connection is encrypted.
@@ -427,7 +427,7 @@ impl Options {
     /// `hosts` until it has received the peers' addresses through the log.
     pub fn with_peer_hosts(mut self, hosts: impl IntoIterator<Item = (u64, String)>) -> Result<Options, ConfigError> {
         for (node, host) in hosts {
-            if address::check_text(&host).is_err() || !address::is_host(&host) {
+            if address::reject_url_or_bad_characters(&host).is_err() || !address::is_host_without_port(&host) {
                 return error(format!(
                     "the host of node {node}: {host:?} is not a host without a port; give only a \
                      host name or an IP address"

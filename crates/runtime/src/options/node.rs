@@ -1,7 +1,7 @@
 //! The options of one node: their names in the file, and the checks of their values.
 
 use super::Kind;
-use super::address::{self, is_host, split};
+use super::address::{self, is_host_without_port, split};
 use super::{ConfigError, Options, error};
 use crate::util::strict_json::{Object, present};
 use serde::de::value::MapAccessDeserializer;
@@ -153,8 +153,8 @@ impl<'de> Deserialize<'de> for Listen {
             }
 
             fn visit_str<E: de::Error>(self, host: &str) -> Result<Listen, E> {
-                address::check_text(host).map_err(E::custom)?;
-                if !is_host(host) {
+                address::reject_url_or_bad_characters(host).map_err(E::custom)?;
+                if !is_host_without_port(host) {
                     return Err(E::custom(format!(
                         "{host:?} is not a host without a port; to set ports, write {{\"rpc\": \"HOST:PORT\", \
                          \"http\": \"HOST:PORT\"}}"
@@ -208,7 +208,7 @@ impl Options {
         let (name, listen, advertised) =
             if name == "rpc" { ("rpc", rpc, &node.rpc) } else { ("http", http, &node.store) };
         let listen = listen?;
-        let address = if is_host(&listen) {
+        let address = if is_host_without_port(&listen) {
             let host = if listen.parse::<Ipv6Addr>().is_ok() { format!("[{listen}]") } else { listen };
             format!("{host}:{}", split(advertised)?.1)
         } else {
@@ -249,9 +249,9 @@ pub(super) fn check_nodes(config: &Options) -> Result<(), ConfigError> {
         for (name, address) in [("rpc", rpc), ("http", http)] {
             let Some(address) = address else { continue };
             let path = format!("nodes[{index}].listen.{name}");
-            address::check_text(address).or_else(|why| error(format!("{path}: {why}")))?;
+            address::reject_url_or_bad_characters(address).or_else(|why| error(format!("{path}: {why}")))?;
             match split(address) {
-                _ if is_host(address) => {}
+                _ if is_host_without_port(address) => {}
                 Some((_, 0)) if has_peers => return any_port(&path),
                 Some(_) => {}
                 None => return error(format!("{path}: {address:?} is neither a host nor host:port")),

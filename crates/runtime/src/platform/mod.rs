@@ -22,7 +22,7 @@ use macos as system;
 compile_error!("a node runs only on Linux and macOS");
 
 pub(crate) use system::files::{
-    DSYNC_IS_DURABLE, allocate, clone_file, evict_from_page_cache, is_on_copy_on_write_file_system,
+    DSYNC_IS_DURABLE, allocate_disk_blocks, clone_file, evict_from_page_cache, is_on_copy_on_write_file_system,
     network_file_system, open_uncached,
 };
 pub(crate) use system::memory::{cgroup_limits, machine_memory_bytes, process_memory};
@@ -30,7 +30,7 @@ pub use system::memory::{disable_huge_pages, trim_c_heap};
 pub(crate) use system::process::process_statistics;
 pub use system::process::{adopt_orphans, boot_id, children, kill_with_parent};
 pub(crate) use system::sockets::set_stall_timeout;
-pub use system::sockets::{limit_unsent_bytes, time_since_remote_host_heard, unix_address};
+pub use system::sockets::{limit_unsent_bytes, parse_unix_socket_address, time_since_remote_host_heard};
 
 /// The memory of this process, in bytes.
 pub(crate) struct ProcessMemory {

@@ -138,7 +138,7 @@ impl Scrub {
                 schema::journal_start(newest.meta.get(JOURNAL_START_KEY).map(Vec::as_slice), newest.transaction)?,
             ))
         })?;
-        let sectors = journal::sector_codec_of(identity.store);
+        let sectors = journal::sector_codec_for_store(identity.store);
         let format = journal::journal_format_for(identity.format);
         let is_valid_sector = |at: usize, sector: &[u8]| {
             sectors.is_intact(at, sector) || format < Format::Checksummed && sector.iter().all(|byte| *byte == 0)

@@ -30,12 +30,12 @@ const CA_VALIDITY_DAYS: u32 = 3650;
 const CERTIFICATE_BACKDATING_PERIOD: Duration = Duration::from_secs(30 * 24 * 3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// The file with the certificates of the trusted CAs.
-const CA_FILE: &str = "ca.pem";
+const CA_CERTIFICATES_FILE: &str = "ca.pem";
 const CA_KEY_FILE: &str = "ca.key";
 /// The file with the revocation lists.
 const REVOCATION_LIST_FILE: &str = "revoked.pem";
 /// The last line of a certificate in PEM format.
-const CERTIFICATE_END: &str = "-----END CERTIFICATE-----";
+const PEM_CERTIFICATE_END_LINE: &str = "-----END CERTIFICATE-----";
 /// The archive of replaced certificates, which are kept so that they can still be revoked.
 const REPLACED_CERTIFICATES_FILE: &str = "replaced.pem";
 
@@ -60,7 +60,7 @@ impl Display for Wanted {
 impl Wanted {
     /// Returns whether every host of the node `other` is also a host of `self`, so that a
     /// certificate for `self` would do for `other`. Always true for users, who have no hosts.
-    fn covers_hosts_of(&self, other: &Wanted) -> bool {
+    fn includes_all_hosts(&self, other: &Wanted) -> bool {
         let (Wanted::Node(_, own), Wanted::Node(_, hosts)) = (self, other) else { return true };
         let is_same = |own: &str, host: &str| match (own.parse::<IpAddr>(), host.parse::<IpAddr>()) {
             (Ok(own), Ok(host)) => own == host,
@@ -93,7 +93,7 @@ pub struct Authority {
 impl Authority {
     /// Opens the CA in `directory`, or creates a CA there if the directory has none.
     pub fn open(directory: &Path, cluster: &str) -> Result<Authority, String> {
-        let file = directory.join(CA_FILE);
+        let file = directory.join(CA_CERTIFICATES_FILE);
         let key_file = directory.join(CA_KEY_FILE);
         if !file.exists() {
             if key_file.exists() {
@@ -126,13 +126,13 @@ impl Authority {
         let failed = |error: rcgen::Error| format!("cannot create a CA: {error}");
         // The random suffix keeps the names of a cluster's CAs distinct.
         let name = format!("{cluster} authority {:08x}", rand::random::<u32>());
-        let params = authority_params(&name);
-        let key = new_key().map_err(failed)?;
+        let params = ca_certificate_params(&name);
+        let key = generate_key_pair().map_err(failed)?;
         let new_pem = params.self_signed(&key).map_err(failed)?.pem();
         let trusted_pem = new_pem + previous_pem;
         create_directory(directory).map_err(|error| format!("{}: {error}", directory.display()))?;
         write_file(directory, CA_KEY_FILE, &key.serialize_pem())?;
-        write_file(directory, CA_FILE, &trusted_pem)?;
+        write_file(directory, CA_CERTIFICATES_FILE, &trusted_pem)?;
         Authority::open(directory, cluster)
     }
 
@@ -164,7 +164,7 @@ impl Authority {
             ));
         }
         self.trusted_pem = self.issuer.certificate_pem();
-        write_file(&self.directory, CA_FILE, &self.trusted_pem)
+        write_file(&self.directory, CA_CERTIFICATES_FILE, &self.trusted_pem)
     }
 
     /// Returns the node and user certificates in the directory, except the revoked ones.
@@ -233,12 +233,12 @@ impl Authority {
             let untrusted_error = |why| {
                 format!("{}: {why}. Move the file away, or use --renew to replace all certificates", file.display())
             };
-            self.verify(&pem::read_pem(&file)?).map_err(untrusted_error)?;
-            if existing.covers_hosts_of(wanted) {
+            self.verify_certificate(&pem::read_pem(&file)?).map_err(untrusted_error)?;
+            if existing.includes_all_hosts(wanted) {
                 return Ok(None);
             }
         }
-        let ca_error = |why: String| format!("{}: {why}", self.directory.join(CA_FILE).display());
+        let ca_error = |why: String| format!("{}: {why}", self.directory.join(CA_CERTIFICATES_FILE).display());
         self.issuer.check_validity_period(days_from_now(0)).map_err(ca_error)?;
         let failed = |error: rcgen::Error| format!("cannot create a certificate for {name}: {error}");
         let mut params = match wanted {
@@ -267,18 +267,18 @@ impl Authority {
         params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         params.not_before = (days_from_now(0) - CERTIFICATE_BACKDATING_PERIOD).into();
         params.not_after = days_from_now(days).into();
-        let (certificate, key) = self.issue(&name, params)?;
-        self.verify(&certificate).map_err(|why| {
+        let (certificate, key) = self.issue_certificate(&name, params)?;
+        self.verify_certificate(&certificate).map_err(|why| {
             ca_error(format!("a certificate from this CA for {wanted} would be refused by the nodes: {why}"))
         })?;
         if file.exists() {
             self.archive_replaced_certificate(&file)?;
         }
-        self.save(&name, &certificate, &key).map(Some)
+        self.save_certificate_and_key(&name, &certificate, &key).map(Some)
     }
 
     /// Verifies a certificate in the same way as a node that trusts `ca.pem`.
-    fn verify(&self, text: &str) -> Result<(), String> {
+    fn verify_certificate(&self, text: &str) -> Result<(), String> {
         let verifier = credentials::client_verifier(&pem::certificates(&self.trusted_pem)?, &Default::default(), true)?;
         credentials::verify_client_chain(verifier.as_ref(), &pem::certificates(text)?)
     }
@@ -288,7 +288,9 @@ impl Authority {
     fn archive_replaced_certificate(&self, file: &Path) -> Result<(), String> {
         let replaced = self.read_replaced_certificates()? + &pem::read_pem(file)?;
         let mut kept = String::new();
-        for text in replaced.split_inclusive(CERTIFICATE_END).filter(|text| text.contains(CERTIFICATE_END)) {
+        for text in
+            replaced.split_inclusive(PEM_CERTIFICATE_END_LINE).filter(|text| text.contains(PEM_CERTIFICATE_END_LINE))
+        {
             if !has_expired(
                 &parse_first_certificate(text).map_err(|why| format!("{REPLACED_CERTIFICATES_FILE}: {why}"))?,
             ) {
@@ -312,23 +314,28 @@ impl Authority {
 
     /// Generates a key, and signs a certificate for it. Returns the certificate in PEM format, and
     /// the key.
-    fn issue(&self, name: &str, mut params: CertificateParams) -> Result<(String, KeyPair), String> {
+    fn issue_certificate(&self, name: &str, mut params: CertificateParams) -> Result<(String, KeyPair), String> {
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
         let failed = |why: String| format!("cannot create a certificate for {name}: {why}");
-        let key = new_key().map_err(|error| failed(error.to_string()))?;
+        let key = generate_key_pair().map_err(|error| failed(error.to_string()))?;
         Ok((self.issuer.sign_certificate(&params, &key).map_err(failed)?, key))
     }
 
     /// Issues and saves a certificate without validating `params`, so that tests can create invalid
     /// ones.
     #[cfg(test)]
-    pub(super) fn issue_unchecked(&self, name: &str, params: CertificateParams) -> Result<PathBuf, String> {
-        self.issue(name, params).and_then(|(certificate, key)| self.save(name, &certificate, &key))
+    pub(super) fn issue_unvalidated_certificate(
+        &self,
+        name: &str,
+        params: CertificateParams,
+    ) -> Result<PathBuf, String> {
+        self.issue_certificate(name, params)
+            .and_then(|(certificate, key)| self.save_certificate_and_key(name, &certificate, &key))
     }
 
     /// Writes a certificate and its key. Returns the path of the certificate.
-    fn save(&self, name: &str, certificate: &str, key: &KeyPair) -> Result<PathBuf, String> {
+    fn save_certificate_and_key(&self, name: &str, certificate: &str, key: &KeyPair) -> Result<PathBuf, String> {
         write_file(&self.directory, &format!("{name}.key"), &key.serialize_pem())?;
         write_file(&self.directory, &format!("{name}.pem"), certificate)?;
         Ok(self.directory.join(format!("{name}.pem")))
@@ -357,8 +364,10 @@ impl Authority {
         }
         let mut serials = vec![certificate.serial_number().as_bytes().to_vec()];
         let mut other_lists = String::new();
-        for replaced in
-            self.read_replaced_certificates()?.split_inclusive(CERTIFICATE_END).filter(|text| !text.trim().is_empty())
+        for replaced in self
+            .read_replaced_certificates()?
+            .split_inclusive(PEM_CERTIFICATE_END_LINE)
+            .filter(|text| !text.trim().is_empty())
         {
             let replaced =
                 parse_first_certificate(replaced).map_err(|why| format!("{REPLACED_CERTIFICATES_FILE}: {why}"))?;
@@ -439,7 +448,7 @@ fn host_aliases(host: &str) -> Vec<String> {
     vec![host.to_owned()]
 }
 
-fn authority_params(name: &str) -> CertificateParams {
+fn ca_certificate_params(name: &str) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = Default::default();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -457,7 +466,7 @@ fn days_from_now(days: u32) -> SystemTime {
 }
 
 /// Generates a key on the curve P-256, whose handshakes take far less CPU time than those of P-384.
-fn new_key() -> Result<KeyPair, rcgen::Error> {
+fn generate_key_pair() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 

@@ -248,7 +248,7 @@ fn a_certificate_is_loaded_as_soon_as_it_becomes_valid() {
     let mut params = CertificateParams::new(["10.0.0.1".into()]).unwrap();
     let not_before = SystemTime::now() + Duration::from_secs(2);
     params.not_before = not_before.into();
-    authority.issue_unchecked("node0", params).unwrap();
+    authority.issue_unvalidated_certificate("node0", params).unwrap();
     let mut is_loaded = [false; 2];
     while is_loaded != [true; 2] {
         for (index, node) in nodes.iter().enumerate() {

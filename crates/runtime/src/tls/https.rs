@@ -61,7 +61,7 @@ impl Connector for PeerConnector {
             stream =
                 stream.or_else(|_| TcpStream::connect_timeout(address, timeout_per_address).map_err(to_ureq_error));
         }
-        let socket = TimedSocket { stream: stream?, started, time_limit };
+        let socket = SocketWithDeadline { stream: stream?, started, time_limit };
         socket.stream.set_nodelay(true)?;
         let stream = StreamOwned::new(ClientConnection::new(self.tls.clone(), self.name.clone())?, socket);
         Ok(Some(PeerConnection { stream, buffers: LazyBuffers::new(BUFFER_BYTES, BUFFER_BYTES) }))
@@ -78,27 +78,27 @@ fn to_ureq_error(error: io::Error) -> Error {
 /// A socket whose reads and writes share one deadline, so that a peer cannot prolong a request by
 /// sending one byte at a time.
 #[derive(Debug)]
-struct TimedSocket {
+struct SocketWithDeadline {
     stream: TcpStream,
     started: Instant,
     time_limit: Duration,
 }
 
-impl TimedSocket {
+impl SocketWithDeadline {
     fn time_left(&self) -> io::Result<Duration> {
         let left = self.time_limit.saturating_sub(self.started.elapsed());
         if left.is_zero() { Err(ErrorKind::TimedOut.into()) } else { Ok(left) }
     }
 }
 
-impl Read for TimedSocket {
+impl Read for SocketWithDeadline {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.stream.set_read_timeout(Some(self.time_left()?))?;
         self.stream.read(buffer)
     }
 }
 
-impl Write for TimedSocket {
+impl Write for SocketWithDeadline {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.stream.set_write_timeout(Some(self.time_left()?))?;
         self.stream.write(bytes)
@@ -113,7 +113,7 @@ impl Write for TimedSocket {
 /// peer's certificate is accepted.
 #[derive(Debug)]
 struct PeerConnection {
-    stream: StreamOwned<ClientConnection, TimedSocket>,
+    stream: StreamOwned<ClientConnection, SocketWithDeadline>,
     buffers: LazyBuffers,
 }
 

@@ -102,12 +102,15 @@ async fn a_node_accepts_valid_certificates_and_explains_why_it_rejects_others() 
         params.not_after = day(not_after).into();
         params
     };
-    authority.issue_unchecked("expired", params(-9, -1)).unwrap();
-    authority.issue_unchecked("early", params(1, 9)).unwrap();
+    authority.issue_unvalidated_certificate("expired", params(-9, -1)).unwrap();
+    authority.issue_unvalidated_certificate("early", params(1, 9)).unwrap();
     let mut purpose = params(-1, 9);
     purpose.extended_key_usages = vec![ExtendedKeyUsagePurpose::CodeSigning];
-    authority.issue_unchecked("purpose", purpose).unwrap();
-    Authority::open(elsewhere.path(), CLUSTER).unwrap().issue_unchecked("foreign", params(-1, 9)).unwrap();
+    authority.issue_unvalidated_certificate("purpose", purpose).unwrap();
+    Authority::open(elsewhere.path(), CLUSTER)
+        .unwrap()
+        .issue_unvalidated_certificate("foreign", params(-1, 9))
+        .unwrap();
     for extension in ["pem", "key"] {
         std::fs::copy(
             elsewhere.path().join(format!("foreign.{extension}")),
@@ -249,7 +252,7 @@ async fn an_open_connection_notices_that_its_certificate_expired() {
     let now = SystemTime::now();
     params.not_before = (now - Duration::from_secs(60)).into();
     params.not_after = (now + Duration::from_secs(3)).into();
-    authority.issue_unchecked("node1", params).unwrap();
+    authority.issue_unvalidated_certificate("node1", params).unwrap();
     let good = Arc::new(open(&options(temp_dir.path(), "node0", "ca.pem"), 0).expect("a valid configuration"));
     let peer = open(&options(temp_dir.path(), "node1", "ca.pem"), 1).expect("the certificate is still valid");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

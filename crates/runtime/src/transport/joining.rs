@@ -31,7 +31,7 @@ const JOIN_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a joining node keeps asking after it is told that its node number is already in use
 /// with another disk. That answer may come from lagging members, which do not yet know that the
 /// node was removed and added again under a new number.
-const NODE_NUMBER_TAKEN_RETRY_PERIOD: Duration = Duration::from_secs(3);
+const NODE_ID_TAKEN_RETRY_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long a node tries to join before it gives up.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that restores a snapshot on its own first looks for other initial members that are
@@ -90,7 +90,7 @@ impl JoinRequest {
 
 /// What a new node must know to join a running cluster.
 #[derive(Debug)]
-pub struct JoinInfo {
+pub struct ClusterJoinParameters {
     /// The name of the cluster.
     pub cluster: String,
     /// The cluster ID.
@@ -172,7 +172,7 @@ pub async fn find_join_info(
     own: &[String],
     initial_member: InitialMemberId,
     config: &Options,
-) -> Result<JoinInfo, String> {
+) -> Result<ClusterJoinParameters, String> {
     let first = own.first().ok_or("cannot join a cluster, because this node has no peer address")?;
     let questions = Vec::from_iter(members.iter().flat_map(|member| own.iter().map(move |own| (member, own))));
     let tls = peer_tls(config, first)?;
@@ -210,8 +210,9 @@ pub async fn find_join_info(
         if answers.is_empty() && asked_at.elapsed() >= answer_timeout {
             answer_timeout = (2 * answer_timeout).min(JOIN_TIMEOUT / 4);
         }
-        let taken = match JoinAnswer::combine(&Vec::from_iter(answers.iter().map(|answer| answer.join_answer.clone())))
-        {
+        let taken = match JoinAnswer::combine_member_answers(&Vec::from_iter(
+            answers.iter().map(|answer| answer.join_answer.clone()),
+        )) {
             JoinAnswer::Open(node, cluster_id) => {
                 let is_from_that_cluster = |answer: &JoinResponse| match answer.join_answer {
                     JoinAnswer::Open(_, id) | JoinAnswer::Unmet { place: (_, id), .. } => id == cluster_id,
@@ -221,14 +222,14 @@ pub async fn find_join_info(
                     .into_iter()
                     .find(is_from_that_cluster)
                     .expect("an answer should have this cluster ID, because the ID was taken from the answers");
-                return Ok(JoinInfo { cluster, cluster_id, node: usize::from(node) as u64, hosts });
+                return Ok(ClusterJoinParameters { cluster, cluster_id, node: usize::from(node) as u64, hosts });
             }
             JoinAnswer::Taken(node) => Some(usize::from(node)),
             JoinAnswer::Unknown | JoinAnswer::Unmet { .. } => None,
         };
         let reasons = reasons.join("; ");
         match taken {
-            Some(node) if begin.elapsed() >= NODE_NUMBER_TAKEN_RETRY_PERIOD => {
+            Some(node) if begin.elapsed() >= NODE_ID_TAKEN_RETRY_TIMEOUT => {
                 return Err(format!(
                     "the member at {first}, node {node}, has already been bootstrapped on another data directory. \
                      If the disk with that data directory is not mounted, mount it. If the disk is lost, run \

@@ -6,7 +6,7 @@ use crate::MessageOf;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::machine::append_encoded;
-use crate::node::Addressed;
+use crate::node::AddressedMessages;
 use crate::node::{Links, Peers};
 use crate::options::Kind;
 use crate::telemetry::log_throttle::dropped;
@@ -41,7 +41,7 @@ impl<M: Hosted> Network<M> {
     /// Gives the network access to the results of the peers' handshakes, which `pins` holds. The
     /// network then sends newer message types only to peers that support them, and nothing to peers
     /// that refuse this node.
-    pub(crate) fn with_pins(self, pins: &Pins) -> Self {
+    pub(crate) fn with_handshake_results(self, pins: &Pins) -> Self {
         Network { versions: pins.versions.clone(), awaits_handshake: true, ..self }
     }
 }
@@ -59,7 +59,7 @@ impl<M: Hosted> Peers<M> for Network<M> {
         self.queue(messages, Some(report));
     }
 
-    fn send_addressed(&self, messages: Addressed<M>, report: Report) {
+    fn send_addressed(&self, messages: AddressedMessages<M>, report: Report) {
         self.queue(messages, Some(report));
     }
 

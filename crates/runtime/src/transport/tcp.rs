@@ -30,7 +30,9 @@ use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read, read_with_progress, write};
 use crate::wire::versions::has_incomparable_digests;
 use crate::wire::versions::{NEWEST, Versions};
-use paxos_model::identity::lineage::{are_different_restores, descends_from, have_common_ancestor_cluster};
+use paxos_model::identity::lineage::{
+    are_mismatched_restore_names, have_common_ancestor_cluster, is_derived_cluster_name,
+};
 use paxos_model::identity::{Contact, Refusal};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -567,7 +569,7 @@ async fn accept_handshake(
     let peer_digest = peer.initial_members_digest;
     let own_digest = pins.roster.initial_members_digest();
     let has_other_initial_members = peer_digest != 0 && own_digest != 0 && peer_digest != own_digest;
-    let is_other_restore = are_different_restores(&hello.cluster, &book.me.cluster);
+    let is_other_restore = are_mismatched_restore_names(&hello.cluster, &book.me.cluster);
     if is_other_restore || (has_same_cluster_name && has_other_initial_members) {
         let why = format_args!(
             "the node at {:?} was first started with another --initial-cluster, or from another snapshot",
@@ -580,7 +582,8 @@ async fn accept_handshake(
     // recovery renames a cluster, but an initial member that `paxos-etcd` started still derives the
     // old name from the cluster token in its flags. Only such members have a nonzero digest of the
     // initial members.
-    let is_renamed = own_digest != 0 && descends_from(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
+    let is_renamed =
+        own_digest != 0 && is_derived_cluster_name(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
     if (has_same_cluster_name || is_renamed) && name_check.is_err() && !peer.is_probe() {
         let is_proven = certifies_host(&stream, &peer.advertised.address);
         pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {

@@ -39,7 +39,7 @@ impl Digest {
         if number == 0 { self } else { self.mix_word(number as u64).mix_word((number >> 64) as u64) }
     }
 
-    fn followed_by<T: Serialize + ?Sized>(mut self, value: &T) -> Digest {
+    fn with_value_appended<T: Serialize + ?Sized>(mut self, value: &T) -> Digest {
         self.push(value);
         self
     }
@@ -87,19 +87,19 @@ impl Serializer for Digest {
             words.fold(self.mix_number(bytes.len() as u128), Digest::mix_word)
         };
         serialize_none() => self;
-        serialize_some<T>(value: &T) => self.followed_by(&true).followed_by(value);
+        serialize_some<T>(value: &T) => self.with_value_appended(&true).with_value_appended(value);
         serialize_unit() => self;
         serialize_unit_struct(_: &str) => self;
-        serialize_unit_variant(_: &str, index: u32, _: &str) => self.followed_by(&index);
+        serialize_unit_variant(_: &str, index: u32, _: &str) => self.with_value_appended(&index);
         serialize_newtype_struct<T>(_: &str, value: &T) => value.serialize(self)?;
-        serialize_newtype_variant<T>(_: &str, index: u32, _: &str, value: &T) => self.followed_by(&index).followed_by(value);
+        serialize_newtype_variant<T>(_: &str, index: u32, _: &str, value: &T) => self.with_value_appended(&index).with_value_appended(value);
         serialize_seq(_: Option<usize>) => self;
         serialize_tuple(_: usize) => self;
         serialize_tuple_struct(_: &str, _: usize) => self;
-        serialize_tuple_variant(_: &str, index: u32, _: &str, _: usize) => self.followed_by(&index);
+        serialize_tuple_variant(_: &str, index: u32, _: &str, _: usize) => self.with_value_appended(&index);
         serialize_map(_: Option<usize>) => self;
         serialize_struct(_: &str, _: usize) => self;
-        serialize_struct_variant(_: &str, index: u32, _: &str, _: usize) => self.followed_by(&index);
+        serialize_struct_variant(_: &str, index: u32, _: &str, _: usize) => self.with_value_appended(&index);
     }
 }
 

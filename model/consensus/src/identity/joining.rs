@@ -71,7 +71,7 @@ impl JoinAnswer {
     /// Combines the `answers` of several members into one. An answer that a voter's disk was never
     /// seen ([`JoinAnswer::Unmet`]) counts as permission to use the number ([`JoinAnswer::Open`])
     /// if all members have given it. Otherwise that answer is ignored, so it is never the result.
-    pub fn combine(answers: &[JoinAnswer]) -> JoinAnswer {
+    pub fn combine_member_answers(answers: &[JoinAnswer]) -> JoinAnswer {
         let has_confirmed = |member: &Id, wanted: &(Id, u64)| {
             answers
                 .iter()

@@ -15,12 +15,12 @@ const RESTORED_SEPARATOR: &str = "+restored-";
 /// [`RESTORED_SEPARATOR`] and the 16 digits of the ID.
 const RESTORED_PREFIX_BYTES_MAX: usize = CLUSTER_NAME_MAX - RESTORED_SEPARATOR.len() - 16;
 /// A recovery appends a dash and this many hexadecimal digits to the cluster name.
-const RECOVERED_DIGITS: usize = 8;
+const RECOVERY_SUFFIX_HEX_DIGITS: usize = 8;
 /// How many bytes of the old cluster name fit into the name of a recovered cluster, before the dash
 /// and the random digits.
-const RECOVERED_PREFIX_BYTES_MAX: usize = CLUSTER_NAME_MAX - 1 - RECOVERED_DIGITS;
+const RECOVERED_PREFIX_BYTES_MAX: usize = CLUSTER_NAME_MAX - 1 - RECOVERY_SUFFIX_HEX_DIGITS;
 
-fn truncate(name: &str, bytes: usize) -> &str {
+fn truncate_at_char_boundary(name: &str, bytes: usize) -> &str {
     &name[..name.floor_char_boundary(bytes)]
 }
 
@@ -40,7 +40,7 @@ pub fn is_usable_as_cluster_name(token: &str) -> bool {
 /// Returns the name for a cluster that is restored from a snapshot. `token` is the cluster token of
 /// its members, and `id` identifies the member list and the snapshot.
 pub fn restored_cluster_name(token: &str, id: u64) -> String {
-    format!("{}{RESTORED_SEPARATOR}{id:016x}", truncate(token, RESTORED_PREFIX_BYTES_MAX))
+    format!("{}{RESTORED_SEPARATOR}{id:016x}", truncate_at_char_boundary(token, RESTORED_PREFIX_BYTES_MAX))
 }
 
 /// The parts of a restored cluster's name.
@@ -64,7 +64,8 @@ fn parse_restored_name(name: &str) -> Option<RestoredName<'_>> {
 
 /// Yields `name`, and then each earlier name from which a recovery may have derived it.
 fn name_and_ancestors(name: &str) -> impl Iterator<Item = &str> {
-    let is_suffix = |text: &str| text.len() == RECOVERED_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_suffix =
+        |text: &str| text.len() == RECOVERY_SUFFIX_HEX_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     std::iter::successors(Some(name), move |name| {
         name.rsplit_once('-').filter(|(_, suffix)| is_suffix(suffix)).map(|(before, _)| before)
     })
@@ -76,21 +77,21 @@ fn name_and_ancestors(name: &str) -> impl Iterator<Item = &str> {
 fn prefix_kept_by_recovery(old: &str) -> &str {
     name_and_ancestors(old)
         .find(|name| name.len() <= RECOVERED_PREFIX_BYTES_MAX)
-        .unwrap_or_else(|| truncate(old, RECOVERED_PREFIX_BYTES_MAX))
+        .unwrap_or_else(|| truncate_at_char_boundary(old, RECOVERED_PREFIX_BYTES_MAX))
 }
 
 /// Returns the name for a cluster that is recovered from the cluster named `old`. The suffix is
 /// `random` in hexadecimal.
 pub fn recovered_cluster_name(old: &str, random: u32) -> String {
-    format!("{}-{random:0RECOVERED_DIGITS$x}", prefix_kept_by_recovery(old))
+    format!("{}-{random:0RECOVERY_SUFFIX_HEX_DIGITS$x}", prefix_kept_by_recovery(old))
 }
 
 /// Whether the cluster called `name` was derived from the cluster called `first`, by a restore or
 /// by recoveries. An ordinary name can look like that of a recovered cluster, so the suffix that a
 /// recovery appends is considered only if `is_recovered` is true.
-pub fn descends_from(name: &str, is_recovered: bool, first: &str) -> bool {
+pub fn is_derived_cluster_name(name: &str, is_recovered: bool, first: &str) -> bool {
     if let Some(RestoredName { token, .. }) = parse_restored_name(name) {
-        return token == truncate(first, RESTORED_PREFIX_BYTES_MAX);
+        return token == truncate_at_char_boundary(first, RESTORED_PREFIX_BYTES_MAX);
     }
     is_recovered && name_and_ancestors(name).skip(1).any(|earlier| earlier == prefix_kept_by_recovery(first))
 }
@@ -104,7 +105,7 @@ pub fn have_common_ancestor_cluster(one: &str, other: &str) -> bool {
 
 /// Whether the cluster names `one` and `other` belong to restored clusters that have the same
 /// `--initial-cluster-token`, but differ in their snapshot or their member list.
-pub fn are_different_restores(one: &str, other: &str) -> bool {
+pub fn are_mismatched_restore_names(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(parse_restored_name);
     one.zip(other).is_some_and(|(one, other)| one.token == other.token && one.id != other.id)
 }

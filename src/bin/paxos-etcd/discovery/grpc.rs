@@ -12,7 +12,7 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use hyper::http::{HeaderMap, Request};
-use paxos::typed::go_duration;
+use paxos::typed::parse_go_duration;
 use paxos_runtime::options::check_address;
 use percent_encoding::percent_decode;
 use prost::Message;
@@ -59,7 +59,8 @@ pub(super) struct Endpoint {
 impl DiscoverySettings {
     pub(super) fn read(flags: &Flags) -> Result<DiscoverySettings, String> {
         let time = |name| {
-            let time = go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
+            let time =
+                parse_go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
             // etcd treats a timeout of 0 as no time limit.
             Ok::<_, String>(if time.is_zero() { Duration::MAX } else { time })
         };

@@ -53,7 +53,11 @@ fn is_read_only(mut request: &[u8]) -> bool {
 
 /// Reads etcd's `db` file. Stores the members in `cluster`, and their IDs and the applied index in
 /// `found`.
-fn read_db(db: &Path, cluster: &mut RestoredCluster, found: &mut EtcdDirectory) -> Result<(), String> {
+fn read_members_and_applied_index(
+    db: &Path,
+    cluster: &mut RestoredCluster,
+    found: &mut EtcdDirectory,
+) -> Result<(), String> {
     let file = File::open(db).and_then(|file| Ok((file.metadata()?.len(), file)));
     let (length, file) = file.map_err(|error| format!("cannot be read: {error}"))?;
     let db = Reader::open(file, length)?;
@@ -125,7 +129,8 @@ impl RestoredCluster {
         let mut cluster = RestoredCluster::default();
         let mut found = EtcdDirectory::default();
         let segments = wal_files(wal);
-        read_db(db, &mut cluster, &mut found).map_err(|why| format!("{} {why}", db.display()))?;
+        read_members_and_applied_index(db, &mut cluster, &mut found)
+            .map_err(|why| format!("{} {why}", db.display()))?;
         if segments.is_empty() {
             return Err(format!(
                 "{} has no WAL. If etcd keeps its WAL in another directory, set --wal-dir",
@@ -138,9 +143,9 @@ impl RestoredCluster {
              {STOP_CLEANLY_ADVICE}"
             )
         })?;
-        if found.has_all_writes() {
+        if found.db_has_all_acked_writes() {
             Ok(cluster)
-        } else if found.is_sole_member() || found.members.is_empty() {
+        } else if found.is_single_member_cluster() || found.members.is_empty() {
             let EtcdDirectory { applied, last, .. } = found;
             Err(format!(
                 "the etcd member's db file may lack writes: its db has applied entry {applied}, and its WAL ends \

@@ -6,12 +6,14 @@
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
 use super::messages::{self, KeyValue, KeyWithoutValue, decode};
-use super::users::{check_users, read_users_and_roles};
+use super::users::{check_users_are_restorable, read_users_and_roles};
 use super::{COMPACTION_REVISION_KEYS, ChangeCounters, EXTRA_STATE_BUCKET, ExtraState};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{Preamble, Writer};
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
-use paxos_model::mvcc::{Account, Footprint, LeaseId, Record, Request, RequestLimits, Restore, Revision, RevisionJump};
+use paxos_model::mvcc::{
+    Account, LeaseId, MemoryFootprint, Record, Request, RequestLimits, Restore, Revision, RevisionJump,
+};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -48,7 +50,7 @@ pub struct SnapshotMeasurements {
     /// overhead of database pages.
     pub disk_bytes: u64,
     /// The memory that the restored records need, as the memory quota counts it.
-    pub footprint: Footprint,
+    pub footprint: MemoryFootprint,
 }
 
 /// The location of one key's latest record in the snapshot, and the key's version in the HTTP API.
@@ -170,7 +172,7 @@ impl Snapshot {
         } else {
             (preamble.accounts, preamble.roles) = read_users_and_roles(&file)?;
         }
-        check_users(&preamble.accounts, &preamble.roles, preamble.enforced)?;
+        check_users_are_restorable(&preamble.accounts, &preamble.roles, preamble.enforced)?;
         Ok(Snapshot { file, preamble, leases, applied, has_extra_state, sort_memory_bytes_max: SORT_MEMORY_BYTES_MAX })
     }
 
@@ -226,7 +228,7 @@ impl Snapshot {
             measure.stored_bytes += record.size() as u64;
             measure.disk_bytes += paxos_runtime::storage::bytes_on_disk(record.key.len() + record.value.len()).end();
             if record.exists() {
-                measure.footprint.add_record(record);
+                measure.footprint.add_memory_of_record(record);
             }
         })?;
         Ok(SnapshotMeasurements { digest: read_big_endian_u64(&sum.0.finalize())?, ..measure })

@@ -24,7 +24,7 @@ mod wal;
 pub use crate::service::backup::bbolt::MAGIC;
 pub(crate) use export::Export;
 pub use import::{Snapshot, SnapshotMeasurements};
-pub use users::check_users;
+pub use users::check_users_are_restorable;
 pub use wal::{RestoredCluster, RestoredMember, wal_files};
 
 use crate::service::backup::format::format2::{RolesLine, User};

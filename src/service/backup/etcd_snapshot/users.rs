@@ -115,7 +115,7 @@ fn names_of_invalid_users_and_roles(all: &Roles) -> Vec<String> {
 
 /// Fails unless an empty store accepts these users. Users are restored last, so without this early
 /// check a refusal would leave the restore unfinished.
-pub fn check_users(accounts: &[Account], roles: &Roles, enforced: bool) -> Result<(), String> {
+pub fn check_users_are_restorable(accounts: &[Account], roles: &Roles, enforced: bool) -> Result<(), String> {
     restore_users_into_empty_store(accounts.to_vec(), roles.clone(), enforced).map_err(|error| {
         match (&names_of_invalid_users_and_roles(roles)[..], error) {
             ([], Error::InvalidUser | Error::RequestTooLarge) => too_many_users_error(),

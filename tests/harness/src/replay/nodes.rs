@@ -120,7 +120,7 @@ impl Nodes {
         let now = self.began;
         let id = Id::from(step.node);
         let node = &mut self.nodes[step.node];
-        node.driver.set_mode(self.mode);
+        node.driver.set_protocol_mode(self.mode);
         let mut own: Vec<Msg> = node.driver.own().cloned().collect();
         match &step.input {
             Input::Start => {

@@ -381,7 +381,7 @@ impl SimulationRun {
         let snapshot_before = running.driver.status().snapshot;
         let installed = running.drain(now);
         running.driver.run_timers(now);
-        let job = running.driver.next_job(now);
+        let job = running.driver.next_disk_job(now);
         if installed {
             self.event_log.count("snapshots installed");
         } else if running.driver.status().snapshot != snapshot_before {

@@ -53,7 +53,7 @@ const CLIENT_SENDER_ID: usize = u32::MAX as usize;
 /// done.
 const WAITING_MESSAGES_MAX: usize = 16 * 1024;
 /// How long a timer is postponed if firing it would save state that does not fit in the full store.
-const FULL_STORE_TIMER_DELAY: Duration = Duration::from_millis(500);
+const TIMER_DELAY_WHILE_STORE_FULL: Duration = Duration::from_millis(500);
 /// How long a timer is postponed if the node's [`Participation`] forbids handling that timer, for
 /// example because the node was excluded from the cluster. The delay is random, so that nodes do
 /// not retry at the same time.
@@ -80,7 +80,7 @@ pub struct Settings {
 /// 1. Deliver the messages that the node sent to itself ([`take_own`](Self::take_own)).
 /// 2. Deliver other inputs.
 /// 3. Fire the timers that have expired ([`run_timers`](Self::run_timers)).
-/// 4. Fetch the next job for the disk, such as a commit (`next_job`).
+/// 4. Fetch the next job for the disk, such as a commit (`next_disk_job`).
 pub struct ReplicaDriver<M: Hosted = Kv> {
     replica: Replica<M>,
     id: Id,
@@ -108,7 +108,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     unsaved: UnsavedDecisions,
     participation: Participation,
     /// Whether the applied state, or the summary of the replica that [`view`](Self::view) returns,
-    /// may have changed since the last call of [`ReplicaDriver::take_progress`].
+    /// may have changed since the last call of [`ReplicaDriver::take_state_changed_flag`].
     has_progressed: bool,
     /// The restrictions that the applied state puts on client requests, such as the maximum size of
     /// a command. This is the value that was last shared with the other threads.
@@ -314,7 +314,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Sets the replica's `mode`, which selects the protocol variant. Tests use this to reproduce a
     /// counterexample that the model checker found in that mode.
     #[doc(hidden)]
-    pub fn set_mode(&mut self, mode: Mode) {
+    pub fn set_protocol_mode(&mut self, mode: Mode) {
         self.replica = self.replica.clone().in_mode(mode);
     }
 
@@ -332,7 +332,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Sets the current memory pressure.
     #[doc(hidden)]
-    pub fn set_pressure(&mut self, pressure: Pressure) {
+    pub fn set_memory_pressure(&mut self, pressure: Pressure) {
         self.pressure = pressure;
     }
 
@@ -398,7 +398,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Returns whether the applied state, or the summary of the replica that [`view`](Self::view)
     /// returns, may have changed since the last call of this function.
-    pub(super) fn take_progress(&mut self) -> bool {
+    pub(super) fn take_state_changed_flag(&mut self) -> bool {
         if self.has_progressed {
             self.publish_request_constraints();
         }
@@ -530,7 +530,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         if !self.participation.takes_timer(timer, self.state().executor.applied) {
             self.timers.set(timer.clone(), NOT_PARTICIPATING_TIMER_DELAY, now);
         } else if !self.step(ReplicaInput::Timer(timer.clone()), now) {
-            self.timers.set(timer.clone(), FULL_STORE_TIMER_DELAY..FULL_STORE_TIMER_DELAY, now);
+            self.timers.set(timer.clone(), TIMER_DELAY_WHILE_STORE_FULL..TIMER_DELAY_WHILE_STORE_FULL, now);
         } else if *timer == Timer::Resend {
             self.tick_requests(now);
         }
@@ -543,7 +543,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// While the disk is busy, this returns `None` and releases nothing, because any pending
     /// message may depend on a commit that is still in progress.
     #[doc(hidden)]
-    pub fn next_job(&mut self, now: Instant) -> Option<Job<M>> {
+    pub fn next_disk_job(&mut self, now: Instant) -> Option<Job<M>> {
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
             flow.due_probes(state, now).into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
         }

@@ -8,7 +8,7 @@ use super::keepalive::Keepalive;
 use super::space_credit::SpaceCredit;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::node::flow::{Addressed, Links, SharedOutbound};
+use crate::node::flow::{AddressedMessages, Links, SharedOutbound};
 use crate::node::health::health_samples::HealthSamples;
 use crate::node::health::round_trips::RoundTripTracker;
 use crate::node::requests::pending_requests::{ClientAnswer, PendingRequests};
@@ -52,7 +52,7 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     /// Like [`Peers::send_with_report`], but takes the messages and their destinations in small
     /// vectors, which avoid heap allocation.
     #[doc(hidden)]
-    fn send_addressed(&self, messages: Addressed<M>, report: Report) {
+    fn send_addressed(&self, messages: AddressedMessages<M>, report: Report) {
         self.send_with_report(messages.into_iter().map(|(to, message)| (to.into_vec(), message)).collect(), report);
     }
 
@@ -116,7 +116,7 @@ impl<M: Hosted> OutputRouter<M> {
         }
     }
 
-    fn send(&self, messages: Addressed<M>) {
+    fn send(&self, messages: AddressedMessages<M>) {
         if !messages.is_empty() {
             let report = self.space_credit().report(self.memory);
             self.peers.send_addressed(messages, report);
@@ -165,7 +165,7 @@ impl<M: Hosted> OutputRouter<M> {
         let mut to_self = Vec::new();
         let mut answers = Vec::new();
         // Equal messages to several nodes are joined, so that they are encoded once.
-        let mut to_peers = Addressed::<M>::new();
+        let mut to_peers = AddressedMessages::<M>::new();
         for (dst, message) in messages.drain(..) {
             match message {
                 Message::Reply { number, outcome } => answers.push((number, ClientAnswer::Outcome(outcome))),

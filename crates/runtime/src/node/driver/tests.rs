@@ -43,7 +43,7 @@ fn a_value_is_written_or_refused_at_once_when_the_memory_runs_out() {
     let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 1 << 30 }, router.clone(), 1, now);
     driver.run_out(&Timer::Election, now);
     let [mut admitted, mut late] = [Pressure::Low, Pressure::Exhausted].map(|pressure| {
-        driver.set_pressure(pressure);
+        driver.set_memory_pressure(pressure);
         let puts = vec![Put { key: "k".into(), val: "v".into(), ver: None }];
         let request = Request::Write { session: None, act: Act::Apply(Command::Write { puts, atomic: false }) };
         let (number, answer) = router.clients().begin(&request, 1000, now).unwrap();

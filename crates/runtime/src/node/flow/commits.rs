@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 /// The longest time that a commit may plausibly take on a healthy disk, including a wait for a
 /// checkpoint and several syncs. A disk counts as hung if a commit exceeds this time by more than
-/// [`USUAL_COMMITS_UNTIL_HUNG`] times the usual commit duration.
+/// [`HANG_TIMEOUT_IN_COMMIT_TIMES`] times the usual commit duration.
 pub(super) const COMMIT_TIME_MAX: Duration = Duration::from_millis(2500);
-const USUAL_COMMITS_UNTIL_HUNG: u32 = 15;
+const HANG_TIMEOUT_IN_COMMIT_TIMES: u32 = 15;
 /// The lowest plausible disk bandwidth, in bytes per second. Any further time that a commit takes
 /// is attributed to latency.
 pub(super) const DISK_BANDWIDTH_MIN: u64 = 2 << 20;
@@ -18,11 +18,11 @@ pub(super) const DISK_BANDWIDTH_MIN: u64 = 2 << 20;
 const BANDWIDTH_AVERAGING_SECONDS: f64 = 10.0;
 /// The prior of the bandwidth estimate: 8 MB of imaginary writes at 80 MB/s. They are added to the
 /// measured writes, so that a few small commits barely change the estimate.
-const BANDWIDTH_ESTIMATE_PRIOR: WriteTotals = WriteTotals { bytes: 8e6, seconds: 0.1 };
+const BANDWIDTH_ESTIMATE_PRIOR: WrittenBytesAndTime = WrittenBytesAndTime { bytes: 8e6, seconds: 0.1 };
 
 /// An amount of written data, and the time that it took beyond the disk's latency.
 #[derive(Default)]
-struct WriteTotals {
+struct WrittenBytesAndTime {
     bytes: f64,
     seconds: f64,
 }
@@ -30,7 +30,7 @@ struct WriteTotals {
 /// Measures how long this node's disk commits take, and estimates the disk's latency and bandwidth
 /// from them.
 #[derive(Default)]
-pub(super) struct CommitStats {
+pub(super) struct DiskCommitStats {
     /// The number of completed commits.
     pub(super) completed: u64,
     pub(super) running_since: Option<Instant>,
@@ -51,18 +51,18 @@ pub(super) struct CommitStats {
     latency_bounds: Option<[Duration; 2]>,
     /// The total bytes and seconds of recent commits. Older commits lose weight with the time
     /// constant [`BANDWIDTH_AVERAGING_SECONDS`].
-    written: WriteTotals,
+    written: WrittenBytesAndTime,
     last_ended_at: Option<Instant>,
 }
 
-impl CommitStats {
+impl DiskCommitStats {
     /// Returns the usual duration of a commit: the shorter of the last two.
-    pub(super) fn usual_duration(&self) -> Duration {
+    pub(super) fn usual_commit_duration(&self) -> Duration {
         self.latest_durations[0].min(self.latest_durations[1])
     }
 
     pub(super) fn disk_hang_timeout(&self) -> Duration {
-        COMMIT_TIME_MAX + USUAL_COMMITS_UNTIL_HUNG * self.usual_duration()
+        COMMIT_TIME_MAX + HANG_TIMEOUT_IN_COMMIT_TIMES * self.usual_commit_duration()
     }
 
     pub(super) fn speed(&self) -> DiskSpeed {
@@ -105,7 +105,7 @@ impl CommitStats {
         // commit.
         let bytes = self.written.bytes / decay + self.running_bytes as f64;
         let seconds = self.written.seconds / decay + (time - self.latency).as_secs_f64();
-        self.written = WriteTotals { bytes, seconds: seconds.min(bytes / DISK_BANDWIDTH_MIN as f64) };
+        self.written = WrittenBytesAndTime { bytes, seconds: seconds.min(bytes / DISK_BANDWIDTH_MIN as f64) };
     }
 }
 
@@ -116,8 +116,8 @@ mod tests {
 
     /// Returns the estimated bandwidth in MiB/s after 20 repetitions of `round`, which gives each
     /// commit's size in KiB and its duration in milliseconds.
-    fn bandwidth_after(round: &[(usize, u64)]) -> u32 {
-        let mut commits = CommitStats::default();
+    fn bandwidth_after_commits(round: &[(usize, u64)]) -> u32 {
+        let mut commits = DiskCommitStats::default();
         let mut now = Instant::now();
         for (kib, ms) in round.repeat(20) {
             commits.waiting_bytes = kib << 10;
@@ -130,12 +130,12 @@ mod tests {
 
     #[test]
     fn a_checkpoint_lowers_the_bandwidth_whichever_commit_waits_for_it() {
-        assert_eq!(bandwidth_after(&[(64, 8), (8192, 2500)]), 3);
-        assert_eq!(bandwidth_after(&[(8192, 1000), (64, 1508)]), 3);
+        assert_eq!(bandwidth_after_commits(&[(64, 8), (8192, 2500)]), 3);
+        assert_eq!(bandwidth_after_commits(&[(8192, 1000), (64, 1508)]), 3);
     }
 
     #[test]
     fn stalls_between_small_commits_say_little_about_the_bandwidth() {
-        assert!(bandwidth_after(&[(1, 1), (1, 2000)]) > 60);
+        assert!(bandwidth_after_commits(&[(1, 1), (1, 2000)]) > 60);
     }
 }

@@ -1,7 +1,7 @@
 //! The measured state of the network links and the disk at one moment, and the time estimates that
 //! flow control derives from it.
 
-use super::commits::{COMMIT_TIME_MAX, CommitStats, DISK_BANDWIDTH_MIN};
+use super::commits::{COMMIT_TIME_MAX, DISK_BANDWIDTH_MIN, DiskCommitStats};
 use super::links::{Link, time_since};
 use crate::memory::Gauge;
 use paxos_model::replica::Options;
@@ -27,7 +27,7 @@ pub(crate) struct LinkAndDiskConditions {
     pub(super) memory: Gauge,
     pub(super) now: Instant,
     pub(super) links: BTreeMap<Id, Link>,
-    pub(super) commits: CommitStats,
+    pub(super) commits: DiskCommitStats,
 }
 
 impl LinkAndDiskConditions {
@@ -49,7 +49,7 @@ impl LinkAndDiskConditions {
         let own = || {
             let peak = self.commits.peak.filter(|(_, until)| self.now < *until).map(|(time, _)| time);
             let running = (!self.is_disk_hung()).then(|| self.running_commit_time());
-            self.commits.usual_duration().max(peak.max(running).unwrap_or_default())
+            self.commits.usual_commit_duration().max(peak.max(running).unwrap_or_default())
         };
         self.link(node).probe().map_or_else(own, |probe| probe.load.sync.get()).min(COMMIT_TIME_MAX)
     }

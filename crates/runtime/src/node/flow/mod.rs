@@ -21,7 +21,7 @@ mod route;
 
 pub(super) use admission::UNMEASURED_LINK_BUDGET_BYTES;
 pub use links::Links;
-pub use outbound::Addressed;
+pub use outbound::AddressedMessages;
 pub(super) use outbound::SharedOutbound;
 
 use super::Timeouts;

@@ -40,7 +40,7 @@ const FORWARDED_REQUEST_RECENCY_WINDOW: Duration = Duration::from_secs(1);
 
 type Receivers = SmallVec<[Id; 4]>;
 /// Messages, each with its receivers. The messages for one request fit without a heap allocation.
-pub type Addressed<M> = SmallVec<[(Receivers, MessageOf<M>); 2]>;
+pub type AddressedMessages<M> = SmallVec<[(Receivers, MessageOf<M>); 2]>;
 
 /// The flow control state for one peer: which proposals, log or snapshot chunks, and promise are in
 /// flight to it.
@@ -48,14 +48,14 @@ pub type Addressed<M> = SmallVec<[(Receivers, MessageOf<M>); 2]>;
 struct PeerProgress<M: Hosted> {
     replication: ProposalTracker,
     transfer: CatchUpTransfer<M>,
-    promise: Option<SentPromise>,
+    promise: Option<PromiseResendState>,
     /// Whether the link was disconnected or congested at the last tick.
     is_blocked: bool,
     /// When the peer last forwarded a write.
     forwarded_write_at: Option<Instant>,
     /// When the peer last forwarded a write or a read.
     forwarded_at: Option<Instant>,
-    lag: Option<LeaderLag>,
+    lag: Option<LaggingLeaderTracker>,
     /// The last heartbeat, or acknowledgement of a heartbeat, that the replica addressed to the
     /// peer. The tuple holds the message's ballot, the message, and when it was passed on for
     /// sending.
@@ -68,7 +68,7 @@ struct PeerProgress<M: Hosted> {
 /// Tracks a leader that knows of fewer decided slots than this node. Usually such a leader already
 /// has the missing entries, and will soon receive the votes that decide them. So this node sends
 /// the decided entries only if the leader makes no progress.
-struct LeaderLag {
+struct LaggingLeaderTracker {
     decided: Slot,
     retry: ResendTimer,
     is_due: bool,
@@ -76,7 +76,7 @@ struct LeaderLag {
 
 /// Tracks a promise sent to a candidate. The candidate repeats its prepare on each tick, but the
 /// promise may be large, so it is repeated only when a retry is due.
-struct SentPromise {
+struct PromiseResendState {
     ballot: Ballot,
     bytes: usize,
     retry: ResendTimer,
@@ -195,7 +195,7 @@ impl<M: Hosted> Outbound<M> {
                 let lag = &mut self.peers.entry(src).or_default().lag;
                 let retry = ResendTimer::new(src, conditions);
                 lag.take_if(|lag| lag.decided != *decided);
-                if !lag.get_or_insert(LeaderLag { decided: *decided, retry, is_due: false }).is_due {
+                if !lag.get_or_insert(LaggingLeaderTracker { decided: *decided, retry, is_due: false }).is_due {
                     return Some(Window::default());
                 }
                 (*decided, None)
@@ -247,7 +247,7 @@ impl<M: Hosted> Outbound<M> {
                 promise => {
                     let bytes = sizes::message_memory::<M>(message);
                     let retry = ResendTimer::new(dst, conditions);
-                    *promise = Some(SentPromise { ballot: *ballot, bytes, retry, is_due: false });
+                    *promise = Some(PromiseResendState { ballot: *ballot, bytes, retry, is_due: false });
                 }
             },
             // A follower fetches from only one node: the node that is sending it a snapshot, or
@@ -263,7 +263,7 @@ impl<M: Hosted> Outbound<M> {
 
     /// Returns those of `messages` that are to be sent at `now`, preceded by any heartbeat that was
     /// held back earlier.
-    pub(crate) fn release(&mut self, messages: Addressed<M>, now: Instant) -> Addressed<M> {
+    pub(crate) fn release(&mut self, messages: AddressedMessages<M>, now: Instant) -> AddressedMessages<M> {
         for (to, message) in &messages {
             if let Message::Heartbeat { ballot, .. } | Message::HeartbeatAck { ballot, .. } = *message {
                 to.iter().for_each(|it| {
@@ -271,22 +271,29 @@ impl<M: Hosted> Outbound<M> {
                 });
             }
         }
-        self.pace(messages, now)
+        self.thin_out_heartbeats_and_acks(messages, now)
     }
 
     /// Returns the heartbeats and acknowledgements to repeat while the node is busy with long work
     /// (see `keepalive.rs`). For each peer that is the last such message, if its age is within
     /// `ages`.
-    pub(crate) fn keepalives_to_resend(&mut self, ages: Range<Duration>, now: Instant) -> Addressed<M> {
+    pub(crate) fn keepalives_to_resend(&mut self, ages: Range<Duration>, now: Instant) -> AddressedMessages<M> {
         let last = self.peers.iter().filter_map(|(peer, it)| Some((*peer, it.last_heartbeat_or_ack.as_ref()?)));
         let due = last.filter(|(_, (.., at))| ages.contains(&(now - *at)));
-        self.pace(due.map(|(peer, (_, message, _))| (smallvec![peer], message.clone())).collect(), now)
+        self.thin_out_heartbeats_and_acks(
+            due.map(|(peer, (_, message, _))| (smallvec![peer], message.clone())).collect(),
+            now,
+        )
     }
 
     /// Reduces the number of heartbeats and acknowledgements. The leader sends a heartbeat after
     /// each decision. While proposals follow each other closely, that heartbeat is held back to be
     /// sent with the next proposal. An acknowledgement that duplicates a recent one is dropped.
-    fn pace(&mut self, mut messages: Addressed<M>, now: Instant) -> Addressed<M> {
+    fn thin_out_heartbeats_and_acks(
+        &mut self,
+        mut messages: AddressedMessages<M>,
+        now: Instant,
+    ) -> AddressedMessages<M> {
         let Some(ack_pause) = self.ack_pause else { return messages };
         let mut may_wait = false;
         messages.retain_mut(|(to, message)| {

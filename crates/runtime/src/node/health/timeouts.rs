@@ -10,7 +10,7 @@ pub(crate) const ASSUMED_BANDWIDTH: u64 = 1_250_000;
 /// The time allowed for a request, as a number of rounds. A round is one network round trip plus
 /// one disk sync. A write sent to a follower takes five steps, and each step may wait for two
 /// syncs.
-const ROUNDS_PER_REQUEST: u32 = 10;
+const REQUEST_TIMEOUT_IN_ROUNDS: u32 = 10;
 /// The number of concurrent writes that a node allows for each second that a consensus round
 /// ([`Timeouts::round`]) takes. A write takes up to five rounds, so this allows 10,000 writes per
 /// second. The resulting limit is clamped between `WRITES_IN_FLIGHT_MIN` and
@@ -60,7 +60,7 @@ impl Timeouts {
     pub fn request(&self, bytes: usize) -> Duration {
         // The transfer time counts twice, because a value travels to the leader, and from there to
         // the followers.
-        ROUNDS_PER_REQUEST * self.round + self.backlog + 2 * transfer_time(bytes, self.bandwidth)
+        REQUEST_TIMEOUT_IN_ROUNDS * self.round + self.backlog + 2 * transfer_time(bytes, self.bandwidth)
     }
 
     /// Returns the extra time to grant a request whose default deadline has just expired, or `None`

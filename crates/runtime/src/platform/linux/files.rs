@@ -32,7 +32,7 @@ const NETWORK_FILE_SYSTEMS: [(u32, &str); 17] = [
 const FUSE_MAGIC: u32 = 0x6573_5546;
 /// The FUSE file system types that keep their data in files or disks of this host. Any other FUSE
 /// type may be a network file system.
-const LOCAL_FUSE_TYPES: [&str; 6] =
+const LOCAL_FUSE_FILE_SYSTEMS: [&str; 6] =
     ["fuseblk", "fuse.fuse-overlayfs", "fuse.mergerfs", "fuse.bindfs", "fuse.gocryptfs", "fuse.encfs"];
 /// The `statfs` magic numbers of the copy-on-write file systems Btrfs and bcachefs.
 const COPY_ON_WRITE_MAGICS: [u32; 2] = [0x9123_683E, 0xCA45_1A4E];
@@ -54,7 +54,7 @@ pub(crate) fn network_file_system(path: &Path) -> Option<String> {
     if magic == FUSE_MAGIC {
         let device = fs::metadata(path).ok()?.dev();
         let kind = file_system_type(&fs::read_to_string("/proc/self/mountinfo").ok()?, device);
-        return kind.filter(|kind| !LOCAL_FUSE_TYPES.contains(&kind.as_str()));
+        return kind.filter(|kind| !LOCAL_FUSE_FILE_SYSTEMS.contains(&kind.as_str()));
     }
     NETWORK_FILE_SYSTEMS.iter().find(|(known, _)| *known == magic).map(|(_, name)| (*name).to_owned())
 }
@@ -68,7 +68,7 @@ fn file_system_type(mountinfo: &str, device: u64) -> Option<String> {
 
 /// Allocates disk blocks for `bytes` bytes from the offset `at`, and extends the file if it is
 /// shorter. Fails with `OPNOTSUPP` if the file system cannot do that.
-pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> rustix::io::Result<()> {
+pub(crate) fn allocate_disk_blocks(file: &File, at: u64, bytes: u64) -> rustix::io::Result<()> {
     rustix::fs::fallocate(file, FallocateFlags::empty(), at, bytes)
 }
 

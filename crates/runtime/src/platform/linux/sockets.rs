@@ -20,7 +20,7 @@ pub fn limit_unsent_bytes(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
 }
 
 /// Parses the address of a Unix socket: a path, or `@` and the name of an abstract socket.
-pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
+pub fn parse_unix_socket_address(name: &OsStr) -> io::Result<SocketAddr> {
     match name.as_encoded_bytes().strip_prefix(b"@") {
         Some(name) => SocketAddr::from_abstract_name(name),
         None => SocketAddr::from_pathname(name),

@@ -28,7 +28,7 @@ pub(crate) fn network_file_system(path: &Path) -> Option<String> {
 
 /// Allocates disk blocks only for the part of the range that is beyond the end of the file. This
 /// does not use rustix's `fallocate`, which would truncate a file that is longer than the range.
-pub(crate) fn allocate(file: &File, at: u64, bytes: u64) -> rustix::io::Result<()> {
+pub(crate) fn allocate_disk_blocks(file: &File, at: u64, bytes: u64) -> rustix::io::Result<()> {
     let missing = (at + bytes) as i64 - rustix::fs::fstat(file)?.st_size;
     if missing <= 0 {
         return Ok(());

@@ -38,7 +38,7 @@ pub fn limit_unsent_bytes(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
 }
 
 /// Returns the address of the Unix socket at a path. macOS has no abstract sockets.
-pub fn unix_address(name: &OsStr) -> io::Result<SocketAddr> {
+pub fn parse_unix_socket_address(name: &OsStr) -> io::Result<SocketAddr> {
     SocketAddr::from_pathname(name)
 }
 

@@ -31,7 +31,7 @@ pub(super) const FILE: &str = "journal";
 /// need free space to overwrite a block.
 pub(super) const BYTES: usize = Limits::PRODUCTION.linear;
 pub(super) const SECTOR_BYTES: usize = Limits::PRODUCTION.sector;
-pub(super) const SECTORS: usize = BYTES / SECTOR_BYTES;
+pub(super) const SECTOR_COUNT: usize = BYTES / SECTOR_BYTES;
 /// The extra capacity, beyond the size of its log entries, of the buffer in which a record is
 /// encoded. With it, most records need no reallocation.
 const RECORD_OVERHEAD_BYTES: usize = 8 << 10;
@@ -45,7 +45,7 @@ pub(super) fn journal_format_for(format: u32) -> Format {
     }
 }
 
-pub(super) fn sector_codec_of(store: StoreId) -> SectorCodec {
+pub(super) fn sector_codec_for_store(store: StoreId) -> SectorCodec {
     SectorCodec { store: store.0, bytes: SECTOR_BYTES }
 }
 
@@ -127,8 +127,9 @@ pub(super) fn records(
         return Ok(Vec::new());
     }
     let bytes = read(path)?;
-    let scan = Scan::from_file(&bytes, sector_codec_of(identity.store), start, journal_format_for(identity.format))
-        .map_err(|why| damaged_journal_error(path, &why))?;
+    let scan =
+        Scan::from_file(&bytes, sector_codec_for_store(identity.store), start, journal_format_for(identity.format))
+            .map_err(|why| damaged_journal_error(path, &why))?;
     if !has_writer {
         scan.check_remaining_sectors().map_err(|why| damaged_journal_error(path, &why))?;
     }

@@ -5,7 +5,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::map::MAP_SIZE_FACTOR;
+use super::map::MAP_SIZE_PER_STORE_LIMIT;
 use crate::storage::STORE_MIB_MAX;
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -23,7 +23,7 @@ const TREE_HEADER_BYTES: usize = 48;
 /// The next field is the transaction number.
 pub(crate) const LAST_PAGE_FIELD_OFFSET: usize = 120;
 /// The size in bytes of the memory map for the largest configurable store.
-const MAP_BYTES_MAX: u64 = ((MAP_SIZE_FACTOR * STORE_MIB_MAX) << 20) as u64;
+const MAP_BYTES_MAX: u64 = ((MAP_SIZE_PER_STORE_LIMIT * STORE_MIB_MAX) << 20) as u64;
 
 /// The root page number of an empty tree.
 pub(crate) const NO_PAGE: u64 = u64::MAX;

@@ -26,7 +26,7 @@ use std::path::Path;
 /// rewrite the whole state. Free pages may also be too scattered to hold a large record. With the
 /// extra space, a store at its limit can still save promises, the number of decided slots, and the
 /// snapshot that lets it truncate its log.
-pub(crate) const MAP_SIZE_FACTOR: usize = 4;
+pub(crate) const MAP_SIZE_PER_STORE_LIMIT: usize = 4;
 const MAP_BYTES_MIN: usize = 2 << 20;
 /// The maximum number of tables (named databases) that LMDB may open. It is more than any version
 /// of the disk format uses.
@@ -44,17 +44,17 @@ pub(crate) fn environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<W
 
 /// Like [`environment`], but returns LMDB's error unchanged.
 pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<WithoutTls>> {
-    open_environment_with(path, bytes_max, !is_on_copy_on_write_file_system(path))
+    open_lmdb_environment(path, bytes_max, !is_on_copy_on_write_file_system(path))
 }
 
 /// Opens the store in `path` for reading, and changes no file. The caller's lock on the directory
 /// keeps writers out.
 pub(crate) fn open_environment_under_lock(path: &Path, _lock: &Lock) -> Result<Env<WithoutTls>, OpenError> {
-    open_environment_with(path, None, false).map_err(|error| OpenError::from_lmdb(path, error))
+    open_lmdb_environment(path, None, false).map_err(|error| OpenError::from_lmdb(path, error))
 }
 
 #[allow(unsafe_code, reason = "LMDB maps its file, and the lock ensures that no other process changes it")]
-fn open_environment_with(
+fn open_lmdb_environment(
     path: &Path,
     bytes_max: Option<usize>,
     has_reader_table: bool,
@@ -68,7 +68,7 @@ fn open_environment_with(
             // then still be larger than the file, so that deletes can be committed.
             let file = fs::metadata(path.join(FILE)).map_or(0, |file| file.len() as usize);
             let bytes_max = bytes_max.max(file / 2);
-            options.map_size((MAP_SIZE_FACTOR * bytes_max).max(MAP_BYTES_MIN).next_multiple_of(MAP_BYTES_MIN));
+            options.map_size((MAP_SIZE_PER_STORE_LIMIT * bytes_max).max(MAP_BYTES_MIN).next_multiple_of(MAP_BYTES_MIN));
         }
         None => flags |= EnvFlags::READ_ONLY,
     }
@@ -147,7 +147,7 @@ pub(crate) fn allocate_reader_table(path: &Path) -> io::Result<()> {
             file.write_all_at(&[0; PAGE_BYTES], at)?;
         }
     }
-    match platform::allocate(&file, 0, READER_TABLE_BYTES as u64) {
+    match platform::allocate_disk_blocks(&file, 0, READER_TABLE_BYTES as u64) {
         Err(Errno::OPNOTSUPP) if file.metadata()?.len() < READER_TABLE_BYTES as u64 => {
             file.write_all_at(&[0; READER_TABLE_BYTES], 0)
         }

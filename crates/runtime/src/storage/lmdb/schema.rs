@@ -83,7 +83,7 @@ struct JournalStartRecord {
     base: u64,
     record: u32,
     sector: usize,
-    /// The size of the journal in sectors. `None` stands for the initial size, `journal::SECTORS`.
+    /// The size of the journal in sectors. `None` stands for the initial size, `journal::SECTOR_COUNT`.
     sectors: Option<usize>,
 }
 
@@ -91,10 +91,10 @@ struct JournalStartRecord {
 /// `transaction`. `record` is the `journal` record of the `meta` table, which formats before 7
 /// lack.
 pub(crate) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
-    let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTORS)) };
+    let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTOR_COUNT)) };
     let JournalStartRecord { base, record, sector, sectors } = decode(JOURNAL_START_KEY, record)
         .map_err(|why| format!("the record of the journal's start position cannot be decoded: {why}"))?;
-    Ok(Start { base, record, sector, sectors: sectors.unwrap_or(journal::SECTORS) })
+    Ok(Start { base, record, sector, sectors: sectors.unwrap_or(journal::SECTOR_COUNT) })
 }
 
 /// Returns the names of all LMDB tables that exist in the disk format `format`, sorted bytewise.

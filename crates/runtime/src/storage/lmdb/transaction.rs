@@ -139,7 +139,9 @@ impl<M: Hosted> Transaction<M> {
         }
         let is_ring = journal::journal_format_for(format) >= Format::Ring;
         let journal = match journal {
-            JournalRetention::Empty(sectors) => Start::after(number, if is_ring { sectors } else { journal::SECTORS }),
+            JournalRetention::Empty(sectors) => {
+                Start::after(number, if is_ring { sectors } else { journal::SECTOR_COUNT })
+            }
             JournalRetention::From(start) => start,
         };
         if is_ring {

@@ -45,7 +45,7 @@ pub(crate) fn upgrade<M: Hosted>(
         let loaded = tables.read::<M>(&txn, &mut |_| Ok(())).map_err(damaged)?;
         let (stored, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
         let before = stored.map(Arc::new);
-        let records = journal::records(path, identity, Start::after(newest, journal::SECTORS), false)?;
+        let records = journal::records(path, identity, Start::after(newest, journal::SECTOR_COUNT), false)?;
         if let Some(value) = journal::replay(path, before.clone(), &records)? {
             let before = before.unwrap_or_default();
             tables.write(&mut txn, &before, uses_second_pair.unwrap_or_default(), &value).map_err(failed)?;

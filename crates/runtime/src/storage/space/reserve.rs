@@ -82,14 +82,14 @@ pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
     if before >= wanted || free_bytes(path) < 4 * wanted {
         return Ok(before >= wanted);
     }
-    match platform::allocate(&file, before, wanted - before) {
+    match platform::allocate_disk_blocks(&file, before, wanted - before) {
         Ok(()) => Ok(true),
         Err(_) => file.set_len(before).map(|()| false),
     }
 }
 
 fn allocate_and_fill(file: &mut fs::File) -> io::Result<()> {
-    let written = match platform::allocate(file, 0, BYTES as u64) {
+    let written = match platform::allocate_disk_blocks(file, 0, BYTES as u64) {
         Err(Errno::OPNOTSUPP) => BYTES,
         allocated => allocated.map(|()| RESERVE_PREFILLED_BYTES)?,
     };

@@ -63,7 +63,7 @@ fn damage_to_the_journal_is_found() {
     fs::remove_file(fixture.path().join(journal::FILE)).unwrap();
     assert!(assert_refused(&fixture, "removed").contains("missing"));
     let mut with_unused_sectors_damaged = intact;
-    (live + 1..journal::SECTORS)
+    (live + 1..journal::SECTOR_COUNT)
         .for_each(|sector| with_unused_sectors_damaged[sector * SECTOR_BYTES + sector % SECTOR_BYTES] ^= 1);
     fs::write(fixture.path().join(journal::FILE), &with_unused_sectors_damaged).unwrap();
     fixture.reopen();

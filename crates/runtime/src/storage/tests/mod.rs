@@ -78,7 +78,7 @@ impl Store for LmdbStore {
     }
 
     fn commit(&mut self, value: &Stored) -> Result<(), CommitError> {
-        self.commit_with_space_class(SpaceClass::Values, value, super::journal::SECTORS)
+        self.commit_with_space_class(SpaceClass::Values, value, super::journal::SECTOR_COUNT)
             .map_err(|fault| super::SaveError::from_fault(Path::new("store"), fault).into())
     }
 

@@ -15,7 +15,7 @@ use crate::tls::{MaybeTlsStream, describe_io_error};
 use crate::wire::codec::Seal;
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read, write};
-use paxos_model::identity::lineage::descends_from;
+use paxos_model::identity::lineage::is_derived_cluster_name;
 use paxos_model::identity::repair::Request;
 use paxos_model::identity::{Contact, Greeting, History, Identity, Participation, Refusal};
 use stateright::actor::Id;
@@ -214,7 +214,7 @@ async fn perform_handshake(
         // this answer shows that it must not bootstrap the old cluster again. A node that has data
         // keeps voting and serving, because a recovery drill beside the real cluster would give the
         // same answer.
-        if !peer.predecessors.is_empty() && descends_from(&peer.hello.cluster, true, &book.me.cluster) {
+        if !peer.predecessors.is_empty() && is_derived_cluster_name(&peer.hello.cluster, true, &book.me.cluster) {
             pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
                 identity.overhear(&peer.greeting(), view)
             });

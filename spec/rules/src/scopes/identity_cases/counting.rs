@@ -150,7 +150,7 @@ fn late_initial_member(tables: &Tables<'_>, peers: usize) {
         tables.expect(
             &given_answers,
             "what a late initial member concludes",
-            JoinAnswer::combine(&Vec::from_iter(answers)),
+            JoinAnswer::combine_member_answers(&Vec::from_iter(answers)),
             wanted,
         );
     }

@@ -237,7 +237,8 @@ fn join_answers(tables: &Tables<'_>) {
     let open = |node: usize| JoinAnswer::Open(node.into(), 7);
     let taken = |node: usize| JoinAnswer::Taken(node.into());
     let first = || unmet(0, 7, &[0, 1]);
-    let t = tables.table("what a new node concludes from all answers", |c| JoinAnswer::combine(&c.join_answers));
+    let t = tables
+        .table("what a new node concludes from all answers", |c| JoinAnswer::combine_member_answers(&c.join_answers));
     for (name, answers, result) in [
         ("no member knows it", vec![JoinAnswer::Unknown], JoinAnswer::Unknown),
         ("one member knows that it was added", vec![JoinAnswer::Unknown, open(3)], open(3)),

@@ -3,8 +3,8 @@
 
 use super::Tables;
 use paxos_model::identity::lineage::{
-    CLUSTER_NAME_MAX, are_different_restores, descends_from, have_common_ancestor_cluster, is_usable_as_cluster_name,
-    recovered_cluster_name, restored_cluster_name,
+    CLUSTER_NAME_MAX, are_mismatched_restore_names, have_common_ancestor_cluster, is_derived_cluster_name,
+    is_usable_as_cluster_name, recovered_cluster_name, restored_cluster_name,
 };
 
 #[derive(Debug)]
@@ -35,7 +35,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
     for one in &all {
         let is_derived = one.snapshot.is_some() || one.recoveries > 0;
         tables.expect(one, "whether its name can be a token", is_usable_as_cluster_name(&one.name), !is_derived);
-        let unproven = descends_from(&one.name, false, one.token);
+        let unproven = is_derived_cluster_name(&one.name, false, one.token);
         tables.expect(one, "whether it descends without predecessors", unproven, one.snapshot.is_some());
         for other in &all {
             let pair = &(one, other);
@@ -50,10 +50,10 @@ pub(super) fn cases(tables: &Tables<'_>) {
             tables.expect(
                 pair,
                 "whether they are two restores",
-                are_different_restores(&one.name, &other.name),
+                are_mismatched_restore_names(&one.name, &other.name),
                 differ,
             );
-            let descends = descends_from(&one.name, true, other.token);
+            let descends = is_derived_cluster_name(&one.name, true, other.token);
             tables.expect(
                 pair,
                 "whether the first descends from the other's token",
@@ -65,7 +65,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
     for token in (1..=CLUSTER_NAME_MAX).map(|bytes| "t".repeat(bytes)).chain(["é".repeat(32)]) {
         tables.expect(&token, "whether it can be a token", is_usable_as_cluster_name(&token), token.len() <= 38);
         for one in family(&token, &[1, 2, 20]) {
-            let is_kept = one.name.len() <= CLUSTER_NAME_MAX && descends_from(&one.name, true, &token);
+            let is_kept = one.name.len() <= CLUSTER_NAME_MAX && is_derived_cluster_name(&one.name, true, &token);
             tables.expect(&one, "whether its name fits, and shows its token", is_kept, true);
         }
     }
@@ -81,6 +81,6 @@ pub(super) fn cases(tables: &Tables<'_>) {
         (recovered_cluster_name(&long, 1), alike),
         (restored_cluster_name("prod", 1), restored_cluster_name("prod", 2)),
     ] {
-        tables.expect(&(&name, &first), "whether it descends", descends_from(&name, true, &first), false);
+        tables.expect(&(&name, &first), "whether it descends", is_derived_cluster_name(&name, true, &first), false);
     }
 }

@@ -3,7 +3,7 @@
 
 use super::{Check, Commands, Found, Step};
 use crate::collections::VecMap;
-use paxos_model::mvcc::Barriers;
+use paxos_model::mvcc::ReadBarrierQueue;
 use paxos_rules_core::ensure;
 
 const READS: u8 = 4;
@@ -33,7 +33,7 @@ impl Step for Event {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct ReadingNode {
-    barriers: Barriers<u8>,
+    barriers: ReadBarrierQueue<u8>,
     writes: u8,
     reads: u8,
     /// For each waiting read, the number of writes that were answered before it arrived.
@@ -86,7 +86,7 @@ impl ReadingNode {
                 );
                 let is_idle = !self.is_due && self.under_way.is_empty();
                 ensure!(
-                    !is_idle || self.barriers == Barriers::default(),
+                    !is_idle || self.barriers == ReadBarrierQueue::default(),
                     "state remains after all barriers have ended"
                 );
             }

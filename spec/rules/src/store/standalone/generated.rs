@@ -128,7 +128,7 @@ fn directories() -> Check {
             let last = indexes[2];
             let it = EtcdDirectory { own: 2, members: members.clone(), applied, last_write, last };
             ensure!(
-                it.has_all_writes() == (members == [2] && indexes.is_sorted()),
+                it.db_has_all_acked_writes() == (members == [2] && indexes.is_sorted()),
                 "`has_all_writes` is wrong for {it:?}"
             );
         }

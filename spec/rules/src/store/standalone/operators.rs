@@ -6,8 +6,8 @@ use super::search::{Distances, Search};
 use super::{Case, Check, Found, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, Footprint, HistoryRetention, Label, Maintenance,
-    MemberLabelKind, Mvcc, Reply, Request, RequestLimits, Retention, Txn,
+    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, HistoryRetention, Label, Maintenance,
+    MemberLabelKind, MemoryFootprint, Mvcc, Reply, Request, RequestLimits, Retention, Txn,
 };
 use paxos_rules_core::same;
 
@@ -123,8 +123,8 @@ fn quotas() -> Check {
     let mut store = raised();
     let key = "k".repeat(99);
     store.apply(&txn([put(&key, "value")]));
-    let mut footprint = Footprint::default();
-    footprint.add_record(&store.get(&key.as_str().into()));
+    let mut footprint = MemoryFootprint::default();
+    footprint.add_memory_of_record(&store.get(&key.as_str().into()));
     let [counted, stored] = [footprint, store.footprint()].map(|it| (it.data, it.deletion));
     same!(counted, stored, "the memory of the only record");
     // In MiB. The limit of the history is given without and with a retention.
@@ -135,11 +135,11 @@ fn quotas() -> Check {
         (300, 500, 1024, [396, 928, 224, 224]),
         (600, 900, 1024, [0, 1628, 32, 32]),
     ] {
-        let it = Footprint { data: data << 20, deletion: deletion << 20 };
+        let it = MemoryFootprint { data: data << 20, deletion: deletion << 20 };
         let quota = quota << 20;
         let found = [
             it.data_memory_max(quota),
-            it.quota_needed(),
+            it.required_memory_quota(),
             it.history_memory_max(quota, false),
             it.history_memory_max(quota, true),
         ];
@@ -147,7 +147,7 @@ fn quotas() -> Check {
     }
 
     for sizes in crate::scopes::sequences::lists(&[0, 64, 128, 300, 512, 700, 1024].map(|mib: u64| mib << 20), 3) {
-        let it = Footprint { data: sizes[0], deletion: sizes[1] };
+        let it = MemoryFootprint { data: sizes[0], deletion: sizes[1] };
         let quota = sizes[2];
         let [plain, retained] = [false, true].map(|has_retention| it.history_memory_max(quota, has_retention));
         let left = quota.saturating_sub(it.data + it.deletion).max(quota / 32);

@@ -23,7 +23,7 @@ fn quotas(mut store: Mvcc) -> Check {
     store.apply(&txn([put("a", "x")]));
     store.raise_level(NEWEST_LEVEL);
     same!(store.current_keys_disk_bytes(), 2 + 56 + 128, "the bytes of the present keys");
-    let full = store.footprint().quota_needed();
+    let full = store.footprint().required_memory_quota();
     let choices = [None, Some(1), Some(full), Some(full + 2), Some(1 << 40)];
     for voters in 1..=5 {
         let mut members = Configuration::of_voters(voters);
@@ -47,7 +47,7 @@ fn quotas(mut store: Mvcc) -> Check {
 /// The last of the `declared` quotas is the learner's.
 fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Option<u64>]) -> Check {
     let learner = declared.len() - 1;
-    let full = state.machine.footprint().quota_needed();
+    let full = state.machine.footprint().required_memory_quota();
     let own = |node: usize| declared[node].unwrap_or(u64::MAX);
     let above = |quota| (0..learner).filter(move |node| own(*node) > quota);
     let quorum_exceeds = |quota| members.is_quorum(&above(quota).map(Into::into).collect());

@@ -111,7 +111,7 @@ impl Process {
             self.driver.take_request(write, now);
         }
         self.driver.run_timers(now);
-        if let Some(job) = self.driver.next_job(now) {
+        if let Some(job) = self.driver.next_disk_job(now) {
             self.job = Some((synced, job));
         }
         if self.next_keepalive <= time {

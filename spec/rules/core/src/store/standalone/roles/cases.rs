@@ -111,7 +111,7 @@ fn wals() -> Check {
     let by_state = [((2, 2), 2), ((1, 1), 2), ((1, 2), 0)].map(|(state, at)| is_taken((1, 2, true), state, at));
     same!([by_entry, by_state], [[false; 3]; 2], "which of those are taken that etcd has written itself");
     let moves_in = |members: &[u64], applied| {
-        EtcdDirectory { own: 7, members: members.to_vec(), applied, last_write: 4, last: 5 }.has_all_writes()
+        EtcdDirectory { own: 7, members: members.to_vec(), applied, last_write: 4, last: 5 }.db_has_all_acked_writes()
     };
     same!([3, 4, 5, 6].map(|applied| moves_in(&[7], applied)), [false, true, true, false], "which `db` moves in");
     same!([moves_in(&[], 5), moves_in(&[8], 5), moves_in(&[7, 8], 5)], [false; 3], "which other members move in");
@@ -141,10 +141,13 @@ fn concurrent_restores() -> Check {
         let mut next = [0, 0];
         for turn in (0..8).map(|bit| (turns >> bit & 1) as usize) {
             let has_ended = next.contains(&4);
-            let is_open = machine.check_seeding_begun(&Caller::Anonymous).is_ok();
+            let is_open = machine.check_initial_restore_begun(&Caller::Anonymous).is_ok();
             ensure!(is_open || !has_ended, "clients are kept from the restored store");
             ensure!(is_open || next == [0, 0], "a founder holds back what the store itself can judge");
-            ensure!(machine.check_seeding_begun(&Caller::InitialMember).is_ok(), "a founder is kept from the store");
+            ensure!(
+                machine.check_initial_restore_begun(&Caller::InitialMember).is_ok(),
+                "a founder is kept from the store"
+            );
             if is_open {
                 machine.apply(&txn([put("k", "v")]));
             }
