@@ -24,7 +24,7 @@ use std::time::Duration;
 use tokio::net::TcpListener;
 
 /// The address to which `kv` connects by default.
-const DEFAULT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 4000);
+const DEFAULT_CLIENT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 4000);
 
 /// The address at which the nodes listen for clients: the value of `--listen`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl ListenAddress {
     /// instead. A port that the user has chosen is never replaced, since it may be a container's
     /// published port.
     async fn bind(self, index: usize) -> Result<TcpListener, String> {
-        let port = if index == 0 { self.port.unwrap_or(DEFAULT_ADDRESS.port()) } else { 0 };
+        let port = if index == 0 { self.port.unwrap_or(DEFAULT_CLIENT_ADDRESS.port()) } else { 0 };
         let address = SocketAddr::new(self.host, port);
         let bound = match TcpListener::bind(address).await {
             Err(error) if error.kind() == io::ErrorKind::AddrInUse && self.port.is_none() => {
@@ -173,7 +173,7 @@ impl DevCluster {
                 output::log().push(&text);
             }
         };
-        let default_port = DEFAULT_ADDRESS.port();
+        let default_port = DEFAULT_CLIENT_ADDRESS.port();
         if self.listen.port.is_none() && first.port() != default_port {
             warn(format!(
                 "Port {default_port} is in use, so node 0 has port {}, and `kv` needs --endpoint.",
@@ -202,7 +202,7 @@ impl DevCluster {
         }
         log.push(&format!(r#"Write a first key: curl {url}/kvstore/hello -X PUT -d '{{"val": "world"}}'"#));
         let endpoint =
-            if first == DEFAULT_ADDRESS { String::new() } else { format!(" --endpoint {}", shell_quote(&url)) };
+            if first == DEFAULT_CLIENT_ADDRESS { String::new() } else { format!(" --endpoint {}", shell_quote(&url)) };
         // If the `kv` binary is installed under another name, such as `paxos-kv`, `log.push`
         // substitutes that name in this hint.
         log.push(&format!("Read it with `kv get hello{endpoint}`."));

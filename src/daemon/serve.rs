@@ -1,7 +1,7 @@
 //! Runs a configured node until a signal stops it, and restarts it after a repair or a shortage of
 //! memory.
 
-use super::directory::{self, StartCheck, origin};
+use super::directory::{self, StartPreflightFuture, origin};
 use super::output::print_line;
 use super::signals::SignalHandler;
 use super::started_with::LastStartOptions;
@@ -235,7 +235,7 @@ pub async fn run_node_with_signals(
             // Wait until the memory limit is higher than it was when loading the store failed. The
             // limit may have been lowered during loading, so compare with the lower of its values
             // before and after.
-            let raised = config.memory.wait_for_limit_above(memory_limit.min(config.memory.system_limit()));
+            let raised = config.memory.wait_until_limit_exceeds(memory_limit.min(config.memory.system_limit()));
             if run_until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
                 return Ok(());
             }
@@ -282,7 +282,7 @@ pub fn check_start_preconditions(
     local_node: LocalNode,
     overrides: SafetyOverrides,
     binds: bool,
-) -> StartCheck<'_> {
+) -> StartPreflightFuture<'_> {
     Box::pin(async move {
         let NodeConfig { data, rpc, .. } = &config.nodes[local_node.index()];
         fit_connections_to_file_limit(&mut config.clone(), 1)?;

@@ -1,7 +1,7 @@
 //! The one place where the service depends on the cluster's feature level.
 //!
 //! The service is written for the newest level. Every permission check, request and read passes
-//! through the [`LevelGate`]. While this node is below level 2, [`LevelGate::try_legacy`] forwards
+//! through the [`LevelGate`]. While this node is below level 2, [`LevelGate::try_with_legacy_commands`] forwards
 //! the operation to [`Legacy`], which executes it with the commands of levels 0 and 1, or refuses
 //! it. The other functions in this module handle the features that old levels lack: levels 0 and 1
 //! have no revisions, and level 0 has no replicated settings.
@@ -9,7 +9,7 @@
 //! # Requests that race with an upgrade
 //!
 //! The cluster may already be at a higher level than this node has applied. The state machine then
-//! ignores the legacy command, and [`LevelGate::try_legacy`] lets the request continue in the
+//! ignores the legacy command, and [`LevelGate::try_with_legacy_commands`] lets the request continue in the
 //! newest form. The request is therefore executed only once, in one of the two forms.
 
 use super::auth::Authorizer;
@@ -66,18 +66,18 @@ impl LevelGate {
 
     /// Whether this node has applied the upgrade to feature level 2, which introduced revisions.
     /// Other nodes may have applied the upgrade even if this returns false.
-    fn has_revisions(&self) -> bool {
+    fn has_applied_level_2(&self) -> bool {
         self.node.status().borrow().level >= mvcc::LEVEL
     }
 
     /// Executes an operation with the commands of feature levels 0 and 1, by calling the closure
     /// `form`. Returns `None` if nothing was executed because the cluster has reached level 2. The
     /// caller then has to execute the operation with the commands of the newest level.
-    async fn try_legacy<'a, T>(
+    async fn try_with_legacy_commands<'a, T>(
         &'a self,
         form: impl FnOnce(&'a Legacy) -> BoxFuture<'a, LegacyResult<T>>,
     ) -> Result<Option<T>, Error> {
-        if self.has_revisions() {
+        if self.has_applied_level_2() {
             return Ok(None);
         }
         match form(&self.legacy).await {
@@ -99,8 +99,9 @@ impl LevelGate {
             return Ok(());
         }
         let record = self.auth.published_permissions(context).await?;
-        let confirmed =
-            self.try_legacy(|legacy| legacy.confirmed_permissions(context, &record, consistency).boxed()).await?;
+        let confirmed = self
+            .try_with_legacy_commands(|legacy| legacy.confirmed_permissions(context, &record, consistency).boxed())
+            .await?;
         match confirmed {
             Some(record) => self.auth.check_caller(context, &record, check),
             None => self.auth.check_caller_or_catch_up(context, &record, consistency, check).await,
@@ -121,7 +122,7 @@ impl LevelGate {
     /// Checks the caller's permissions early, for a request that the state machine will authorize
     /// again when it executes the request. Permissions for leases are checked only partly here,
     /// because they depend on the keys that are attached to the lease.
-    pub(crate) async fn preauthorize(
+    pub(crate) async fn check_permissions_early(
         &self,
         context: &Context<'_>,
         consistency: Consistency,
@@ -152,7 +153,9 @@ impl LevelGate {
         key: Option<&IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
         self.check_session_origin(context).await?;
-        if let Some(returned) = self.try_legacy(|legacy| legacy.submit(context, &request, key).boxed()).await? {
+        if let Some(returned) =
+            self.try_with_legacy_commands(|legacy| legacy.submit(context, &request, key).boxed()).await?
+        {
             return Ok(returned);
         }
         // The request may be the retry of a write that was executed before the upgrade to feature
@@ -176,7 +179,7 @@ impl LevelGate {
         mut next_id: impl FnMut() -> LeaseId,
     ) -> Result<Arc<Returned>, Error> {
         self.check_session_origin(context).await?;
-        self.require_revisions(context).await?;
+        self.require_feature_level_2(context).await?;
         // The stored idempotency key includes a checksum of the request. Compute the checksum with
         // the lease ID set to 0, so that a retry has the same checksum even though it picks another
         // lease ID, or none.
@@ -186,7 +189,7 @@ impl LevelGate {
             let (returned, is_from_other_attempt) =
                 self.propose(&context, Request::Grant { id: next_id(), ttl }, key).await?;
             if is_from_other_attempt || returned.result != Err(mvcc::Error::LeaseExists) {
-                return into_result(returned);
+                return fail_if_reply_is_error(returned);
             }
             // The lease ID is in use. Retry with another ID outside the session, because the
             // session would only return the cached `LeaseExists` error.
@@ -203,7 +206,7 @@ impl LevelGate {
         key: Option<&IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
         let idempotency_key = key.map(|key| key.to_stored_key(context, &request)).transpose()?;
-        into_result(self.propose(context, request, idempotency_key).await?.0)
+        fail_if_reply_is_error(self.propose(context, request, idempotency_key).await?.0)
     }
 
     /// Proposes `request` and waits for it to be applied. Returns the reply, and whether the
@@ -270,7 +273,9 @@ impl LevelGate {
         read: Read,
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, Slot), Error> {
-        if let Some(answer) = self.try_legacy(|legacy| legacy.query(context, &read, consistency).boxed()).await? {
+        if let Some(answer) =
+            self.try_with_legacy_commands(|legacy| legacy.query(context, &read, consistency).boxed()).await?
+        {
             return Ok(answer);
         }
         let state = self.node.confirmed_state(context, consistency).await?;
@@ -280,14 +285,14 @@ impl LevelGate {
 
     /// Refuses an operation that needs revisions if the cluster is below feature level 2, which
     /// introduced them.
-    pub(crate) async fn require_revisions(&self, context: &Context<'_>) -> Result<(), Error> {
-        self.try_legacy(|legacy| legacy.fail_as_unsupported::<()>(context).boxed()).await.map(drop)
+    pub(crate) async fn require_feature_level_2(&self, context: &Context<'_>) -> Result<(), Error> {
+        self.try_with_legacy_commands(|legacy| legacy.fail_as_unsupported::<()>(context).boxed()).await.map(drop)
     }
 
     /// Refuses a restore request with `count` entries if the cluster is at feature level 0 or 1,
     /// and `count` exceeds the number of entries that those levels allow in one request.
     pub(crate) async fn check_restore_entry_count(&self, context: &Context<'_>, count: usize) -> Result<(), Error> {
-        self.try_legacy(|legacy| legacy.check_restore_entry_count(context, count).boxed()).await.map(drop)
+        self.try_with_legacy_commands(|legacy| legacy.check_restore_entry_count(context, count).boxed()).await.map(drop)
     }
 
     /// Changes the user table for an authorized caller.
@@ -296,7 +301,9 @@ impl LevelGate {
         context: &Context<'_>,
         change: UserChange,
     ) -> Result<UserChangeResult, Error> {
-        if let Some(changed) = self.try_legacy(|legacy| legacy.change_users(context, &change).boxed()).await? {
+        if let Some(changed) =
+            self.try_with_legacy_commands(|legacy| legacy.change_users(context, &change).boxed()).await?
+        {
             return Ok(changed);
         }
         let request = Request::Users { change, takes_certificates: self.node.deployment.takes_certificates };
@@ -307,18 +314,21 @@ impl LevelGate {
     /// feature level above 0 and returns false; the caller should then call this method again. An
     /// error tells the operator what to do.
     pub(crate) async fn ensure_level_supports_users(&self) -> Result<bool, Error> {
-        Ok(self.try_legacy(|legacy| legacy.try_raise_feature_level_from_0().boxed()).await?.unwrap_or(true))
+        Ok(self
+            .try_with_legacy_commands(|legacy| legacy.try_raise_feature_level_from_0().boxed())
+            .await?
+            .unwrap_or(true))
     }
 
     /// Adds the user of `token` as an administrator. Does nothing if the cluster has already
     /// applied this token before.
     pub(crate) async fn add_first_token(&self, token: FirstToken) -> Result<(), Error> {
         let deadline = self.node.deadline_after(INTERNAL_OPERATION_TIMEOUT);
-        if self.try_legacy(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
+        if self.try_with_legacy_commands(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
             return Ok(());
         }
         match self.node.act(deadline, None, Act::Apply(Maintenance::FirstToken(token).into())).await? {
-            Done::Applied(Reply::Returned(returned)) => into_result(returned).map(drop),
+            Done::Applied(Reply::Returned(returned)) => fail_if_reply_is_error(returned).map(drop),
             other => Err(Error::unexpected(&other)),
         }
     }
@@ -326,7 +336,7 @@ impl LevelGate {
     /// Returns the applied state, or `None` below feature level 2, where the store has no
     /// revisions.
     pub(crate) async fn state_with_revisions(&self, deadline: Instant) -> Result<Option<State>, Error> {
-        OptionFuture::from(self.has_revisions().then(|| self.node.applied_state(deadline, 0))).await.transpose()
+        OptionFuture::from(self.has_applied_level_2().then(|| self.node.applied_state(deadline, 0))).await.transpose()
     }
 
     /// Returns the settings in effect. `in_log` holds the replicated settings. It is `None` at
@@ -386,18 +396,22 @@ impl LevelGate {
 }
 
 /// Returns `returned` if its result is `Ok`, and otherwise its error.
-fn into_result(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
+fn fail_if_reply_is_error(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     match &returned.result {
         Ok(_) => Ok(returned),
         Err(error) => Err(error.clone().into()),
     }
 }
 
-/// Converts the reply to a read into a `Result`, like [`into_result`], but reports the error
+/// Converts the reply to a read into a `Result`, like [`fail_if_reply_is_error`], but reports the error
 /// `LevelTooLow` as a restart of the replica. The caller has already seen feature level 2 or
 /// higher, so a lower level can only mean that the replica has since restarted from an older state.
 pub(crate) fn into_read_result(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
-    if returned.result == Err(mvcc::Error::LevelTooLow) { Err(Error::restarted()) } else { into_result(returned) }
+    if returned.result == Err(mvcc::Error::LevelTooLow) {
+        Err(Error::restarted())
+    } else {
+        fail_if_reply_is_error(returned)
+    }
 }
 
 /// Returns the store's revision as given in `returned`, or `None` if the reply comes from feature
@@ -420,7 +434,7 @@ pub(crate) fn cluster_id_in_state(state: &State) -> Option<u64> {
 
 /// Returns the current revision of `store`, or `None` below feature level 2, where a store has no
 /// revisions.
-pub(crate) fn revision_of(store: &Mvcc) -> Option<Revision> {
+pub(crate) fn store_revision_if_supported(store: &Mvcc) -> Option<Revision> {
     store.released().is_none().then(|| store.revision())
 }
 
@@ -446,7 +460,7 @@ pub(crate) fn fits_backup_format_1(store: &Mvcc) -> bool {
 /// Unwraps the replicated settings `in_log`. Fails at feature level 0, which has no replicated
 /// settings. `what` is the beginning of the error message: a phrase that says what becomes possible
 /// after an upgrade to level 1.
-pub(crate) fn require_settings(in_log: Option<Arc<Settings>>, what: &str) -> Result<Arc<Settings>, Error> {
+pub(crate) fn require_replicated_settings(in_log: Option<Arc<Settings>>, what: &str) -> Result<Arc<Settings>, Error> {
     let why = || format!("{what} once the feature level is {LEVEL}: run `kv upgrade finish`");
     in_log.ok_or_else(|| Rejection::LevelTooLow.because(why()))
 }

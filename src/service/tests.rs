@@ -151,7 +151,7 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
             service.users.set_user(&context(&admin), "guest", Some(vec![]), TokenAction::New).await.expect("a user");
         for level in 1..=mvcc::LEVEL {
             raise_level(&service, level).await;
-            assert_eq!(service.gate.require_revisions(&context(&admin)).await.is_ok(), level == mvcc::LEVEL);
+            assert_eq!(service.gate.require_feature_level_2(&context(&admin)).await.is_ok(), level == mvcc::LEVEL);
             for (credentials, expected) in [
                 (Credentials::None, Rejection::NoCredentials),
                 (Credentials::Token("wrong".into()), Rejection::UnknownCaller),
@@ -270,7 +270,7 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
             service
                 .backups
                 .local
-                .until_allowed_with_clock(&|| uptime, deadline)
+                .wait_until_allowed_using_clock(&|| uptime, deadline)
                 .await
                 .map_err(|error| error.to_string())
         };
@@ -284,5 +284,5 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
 async fn a_node_that_has_caught_up_allows_a_local_backup_at_once() {
     let (service, _stop) = service_of(Link::from(start()));
     let deadline = Instant::now() + Duration::from_secs(60);
-    service.backups.local.until_allowed_with_clock(&|| Duration::ZERO, deadline).await.unwrap();
+    service.backups.local.wait_until_allowed_using_clock(&|| Duration::ZERO, deadline).await.unwrap();
 }

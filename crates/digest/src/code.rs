@@ -46,7 +46,7 @@ enum TrailingComma {
 /// Appends `tokens` to `code`, without doc comments and layout. `tokens` is a whole file, or the
 /// contents of a pair of brackets. `commas` says whether to keep a trailing comma.
 fn append_code(tokens: TokenStream, commas: TrailingComma, code: &mut String) {
-    let tokens = without_docs(tokens.into_iter().collect());
+    let tokens = strip_doc_attributes(tokens.into_iter().collect());
     let is_kept = |index: usize| commas != TrailingComma::Layout || !is_trailing_comma(&tokens, index);
     let tokens: Vec<&TokenTree> =
         (0..tokens.len()).filter(|index| is_kept(*index)).map(|index| &tokens[index]).collect();
@@ -60,12 +60,12 @@ fn append_code(tokens: TokenStream, commas: TrailingComma, code: &mut String) {
                     Delimiter::None => ("", ""),
                 };
                 *code += open;
-                append_code(group.stream(), trailing_comma_in(group, &tokens[..index], commas), code);
+                append_code(group.stream(), classify_trailing_comma(group, &tokens[..index], commas), code);
                 *code += close;
             }
             token => *code += &token.to_string(),
         }
-        if !forms_operator(token, tokens.get(index + 1).copied()) {
+        if !are_parts_of_one_operator(token, tokens.get(index + 1).copied()) {
             code.push(' ');
         }
     }
@@ -73,7 +73,7 @@ fn append_code(tokens: TokenStream, commas: TrailingComma, code: &mut String) {
 
 /// Removes the attributes `#[doc = "…"]` and `#![doc = "…"]` from `tokens`. This removes doc
 /// comments too, because the lexer turns them into these attributes.
-fn without_docs(tokens: Vec<TokenTree>) -> Vec<TokenTree> {
+fn strip_doc_attributes(tokens: Vec<TokenTree>) -> Vec<TokenTree> {
     let is_doc = |token: &TokenTree| match token {
         TokenTree::Group(group) if group.delimiter() == Delimiter::Bracket => {
             let inner: Vec<TokenTree> = group.stream().into_iter().collect();
@@ -104,7 +104,7 @@ fn is_trailing_comma(tokens: &[TokenTree], index: usize) -> bool {
 
 /// Decides whether a trailing comma in `group` is layout or code. `before` holds the tokens that
 /// precede the group, and `enclosing` is the decision for the enclosing group.
-fn trailing_comma_in(group: &Group, before: &[&TokenTree], enclosing: TrailingComma) -> TrailingComma {
+fn classify_trailing_comma(group: &Group, before: &[&TokenTree], enclosing: TrailingComma) -> TrailingComma {
     let is_definition = matches!(before, [.., TokenTree::Ident(word), _, TokenTree::Ident(_)] if word == "macro_rules");
     if enclosing == TrailingComma::SignificantAtAnyDepth || is_definition {
         return TrailingComma::SignificantAtAnyDepth;
@@ -133,7 +133,7 @@ fn is_tuple_of_one(group: &Group, before: Option<&TokenTree>) -> bool {
 }
 
 /// Returns whether `token` and `next` are parts of one operator.
-fn forms_operator(token: &TokenTree, next: Option<&TokenTree>) -> bool {
+fn are_parts_of_one_operator(token: &TokenTree, next: Option<&TokenTree>) -> bool {
     match (token, next) {
         (TokenTree::Punct(first), Some(TokenTree::Punct(second))) => {
             let pair = [first.as_char(), second.as_char()];

@@ -1,7 +1,7 @@
 //! The [`Handle`] through which an application writes to, reads from and subscribes to an embedded
 //! node. `members.rs` and `backup.rs` have the handle's other methods.
 
-use crate::session::into_reply;
+use crate::session::write_outcome_into_reply;
 use crate::shared::{Answer, ProcessLocal, Query, SharedMachine, SizedCommand};
 use crate::{Error, Health, NodeState, Session};
 use paxos_model::replica::message::{Act, Outcome, Request};
@@ -53,7 +53,7 @@ impl<M: Hosted> Handle<M> {
     pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
         // This write has no session, so the cluster would apply a repeated attempt twice. Retry
         // only after a refusal, never after an unknown outcome.
-        into_reply::<M>(
+        write_outcome_into_reply::<M>(
             self.submit_with_retries(
                 Request::Write { session: None, act: self.prepare_command(command).await? },
                 |_| false,

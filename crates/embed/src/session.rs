@@ -13,7 +13,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 /// The pause before a request is sent again.
-const RETRY_PAUSE: Duration = Duration::from_millis(20);
+const REQUEST_RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// How long a request is retried while the store is full, since a compaction may free space. The
 /// node extends this time if it has measured slow disks or links.
 const STORE_FULL_TIMEOUT: Duration = Duration::from_secs(1);
@@ -99,12 +99,12 @@ impl<M: Hosted> Handle<M> {
                 ),
             };
             may_have_executed |= uncertainty.is_some();
-            let gives_up =
-                uncertainty.is_some_and(|reason| !may_repeat(reason)) || Instant::now() + RETRY_PAUSE >= deadline;
+            let gives_up = uncertainty.is_some_and(|reason| !may_repeat(reason))
+                || Instant::now() + REQUEST_RETRY_PAUSE >= deadline;
             if gives_up {
                 return Err(if may_have_executed { Error::Unknown(why.into()) } else { Error::NotDone(why.into()) });
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(REQUEST_RETRY_PAUSE).await;
         }
     }
 }
@@ -185,7 +185,7 @@ impl<M: Hosted> Session<M> {
         let outcome = self.handle.submit_with_retries(request, may_repeat).await;
         self.last_used = Instant::now();
         self.needs_reopening = !matches!(outcome, Ok(_) | Err(Error::NotDone(_)));
-        into_reply::<M>(outcome?).inspect(|_| self.next_sequence += 1)
+        write_outcome_into_reply::<M>(outcome?).inspect(|_| self.next_sequence += 1)
     }
 
     /// Asks the cluster to forget the session, which would otherwise expire after a while.
@@ -204,7 +204,7 @@ impl<M: Hosted> Drop for Session<M> {
     }
 }
 
-pub(crate) fn into_reply<M: Hosted>(outcome: OutcomeOf<SharedMachine<M>>) -> Result<M::Reply, Error> {
+pub(crate) fn write_outcome_into_reply<M: Hosted>(outcome: OutcomeOf<SharedMachine<M>>) -> Result<M::Reply, Error> {
     match outcome {
         Outcome::Done(Done::Applied(reply)) => Ok(reply),
         other => Err(Error::Unknown(format!("unexpected outcome of a write: {other:?}"))),

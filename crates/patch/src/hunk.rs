@@ -34,7 +34,7 @@ impl Hunk {
         is_rust_file: bool,
         shift: isize,
     ) -> Result<Option<HunkMatch>, String> {
-        let mut places = self.find_matches_requiring(text, 0, |_| true);
+        let mut places = self.find_matches_of_required_lines(text, 0, |_| true);
         if places.is_empty() && is_rust_file {
             places = self.find_matches(text, 0);
         }
@@ -50,13 +50,13 @@ impl Hunk {
     /// Finds all places where the hunk fits in the Rust source `text`. Ignores comments, and up to
     /// `fuzz` context lines at each end of the hunk.
     pub(super) fn find_matches(&self, text: &str, fuzz: usize) -> Vec<HunkMatch> {
-        self.find_matches_requiring(text, fuzz, is_code)
+        self.find_matches_of_required_lines(text, fuzz, is_code_line)
     }
 
     /// Finds all places where the hunk matches `text`. Of its context lines and removed lines, only
     /// those for which `is_required` returns true must be found. Up to `fuzz` context lines at each
     /// end are ignored.
-    fn find_matches_requiring(&self, text: &str, fuzz: usize, is_required: fn(&str) -> bool) -> Vec<HunkMatch> {
+    fn find_matches_of_required_lines(&self, text: &str, fuzz: usize, is_required: fn(&str) -> bool) -> Vec<HunkMatch> {
         let lines: Vec<&str> = text.lines().collect();
         let old: Vec<&str> = self.old_lines().map(|(_, line)| line).collect();
         let wanted = self.required_lines(fuzz, is_required);
@@ -100,7 +100,7 @@ impl Hunk {
     }
 
     /// Returns `text` with the hunk applied at `place`.
-    pub(super) fn apply_at(&self, text: &str, place: &HunkMatch) -> String {
+    pub(super) fn apply_at_match(&self, text: &str, place: &HunkMatch) -> String {
         let lines: Vec<&str> = text.lines().collect();
         let mut removed = vec![false; lines.len()];
         for (index, (kind, line)) in self.old_lines().enumerate() {
@@ -108,8 +108,8 @@ impl Hunk {
                 removed[partner.clone()].fill(true);
                 // If the hunk removes the comment above this line, remove the comment that is there
                 // now, even if it has been reworded since the patch was written.
-                if is_code(line) && self.removes_comment_above(index) {
-                    let above = (0..partner.start).rev().take_while(|line| is_comment(lines[*line]));
+                if is_code_line(line) && self.removes_comment_above(index) {
+                    let above = (0..partner.start).rev().take_while(|line| is_comment_line(lines[*line]));
                     above.for_each(|line| removed[line] = true);
                 }
             }
@@ -142,7 +142,7 @@ impl Hunk {
     /// counts the hunk's context lines and removed lines.
     fn removes_comment_above(&self, index: usize) -> bool {
         let above = index.checked_sub(1).and_then(|above| self.old_lines().nth(above));
-        above.is_some_and(|(kind, line)| kind == LineKind::Removed && is_comment(line))
+        above.is_some_and(|(kind, line)| kind == LineKind::Removed && is_comment_line(line))
     }
 }
 
@@ -169,11 +169,11 @@ impl HunkMatch {
 }
 
 /// Returns whether a line of Rust is neither blank nor a comment.
-fn is_code(line: &str) -> bool {
-    !line.trim().is_empty() && !is_comment(line)
+fn is_code_line(line: &str) -> bool {
+    !line.trim().is_empty() && !is_comment_line(line)
 }
 
-fn is_comment(line: &str) -> bool {
+fn is_comment_line(line: &str) -> bool {
     line.trim_start().starts_with("//")
 }
 
@@ -210,14 +210,14 @@ fn find_comments(old: &[&str], lines: &[&str], matched_lines: &mut [Option<Range
     let find = |index: usize, line: usize| (lines[line].trim() == old[index].trim()).then_some(line..line + 1);
     for index in 1..old.len() {
         if let (None, Some(above)) = (&matched_lines[index], matched_lines[..index].iter().flatten().next_back()) {
-            let mut between = (above.end..lines.len()).take_while(|line| !is_code(lines[*line]));
+            let mut between = (above.end..lines.len()).take_while(|line| !is_code_line(lines[*line]));
             matched_lines[index] = between.find_map(|line| find(index, line));
         }
     }
     // For comments above the first line of code, search upwards.
     for index in (0..old.len()).rev() {
         if let (None, Some(below)) = (&matched_lines[index], matched_lines[index..].iter().flatten().next()) {
-            let mut between = (0..below.start).rev().take_while(|line| !is_code(lines[*line]));
+            let mut between = (0..below.start).rev().take_while(|line| !is_code_line(lines[*line]));
             matched_lines[index] = between.find_map(|line| find(index, line));
         }
     }

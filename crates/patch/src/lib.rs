@@ -148,7 +148,7 @@ impl PatchedSources<'_> {
             if matched_file == file {
                 shift = place.shift;
             }
-            self.changed.insert(matched_file, hunk.apply_at(&text, &place));
+            self.changed.insert(matched_file, hunk.apply_at_match(&text, &place));
         }
         Ok(())
     }

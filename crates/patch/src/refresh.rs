@@ -91,14 +91,14 @@ fn changes_by_git_apply(patch: &str, root: &Path) -> Option<Vec<Change>> {
         let text = sources.text(&file).ok()?.unwrap_or_default();
         let mut lines: Vec<&str> = text.lines().collect();
         for hunk in &diff.hunks {
-            apply_exactly(hunk, &mut lines)?;
+            apply_hunk_without_fuzz(hunk, &mut lines)?;
         }
         sources.changed.insert(file, lines.iter().flat_map(|line| [*line, "\n"]).collect());
     }
     sources.changes().ok()
 }
 
-fn apply_exactly<'a>(hunk: &'a Hunk, lines: &mut Vec<&'a str>) -> Option<()> {
+fn apply_hunk_without_fuzz<'a>(hunk: &'a Hunk, lines: &mut Vec<&'a str>) -> Option<()> {
     let without = |other| hunk.lines.iter().filter(move |(kind, _)| *kind != other).map(|(_, line)| line.as_str());
     let old: Vec<&str> = without(LineKind::Added).collect();
     // Like git, require a hunk that begins at line 1 to match at the start of the file, and a hunk

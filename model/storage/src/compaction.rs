@@ -80,7 +80,7 @@ impl<S: StateMachine> Compaction<S> {
     /// `value`, the result keeps the stored snapshot. It also keeps an older stored snapshot if
     /// [`Self::with_advanced_snapshot`] will bring that up to date in steps. Log entries that the
     /// store has already dropped are left out.
-    pub(crate) fn state_to_store(
+    pub(crate) fn durable_state_to_write(
         &mut self,
         disk: &dyn Disk<S>,
         stored: &Stored<S>,
@@ -134,7 +134,7 @@ impl<S: StateMachine> Compaction<S> {
 
     /// Returns a copy of the durable state `value` with more of the log applied to its snapshot.
     /// `pace` decides how many entries are applied. Returns `None` if there is nothing to apply at
-    /// that pace. The caller must have passed `value` through [`Self::state_to_store`].
+    /// that pace. The caller must have passed `value` through [`Self::durable_state_to_write`].
     pub(crate) fn with_advanced_snapshot(&self, value: &Stored<S>, pace: SnapshotWriteMode) -> Option<Stored<S>> {
         match (pace, &self.gradual) {
             (SnapshotWriteMode::Compacting(bytes), _) => self.compacted(value, bytes),

@@ -171,7 +171,7 @@ impl<S: StateMachine> Storage<S> {
     /// has all decided entries moved from the log into the snapshot. The commit falls back to it
     /// when space runs out.
     pub fn smallest_commit(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
-        let next = self.state_to_store(disk, value);
+        let next = self.durable_state_to_write(disk, value);
         (disk.class(&self.committed.clone().unwrap_or_default(), &next), self.fully_compacted(&next).unwrap_or(next))
     }
 
@@ -249,7 +249,7 @@ impl<S: StateMachine> Storage<S> {
         if !disk.is_writing() {
             self.end_checkpoint(disk)?;
         }
-        let mut next = self.state_to_store(disk, value);
+        let mut next = self.durable_state_to_write(disk, value);
         if self.compaction.is_some() && self.can_checkpoint(disk) {
             next = self.early_snapshots.with_offered_snapshot(next);
         } else {
@@ -277,7 +277,7 @@ impl<S: StateMachine> Storage<S> {
             .and_then(|compaction| compaction.with_advanced_snapshot(&next, self.snapshot_pace(disk)));
         let mut written = self.write_to_database(disk, class, advanced.as_ref().unwrap_or(&next));
         if is_out_of_space(&written) && self.compact(disk)? {
-            next = self.state_to_store(disk, value);
+            next = self.durable_state_to_write(disk, value);
             written = self.write_to_database(disk, class, &next);
         }
         // Try again with all decided entries applied to the snapshot and dropped from the log. That
@@ -420,10 +420,10 @@ impl<S: StateMachine> Storage<S> {
 
     /// Returns the state to write to the disk when the replica saves `value`. With log compaction
     /// enabled, that state may have a different snapshot and a shorter log than `value`.
-    fn state_to_store(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> Stored<S> {
+    fn durable_state_to_write(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> Stored<S> {
         let snapshot_pace = self.snapshot_pace(disk);
         match (&mut self.compaction, &self.committed) {
-            (Some(compaction), Some(stored)) => compaction.state_to_store(disk, stored, value, snapshot_pace),
+            (Some(compaction), Some(stored)) => compaction.durable_state_to_write(disk, stored, value, snapshot_pace),
             _ => value.clone(),
         }
     }

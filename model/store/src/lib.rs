@@ -366,7 +366,8 @@ impl Mvcc {
     }
 
     fn answer_with_draft(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
-        let required = if self.users.are_enforced() { self.required_for_read(caller, read) } else { Vec::new() };
+        let required =
+            if self.users.are_enforced() { self.permissions_needed_for_read(caller, read) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_no_unfinished_restore());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
@@ -392,7 +393,8 @@ impl Mvcc {
         // permissions even while permissions are not enforced. The session caches them with the
         // reply, so that `may_show` can check them when the client retries.
         let needs_permissions = self.users.are_enforced() || *attempt != 0;
-        let required = if needs_permissions { self.required_for_request(caller, request) } else { Vec::new() };
+        let required =
+            if needs_permissions { self.permissions_needed_for_request(caller, request) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.check_initial_member_request(caller, request));
         let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
         let allowed = allowed.and_then(|()| self.check_allowed_during_restore(request));

@@ -3,7 +3,7 @@
 //! Each contender puts the key `NAME/LEASE`. The key that was created first holds the lock, and its
 //! `create_revision` is the fencing token. A contender runs
 //! [`join_queue_txn`], and then repeats [`read_predecessor_txn`] until [`status_from_response`]
-//! says that it has won. To give up, it runs [`withdraw_txn`].
+//! says that it has won. To give up, it runs [`stop_waiting_txn`].
 //!
 //! A client may retry with the same lease while an earlier call is still running or has already
 //! won. All these calls share one key.
@@ -32,7 +32,7 @@ pub fn contender_keys(name: &[u8]) -> KeyRange {
 }
 
 /// Builds a read of the key that holds the lock.
-pub fn holder_range(name: &[u8]) -> Range {
+pub fn read_lock_holder_range(name: &[u8]) -> Range {
     Range {
         limit: 1,
         sort_order: SortOrder::Ascend,
@@ -76,8 +76,11 @@ pub fn last_read_record(mut response: TxnResponse) -> Option<Record> {
 /// queue for the lock `name`. Each contender waits only for its predecessor, so releasing the lock
 /// wakes only one contender.
 pub fn read_predecessor_txn(name: &[u8], own: &Record) -> Txn {
-    let predecessor =
-        Range { max_create_revision: own.create_revision - 1, sort_order: SortOrder::Descend, ..holder_range(name) };
+    let predecessor = Range {
+        max_create_revision: own.create_revision - 1,
+        sort_order: SortOrder::Descend,
+        ..read_lock_holder_range(name)
+    };
     txn_if_equal(&own.key, Target::Create(own.create_revision), Operation::Range(predecessor.into()))
 }
 
@@ -97,7 +100,7 @@ pub fn status_from_response(own: &Record, response: TxnResponse) -> LockStatus {
 /// Retried lock requests with the same lease share that key, and one of them may still need it. So
 /// the transaction keeps the key if a later request has put it again, or if an earlier request may
 /// have acquired the lock with it.
-pub fn withdraw_txn(name: &[u8], own: &Record) -> Txn {
+pub fn stop_waiting_txn(name: &[u8], own: &Record) -> Txn {
     let operation = if own.version > 1 {
         let target = Target::Create(own.create_revision - 1);
         let is_first = Compare { keys: contender_keys(name), relation: Relation::Greater, target };

@@ -10,7 +10,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 /// The maximum length of a hash, in bytes. A bcrypt hash has 60.
-const HASH_BYTES_MAX: usize = 96;
+const PASSWORD_HASH_BYTES_MAX: usize = 96;
 
 /// The salted hash of a password. A leaked hash allows offline guessing, so logs, JSON and traces
 /// show only a checksum of the hash. The state machine compares only checksums, so it behaves the
@@ -28,7 +28,7 @@ impl PasswordHash {
         // password.
         let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
         let checksum = bytes.iter().fold(0xcbf2_9ce4_8422_2325, mix);
-        (bytes.len() <= HASH_BYTES_MAX).then(|| PasswordHash { checksum, bytes: bytes.into() })
+        (bytes.len() <= PASSWORD_HASH_BYTES_MAX).then(|| PasswordHash { checksum, bytes: bytes.into() })
     }
 
     /// Returns the secret bytes of the hash. They are empty if this value was deserialized from
@@ -43,7 +43,7 @@ impl PasswordHash {
 
     /// Returns an upper bound on the encoded size of an optional hash, in bytes.
     pub(super) fn size(hash: Option<&PasswordHash>) -> usize {
-        hash.map_or(1, |_| HASH_BYTES_MAX + 12)
+        hash.map_or(1, |_| PASSWORD_HASH_BYTES_MAX + 12)
     }
 }
 

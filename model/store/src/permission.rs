@@ -13,7 +13,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 /// The maximum length of a permission's prefix, in bytes.
-const PREFIX_BYTES_MAX: usize = 511;
+const PERMISSION_PREFIX_BYTES_MAX: usize = 511;
 
 /// The credentials that the sender of a request has presented. The store looks up the user when it
 /// applies the request.
@@ -86,7 +86,7 @@ impl Permission {
     /// contains it.
     pub(super) fn validate(&self) -> Result<(), Error> {
         match self {
-            Permission::Read(prefix) | Permission::Write(prefix) if prefix.len() > PREFIX_BYTES_MAX => {
+            Permission::Read(prefix) | Permission::Write(prefix) if prefix.len() > PERMISSION_PREFIX_BYTES_MAX => {
                 Err(Error::InvalidUser)
             }
             _ => Ok(()),
@@ -158,7 +158,7 @@ impl Users {
     }
 
     /// Whether `caller` is a user of etcd's API who has no permissions apart from its roles.
-    fn has_only_roles(&self, caller: &Caller) -> bool {
+    fn has_only_role_permissions(&self, caller: &Caller) -> bool {
         self.role_holder_for_caller(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())
     }
 
@@ -167,7 +167,7 @@ impl Users {
     /// even if its roles allow it to read all keys.
     #[doc(hidden)]
     pub fn authorize_hash(&self, caller: &Caller) -> Result<(), Error> {
-        self.authorize(caller, if self.has_only_roles(caller) { &Required::Admin } else { &Required::User })
+        self.authorize(caller, if self.has_only_role_permissions(caller) { &Required::Admin } else { &Required::User })
     }
 
     /// Fails if permissions are enforced and `caller` lacks the `required` one.
@@ -216,9 +216,9 @@ impl Mvcc {
     }
 
     /// Returns the permissions that `caller` needs for `read`.
-    pub(super) fn required_for_read(&self, caller: &Caller, read: &Read) -> Vec<Required> {
+    pub(super) fn permissions_needed_for_read(&self, caller: &Caller, read: &Read) -> Vec<Required> {
         let mut required = read.required();
-        if *read == Read::Leases && self.users.has_only_roles(caller) {
+        if *read == Read::Leases && self.users.has_only_role_permissions(caller) {
             required.extend(self.leases.keys().copied().map(Required::ReadLease));
         }
         required
@@ -228,7 +228,7 @@ impl Mvcc {
     /// that whoever may write a key may also read it, and that whoever may write all keys may also
     /// compact and restore. That holds for `write:` permissions, but not for etcd's roles. For a
     /// user with roles, this method therefore adds the missing requirements.
-    pub(super) fn required_for_request(&self, caller: &Caller, request: &Request) -> Vec<Required> {
+    pub(super) fn permissions_needed_for_request(&self, caller: &Caller, request: &Request) -> Vec<Required> {
         let mut required = request.required();
         let Some(user) =
             self.users.role_holder_for_caller(caller).and_then(|holder| self.users.find_user_by_name(&holder.name))
@@ -270,8 +270,8 @@ impl FromStr for Permission {
 
     fn from_str(text: &str) -> Result<Permission, String> {
         match text.split_once(':') {
-            Some(("read" | "write", prefix)) if prefix.len() > PREFIX_BYTES_MAX => {
-                Err(format!("the prefix in {text:?} is longer than the limit of {PREFIX_BYTES_MAX} bytes"))
+            Some(("read" | "write", prefix)) if prefix.len() > PERMISSION_PREFIX_BYTES_MAX => {
+                Err(format!("the prefix in {text:?} is longer than the limit of {PERMISSION_PREFIX_BYTES_MAX} bytes"))
             }
             Some(("read", prefix)) => Ok(Permission::Read(prefix.into())),
             Some(("write", prefix)) => Ok(Permission::Write(prefix.into())),

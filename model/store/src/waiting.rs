@@ -37,7 +37,11 @@ fn common_prefix(range: &KeyRange) -> Bytes {
 
 /// Applies `change` to the value of `key`, and removes the entry if the value becomes empty or
 /// zero.
-fn update_or_remove<K: Ord, V: Default + PartialEq>(map: &mut BTreeMap<K, V>, key: &K, change: impl FnOnce(&mut V)) {
+fn update_and_remove_if_empty<K: Ord, V: Default + PartialEq>(
+    map: &mut BTreeMap<K, V>,
+    key: &K,
+    change: impl FnOnce(&mut V),
+) {
     let Some(value) = map.get_mut(key) else { return };
     change(value);
     if *value == V::default() {
@@ -71,9 +75,9 @@ impl Waiting {
         let cursor = self.cursors.remove(&number)?;
         let keys = &cursor.keys;
         let prefix = common_prefix(&cursor.keys);
-        update_or_remove(&mut self.watches_per_prefix_length, &prefix.len(), |count| *count -= 1);
-        update_or_remove(&mut self.by_prefix, &prefix, |ranges| {
-            update_or_remove(ranges, keys, |numbers| _ = numbers.remove(&number))
+        update_and_remove_if_empty(&mut self.watches_per_prefix_length, &prefix.len(), |count| *count -= 1);
+        update_and_remove_if_empty(&mut self.by_prefix, &prefix, |ranges| {
+            update_and_remove_if_empty(ranges, keys, |numbers| _ = numbers.remove(&number))
         });
         Some(Cursor { next: cursor.next.max(self.checked_revision + 1), ..cursor })
     }

@@ -27,7 +27,7 @@ use std::borrow::Cow;
 pub const LINEARIZABLE: &str = "linearizable";
 /// The value that a read returns before the first write.
 const INITIAL_VALUE: char = '-';
-const SESSION: SessionId = SessionId { slot: 0, position: 0 };
+const CLIENT_SESSION_ID: SessionId = SessionId { slot: 0, position: 0 };
 
 /// The limits that make the state space finite.
 #[derive(Clone, Copy, Debug)]
@@ -97,10 +97,10 @@ impl Actor for Server {
         }
         let mut stored = Durable::<Kv> { decided: 1, ..Durable::default() };
         stored.snapshot.applied = 1;
-        stored
-            .snapshot
-            .sessions
-            .insert(SESSION, Session { owner: None, used: 0, acknowledged_below: 1, done: Default::default() });
+        stored.snapshot.sessions.insert(
+            CLIENT_SESSION_ID,
+            Session { owner: None, used: 0, acknowledged_below: 1, done: Default::default() },
+        );
         self.replica.on_start(id, &Some(stored.into()), &mut Out::new())
     }
 
@@ -111,7 +111,7 @@ impl Actor for Server {
             RegisterMsg::Get(number) => request(number, Request::Read(Query::Get("k".into()))),
             RegisterMsg::Put(number, value) => {
                 let puts = vec![Put { key: "k".into(), val: value.to_string().into(), ver: None }];
-                let session = Some((OperationId { session: SESSION, sequence: number }, 1));
+                let session = Some((OperationId { session: CLIENT_SESSION_ID, sequence: number }, 1));
                 request(number, Request::Write { session, act: Act::Apply(Command::Write { puts, atomic: false }) })
             }
             RegisterMsg::PutOk(_) | RegisterMsg::GetOk(..) => return,

@@ -69,7 +69,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 unreachable!("a dropped message should have no effect, because the search drops only such messages")
             };
             let tables = &mut *self.lock_dropped_messages();
-            insert_dead_message(tables, local, message, outputs)
+            record_message_without_effect(tables, local, message, outputs)
                 && self.propagate_dead_messages(tables, vec![DeadMessage { local, message }])
         })
     }
@@ -140,7 +140,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             DeliveryEffect::Live => None,
             DeliveryEffect::Quiet(now) => match now.iter().find(|output| outputs.binary_search(output).is_err()) {
                 None => {
-                    if insert_dead_message(tables, taken.next, message, &outputs) {
+                    if record_message_without_effect(tables, taken.next, message, &outputs) {
                         work.push(DeadMessage { local: taken.next, message });
                     }
                     return false;
@@ -195,7 +195,12 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 /// that its delivery may send without harm. If the message already has an entry, the stored list is
 /// intersected with `outputs`. Returns whether the entry is new or changed.
 #[inline]
-fn insert_dead_message(tables: &mut DroppedMessageTables, local: u32, message: u32, outputs: &InternedNumbers) -> bool {
+fn record_message_without_effect(
+    tables: &mut DroppedMessageTables,
+    local: u32,
+    message: u32,
+    outputs: &InternedNumbers,
+) -> bool {
     let dead_messages = tables.dead_messages.entry(local).or_default();
     match dead_messages.get_mut(&message) {
         None => {

@@ -124,7 +124,7 @@ async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<
 
 /// Removes the client from the queue of the lock or election `name`, by deleting its key `own`.
 async fn leave_queue(call: &Call, name: &[u8], own: &Record) {
-    let txn = lock::withdraw_txn(name, own);
+    let txn = lock::stop_waiting_txn(name, own);
     // If all attempts fail, the key is deleted when its lease expires.
     let attempt = || async {
         call.service()
@@ -136,7 +136,7 @@ async fn leave_queue(call: &Call, name: &[u8], own: &Record) {
     let _ = call.retry_transient(|| attempts.next().is_some(), attempt).await;
 }
 
-async fn acquire(call: &Call, request: CampaignRequest) -> LockAcquisitionResult {
+async fn acquire_lock_or_leadership(call: &Call, request: CampaignRequest) -> LockAcquisitionResult {
     let (answer, answered) = oneshot::channel();
     let _long_lived = call.mark_long_lived()?;
     // Use a separate task, so that the client's key is removed from the queue even if the client
@@ -147,7 +147,7 @@ async fn acquire(call: &Call, request: CampaignRequest) -> LockAcquisitionResult
 
 pub(super) async fn lock(call: &Call, request: CampaignRequest) -> Result<LockResponse, Status> {
     let LockAcquisition { revision, own } =
-        acquire(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
+        acquire_lock_or_leadership(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
     Ok(LockResponse { header: call.header(revision), key: to_shared_bytes(own.key) })
 }
 
@@ -159,7 +159,7 @@ pub(super) async fn unlock(call: &Call, UnlockRequest { key }: UnlockRequest) ->
 
 pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<CampaignResponse, Status> {
     let name = request.name.clone();
-    let LockAcquisition { revision, own } = acquire(call, request).await?;
+    let LockAcquisition { revision, own } = acquire_lock_or_leadership(call, request).await?;
     let leader = LeaderKey { name, key: to_shared_bytes(own.key), rev: own.create_revision, lease: own.lease };
     Ok(CampaignResponse { header: call.header(revision), leader: Some(leader) })
 }
@@ -187,7 +187,7 @@ async fn election_leader_at_revision(
     name: &[u8],
     revision: Revision,
 ) -> Result<(Option<Record>, Revision), Status> {
-    let first = Range { revision, ..lock::holder_range(name) };
+    let first = Range { revision, ..lock::read_lock_holder_range(name) };
     // A local read suffices for a past revision, whose content never changes.
     let consistency = if revision > 0 { Consistency::Local } else { Consistency::Linearizable };
     let found = call.service().store.range(&call.context(), first, consistency).await?;
@@ -209,14 +209,14 @@ pub(super) async fn observe(call: &Call, inbox: &mut RequestReceiver, outbox: &O
     loop {
         // If the observer fell so far behind that its next events were compacted, start again from
         // the current leader.
-        match Box::pin(stream_leaders(call, &name, &mut last_sent, outbox)).await {
+        match Box::pin(stream_election_leaders(call, &name, &mut last_sent, outbox)).await {
             Err(error) if error == REVISION_COMPACTED => {}
             ended => return ended,
         }
     }
 }
 
-async fn stream_leaders(
+async fn stream_election_leaders(
     call: &Call,
     name: &[u8],
     last_sent: &mut Option<Record>,

@@ -20,30 +20,30 @@ struct MetricAlias {
     native_name: &'static str,
 }
 
-const fn alias(etcd_name: &'static str, kind: &'static str, native_name: &'static str) -> MetricAlias {
+const fn metric_alias(etcd_name: &'static str, kind: &'static str, native_name: &'static str) -> MetricAlias {
     MetricAlias { etcd_name, kind, native_name }
 }
 
 /// The etcd metrics that are copies of native ones. In a copy, the label `peer` is renamed to `To`,
 /// and the label `node` is dropped.
 const METRIC_ALIASES: [MetricAlias; 17] = [
-    alias("etcd_server_is_leader", "gauge", "paxos_leading"),
-    alias("etcd_server_leader_changes_seen_total", "counter", "paxos_leader_changes_total"),
-    alias("etcd_server_proposals_committed_total", "gauge", "paxos_slots_decided"),
-    alias("etcd_server_proposals_applied_total", "gauge", "paxos_slots_applied"),
-    alias("etcd_server_proposals_pending", "gauge", "paxos_requests_waiting"),
-    alias("etcd_server_proposals_failed_total", "counter", "paxos_writes_failed_total"),
-    alias("etcd_disk_wal_fsync_duration_seconds", "histogram", "paxos_commit_seconds"),
-    alias("etcd_disk_backend_commit_duration_seconds", "histogram", "paxos_checkpoint_seconds"),
-    alias("etcd_network_peer_round_trip_time_seconds", "histogram", "paxos_peer_round_trip_seconds"),
-    alias("etcd_network_peer_sent_failures_total", "counter", "paxos_peer_connect_failures_total"),
-    alias("etcd_network_peer_sent_bytes_total", "counter", "paxos_peer_sent_bytes_total"),
-    alias("etcd_network_peer_received_bytes_total", "counter", "paxos_peer_received_bytes_total"),
-    alias("etcd_network_client_grpc_sent_bytes_total", "counter", "paxos_http_sent_bytes_total"),
-    alias("etcd_network_client_grpc_received_bytes_total", "counter", "paxos_http_received_bytes_total"),
-    alias("etcd_debugging_mvcc_current_revision", "gauge", "paxos_revision"),
-    alias("etcd_debugging_mvcc_compact_revision", "gauge", "paxos_compacted_revision"),
-    alias("etcd_debugging_mvcc_watcher_total", "gauge", "paxos_watches"),
+    metric_alias("etcd_server_is_leader", "gauge", "paxos_leading"),
+    metric_alias("etcd_server_leader_changes_seen_total", "counter", "paxos_leader_changes_total"),
+    metric_alias("etcd_server_proposals_committed_total", "gauge", "paxos_slots_decided"),
+    metric_alias("etcd_server_proposals_applied_total", "gauge", "paxos_slots_applied"),
+    metric_alias("etcd_server_proposals_pending", "gauge", "paxos_requests_waiting"),
+    metric_alias("etcd_server_proposals_failed_total", "counter", "paxos_writes_failed_total"),
+    metric_alias("etcd_disk_wal_fsync_duration_seconds", "histogram", "paxos_commit_seconds"),
+    metric_alias("etcd_disk_backend_commit_duration_seconds", "histogram", "paxos_checkpoint_seconds"),
+    metric_alias("etcd_network_peer_round_trip_time_seconds", "histogram", "paxos_peer_round_trip_seconds"),
+    metric_alias("etcd_network_peer_sent_failures_total", "counter", "paxos_peer_connect_failures_total"),
+    metric_alias("etcd_network_peer_sent_bytes_total", "counter", "paxos_peer_sent_bytes_total"),
+    metric_alias("etcd_network_peer_received_bytes_total", "counter", "paxos_peer_received_bytes_total"),
+    metric_alias("etcd_network_client_grpc_sent_bytes_total", "counter", "paxos_http_sent_bytes_total"),
+    metric_alias("etcd_network_client_grpc_received_bytes_total", "counter", "paxos_http_received_bytes_total"),
+    metric_alias("etcd_debugging_mvcc_current_revision", "gauge", "paxos_revision"),
+    metric_alias("etcd_debugging_mvcc_compact_revision", "gauge", "paxos_compacted_revision"),
+    metric_alias("etcd_debugging_mvcc_watcher_total", "gauge", "paxos_watches"),
 ];
 
 /// The name and help text of each operation counter, in the order of [`EtcdMetrics::operations`].
@@ -57,7 +57,7 @@ const OPERATION_COUNTERS: [(&str, &str); 4] = [
 /// Converts one `line` of Prometheus output from the metric `native_name` to `etcd_name`. Returns
 /// `None` if the line belongs to another metric, to another node in this process, or to a peer that
 /// is not a member.
-fn aliased_line(line: &str, etcd_name: &str, native_name: &str, figures: &EtcdMetrics) -> Option<String> {
+fn line_with_etcd_metric_name(line: &str, etcd_name: &str, native_name: &str, figures: &EtcdMetrics) -> Option<String> {
     let (series, value) = line.strip_prefix(native_name)?.rsplit_once(' ')?;
     let (suffix, labels) = series.trim_end_matches('}').split_once('{').unwrap_or((series, ""));
     let mut new_labels = Vec::new();
@@ -81,7 +81,7 @@ pub(in crate::api) fn append_etcd_metrics(text: &mut String, figures: &EtcdMetri
     let mut added = String::new();
     for MetricAlias { etcd_name, kind, native_name } in METRIC_ALIASES {
         let _ = writeln!(added, "# HELP {etcd_name} the same as {native_name}\n# TYPE {etcd_name} {kind}");
-        added.extend(text.lines().filter_map(|line| aliased_line(line, etcd_name, native_name, figures)));
+        added.extend(text.lines().filter_map(|line| line_with_etcd_metric_name(line, etcd_name, native_name, figures)));
     }
     let (minor, _) = VERSION.rsplit_once('.').expect("VERSION should have the form major.minor.patch");
     let id = member_id(figures.node);
@@ -121,7 +121,7 @@ pub(super) struct RpcMetrics {
 static RPC_METRICS: LazyLock<Vec<(&'static str, RpcMetrics)>> =
     LazyLock::new(|| METHODS.iter().map(|method| (method.path, RpcMetrics::new(method))).collect());
 
-fn handled_counter(labels: &[(&'static str, &'static str)], code: String) -> Counter {
+fn handled_rpcs_counter(labels: &[(&'static str, &'static str)], code: String) -> Counter {
     let labels = labels.iter().map(|(name, value)| (*name, value.to_string()));
     counter!("grpc_server_handled_total", &Vec::from_iter([("grpc_code", code)].into_iter().chain(labels)))
 }
@@ -137,7 +137,7 @@ impl RpcMetrics {
             method.path[1..].split_once('/').expect("a gRPC path should have the form /service/method");
         let labels = vec![("grpc_method", name), ("grpc_service", service), ("grpc_type", method.grpc_type())];
         let started = counter!("grpc_server_started_total", &labels);
-        let succeeded = handled_counter(&labels, "OK".into());
+        let succeeded = handled_rpcs_counter(&labels, "OK".into());
         let histogram_labels = labels.clone();
         let seconds =
             LazyLock::new(Box::new(move || histogram!("grpc_server_handling_seconds", &histogram_labels)) as _);
@@ -155,8 +155,8 @@ impl RpcMetrics {
     pub(super) fn record_result(&self, result: &Result<(), Status>, time: Duration) {
         match result {
             Ok(()) => self.succeeded.increment(1),
-            Err(error) if *error == CLIENT_GONE => handled_counter(&self.labels, "Canceled".into()).increment(1),
-            Err(error) => handled_counter(&self.labels, format!("{:?}", error.code)).increment(1),
+            Err(error) if *error == CLIENT_GONE => handled_rpcs_counter(&self.labels, "Canceled".into()).increment(1),
+            Err(error) => handled_rpcs_counter(&self.labels, format!("{:?}", error.code)).increment(1),
         }
         self.seconds.record(time);
     }

@@ -23,7 +23,7 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
     }
     let keys = match fetch_all_keys(client, &query) {
         Ok(keys) => keys,
-        Err(Error::Wrong(why) | Error::NotDone(why)) if lacks_range_route(&why) => {
+        Err(Error::Wrong(why) | Error::NotDone(why)) if server_lacks_range_route(&why) => {
             return Ok(print_keys_by_legacy_route(client, prefix, start, limit)?);
         }
         Err(error) => return Err(error.into()),
@@ -32,7 +32,7 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
     Ok(output::print_lines(keys.map_err(|_| Exit::new(2, output::NOT_UTF8_MESSAGE))?)?)
 }
 
-fn lacks_range_route(why: &str) -> bool {
+fn server_lacks_range_route(why: &str) -> bool {
     Refusal::LevelTooLow.matches(why) || Refusal::UnknownRoute.matches(why)
 }
 

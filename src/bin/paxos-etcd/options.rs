@@ -255,9 +255,9 @@ impl<'a> ConfigFromFlags<'a> {
             directory: folder.join(subdirectory),
             hosts: Vec::from_iter(urls.iter().map(|url| url.host_without_brackets().to_owned())),
         };
-        serving.peer_tls = security::peer_settings(flags, &serving.ports, self_signed("fixtures/peer", peer_urls))?;
+        serving.peer_tls = security::peer_tls_settings(flags, &serving.ports, self_signed("fixtures/peer", peer_urls))?;
         let (options, tls) =
-            security::client_settings(flags, &serving.ports, self_signed("fixtures/client", client_urls))?.unzip();
+            security::client_tls_settings(flags, &serving.ports, self_signed("fixtures/client", client_urls))?.unzip();
         config.tls = options;
         serving.tls = tls.unwrap_or_default();
         serving.tls.queries_peers_without_tls = !urls::first_tcp_url(client_urls).is_https;

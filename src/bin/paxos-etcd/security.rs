@@ -35,7 +35,7 @@ struct TlsFlagNames {
     auto_tls: &'static str,
 }
 
-const CLIENT_FLAGS: TlsFlagNames = TlsFlagNames {
+const CLIENT_TLS_FLAGS: TlsFlagNames = TlsFlagNames {
     certificate: "cert-file",
     key: "key-file",
     outgoing_certificate: "client-cert-file",
@@ -48,7 +48,7 @@ const CLIENT_FLAGS: TlsFlagNames = TlsFlagNames {
     auto_tls: "auto-tls",
 };
 
-const PEER_FLAGS: TlsFlagNames = TlsFlagNames {
+const PEER_TLS_FLAGS: TlsFlagNames = TlsFlagNames {
     certificate: "peer-cert-file",
     key: "peer-key-file",
     outgoing_certificate: "peer-client-cert-file",
@@ -122,8 +122,8 @@ fn allowed_certificate_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<Str
     names
 }
 
-fn certificate_login(flags: &Flags, has_ca: bool) -> CertificateLogin {
-    let TlsFlagNames { client_cert_auth, ca, .. } = CLIENT_FLAGS;
+fn certificate_login_mode(flags: &Flags, has_ca: bool) -> CertificateLogin {
+    let TlsFlagNames { client_cert_auth, ca, .. } = CLIENT_TLS_FLAGS;
     if flags.is_true(client_cert_auth) && has_ca {
         CertificateLogin::On
     } else if flags.given(client_cert_auth).is_some() || flags.given(ca).is_none() || !has_ca {
@@ -150,7 +150,7 @@ pub(crate) fn system_ca_bundle_path(flag: &str) -> Result<PathBuf, String> {
 }
 
 /// Returns the flags among `names` that differ from their defaults.
-fn changed_flags(flags: &Flags, names: &[&'static str]) -> Vec<&'static str> {
+fn non_default_flags(flags: &Flags, names: &[&'static str]) -> Vec<&'static str> {
     names.iter().copied().filter(|name| flags.differs_from_default(name)).collect()
 }
 
@@ -173,14 +173,14 @@ fn read_tls_flags(
     self_signed: SelfSignedCertificateOptions,
 ) -> Result<TlsSettings, String> {
     let TlsFlagNames { certificate, key, ca, client_cert_auth, revoked, hosts, common_names, auto_tls, .. } = *names;
-    let restrictions = changed_flags(flags, &[client_cert_auth, revoked, hosts, common_names]);
-    let other_files = changed_flags(flags, &[ca, names.outgoing_certificate, names.outgoing_key]);
+    let restrictions = non_default_flags(flags, &[client_cert_auth, revoked, hosts, common_names]);
+    let other_files = non_default_flags(flags, &[ca, names.outgoing_certificate, names.outgoing_key]);
     let have_no_effect = |unused: &[Vec<&str>], why: &str| {
         let mut problems = unused.iter().flatten().map(|name| format!("--{name} has no effect, since {why}"));
         problems.try_for_each(|problem| flags.refuse_unless_from_file(problem))
     };
     if !has_https {
-        let unused = [restrictions, changed_flags(flags, &[certificate, key, auto_tls]), other_files];
+        let unused = [restrictions, non_default_flags(flags, &[certificate, key, auto_tls]), other_files];
         return have_no_effect(&unused, "none of the URLs to which this flag applies uses https://").map(|()| None);
     }
     let path = |name| flags.given(name).map(paxos::typed::path);
@@ -216,7 +216,7 @@ fn read_tls_flags(
     Ok(Some((options, rules)))
 }
 
-pub(crate) fn client_settings(
+pub(crate) fn client_tls_settings(
     flags: &Flags,
     ports: &[Port],
     self_signed: SelfSignedCertificateOptions,
@@ -230,28 +230,28 @@ pub(crate) fn client_settings(
     }
     let tls12_suites =
         if min_version == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };
-    Ok(read_tls_flags(flags, &CLIENT_FLAGS, has_https, self_signed)?.map(|(options, rules)| {
+    Ok(read_tls_flags(flags, &CLIENT_TLS_FLAGS, has_https, self_signed)?.map(|(options, rules)| {
         // The CA of a self-signed certificate must not be used to verify clients.
         let client_ca = options.ca.clone().filter(|_| !rules.skips_verification);
         let requires_client_certificate = client_ca.is_some();
-        let login = certificate_login(flags, requires_client_certificate);
+        let login = certificate_login_mode(flags, requires_client_certificate);
         let rules = TlsRules { requires_client_certificate, login, tls12_suites, disables_tls13, ..rules };
         (TlsOptions { client_ca, clients: TlsMode::Required, ..options }, rules)
     }))
 }
 
-pub(crate) fn peer_settings(
+pub(crate) fn peer_tls_settings(
     flags: &Flags,
     ports: &[Port],
     self_signed: SelfSignedCertificateOptions,
 ) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience == PortAudience::Peers && !port.is_plain);
-    let Some((mut options, mut rules)) = read_tls_flags(flags, &PEER_FLAGS, has_https, self_signed)? else {
+    let Some((mut options, mut rules)) = read_tls_flags(flags, &PEER_TLS_FLAGS, has_https, self_signed)? else {
         return Ok(None);
     };
     if options.ca.is_none() {
-        tracing::warn!("--{} is absent, so peers may have a certificate from any CA of this system", PEER_FLAGS.ca);
-        options.ca = Some(system_ca_bundle_path(PEER_FLAGS.ca)?);
+        tracing::warn!("--{} is absent, so peers may have a certificate from any CA of this system", PEER_TLS_FLAGS.ca);
+        options.ca = Some(system_ca_bundle_path(PEER_TLS_FLAGS.ca)?);
         rules.has_system_cas = true;
         // Accept a server certificate from a connecting peer. Without a CA flag, etcd does not ask
         // a connecting peer for a certificate, so the peer may have only a certificate from a

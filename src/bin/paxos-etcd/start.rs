@@ -7,8 +7,8 @@ use super::flags::Flags;
 use super::options::ConfigFromFlags;
 use super::{bootstrap_marker, founder, security, urls};
 use paxos::daemon::directory::{
-    PlanInputs, RecoveredClusterState, Settings, StorePaths, apply, has_store, inspect, may_retire_old_data_directory,
-    retire_old_data_directory,
+    DirectoryPlanInputs, RecoveredClusterState, Settings, StorePaths, apply, has_store, inspect,
+    may_retire_old_data_directory, retire_old_data_directory,
 };
 use paxos::daemon::serve::{LocalNode, SafetyOverrides, check_start_preconditions};
 use paxos::daemon::spare_bootstrap;
@@ -102,12 +102,12 @@ pub(crate) async fn prepare(
         retire_old_data_directory(&config, local_node.index(), bootstrap.node, start()).await?;
     }
     let bytes = serde_json::to_vec(&bootstrap).map_err(|error| error.to_string())?;
-    let inputs = PlanInputs {
+    let inputs = DirectoryPlanInputs {
         start: Some(start()),
         new,
         bootstrap: bytes,
         seed_bytes,
-        solo_restore: Some(paxos::daemon::directory::SoloRestore { config: &config, left_out }),
+        solo_restore: Some(paxos::daemon::directory::SingleMemberRestore { config: &config, left_out }),
     };
     apply(&plan, found, inputs).await?;
     if trial_directory.is_some() {

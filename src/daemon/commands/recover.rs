@@ -7,7 +7,9 @@
 mod commands;
 
 use super::recovered_members::{self, Addresses};
-use crate::daemon::directory::{Inspection, OldStore, PlanInputs, Settings, StorePaths, apply, inspect};
+use crate::daemon::directory::{
+    DataDirectoryInspection, DirectoryPlanInputs, OldStore, Settings, StorePaths, apply, inspect,
+};
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{LastStartOptions, absolute};
 use crate::join_command::{option, shell_quote};
@@ -156,7 +158,7 @@ impl RecoverArguments {
             new.origin.command = commands.survivor_command();
             new.started = commands.started.clone();
         }
-        let applied = apply(&plan, found, PlanInputs { new, ..PlanInputs::default() }).now_or_never();
+        let applied = apply(&plan, found, DirectoryPlanInputs { new, ..DirectoryPlanInputs::default() }).now_or_never();
         applied.expect("the recovery should finish at once, because none of its steps is asynchronous")?;
         commands.print(!added.is_empty())
     }
@@ -183,7 +185,7 @@ impl RecoverArguments {
 }
 
 /// Prints how much of the log the survivor has, and which writes a recovery from it loses.
-fn print_survivor_summary(old: &OldStore, found: &Inspection) -> Result<(), String> {
+fn print_survivor_summary(old: &OldStore, found: &DataDirectoryInspection) -> Result<(), String> {
     let node = old.identity.node;
     let cluster = &old.identity.cluster;
     let stored = &old.stored;

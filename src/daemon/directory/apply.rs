@@ -1,7 +1,9 @@
 //! Executes the steps of a plan from [`paxos_model::storage::planner`] on the file system.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
-use super::inspect::{FORCE_NEW_CLUSTER_MARKER_FILE, Inspection, REPLACED_STORE_DIRECTORY_PREFIX, StorePaths};
+use super::inspect::{
+    DataDirectoryInspection, FORCE_NEW_CLUSTER_MARKER_FILE, REPLACED_STORE_DIRECTORY_PREFIX, StorePaths,
+};
 use super::origin::{ORIGIN_FILE, Origin};
 use super::survivor::RecoveredClusterState;
 use crate::addresses::NodeSockets;
@@ -29,25 +31,25 @@ const ABANDONED_RECOVERY_DIRECTORY: &str = "abandoned-recovery";
 
 /// A future that fails if the node would be unable to start. It yields the node's bound sockets,
 /// unless the caller has already bound them.
-pub type StartCheck<'a> = LocalBoxFuture<'a, Result<Option<NodeSockets>, String>>;
+pub type StartPreflightFuture<'a> = LocalBoxFuture<'a, Result<Option<NodeSockets>, String>>;
 
 /// The inputs that the steps of a plan need. Each kind of request (a start or a recovery) uses only
 /// some of the fields.
 #[derive(Default)]
-pub struct PlanInputs<'a> {
-    pub start: Option<StartCheck<'a>>,
+pub struct DirectoryPlanInputs<'a> {
+    pub start: Option<StartPreflightFuture<'a>>,
     pub new: Option<RecoveredClusterState>,
     /// The bytes to write to `bootstrap.json`, the file that records which cluster member this node
     /// is.
     pub bootstrap: Vec<u8>,
     /// The disk space, in bytes, that the keys imported from etcd's database or snapshot may need.
     pub seed_bytes: u64,
-    pub solo_restore: Option<SoloRestore<'a>>,
+    pub solo_restore: Option<SingleMemberRestore<'a>>,
 }
 
 /// Describes a start with `--force-new-cluster` on a restored etcd snapshot. This member then forms
 /// a cluster alone, although the snapshot was restored for several initial members.
-pub struct SoloRestore<'a> {
+pub struct SingleMemberRestore<'a> {
     pub config: &'a Options,
     /// The peer addresses of the other initial members. The start is refused if one of them
     /// answers.
@@ -56,8 +58,8 @@ pub struct SoloRestore<'a> {
 
 /// The state of a plan while it is being executed.
 struct PlanExecution<'a> {
-    found: Inspection,
-    inputs: PlanInputs<'a>,
+    found: DataDirectoryInspection,
+    inputs: DirectoryPlanInputs<'a>,
     /// The node's sockets. They stay bound until the plan has been executed, so that a second
     /// process with the same flags fails before it changes any file.
     sockets: Option<NodeSockets>,
@@ -67,7 +69,7 @@ struct PlanExecution<'a> {
 
 /// Executes the steps of `plan`. `found` describes the contents of the data directory from which
 /// the plan was made.
-pub async fn apply(plan: &Plan, found: Inspection, inputs: PlanInputs<'_>) -> Result<(), String> {
+pub async fn apply(plan: &Plan, found: DataDirectoryInspection, inputs: DirectoryPlanInputs<'_>) -> Result<(), String> {
     let mut operation = PlanExecution { found, inputs, sockets: None, building: None };
     for step in plan.steps.iter().copied() {
         if let Step::Check(need) = step {
@@ -174,7 +176,7 @@ impl PlanExecution<'_> {
             }
             Precondition::NoOtherInitialMember => {
                 let known = self.inputs.solo_restore.as_ref().zip(self.sockets.as_ref());
-                let (SoloRestore { config, left_out: others }, sockets) = known.expect(
+                let (SingleMemberRestore { config, left_out: others }, sockets) = known.expect(
                     "the other members and the bound sockets should be known, because the start check ran first",
                 );
                 if let Some(other) = find_initial_member(others, &config.nodes[0].rpc, &sockets.peers, config).await? {

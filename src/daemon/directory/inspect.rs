@@ -48,7 +48,7 @@ impl From<EtcdDirectory> for StorePaths {
 
 /// What [`inspect`] found in the data directories: the input for the planner (`facts`), and the
 /// stores and etcd files that it has read or locked.
-pub struct Inspection {
+pub struct DataDirectoryInspection {
     pub paths: StorePaths,
     pub old: Option<OldStore>,
     pub etcd: Option<EtcdData>,
@@ -77,7 +77,7 @@ pub fn has_store(data: &Path) -> bool {
 
 /// Examines the directories in `paths`, and returns what the planner needs to know to plan
 /// `request`. Fails if a file on which the plan depends cannot be read.
-pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Result<Inspection, String> {
+pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Result<DataDirectoryInspection, String> {
     let store = &paths.store;
     let mut facts = HostState {
         has_store: has_store(store),
@@ -117,7 +117,7 @@ pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Resu
         Request::Start { .. } | Request::Recover { .. } => Some(read()?),
     };
     facts.survivor = old.as_ref().map(|old| old.facts.clone());
-    Ok(Inspection { paths, old, etcd, built, facts, request })
+    Ok(DataDirectoryInspection { paths, old, etcd, built, facts, request })
 }
 
 /// Determines the state of the new store's directory: absent, unfinished, built or in use.

@@ -13,9 +13,9 @@ pub(crate) mod origin;
 mod refusals;
 mod survivor;
 
-pub use apply::{PlanInputs, SoloRestore, StartCheck, apply};
+pub use apply::{DirectoryPlanInputs, SingleMemberRestore, StartPreflightFuture, apply};
 pub use etcd_files::{EtcdData, EtcdDirectory};
-pub use inspect::{Inspection, StorePaths, has_store, inspect};
+pub use inspect::{DataDirectoryInspection, StorePaths, has_store, inspect};
 pub use survivor::{OldStore, RecoveredClusterState, Settings};
 
 use origin::Origin;
@@ -38,7 +38,7 @@ pub async fn retire_old_data_directory(
     config: &Options,
     index: usize,
     number: u64,
-    start: StartCheck<'_>,
+    start: StartPreflightFuture<'_>,
 ) -> Result<(), String> {
     let node = &config.nodes[index];
     let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
@@ -68,5 +68,5 @@ pub async fn retire_old_data_directory(
     if found.built.as_ref().is_some_and(|it| (&it.identity.cluster, it.identity.node) != (&config.cluster, number)) {
         return Ok(());
     }
-    apply(&plan, found, PlanInputs { start: Some(start), ..PlanInputs::default() }).await
+    apply(&plan, found, DirectoryPlanInputs { start: Some(start), ..DirectoryPlanInputs::default() }).await
 }

@@ -1,14 +1,14 @@
 //! Builds the error messages for a start or a recovery that the planner refuses. Each message says
 //! what the operator can do.
 
-use super::inspect::Inspection;
+use super::inspect::DataDirectoryInspection;
 use super::origin::retirement_message;
 use crate::join_command::shell_quote;
 use crate::storage::OpenError;
 use paxos_model::storage::planner::{NewStore, Plan, Refusal, Request, plan};
 use paxos_runtime::storage::STORE_FILE;
 
-impl Inspection {
+impl DataDirectoryInspection {
     /// Returns the steps that carry out the request, given what the inspection found. If the
     /// planner refuses the request, returns the reason and its remedy as an error message.
     pub fn plan(&self) -> Result<Plan, String> {

@@ -1,7 +1,7 @@
 //! Reads and changes the cluster's settings, raises its feature level, and moves its leadership.
 
 use crate::service::auth::{Audit, Authorizer};
-use crate::service::level::{LevelGate, require_settings};
+use crate::service::level::{LevelGate, require_replicated_settings};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Rejection, Unavailable, Unknown};
 use crate::service::store::{Store, settings_of};
@@ -93,7 +93,7 @@ impl Cluster {
             settings.store_settings.iter_mut().for_each(|(name, value)| *value = *wanted.get(*name).unwrap_or(value));
             return Ok(settings);
         }
-        let current = require_settings(state.settings.clone(), "settings can be changed")?;
+        let current = require_replicated_settings(state.settings.clone(), "settings can be changed")?;
         let snapshot_every_max = self.node.deployment.versions.snapshot_every_max(self.node.members.all().into_keys());
         let changes = cluster_settings::parse(wanted, &current, snapshot_every_max).map_err(|why| {
             // If no setting or an unknown one was named, the error ends with a list of the valid
@@ -197,7 +197,7 @@ impl Cluster {
                 return Ok(to);
             }
         }
-        require_settings(self.node.common().borrow().settings.clone(), "a leader can hand over")?;
+        require_replicated_settings(self.node.common().borrow().settings.clone(), "a leader can hand over")?;
         if leader != Some(self.node.about.node) {
             let who = leader.map_or("there is currently no leader".into(), |leader| {
                 format!("node {leader} leads: send the request to that node")

@@ -8,7 +8,7 @@ use super::join_command::{ExampleAddresses, guess_client_address, is_loopback, j
 use super::members::{ListedMember, MemberState, member_state, to_node_id};
 use super::unfinished::PendingMembershipChange;
 use crate::service::auth::AuditRecord;
-use crate::service::level::require_settings;
+use crate::service::level::require_replicated_settings;
 use crate::service::node::{State, convert_command_type};
 use crate::service::request::{Context, Error, Unavailable};
 use futures_util::future::OptionFuture;
@@ -321,7 +321,7 @@ impl Cluster {
         // has lost its disk. `advice` is the part of the error that covers this case.
         let advice = "if a node has lost its disk, start that node on a new directory, and run the `node replace` \
              commands that the node prints. If all nodes are running, members can be changed";
-        let before = require_settings(common.settings.clone(), advice)?;
+        let before = require_replicated_settings(common.settings.clone(), advice)?;
         let mut unfinished = PendingMembershipChange::new(self.clone(), desired.clone(), peer_urls, options.force);
         // The audit record is created at the first step that changes something.
         let mut audited: Option<AuditRecord> = None;

@@ -185,7 +185,8 @@ impl Backups {
     ) -> Result<Backup, Error> {
         let required = Required::Read(KeyRange::all());
         let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
-        let waited = if source.is_local { self.local.until_allowed(context.deadline).await } else { Ok(()) };
+        let waited =
+            if source.is_local { self.local.wait_until_backup_allowed(context.deadline).await } else { Ok(()) };
         self.gate.authorize(context, &required, consistency).await?;
         waited?;
         let permit = self.acquire_permit()?;

@@ -209,12 +209,12 @@ impl<R: BufRead> BackupLineReader<R> {
 
     /// Parses the next line. Returns `None` at the end of the backup, and after an error.
     fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
-        self.next_parsed_with(|bytes| serde_json::from_slice(bytes))
+        self.parse_next_line(|bytes| serde_json::from_slice(bytes))
     }
 
     /// Reads the next line, and parses it with `parse`. Returns `None` at the end of the backup,
     /// and after an error.
-    fn next_parsed_with<T>(&mut self, parse: impl Fn(&[u8]) -> serde_json::Result<T>) -> Result<Option<T>, String> {
+    fn parse_next_line<T>(&mut self, parse: impl Fn(&[u8]) -> serde_json::Result<T>) -> Result<Option<T>, String> {
         if std::mem::replace(&mut self.ended, true) {
             return Ok(None);
         }
@@ -249,7 +249,7 @@ impl<R: BufRead> BackupLineReader<R> {
     }
 
     /// Counts the key that was just read, or fails if it is invalid.
-    fn count_entry(&mut self, is_valid: bool) -> Result<(), String> {
+    fn count_entry_or_reject(&mut self, is_valid: bool) -> Result<(), String> {
         if !is_valid {
             self.ended = true;
             return Err(format!(
@@ -265,7 +265,7 @@ impl<R: BufRead> BackupLineReader<R> {
     fn next_entry(&mut self) -> Result<Option<Entry>, String> {
         let Some(entry) = self.next::<Entry>()? else { return Ok(None) };
         let fits = (1..=KEY_MAX).contains(&entry.key.len()) && entry.val.len() <= VALUE_MAX;
-        self.count_entry(fits && (1..=VERSION_MAX).contains(&entry.ver)).map(|()| Some(entry))
+        self.count_entry_or_reject(fits && (1..=VERSION_MAX).contains(&entry.ver)).map(|()| Some(entry))
     }
 }
 

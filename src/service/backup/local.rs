@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 
 /// How often a waiting request checks again whether a local backup is allowed. Polling is needed
 /// because most of the conditions change without a notification.
-const POLL_INTERVAL: Duration = Duration::from_millis(50);
+const BACKUP_CONDITIONS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Delays or refuses requests for a backup of this node's local state.
 pub(crate) struct LocalBackups {
@@ -30,13 +30,13 @@ impl LocalBackups {
 
     /// Waits until this node may serve a local backup. Fails if `deadline` passes first. A short
     /// deadline does not relax the conditions for serving the backup.
-    pub(super) async fn until_allowed(&self, deadline: Instant) -> Result<(), Error> {
-        self.until_allowed_with_clock(&|| self.started.elapsed(), deadline).await
+    pub(super) async fn wait_until_backup_allowed(&self, deadline: Instant) -> Result<(), Error> {
+        self.wait_until_allowed_using_clock(&|| self.started.elapsed(), deadline).await
     }
 
-    /// Like [`LocalBackups::until_allowed`], but calls `uptime` for the time since the node
+    /// Like [`LocalBackups::wait_until_backup_allowed`], but calls `uptime` for the time since the node
     /// started, so that tests can control the clock.
-    pub(crate) async fn until_allowed_with_clock(
+    pub(crate) async fn wait_until_allowed_using_clock(
         &self,
         uptime: &(dyn Fn() -> Duration + Sync),
         deadline: Instant,
@@ -45,7 +45,7 @@ impl LocalBackups {
         // so that each poll of the other conditions does not restart the barrier.
         let mut caught_up = Box::pin(async {
             while self.node.barrier(deadline, Consistency::Local).await.is_err() {
-                sleep_until(Instant::now() + POLL_INTERVAL).await;
+                sleep_until(Instant::now() + BACKUP_CONDITIONS_POLL_INTERVAL).await;
             }
         });
         let mut has_caught_up = false;
@@ -59,7 +59,7 @@ impl LocalBackups {
                 }
                 LocalBackupDecision::Wait => tokio::select! {
                     () = &mut caught_up, if !has_caught_up => has_caught_up = true,
-                    () = sleep_until(deadline.min(Instant::now() + POLL_INTERVAL)) => {}
+                    () = sleep_until(deadline.min(Instant::now() + BACKUP_CONDITIONS_POLL_INTERVAL)) => {}
                 },
             }
         }

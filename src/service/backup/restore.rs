@@ -111,7 +111,7 @@ impl Backups {
         entries: &[Entry],
     ) -> Result<RestoredBatch, Error> {
         let required = permissions_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
-        self.gate.preauthorize(context, Consistency::Linearizable, || required.clone()).await?;
+        self.gate.check_permissions_early(context, Consistency::Linearizable, || required.clone()).await?;
         self.gate.check_restore_entry_count(context, entries.len()).await?;
         if entries.len() > RESTORE_BATCH_MAX {
             return Err(Error::too_many_entries(RESTORE_BATCH_MAX));

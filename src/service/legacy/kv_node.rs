@@ -59,10 +59,15 @@ impl MachineHandle for KvNode {
 
     fn states(&self) -> BoxStream<'static, State> {
         let converted = self.converted.clone();
-        let convert = move |state| {
-            Arc::new(converted.lock().unwrap_or_else(PoisonError::into_inner).convert(Arc::unwrap_or_clone(state)))
+        let convert_executor_to_mvcc = move |state| {
+            Arc::new(
+                converted
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .convert_executor_to_mvcc(Arc::unwrap_or_clone(state)),
+            )
         };
-        applied_state_stream(&self.handle).map(convert).boxed()
+        applied_state_stream(&self.handle).map(convert_executor_to_mvcc).boxed()
     }
 
     /// Does nothing, because `Kv` has no leases to expire and no history to compact.
@@ -85,7 +90,10 @@ fn answer_to_mvcc(answer: ClientAnswer<Kv>) -> ClientAnswer<Mvcc> {
 }
 
 impl SessionCache {
-    fn convert(&mut self, Executor { applied, machine, sessions, settings }: Executor<Kv>) -> Executor<Mvcc> {
+    fn convert_executor_to_mvcc(
+        &mut self,
+        Executor { applied, machine, sessions, settings }: Executor<Kv>,
+    ) -> Executor<Mvcc> {
         for ended in self.original.sessions.keys().filter(|id| !sessions.contains_key(*id)) {
             self.converted.sessions.remove(ended);
         }

@@ -61,7 +61,8 @@ impl Legacy {
             required
                 .iter()
                 .try_for_each(|required| self.auth.authorize_with_permissions(context, required, &record))?;
-            let missing = match missing_puts(executor.machine.released().ok_or(Failure::Raised)?.clone(), &puts) {
+            let missing = match puts_not_yet_applied(executor.machine.released().ok_or(Failure::Raised)?.clone(), &puts)
+            {
                 Ok(missing) => missing,
                 // An earlier attempt of this operation succeeded, and another client has written
                 // one of the keys since.
@@ -94,7 +95,7 @@ impl Legacy {
 
 /// Returns the `puts` that `machine` does not have yet. If a put conflicts with an existing entry,
 /// returns that entry as the error.
-fn missing_puts(mut machine: Kv, puts: &[Put]) -> Result<Vec<Put>, Entry> {
+fn puts_not_yet_applied(mut machine: Kv, puts: &[Put]) -> Result<Vec<Put>, Entry> {
     let mut missing = Vec::new();
     for put in puts {
         let Reply::Written(written) = machine.apply(&Command::Write { puts: vec![put.clone()], atomic: false }) else {

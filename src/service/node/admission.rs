@@ -17,7 +17,7 @@ use tokio::time::{Instant, timeout_at};
 /// The number of permits in the semaphore that limits concurrent requests. The limit changes at run
 /// time, but the number of permits is fixed. So when the limit is n requests, each request takes
 /// 1/n of the permits.
-const REQUEST_PERMITS: usize = 1 << 28;
+const REQUEST_SEMAPHORE_PERMITS: usize = 1 << 28;
 /// The maximum number of requests queued in the node loop, in addition to the writes in flight.
 const QUEUED_REQUESTS_MAX: usize = 2048;
 /// The number of additional permits that are reserved for reads, so that reads never wait for
@@ -47,7 +47,7 @@ pub(crate) struct WritePermit<'a> {
 impl AdmissionControl {
     pub(super) fn new(memory: Gauge) -> AdmissionControl {
         AdmissionControl {
-            requests: Semaphore::new(REQUEST_PERMITS),
+            requests: Semaphore::new(REQUEST_SEMAPHORE_PERMITS),
             reads: Semaphore::new(RESERVED_READ_PERMITS),
             bytes: Semaphore::new(MEMORY_BUDGET_PERMITS),
             memory,
@@ -73,7 +73,7 @@ async fn acquire(semaphore: &Semaphore, count: usize, deadline: Instant) -> Resu
 /// Returns how many semaphore permits one request takes, so that the fixed total of permits
 /// enforces the current limit on concurrent requests.
 fn permits_per_request(timeouts: Timeouts) -> usize {
-    REQUEST_PERMITS / (timeouts.writes_in_flight_max() + QUEUED_REQUESTS_MAX)
+    REQUEST_SEMAPHORE_PERMITS / (timeouts.writes_in_flight_max() + QUEUED_REQUESTS_MAX)
 }
 
 impl AdmissionControl {
@@ -88,14 +88,15 @@ impl AdmissionControl {
 
     /// Returns how many permits a write of this size needs from the semaphore that limits the total
     /// size of large writes. Returns `None` for a small write, which needs none.
-    fn byte_permits(&self, bytes: usize) -> Option<u32> {
+    fn permits_for_large_write(&self, bytes: usize) -> Option<u32> {
         (bytes > SMALL_REQUEST_BYTES_MAX)
             .then(|| permits_for_bytes(bytes, self.memory.share(shares::QUEUED_WRITES, LARGE_REQUESTS_BYTES_MAX)))
     }
 
     /// Returns the permit for a write of `bytes` bytes, or `None` if the write would have to wait.
     pub(crate) fn try_admit_write(&self, timeouts: Timeouts, bytes: usize) -> Option<WritePermit<'_>> {
-        let byte_permit = self.byte_permits(bytes).map(|count| self.bytes.try_acquire_many(count)).transpose().ok()?;
+        let byte_permit =
+            self.permits_for_large_write(bytes).map(|count| self.bytes.try_acquire_many(count)).transpose().ok()?;
         let request = self.requests.try_acquire_many(permits_per_request(timeouts) as u32).ok()?;
         Some(WritePermit { _request: request, _bytes: byte_permit })
     }
@@ -103,7 +104,7 @@ impl AdmissionControl {
     /// Waits until the node has capacity for a write of `bytes` bytes, and returns the write's
     /// permit.
     pub(crate) async fn admit_write(&self, timeouts: Timeouts, bytes: usize) -> Option<WritePermit<'_>> {
-        let byte_permit = match self.byte_permits(bytes) {
+        let byte_permit = match self.permits_for_large_write(bytes) {
             Some(count) => self.bytes.acquire_many(count).await.ok(),
             None => None,
         };
@@ -123,7 +124,7 @@ mod tests {
         let admission = AdmissionControl::new(Gauge::default());
         let start = Instant::now();
         let seconds = Duration::from_secs;
-        let all = admission.requests.try_acquire_many(REQUEST_PERMITS as u32).unwrap();
+        let all = admission.requests.try_acquire_many(REQUEST_SEMAPHORE_PERMITS as u32).unwrap();
         assert!(admission.admit_read(Timeouts::default(), start + seconds(900)).await.is_ok());
         let mut write = admission.admit_write(Timeouts::default(), 1).boxed();
         assert!(admission.try_admit_write(Timeouts::default(), 1).is_none() && (&mut write).now_or_never().is_none());

@@ -42,7 +42,7 @@ impl IdempotencyKey<'_> {
     /// releases store.
     pub(crate) fn checksum(&self, write: &mvcc::Write) -> u32 {
         let ver = write.ver.map(|ver| ver.to_string()).unwrap_or_default();
-        let lease = (write.lease != WithLease::None).then(|| to_json(&write.lease));
+        let lease = (write.lease != WithLease::None).then(|| request_to_json_bytes(&write.lease));
         let parts = [&write.key, &write.value, ver.as_bytes()].into_iter().chain(self.condition.iter().copied());
         let mut checksum = Hasher::new();
         for part in parts.chain(lease.as_deref()) {
@@ -62,13 +62,13 @@ impl IdempotencyKey<'_> {
         self.check(context)?;
         let checksum = match request {
             Request::Write(write) => self.checksum(write),
-            _ => crc32fast::hash(&to_json(request)),
+            _ => crc32fast::hash(&request_to_json_bytes(request)),
         };
         let name = hash_idempotency_key(self.text);
         Ok(mvcc::IdempotencyKey { name: ((name >> 64) as u64, name as u64), checksum })
     }
 }
 
-fn to_json(value: &impl serde::Serialize) -> Vec<u8> {
+fn request_to_json_bytes(value: &impl serde::Serialize) -> Vec<u8> {
     serde_json::to_vec(value).expect("serializing a request as JSON should not fail")
 }

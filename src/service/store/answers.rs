@@ -164,7 +164,7 @@ impl Store {
         read: Read,
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
-        self.gate.preauthorize(context, consistency, || read.required()).await?;
+        self.gate.check_permissions_early(context, consistency, || read.required()).await?;
         self.node.health_samples().operations.add_read(&read);
         let is_point_read = match &read {
             Read::Get(_) | Read::Lease { keys: false, .. } => true,
@@ -186,7 +186,7 @@ impl Store {
         read: Read,
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
-        self.gate.require_revisions(context).await?;
+        self.gate.require_feature_level_2(context).await?;
         self.gate.check_request_limits(context, |limits| read.validate_within(limits)).await?;
         let state = self.node.confirmed_state(context, consistency).await?;
         let slot = state.applied;

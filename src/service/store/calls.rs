@@ -67,7 +67,7 @@ impl Store {
         request: Request,
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
-        self.gate.preauthorize(context, Consistency::Linearizable, || request.required()).await?;
+        self.gate.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
         let request = self.check_memory_needs(context, request).await?;
         self.gate.submit(context, request, idempotency_key.as_ref()).await
     }

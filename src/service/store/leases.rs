@@ -46,7 +46,7 @@ impl Store {
     ) -> Result<AtRevision<(LeaseId, i64)>, Error> {
         let request = Request::Grant { id, ttl };
         let returned = if id == 0 {
-            self.gate.preauthorize(context, Consistency::Linearizable, || request.required()).await?;
+            self.gate.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
             self.gate
                 .grant(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_LEASE_ID_RANGE))
                 .await?

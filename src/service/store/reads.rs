@@ -2,7 +2,7 @@
 
 use super::answers::{KEYS_PER_PAGE, Paged};
 use super::calls::Store;
-use crate::service::level::{revision_in_reply, revision_of};
+use crate::service::level::{revision_in_reply, store_revision_if_supported};
 use crate::service::node::State;
 use crate::service::request::{Context, Error, Key};
 use paxos_model::mvcc::{Bytes, KeyRange, Mvcc, Read, Record, Required, Response, Revision};
@@ -55,7 +55,7 @@ pub(crate) struct KeyState {
 
 impl KeyState {
     pub(crate) fn read(machine: &Mvcc, applied: Slot, key: &Bytes) -> KeyState {
-        KeyState { record: machine.get(key), revision: revision_of(machine), applied }
+        KeyState { record: machine.get(key), revision: store_revision_if_supported(machine), applied }
     }
 }
 
@@ -106,7 +106,7 @@ impl Store {
         self.auth.authorize_with_permissions(context, &required, &state.machine.permissions())?;
         state.machine.check_no_unfinished_restore()?;
         rest.key = rest.key.max(start.into());
-        let revision = revision_of(&state.machine);
+        let revision = store_revision_if_supported(&state.machine);
         Ok((KeyListing { state, rest, limit }, revision))
     }
 }

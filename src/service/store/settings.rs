@@ -2,7 +2,7 @@
 //! limits.
 
 use super::calls::Store;
-use crate::service::level::{require_request_limits, revision_of};
+use crate::service::level::{require_request_limits, store_revision_if_supported};
 use crate::service::request::{AtRevision, Context, Error};
 use paxos_model::mvcc::{Mvcc, RETAIN_BY_AGE, Request, RequestLimits};
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ const MAX_REQUEST_BYTES_SETTING: &str = "max_request_bytes";
 /// Returns the settings that `store` supports at its feature level, with their values.
 pub(crate) fn settings_of(store: &Mvcc) -> BTreeMap<&'static str, u64> {
     let mib = if store.history_bytes_max() == RETAIN_BY_AGE { 0 } else { store.history_bytes_max() >> 20 };
-    let history = revision_of(store).and(Some((HISTORY_MIB_SETTING, mib)));
+    let history = store_revision_if_supported(store).and(Some((HISTORY_MIB_SETTING, mib)));
     let limits = store
         .request_limits()
         .map(|it| [(MAX_TXN_OPS_SETTING, it.operations as u64), (MAX_REQUEST_BYTES_SETTING, it.bytes as u64)]);

@@ -41,7 +41,7 @@ impl Store {
     ) -> Result<AtRevision<Usage>, Error> {
         let required = Required::Read(KeyRange::prefix(&prefix));
         self.gate.authorize(context, &required, consistency).await?;
-        self.gate.require_revisions(context).await?;
+        self.gate.require_feature_level_2(context).await?;
         let read = move |store: &Mvcc, caller: &Caller| -> Result<_, Error> {
             store.authorize(caller, &required)?;
             store.check_no_unfinished_restore()?;

@@ -126,7 +126,9 @@ impl Watches {
         start: Revision,
     ) -> Result<AtRevision<Watcher>, Error> {
         self.gate
-            .preauthorize(context, Consistency::Linearizable, || Read::Range(Range::of(keys.clone())).required())
+            .check_permissions_early(context, Consistency::Linearizable, || {
+                Read::Range(Range::of(keys.clone())).required()
+            })
             .await?;
         self.validate(&keys)?;
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;

@@ -37,7 +37,7 @@ pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Res
 
 /// Resolves `peer`, given as `host:port`, and tries [`connect`] on each of its addresses until one
 /// accepts the connection.
-pub(crate) async fn connect_by_name(peer: &str, source: Option<IpAddr>) -> io::Result<TcpStream> {
+pub(crate) async fn resolve_and_connect(peer: &str, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut last_error = io::ErrorKind::AddrNotAvailable.into();
     for address in all_addresses(peer.to_owned()).await? {
         match connect(address, source).await {
@@ -62,7 +62,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let peer = listener.local_addr().unwrap().to_string();
         for (source, seen) in [("127.0.0.7", "127.0.0.7"), ("::1", "127.0.0.1"), ("192.0.2.1", "127.0.0.1")] {
-            let _stream = connect_by_name(&peer, source.parse().ok()).await.unwrap();
+            let _stream = resolve_and_connect(&peer, source.parse().ok()).await.unwrap();
             assert_eq!(listener.accept().await.unwrap().1.ip().to_string(), seen);
         }
     }

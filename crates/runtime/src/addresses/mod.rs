@@ -12,7 +12,7 @@ mod own_host;
 pub mod sockets;
 mod unix;
 
-pub(crate) use connect::{connect, connect_by_name};
+pub(crate) use connect::{connect, resolve_and_connect};
 pub use listen::NodeSockets;
 pub use listeners::Listeners;
 #[doc(hidden)]

@@ -5,7 +5,7 @@
 //! and some have accessor methods.
 
 use crate::options::Options;
-use crate::options::node::{NodeOptions, OptionSpelling};
+use crate::options::node::{NodeOptions, UsedOptionAliases};
 #[doc(inline)]
 pub use crate::options::{
     ConfigError, Kind, Limits, Listen, NodeConfig, TlsMode, TlsOptions, WATCH_PROGRESS, WINDOW_MAX,
@@ -87,7 +87,7 @@ pub struct NodeDetails {
     pub listen: Listen,
     /// Peer addresses that override outdated ones in the log: `host:port`, by node number.
     pub peers: BTreeMap<u64, String>,
-    spelling: OptionSpelling,
+    spelling: UsedOptionAliases,
     extra: OptionsWithoutConfigField,
 }
 

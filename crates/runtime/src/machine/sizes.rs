@@ -21,21 +21,21 @@ pub(crate) const MEMORY_OVERHEAD_BYTES: usize = 128;
 pub(crate) const BYTES_PER_DECODED_ELEMENT: usize = 80;
 
 /// Estimates the memory that `request` takes, in bytes.
-pub(crate) fn request_memory<M: Hosted>(request: &RequestOf<M>) -> usize {
+pub(crate) fn request_memory_bytes<M: Hosted>(request: &RequestOf<M>) -> usize {
     match request {
-        Request::Write { act, .. } => act_memory::<M>(act),
+        Request::Write { act, .. } => act_memory_bytes::<M>(act),
         Request::Read(_) | Request::LocalRead(_) => MEMORY_OVERHEAD_BYTES,
     }
 }
 
 /// Estimates the memory that `message` takes, in bytes.
-pub(crate) fn message_memory<M: Hosted>(message: &MessageOf<M>) -> usize {
+pub(crate) fn message_memory_bytes<M: Hosted>(message: &MessageOf<M>) -> usize {
     match message.properties().payload {
-        Payload::Request(request) => request_memory::<M>(request),
-        Payload::Operations(operations) => operations_memory::<M>(operations),
-        Payload::Entries(entries) => entries.iter().map(entry_memory::<M>).sum(),
+        Payload::Request(request) => request_memory_bytes::<M>(request),
+        Payload::Operations(operations) => operations_memory_bytes::<M>(operations),
+        Payload::Entries(entries) => entries.iter().map(entry_memory_bytes::<M>).sum(),
         Payload::Votes(votes) => {
-            MEMORY_OVERHEAD_BYTES + votes.iter().map(|vote| entry_memory::<M>(&vote.entry)).sum::<usize>()
+            MEMORY_OVERHEAD_BYTES + votes.iter().map(|vote| entry_memory_bytes::<M>(&vote.entry)).sum::<usize>()
         }
         Payload::Chunk(_, pieces) => {
             let bytes = |(key, item): &(_, _)| Executor::<M>::piece_bytes(key, item);
@@ -45,19 +45,19 @@ pub(crate) fn message_memory<M: Hosted>(message: &MessageOf<M>) -> usize {
     }
 }
 
-fn entry_memory<M: Hosted>(entry: &Entry<M::Command>) -> usize {
-    operations_memory::<M>(entry.operations())
+fn entry_memory_bytes<M: Hosted>(entry: &Entry<M::Command>) -> usize {
+    operations_memory_bytes::<M>(entry.operations())
 }
 
-fn operations_memory<M: Hosted>(operations: &[Operation<M::Command>]) -> usize {
+fn operations_memory_bytes<M: Hosted>(operations: &[Operation<M::Command>]) -> usize {
     let bytes = |operation: &_| match operation {
-        Operation::InSession { act, .. } => act_memory::<M>(act),
+        Operation::InSession { act, .. } => act_memory_bytes::<M>(act),
         Operation::Open { .. } => MEMORY_OVERHEAD_BYTES,
     };
     MEMORY_OVERHEAD_BYTES + operations.iter().map(bytes).sum::<usize>()
 }
 
-fn act_memory<M: Hosted>(act: &Act<M::Command>) -> usize {
+fn act_memory_bytes<M: Hosted>(act: &Act<M::Command>) -> usize {
     match act {
         Act::Apply(command) => MEMORY_OVERHEAD_BYTES + M::memory(command),
         Act::ChangeSettings(changes) => MEMORY_OVERHEAD_BYTES + changes.len() * size_of::<Change>(),
@@ -78,7 +78,7 @@ pub(crate) mod tests {
     use paxos_model::replica::message::{OperationId, SessionId};
 
     /// An operation with a value of 1 MiB.
-    pub(crate) fn large_operation() -> Operation<Command> {
+    pub(crate) fn operation_with_1_mib_value() -> Operation<Command> {
         let put = Put { key: "k".into(), val: "v".repeat(1 << 20).into(), ver: None };
         let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
         let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };

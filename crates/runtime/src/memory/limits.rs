@@ -153,7 +153,7 @@ impl Gauge {
     /// Waits until the [system's limit](Gauge::system_limit) exceeds `bytes`, and then lets
     /// [`Gauge::check_load`] succeed again. Pass the limit at which loading a node's data failed
     /// for lack of memory.
-    pub async fn wait_for_limit_above(self, bytes: u64) {
+    pub async fn wait_until_limit_exceeds(self, bytes: u64) {
         while self.system_limit() <= bytes {
             sleep(CGROUP_LIMIT_POLL_INTERVAL).await;
         }

@@ -12,7 +12,7 @@ use super::health::health_samples::{EventKind, EventLoopHealthSample};
 use super::health::leadership::LeaderChangeLogger;
 use super::health::member_events;
 use super::health::peer_contact::PeerContact;
-use super::kept_log::LogLimiter;
+use super::kept_log::LogSizeSnapshotTrigger;
 use super::memory_guard::MemoryGuard;
 use super::stale_snapshot::StaleSnapshotDetector;
 use crate::errors::Failure;
@@ -69,7 +69,7 @@ pub(super) struct EventLoop<M: Hosted> {
     next_memory_check_at: Instant,
     memory_guard: MemoryGuard,
     stale_snapshot: StaleSnapshotDetector,
-    log_limiter: LogLimiter,
+    log_limiter: LogSizeSnapshotTrigger,
     disagreement: differing_state::StateDisagreement<M>,
     options: Options,
     /// The options as configured, before the memory quota limits them. `None` if no quota applies.
@@ -113,7 +113,7 @@ impl<M: Hosted> EventLoop<M> {
             next_health_sample_at: begin,
             next_memory_check_at: begin,
             stale_snapshot: StaleSnapshotDetector::new(begin),
-            log_limiter: LogLimiter::default(),
+            log_limiter: LogSizeSnapshotTrigger::default(),
             disagreement: Default::default(),
             options: options.clone(),
             configured,
@@ -222,8 +222,9 @@ impl<M: Hosted> EventLoop<M> {
                 now + if pressure == Pressure::Tight { TIGHT_MEMORY_SNAPSHOT_INTERVAL } else { LOOP_POLL_INTERVAL };
             self.apply_memory_quota();
             self.memory_guard.update(&self.signals.is_fenced_for_memory, now);
-            let has_long_log =
-                M::IS_EMBEDDED && !M::IS_BUILT_IN && self.log_limiter.is_due(self.driver.state(), &self.options, now);
+            let has_long_log = M::IS_EMBEDDED
+                && !M::IS_BUILT_IN
+                && self.log_limiter.check_snapshot_due(self.driver.state(), &self.options, now);
             self.router.health_samples.snapshot_failure.send_replace(self.log_limiter.snapshot_failure.clone());
             if has_long_log || pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
                 self.driver.request_snapshot();
@@ -451,7 +452,7 @@ impl<M: Hosted> EventLoop<M> {
         let differs = status.differs;
         if status.removed && !self.status.removed {
             tracing::warn!("this node was removed from the cluster, and can be switched off");
-            self.router.clients().interrupt_admitted();
+            self.router.clients().fail_admitted_as_unknown();
         }
         if status != self.status {
             self.publish.status.send_replace(status.clone());

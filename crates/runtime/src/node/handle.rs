@@ -115,7 +115,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// space. If `may_step` is true and the loop is idle, the calling thread may run the loop for
     /// this message itself: see `shared_loop.rs`.
     pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>, may_step: bool) -> bool {
-        let bytes = sizes::message_memory::<M>(&envelope.0);
+        let bytes = sizes::message_memory_bytes::<M>(&envelope.0);
         self.memory.record_message_size(bytes);
         let queued_bytes = self.shared.signals.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
         if may_step
@@ -262,7 +262,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// Answers every request that has already been passed to the replica with "outcome unknown".
     #[doc(hidden)]
     pub fn interrupt(&self) {
-        self.clients.interrupt_admitted();
+        self.clients.fail_admitted_as_unknown();
     }
 
     /// Subscribes to the cluster-wide settings.
@@ -300,7 +300,7 @@ impl<M: Hosted> NodeHandle<M> {
 mod tests {
     use super::*;
     use crate::Request;
-    use crate::machine::sizes::tests::large_operation;
+    use crate::machine::sizes::tests::operation_with_1_mib_value;
     use crate::node::fake::FakeLoop;
     use paxos_model::kv::Query;
     use paxos_model::replica::message::Message;
@@ -325,7 +325,10 @@ mod tests {
         let from = Id::from(1);
         let fetch = |from| Message::Fetch { from, arriving: None };
         assert!(
-            handle.deliver(from, Message::Forward { operations: vec![large_operation(); 300].into(), relayed: false }),
+            handle.deliver(
+                from,
+                Message::Forward { operations: vec![operation_with_1_mib_value(); 300].into(), relayed: false }
+            ),
             "a single message may be larger than the limit"
         );
         assert!(!handle.deliver(from, fetch(0)));

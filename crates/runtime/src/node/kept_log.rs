@@ -15,11 +15,11 @@ use std::time::{Duration, Instant};
 
 /// When the node decides whether a snapshot is due, this many bytes of commands count as one slot.
 pub const BYTES_COUNTED_AS_ONE_SLOT: u64 = 16 << 10;
-/// The log size, in bytes, from which each byte counts `LONG_LOG_WEIGHT` times in deciding whether
+/// The log size, in bytes, from which each byte counts `LONG_LOG_BYTE_MULTIPLIER` times in deciding whether
 /// a snapshot is due. Without this weight, a log of inserts would never trigger a snapshot, because
 /// the state grows as fast as the log.
-const LONG_LOG_BYTES: u64 = SNAPSHOT_IN_PARTS_BYTES_MIN * 3 / 2;
-const LONG_LOG_WEIGHT: u64 = 8;
+const LONG_LOG_THRESHOLD_BYTES: u64 = SNAPSHOT_IN_PARTS_BYTES_MIN * 3 / 2;
+const LONG_LOG_BYTE_MULTIPLIER: u64 = 8;
 /// The memory that an entry takes in addition to its commands, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 256;
 /// The minimum pause before a snapshot that could not be stored is tried again. It is retried only
@@ -36,7 +36,7 @@ pub struct SnapshotFailure {
 
 /// Measures the log since the latest snapshot, and decides when its size requires a new snapshot.
 #[derive(Default)]
-pub(super) struct LogLimiter {
+pub(super) struct LogSizeSnapshotTrigger {
     /// The slot of the latest snapshot.
     snapshot: Slot,
     /// The slot up to which the log's size has been counted.
@@ -52,15 +52,19 @@ pub(super) struct LogLimiter {
     pub(super) snapshot_failure: Option<SnapshotFailure>,
 }
 
-impl LogLimiter {
+impl LogSizeSnapshotTrigger {
     /// Whether the replica should take a snapshot now.
-    pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, options: &Options, now: Instant) -> bool {
+    pub(super) fn check_snapshot_due<M: Hosted>(&mut self, state: &State<M>, options: &Options, now: Instant) -> bool {
         let snapshot = &state.durable.snapshot;
         let applied = &state.executor;
         // Count from the start again after a new snapshot, or if the applied slot has moved back.
         // It moves back when the replica restarts from its saved state because the disk is full.
         if self.snapshot != snapshot.applied || self.counted_slot > applied.applied {
-            *self = LogLimiter { snapshot: snapshot.applied, counted_slot: snapshot.applied, ..LogLimiter::default() };
+            *self = LogSizeSnapshotTrigger {
+                snapshot: snapshot.applied,
+                counted_slot: snapshot.applied,
+                ..LogSizeSnapshotTrigger::default()
+            };
         }
         let entries = state.durable.log.range(self.counted_slot..applied.applied);
         self.bytes += entries.map(|(_, entry)| ENTRY_OVERHEAD_BYTES + entry_bytes::<M>(entry) as u64).sum::<u64>();
@@ -92,7 +96,7 @@ impl LogLimiter {
     /// Returns the number of slots in the log since the latest snapshot, counting a large entry as
     /// several slots.
     fn weighted_log_slots(&self) -> u64 {
-        let weight = if self.bytes >= LONG_LOG_BYTES { LONG_LOG_WEIGHT } else { 1 };
+        let weight = if self.bytes >= LONG_LOG_THRESHOLD_BYTES { LONG_LOG_BYTE_MULTIPLIER } else { 1 };
         (self.counted_slot - self.snapshot).max(weight * self.bytes / BYTES_COUNTED_AS_ONE_SLOT)
     }
 }
@@ -104,8 +108,13 @@ mod tests {
     #[test]
     fn a_long_log_justifies_the_snapshot_of_a_state_eight_times_its_size() {
         let weighted_log_slots = |mib: u64| {
-            LogLimiter { snapshot: 10, counted_slot: 20, bytes: mib << 20, ..LogLimiter::default() }
-                .weighted_log_slots()
+            LogSizeSnapshotTrigger {
+                snapshot: 10,
+                counted_slot: 20,
+                bytes: mib << 20,
+                ..LogSizeSnapshotTrigger::default()
+            }
+            .weighted_log_slots()
         };
         assert_eq!(weighted_log_slots(0), 10);
         assert_eq!([23, 24].map(|mib| (weighted_log_slots(mib) * BYTES_COUNTED_AS_ONE_SLOT) >> 20), [23, 192]);

@@ -450,7 +450,7 @@ impl Options {
     /// Checks all options.
     pub fn validate(&self) -> Result<(), ConfigError> {
         self.validate_option_values()?;
-        node::check_nodes(self)?;
+        node::validate_node_options(self)?;
         // Also check the replica's options, which are derived from these options.
         self.replica_options().validate().or_else(error)
     }

@@ -38,7 +38,7 @@ pub struct NodeOptions {
     /// The `host:port` addresses of peers, by node number. They override the addresses in the
     /// replicated log, for use when those are outdated.
     pub peers: BTreeMap<u64, String>,
-    pub(crate) spelling: OptionSpelling,
+    pub(crate) spelling: UsedOptionAliases,
 }
 
 impl NodeOptions {
@@ -50,7 +50,7 @@ impl NodeOptions {
 
     /// Returns default options with the given listen addresses.
     pub(super) fn with_listen_addresses(listen: Listen) -> NodeOptions {
-        NodeOptions { listen, spelling: OptionSpelling { badger: false, http: true }, ..NodeOptions::default() }
+        NodeOptions { listen, spelling: UsedOptionAliases { badger: false, http: true }, ..NodeOptions::default() }
     }
 }
 
@@ -67,20 +67,20 @@ pub struct Listen {
 /// Records which name the configuration file uses for the options that have two names: `badger` or
 /// `data`, and `http` or `store`. Error messages use the same name.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct OptionSpelling {
+pub(crate) struct UsedOptionAliases {
     badger: bool,
     http: bool,
 }
 
 /// Any two values compare as equal, so that configurations that differ only in which alias of an
 /// option they use are equal.
-impl PartialEq for OptionSpelling {
+impl PartialEq for UsedOptionAliases {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for OptionSpelling {}
+impl Eq for UsedOptionAliases {}
 
 /// One entry of `nodes` as it is written in the configuration file. An option that has two names
 /// has a field for each name.
@@ -115,7 +115,7 @@ impl TryFrom<NodeInFile> for NodeConfig {
 
 impl From<NodeInFile> for NodeOptions {
     fn from(options: NodeInFile) -> Self {
-        let spelling = OptionSpelling { badger: options.badger.is_some(), http: options.http.is_some() };
+        let spelling = UsedOptionAliases { badger: options.badger.is_some(), http: options.http.is_some() };
         NodeOptions { listen: options.listen, spelling, ..NodeOptions::default() }
     }
 }
@@ -190,7 +190,7 @@ impl Options {
     /// Returns the path of a node's option as spelled in the file, such as `nodes[0].http`. `name`
     /// is the field's name in [`NodeConfig`].
     pub fn field(&self, index: usize, name: &str) -> String {
-        let OptionSpelling { badger, http, .. } = self.details(index).spelling;
+        let UsedOptionAliases { badger, http, .. } = self.details(index).spelling;
         let name = match name {
             "data" if badger => "badger",
             "store" if http => "http",
@@ -219,7 +219,7 @@ impl Options {
 }
 
 /// Checks the options of all nodes.
-pub(super) fn check_nodes(config: &Options) -> Result<(), ConfigError> {
+pub(super) fn validate_node_options(config: &Options) -> Result<(), ConfigError> {
     // Port 0 means any free port. It is allowed in `store`, the client address, because the node
     // prints that address at startup. A node with peers may not use port 0 in `rpc` or `listen`,
     // because others cannot learn the chosen port.

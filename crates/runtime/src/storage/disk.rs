@@ -136,7 +136,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn has_room(&mut self) -> bool {
-        self.files.lmdb.can_retry_commit()
+        self.files.lmdb.decide_commit_retry()
     }
 
     fn has_room_for(&mut self, value: &StoredOf<M>) -> bool {
@@ -167,7 +167,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn expect_entries(&mut self, bytes: usize) {
-        self.files.lmdb.budget.expect_entries(bytes);
+        self.files.lmdb.budget.reserve_space_for_entries(bytes);
     }
 
     fn allow_compaction(&mut self, configurations: Configurations) {
@@ -274,8 +274,8 @@ impl<M: Hosted> DiskStore<M> {
         self.files.lmdb.budget.set_low_on_space(is_tight);
     }
 
-    pub(super) fn enforce_limit(&mut self) {
-        self.files.lmdb.budget.enforce_limit();
+    pub(super) fn apply_size_limit_to_all_commits(&mut self) {
+        self.files.lmdb.budget.apply_size_limit_to_all_commits();
     }
 
     /// Forces all later snapshots to be written in several transactions if `is_gradual` is true,
@@ -291,7 +291,7 @@ impl<M: Hosted> DiskStore<M> {
     }
 
     /// Makes the next commit bypass the journal and go to LMDB, as if the journal were full.
-    pub(super) fn fill_journal(&mut self) {
+    pub(super) fn simulate_full_journal(&mut self) {
         self.files.skips_journal = true;
     }
 }

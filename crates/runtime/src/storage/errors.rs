@@ -5,7 +5,7 @@
 
 use super::identity;
 use super::lmdb::file_names::FILE;
-use super::space::full_disk::is_disk_full;
+use super::space::full_disk::is_lmdb_disk_full_error;
 use crate::errors::Failure;
 use crate::util::private_files::file_of_another_owner;
 use heed::MdbError;
@@ -80,7 +80,7 @@ impl OpenError {
 
     /// Classifies an I/O `error` of the operating system.
     pub(super) fn from_io(path: &Path, error: &io::Error) -> OpenError {
-        if is_disk_full(path, error, 0) {
+        if is_lmdb_disk_full_error(path, error, 0) {
             let advice = match error.kind() {
                 io::ErrorKind::FileTooLarge => "let this process write larger files (`ulimit -f`)",
                 _ => "free some space",
@@ -178,7 +178,7 @@ pub(super) fn classify_commit_error(path: &Path, error: heed::Error, bytes: u64)
     use MdbError::{Corrupted, CursorFull, MapFull, PageFull, PageNotFound};
     match &error {
         heed::Error::Mdb(MapFull) => Fault::Full("LMDB's memory map has no space for the changed pages".into()),
-        heed::Error::Io(io) if is_disk_full(path, io, bytes) => Fault::Full("the disk is full".into()),
+        heed::Error::Io(io) if is_lmdb_disk_full_error(path, io, bytes) => Fault::Full("the disk is full".into()),
         heed::Error::Mdb(Corrupted | PageNotFound | CursorFull | PageFull) => {
             Fault::Damaged(format!("{FILE}: {error}"))
         }

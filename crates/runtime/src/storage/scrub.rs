@@ -10,7 +10,7 @@
 use super::lmdb::codec::verify_and_strip_checksum;
 use super::lmdb::direct_file::DirectFile;
 use super::lmdb::file_names;
-use super::lmdb::layout::{CheckResult, FileReader};
+use super::lmdb::layout::{DataFileCheckResult, FileReader};
 use super::lmdb::open_check::{verify_commit_headers, verify_file};
 use super::lmdb::schema::{self, JOURNAL_START_KEY, record_tail_table_name};
 use super::lmdb::split_table::may_be_split_record_head;
@@ -206,7 +206,7 @@ impl Scrub {
 
     /// Runs `read`. A failure may be caused by a concurrent commit, so `read` is then repeated with
     /// commits locked out. Only a second failure is reported as damage.
-    fn read_and_confirm_damage<T>(&self, read: impl Fn() -> CheckResult<T>) -> Result<T, ScrubError> {
+    fn read_and_confirm_damage<T>(&self, read: impl Fn() -> DataFileCheckResult<T>) -> Result<T, ScrubError> {
         read().or_else(|_| match *self.writer.lock() {
             Some(_) => read().map_err(ScrubError::Damaged),
             None => Err(ScrubError::Inconclusive(
@@ -275,7 +275,7 @@ fn verify_next_record_batch(
     table: &str,
     rests: Option<&str>,
     from: &[u8],
-) -> CheckResult<Option<Vec<u8>>> {
+) -> DataFileCheckResult<Option<Vec<u8>>> {
     let begin = file.bytes.get();
     let mut next = None;
     let checked = visit_records_from_key(file, table, from, &mut |key, mut record| {

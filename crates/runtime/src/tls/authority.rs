@@ -279,7 +279,11 @@ impl Authority {
 
     /// Verifies a certificate in the same way as a node that trusts `ca.pem`.
     fn verify_certificate(&self, text: &str) -> Result<(), String> {
-        let verifier = credentials::client_verifier(&pem::certificates(&self.trusted_pem)?, &Default::default(), true)?;
+        let verifier = credentials::client_certificate_verifier(
+            &pem::certificates(&self.trusted_pem)?,
+            &Default::default(),
+            true,
+        )?;
         credentials::verify_client_chain(verifier.as_ref(), &pem::certificates(text)?)
     }
 

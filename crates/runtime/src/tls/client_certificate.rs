@@ -39,7 +39,7 @@ impl ClientCertificate {
             let Some(presented_chain) = presented_chain else { return std::future::pending().await };
             presented_chain
                 .wait_until_chain_rejected(|credentials, chain| {
-                    credentials.check_peer(chain).or_else(|_| credentials.check_user(chain))
+                    credentials.verify_incoming_peer_chain(chain).or_else(|_| credentials.verify_user_chain(chain))
                 })
                 .await
         }
@@ -48,8 +48,8 @@ impl ClientCertificate {
     /// Returns the node or user that the certificate identifies, if the certificate is still valid.
     pub fn holder(&self) -> Option<&Holder> {
         let check = match self.holder {
-            Holder::Node(_) => Credentials::check_peer,
-            Holder::User(_) => Credentials::check_user,
+            Holder::Node(_) => Credentials::verify_incoming_peer_chain,
+            Holder::User(_) => Credentials::verify_user_chain,
         };
         self.presented_chain.check(check).is_ok().then_some(&self.holder)
     }

@@ -99,7 +99,7 @@ pub(super) struct MonitoredCertificate {
 
 /// Builds the verifier for client certificates, or `None` if there is no CA. Unless
 /// `requires_certificate` is set, the verifier also accepts connections without a certificate.
-pub(super) fn client_verifier(
+pub(super) fn client_certificate_verifier(
     authorities: &Chain,
     revoked: &Arc<Revocations>,
     requires_certificate: bool,
@@ -144,13 +144,13 @@ impl Credentials {
         let revoked = Revocations::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
         let revoked = Arc::new(revoked.map_err(|why| texts.option_error("revoked", why))?);
         let mut peers_verifier =
-            client_verifier(&roots, &revoked, true).map_err(|why| texts.option_error("ca", why))?;
+            client_certificate_verifier(&roots, &revoked, true).map_err(|why| texts.option_error("ca", why))?;
         if let Some(verifier) = peers_verifier.take_if(|_| node.rules.accepts_server_certificates) {
             let verifier = Arc::new(ServerCertAsClientVerifier { verifier, roots: root_store(&roots)? });
             peers_verifier = Some(Arc::new(RevocationCheckingVerifier { verifier, revoked: revoked.clone() }));
         }
-        let users_verifier =
-            client_verifier(&client_roots, &revoked, true).map_err(|why| texts.option_error("client_ca", why))?;
+        let users_verifier = client_certificate_verifier(&client_roots, &revoked, true)
+            .map_err(|why| texts.option_error("client_ca", why))?;
         let wrong_key = |error: Error| texts.option_error("certificate", describe_rejection(&error));
         let TlsRules { skips_verification, requires_client_certificate, .. } = node.rules;
         let peer_server_config = match &peers_verifier {
@@ -175,11 +175,12 @@ impl Credentials {
         let config = config.map_err(|error| error.to_string())?;
         // Nodes also send HTTP requests to each other's client port, with their node certificates.
         let all_roots: Vec<_> = roots.iter().chain(&client_roots).cloned().collect();
-        let config =
-            match client_verifier(&all_roots, &revoked, requires_client_certificate)?.filter(|_| !skips_verification) {
-                Some(verifier) => config.with_client_cert_verifier(verifier),
-                None => config.with_no_client_auth(),
-            };
+        let config = match client_certificate_verifier(&all_roots, &revoked, requires_client_certificate)?
+            .filter(|_| !skips_verification)
+        {
+            Some(verifier) => config.with_client_cert_verifier(verifier),
+            None => config.with_no_client_auth(),
+        };
         let mut client_server_config =
             disable_session_resumption(config.with_single_cert(chain.clone(), key.clone_key()).map_err(wrong_key)?);
         // Prefer HTTP/2: a proxy offers both versions, but can forward gRPC only over HTTP/2.
@@ -225,15 +226,15 @@ impl Credentials {
                 self.certificates.iter().find(|monitored| monitored.option == option).map(|monitored| &monitored.path);
             format!("{option}: {}: {why}", path.map(|path| path.display().to_string()).unwrap_or_default())
         };
-        self.check_server(&self.chain, &node.names())
+        self.verify_dialed_peer_chain(&self.chain, &node.names())
             .map_err(|why| option_error(INCOMING_CERTIFICATE_OPTIONS.certificate, why))?;
         match &self.outgoing_chain {
-            Some(chain) => {
-                self.check_peer(chain).map_err(|why| option_error(OUTGOING_CERTIFICATE_OPTIONS.certificate, why))
-            }
-            None => {
-                self.check_peer(&self.chain).map_err(|why| option_error(INCOMING_CERTIFICATE_OPTIONS.certificate, why))
-            }
+            Some(chain) => self
+                .verify_incoming_peer_chain(chain)
+                .map_err(|why| option_error(OUTGOING_CERTIFICATE_OPTIONS.certificate, why)),
+            None => self
+                .verify_incoming_peer_chain(&self.chain)
+                .map_err(|why| option_error(INCOMING_CERTIFICATE_OPTIONS.certificate, why)),
         }
     }
 
@@ -250,13 +251,13 @@ impl Credentials {
     }
 
     /// Verifies a peer's server certificate, which must match one of `names`.
-    pub(crate) fn check_server(&self, chain: &Chain, names: &[ServerName<'static>]) -> Result<(), String> {
+    pub(crate) fn verify_dialed_peer_chain(&self, chain: &Chain, names: &[ServerName<'static>]) -> Result<(), String> {
         let Some(PeerDialConfig { verifier, .. }) = &self.peer_dial_config else {
             return Err("no CA for nodes is configured, so the peer's certificate cannot be verified".into());
         };
         let name_verifier = self.any_name_verifier(verifier, names);
         let (first, rest) = chain.split_first().ok_or("no certificate was presented by the peer")?;
-        describe_error(name_verifier.check(first, rest, &[], UnixTime::now()))
+        describe_if_rejected(name_verifier.check(first, rest, &[], UnixTime::now()))
     }
 
     fn any_name_verifier(
@@ -269,12 +270,12 @@ impl Credentials {
     }
 
     /// Checks the certificate of a node that has connected to this one.
-    pub(crate) fn check_peer(&self, chain: &Chain) -> Result<(), String> {
+    pub(crate) fn verify_incoming_peer_chain(&self, chain: &Chain) -> Result<(), String> {
         verify_client_chain(self.peers_verifier.as_ref(), chain)
     }
 
     /// Checks the certificate of a user.
-    pub(crate) fn check_user(&self, chain: &Chain) -> Result<(), String> {
+    pub(crate) fn verify_user_chain(&self, chain: &Chain) -> Result<(), String> {
         verify_client_chain(self.users_verifier.as_ref(), chain)
     }
 
@@ -298,16 +299,16 @@ impl Credentials {
 pub(super) fn verify_client_chain(verifier: Option<&Arc<dyn ClientCertVerifier>>, chain: &Chain) -> Result<(), String> {
     let verifier = verifier.ok_or("no CA is configured to verify the certificate")?;
     let (first, rest) = chain.split_first().ok_or("no certificate was presented")?;
-    describe_error(verifier.verify_client_cert(first, rest, UnixTime::now()))
+    describe_if_rejected(verifier.verify_client_cert(first, rest, UnixTime::now()))
 }
 
-fn describe_error<T>(checked: Result<T, Error>) -> Result<(), String> {
+fn describe_if_rejected<T>(checked: Result<T, Error>) -> Result<(), String> {
     checked.map(drop).map_err(|error| describe_rejection(&error))
 }
 
 /// Returns whether `certificate` is valid for one of `names`. The caller must have verified its
 /// signature.
-pub(super) fn has_name(certificate: &CertificateDer<'_>, names: &[ServerName<'static>]) -> bool {
+pub(super) fn is_valid_for_any_name(certificate: &CertificateDer<'_>, names: &[ServerName<'static>]) -> bool {
     let Ok(certificate) = ParsedCertificate::try_from(certificate) else { return false };
     names.iter().any(|name| verify_server_name(&certificate, name).is_ok())
 }

@@ -67,7 +67,7 @@ pub(super) fn check_issuing_authorities(roots: &Chain, chain: &Chain) -> Result<
         {
             path.push(unused.remove(index).clone());
         }
-        let verifier = credentials::client_verifier(slice::from_ref(root), &Default::default(), true)?;
+        let verifier = credentials::client_certificate_verifier(slice::from_ref(root), &Default::default(), true)?;
         if credentials::verify_client_chain(verifier.as_ref(), &path).is_ok() {
             return Ok(());
         }

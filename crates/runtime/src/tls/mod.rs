@@ -200,7 +200,7 @@ impl Tls {
     pub(crate) fn is_chain_valid_for_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
         rules::is_valid_for_any_host(self.rules(), chain)
             || chain.first().is_some_and(|certificate| {
-                credentials::has_name(certificate, &self.accepted_peer_certificate_names(number, host))
+                credentials::is_valid_for_any_name(certificate, &self.accepted_peer_certificate_names(number, host))
             })
     }
 

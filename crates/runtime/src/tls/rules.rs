@@ -1,7 +1,7 @@
 //! Applies the [`TlsRules`]: the restrictions on cipher suites, on TLS versions, and on the names
 //! in certificates. Signatures are verified in `credentials.rs`.
 
-use super::credentials::{Chain, has_name};
+use super::credentials::{Chain, is_valid_for_any_name};
 use super::names::CertificateInfo;
 use crate::options::TlsRules;
 use paxos_certificates::provider;
@@ -41,7 +41,7 @@ pub(super) fn client_suites_and_versions(
 /// verified.
 pub(super) fn is_chain_valid_for_host(chain: &Chain, host: &str) -> bool {
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-    chain.first().zip(name.ok()).is_some_and(|(certificate, name)| has_name(certificate, &[name]))
+    chain.first().zip(name.ok()).is_some_and(|(certificate, name)| is_valid_for_any_name(certificate, &[name]))
 }
 
 /// Returns whether a peer that connects with `chain` is accepted even if its certificate does not

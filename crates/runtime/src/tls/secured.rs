@@ -13,14 +13,14 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 /// handshake of any version. Unencrypted traffic never passes all three. An HTTP request starts
 /// with a letter. A peer's first message starts with its length, and a length with these bytes
 /// would exceed the size limit.
-const HANDSHAKE_PREFIX: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |byte| byte > 0];
+const TLS_HANDSHAKE_PREFIX: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| byte == 3, |byte| byte > 0];
 
 /// A stream whose first bytes may have been read ahead to detect TLS. Reads return these bytes
 /// first.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct PeekedStream<S> {
-    peeked_bytes: [u8; HANDSHAKE_PREFIX.len()],
+    peeked_bytes: [u8; TLS_HANDSHAKE_PREFIX.len()],
     /// The range of `peeked_bytes` that was read ahead and has not yet been returned to the reader.
     unread: std::ops::Range<usize>,
     stream: S,
@@ -28,12 +28,12 @@ pub struct PeekedStream<S> {
 
 impl<S: AsyncRead + Unpin> PeekedStream<S> {
     pub(crate) fn new(stream: S) -> Self {
-        PeekedStream { peeked_bytes: [0; HANDSHAKE_PREFIX.len()], unread: 0..0, stream }
+        PeekedStream { peeked_bytes: [0; TLS_HANDSHAKE_PREFIX.len()], unread: 0..0, stream }
     }
 
     /// Reads up to three bytes ahead, and returns whether they begin a TLS handshake.
     pub(super) async fn starts_with_tls_handshake(&mut self) -> io::Result<bool> {
-        for (index, matches_handshake) in HANDSHAKE_PREFIX.iter().enumerate() {
+        for (index, matches_handshake) in TLS_HANDSHAKE_PREFIX.iter().enumerate() {
             self.peeked_bytes[index] = self.stream.read_u8().await?;
             self.unread.end = index + 1;
             if !matches_handshake(self.peeked_bytes[index]) {

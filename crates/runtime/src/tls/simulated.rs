@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::sync::Arc;
 use tokio_rustls::rustls::{ClientConnection, Connection, ServerConnection};
 
-const CLUSTER: &str = "simulated";
+const SIMULATED_CLUSTER_NAME: &str = "simulated";
 
 /// Simulated nodes whose certificates are signed by one CA.
 #[derive(Debug)]
@@ -18,7 +18,7 @@ impl Nodes {
     /// Creates a CA and certificates for `count` nodes.
     pub fn new(count: u64) -> Result<Nodes, String> {
         let directory = tempfile::tempdir().map_err(|error| error.to_string())?;
-        let authority = Authority::open(directory.path(), CLUSTER)?;
+        let authority = Authority::open(directory.path(), SIMULATED_CLUSTER_NAME)?;
         let open = |number| {
             authority.certify(&Wanted::Node(number, Vec::new()), 1, true)?;
             let options = TlsOptions {
@@ -32,7 +32,12 @@ impl Nodes {
             };
             Tls::open(
                 &options,
-                LocalNode { cluster: CLUSTER.into(), number, host: String::new(), rules: Default::default() },
+                LocalNode {
+                    cluster: SIMULATED_CLUSTER_NAME.into(),
+                    number,
+                    host: String::new(),
+                    rules: Default::default(),
+                },
             )
         };
         (0..count).map(open).collect::<Result<_, _>>().map(Nodes)
@@ -51,8 +56,8 @@ impl Nodes {
         let mut link = Link { sender: sender.into(), receiver: receiver.into() };
         link.sender.set_buffer_limit(None);
         while link.sender.is_handshaking() || link.receiver.is_handshaking() {
-            decrypt(&mut link.receiver, &drain_output(&mut link.sender)?)?;
-            decrypt(&mut link.sender, &drain_output(&mut link.receiver)?)?;
+            decrypt(&mut link.receiver, &take_pending_ciphertext(&mut link.sender)?)?;
+            decrypt(&mut link.sender, &take_pending_ciphertext(&mut link.receiver)?)?;
         }
         Ok(link)
     }
@@ -69,7 +74,7 @@ impl Link {
     /// Encrypts `bytes` at the sender, and returns the bytes to transmit.
     pub fn send(&mut self, bytes: &[u8]) -> Result<Vec<u8>, String> {
         self.sender.writer().write_all(bytes).map_err(|error| error.to_string())?;
-        drain_output(&mut self.sender)
+        take_pending_ciphertext(&mut self.sender)
     }
 
     /// Decrypts bytes at the receiver. Pass all transmitted bytes, in order. An error makes the
@@ -80,7 +85,7 @@ impl Link {
 }
 
 /// Takes and returns the encrypted bytes that `end`, one end of a connection, is waiting to send.
-fn drain_output(end: &mut Connection) -> Result<Vec<u8>, String> {
+fn take_pending_ciphertext(end: &mut Connection) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     while end.wants_write() {
         end.write_tls(&mut bytes).map_err(|error| error.to_string())?;

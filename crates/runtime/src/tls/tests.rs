@@ -194,10 +194,13 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     assert!(refused.contains("does not belong to the certificate"), "{refused}");
     std::fs::write(directory.join("node0.key"), key).unwrap();
 
-    assert_eq!(good.credentials().check_peer(&chain), Ok(()));
+    assert_eq!(good.credentials().verify_incoming_peer_chain(&chain), Ok(()));
     authority.revoke(&directory.join("node1.pem")).unwrap();
     good.reload(true);
-    assert_eq!(good.credentials().check_peer(&chain), Err("it was revoked: its holder needs a new one".into()));
+    assert_eq!(
+        good.credentials().verify_incoming_peer_chain(&chain),
+        Err("it was revoked: its holder needs a new one".into())
+    );
     assert!(try_connect(&good, &peer, 0).await.server.as_ref().is_err_and(|why| why.contains("revoked")));
     assert!(try_connect(&peer, &good, 1).await.client.as_ref().is_err_and(|why| why.contains("revoked")));
 
@@ -207,10 +210,13 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     assert_eq!(authority.certify(&Wanted::User("twice".into()), 90, false), Ok(None));
     authority.certify(&Wanted::User("twice".into()), 90, true).unwrap();
     good.reload(true);
-    assert_eq!(good.credentials().check_peer(&first), Ok(()));
+    assert_eq!(good.credentials().verify_incoming_peer_chain(&first), Ok(()));
     authority.revoke(&directory.join("user-twice.pem")).unwrap();
     good.reload(true);
-    assert_eq!(good.credentials().check_peer(&first), Err("it was revoked: its holder needs a new one".into()));
+    assert_eq!(
+        good.credentials().verify_incoming_peer_chain(&first),
+        Err("it was revoked: its holder needs a new one".into())
+    );
     assert!(authority.revoke(&directory.join("ca.pem")).is_err_and(|why| why.contains("this file holds a CA")));
 
     // Rotate the CA: first both CAs are trusted, then only the new one.
@@ -221,7 +227,7 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     authority.revoke(&directory.join("user-later.pem")).unwrap();
     good.reload(true);
     assert_eq!(
-        good.credentials().check_peer(&chain),
+        good.credentials().verify_incoming_peer_chain(&chain),
         Err("it was revoked: its holder needs a new one".into()),
         "the old CA's revocation list still applies"
     );
@@ -239,7 +245,7 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     authority.forget_others().unwrap();
     good.reload(true);
     assert_eq!(try_connect(&good, &good, 0).await, CONNECTED);
-    assert!(good.credentials().check_peer(&chain).is_err_and(|why| why.contains("signed by no CA")));
+    assert!(good.credentials().verify_incoming_peer_chain(&chain).is_err_and(|why| why.contains("signed by no CA")));
 }
 
 #[tokio::test]
@@ -264,11 +270,11 @@ async fn an_open_connection_notices_that_its_certificate_expired() {
     };
     let (stream, _connected) = tokio::join!(serve, connect);
     let shown = PresentedChain::from_stream(Some(&good), &stream).expect("a certificate");
-    assert_eq!(shown.check(Credentials::check_peer), Ok(()));
-    while shown.check(Credentials::check_peer).is_ok() {
+    assert_eq!(shown.check(Credentials::verify_incoming_peer_chain), Ok(()));
+    while shown.check(Credentials::verify_incoming_peer_chain).is_ok() {
         sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(shown.check(Credentials::check_peer), Err("it has expired: renew it".into()));
+    assert_eq!(shown.check(Credentials::verify_incoming_peer_chain), Err("it has expired: renew it".into()));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! A join request is sent as the first frame of a connection, in place of a handshake. The answer
 //! contains a [`paxos_model::identity::JoinAnswer`].
 
-use crate::addresses::{Listeners, connect_by_name};
+use crate::addresses::{Listeners, resolve_and_connect};
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
 use crate::options::{Options, split};
@@ -137,7 +137,7 @@ async fn send_join_request(
     tls: Option<&Tls>,
     config: &Options,
 ) -> Result<JoinResponse, String> {
-    let stream = connect_by_name(member, config.serving.peer_source).await.map_err(|error| error.to_string())?;
+    let stream = resolve_and_connect(member, config.serving.peer_source).await.map_err(|error| error.to_string())?;
     send_join_request_on_stream(stream, member, request, tls).await
 }
 
@@ -272,7 +272,7 @@ pub async fn find_initial_member(
     // Also ask each member once with a longer timeout for the answer than for the connection. On a
     // slow link, a member may accept the connection in time but answer much later.
     let ask_once = async |other: &String| {
-        let stream = timeout(INITIAL_MEMBER_SEARCH_TIMEOUT, connect_by_name(other, config.serving.peer_source))
+        let stream = timeout(INITIAL_MEMBER_SEARCH_TIMEOUT, resolve_and_connect(other, config.serving.peer_source))
             .await
             .ok()?
             .ok()?;

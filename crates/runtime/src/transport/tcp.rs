@@ -56,9 +56,9 @@ const INITIAL_HANDSHAKE_REPLY_TIMEOUT: Duration = Duration::from_millis(500);
 /// The timeout for the reply to a handshake is [`INITIAL_HANDSHAKE_REPLY_TIMEOUT`] plus this many
 /// round-trip times, as measured on the last connection to the peer.
 const HANDSHAKE_TIMEOUT_ROUND_TRIPS: u32 = 3;
-/// The first pause between two attempts to connect. It doubles up to [`BACKOFF_MAX`].
-const BACKOFF_MIN: Duration = Duration::from_millis(20);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// The first pause between two attempts to connect. It doubles up to [`RECONNECT_BACKOFF_MAX`].
+const RECONNECT_BACKOFF_MIN: Duration = Duration::from_millis(20);
+const RECONNECT_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// If nothing was sent for this long, the node sends an empty frame to show the peer that the
 /// connection is alive.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -90,7 +90,7 @@ async fn run_peer_sender(
     pins: Arc<Pins>,
 ) {
     let mut name = HostName::new(address.clone());
-    let mut pause = BACKOFF_MIN;
+    let mut pause = RECONNECT_BACKOFF_MIN;
     let mut answer_timeout = INITIAL_HANDSHAKE_REPLY_TIMEOUT;
     let mut reasons = DisconnectReasons::default();
     let arrived = pins.arrivals.signal_for(node);
@@ -126,7 +126,9 @@ async fn run_peer_sender(
                 let distrusted = async {
                     match &presented {
                         Some(presented) => {
-                            presented.wait_until_chain_rejected(|now, chain| now.check_server(chain, &names)).await
+                            presented
+                                .wait_until_chain_rejected(|now, chain| now.verify_dialed_peer_chain(chain, &names))
+                                .await
                         }
                         None => std::future::pending().await,
                     }
@@ -153,9 +155,9 @@ async fn run_peer_sender(
                     Err(error) => {
                         // Reset the backoff only after a lasting connection. Otherwise a peer that
                         // accepts and immediately closes would cause a busy loop.
-                        if begun.elapsed() > BACKOFF_MAX {
+                        if begun.elapsed() > RECONNECT_BACKOFF_MAX {
                             reasons.mark_connection_stable();
-                            pause = BACKOFF_MIN;
+                            pause = RECONNECT_BACKOFF_MIN;
                         }
                         (tls::describe_io_error(&error), None)
                     }
@@ -183,10 +185,10 @@ async fn run_peer_sender(
         }
         // An incoming connection from the peer ends the backoff early. Still wait for the minimum
         // backoff, so that a peer that keeps reconnecting cannot cause a busy loop.
-        sleep(BACKOFF_MIN).await;
-        let _ = timeout(pause - BACKOFF_MIN, arrived.notified()).await;
+        sleep(RECONNECT_BACKOFF_MIN).await;
+        let _ = timeout(pause - RECONNECT_BACKOFF_MIN, arrived.notified()).await;
         queue.discard_queued_messages();
-        pause = (pause * 2).min(BACKOFF_MAX);
+        pause = (pause * 2).min(RECONNECT_BACKOFF_MAX);
     }
 }
 
@@ -332,7 +334,7 @@ pub async fn listen<M: Hosted>(
             Ok(accepted) => accepted,
             Err(error) => {
                 dropped("receive", format_args!("cannot accept a connection on the peer port: {error}"));
-                sleep(BACKOFF_MIN).await;
+                sleep(RECONNECT_BACKOFF_MIN).await;
                 continue;
             }
         };
@@ -373,7 +375,7 @@ pub async fn listen<M: Hosted>(
 }
 
 /// Why a connection was closed: a label for metrics, and a sentence for the log.
-type DropReason = (&'static str, String);
+type ConnectionDropReason = (&'static str, String);
 
 /// Receives the messages of one connection until it ends. Returns the reason if the handshake
 /// fails, or if this node rejects the peer or one of its frames. Returns `None` if the connection
@@ -383,7 +385,7 @@ async fn receive<M: Hosted>(
     from: SocketAddr,
     number: u64,
     to: &Weak<ListenerState<M>>,
-) -> Option<DropReason> {
+) -> Option<ConnectionDropReason> {
     let (peer, stream) = {
         let listening = to.upgrade()?;
         match timeout(HANDSHAKE_TIMEOUT, accept_handshake(stream, &listening.book, &listening.pins)).await {
@@ -433,7 +435,7 @@ async fn receive_frames<M: Hosted>(
     stream: MaybeTlsStream<TcpStream>,
     handshake: &Handshake,
     to: &Weak<ListenerState<M>>,
-) -> Option<Result<DropReason, Refused>> {
+) -> Option<Result<ConnectionDropReason, Refused>> {
     let peer = handshake.hello.from;
     let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
@@ -458,7 +460,9 @@ async fn receive_frames<M: Hosted>(
                 return Some(Err(refused));
             }
         }
-        if let Some(Err(why)) = presented.as_ref().map(|presented| presented.check(Credentials::check_peer)) {
+        if let Some(Err(why)) =
+            presented.as_ref().map(|presented| presented.check(Credentials::verify_incoming_peer_chain))
+        {
             return Some(Ok(("certificate", format!("the certificate of node {peer} is no longer accepted: {why}"))));
         }
         if body.is_empty() {
@@ -495,7 +499,7 @@ async fn accept_handshake(
     stream: TcpStream,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<Option<(Handshake, MaybeTlsStream<TcpStream>)>, DropReason> {
+) -> Result<Option<(Handshake, MaybeTlsStream<TcpStream>)>, ConnectionDropReason> {
     let fault = |error: io::Error| ("introduction", tls::describe_io_error(&error));
     stream.set_nodelay(true).map_err(fault)?;
     let caller = stream.peer_addr().map_err(fault)?.ip();

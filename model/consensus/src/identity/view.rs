@@ -31,14 +31,14 @@ impl History {
     /// Returns whether a disk is still empty ([`History::Blank`]) or not ([`History::Voted`]).
     /// Reads only the stored state, and does not apply the log.
     pub fn of_stored<S: StateMachine>(durable: &Durable<S>) -> History {
-        let has_voted = durable.decided > 0 || has_vote(durable);
+        let has_voted = durable.decided > 0 || holds_non_bootstrap_vote(durable);
         if has_voted { History::Voted } else { History::Blank }
     }
 }
 
 /// Whether `durable` holds a real vote. The bootstrap marker (a placeholder in slot 0 of a new
 /// cluster's disks) is stored like a vote, but has the default ballot and does not count.
-fn has_vote<S: StateMachine>(durable: &Durable<S>) -> bool {
+fn holds_non_bootstrap_vote<S: StateMachine>(durable: &Durable<S>) -> bool {
     durable.accepted.values().any(|ballot| *ballot != Ballot::default())
 }
 
@@ -100,7 +100,7 @@ impl View {
             settings,
             applied,
             stored: stored.decided,
-            has_stored_vote: has_vote(stored),
+            has_stored_vote: holds_non_bootstrap_vote(stored),
             is_restored: false,
         }
     }

@@ -355,7 +355,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.fetch_from_voters();
         self.compare_states();
         self.resend_requests();
-        self.take_early_snapshot();
+        self.snapshot_early_if_requested();
         self.save_decisions();
     }
 

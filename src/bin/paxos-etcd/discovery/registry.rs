@@ -15,9 +15,9 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// The first pause before a retry, after all discovery endpoints have failed. The pause doubles
-/// after each further round of failures, up to `RETRY_PAUSE_MAX`.
-const FIRST_RETRY_PAUSE: Duration = Duration::from_millis(250);
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
+/// after each further round of failures, up to `DISCOVERY_RETRY_PAUSE_MAX`.
+const FIRST_DISCOVERY_RETRY_PAUSE: Duration = Duration::from_millis(250);
+const DISCOVERY_RETRY_PAUSE_MAX: Duration = Duration::from_secs(8);
 
 /// The keys in the discovery cluster that belong to one discovery token, and the value with which
 /// this member registers there.
@@ -36,7 +36,7 @@ pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluste
     let name = flags.text("name");
     let registration =
         DiscoveryRegistration::new(token, name, &urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?);
-    let mut pause = FIRST_RETRY_PAUSE;
+    let mut pause = FIRST_DISCOVERY_RETRY_PAUSE;
     loop {
         for endpoint in &settings.endpoints {
             let attempt = async { registration.wait_for_members(Connection::open(endpoint, &settings).await?).await };
@@ -59,7 +59,7 @@ pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluste
             }
         }
         sleep(pause).await;
-        pause = (2 * pause).min(RETRY_PAUSE_MAX);
+        pause = (2 * pause).min(DISCOVERY_RETRY_PAUSE_MAX);
     }
 }
 

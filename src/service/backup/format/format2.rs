@@ -433,19 +433,20 @@ impl<R: BufRead> Reader<R> {
         // Try to parse the line as a `Key` first. Most lines are keys, and parsing them through the
         // untagged enum `Line` would copy each field.
         let parse = |bytes: &[u8]| from_slice(bytes).map(Line::Key).or_else(|_| from_slice(bytes));
-        let line = self.lines.next_parsed_with(parse)?;
+        let line = self.lines.parse_next_line(parse)?;
         match &line {
             Some(Line::Key(Key(record))) => {
                 // Reject a key whose lease is not in the backup: a restore would treat that lease
                 // as expired.
                 let fits =
                     record.mod_revision <= state.revision && (record.lease == 0 || self.leases.contains(&record.lease));
-                self.lines.count_entry(fits && is_valid_restore_request(Restore::Records(vec![record.clone()])))?;
+                self.lines
+                    .count_entry_or_reject(fits && is_valid_restore_request(Restore::Records(vec![record.clone()])))?;
             }
             Some(Line::Lease(lease)) if is_valid_restore_request(Restore::Leases(vec![(*lease).into()])) => {
                 self.leases.insert(lease.lease);
             }
-            Some(Line::Lease(_)) => self.lines.count_entry(false)?,
+            Some(Line::Lease(_)) => self.lines.count_entry_or_reject(false)?,
             Some(Line::User(_) | Line::Roles(_) | Line::Entry(_)) | None => {}
         }
         Ok(line)

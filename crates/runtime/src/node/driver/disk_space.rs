@@ -35,7 +35,7 @@ pub(crate) struct DiskSpace<M: Hosted> {
     /// last reported them.
     pub(crate) space_credit: SpaceCredit,
     /// Set when a commit fails for lack of space, and cleared when a probe finds space.
-    full: Option<FullStore<M>>,
+    full: Option<OutOfSpaceState<M>>,
     /// When to check for free space next, if the store is full or nearly full.
     probe_at: Instant,
     /// The backoff between probes for free space. It doubles with each probe or commit that finds
@@ -45,7 +45,7 @@ pub(crate) struct DiskSpace<M: Hosted> {
 }
 
 /// What the node knows about a store after a commit has failed for lack of space.
-struct FullStore<M: Hosted> {
+struct OutOfSpaceState<M: Hosted> {
     /// The durable state that was last committed successfully.
     stored: StoredOf<M>,
     /// The smallest kind of save that has failed for lack of space. Smaller kinds may still fit,
@@ -77,7 +77,7 @@ impl<M: Hosted> DiskSpace<M> {
     /// Whether saving the durable state `value` is expected to fail: the store is full, and `value`
     /// needs at least as much space as a save that has failed.
     pub(crate) fn lacks_space_to_save(&self, value: &StoredOf<M>) -> bool {
-        let Some(FullStore { stored, failed_class }) = &self.full else { return false };
+        let Some(OutOfSpaceState { stored, failed_class }) = &self.full else { return false };
         // A snapshot that covers slots which the store never held may contain any amount of new
         // data, even if the log is short. Do not try to save it until a probe for free space has
         // shown that it fits.
@@ -91,7 +91,7 @@ impl<M: Hosted> DiskSpace<M> {
     ///
     /// Simply trying to save the state is too costly: a failure would restart the replica, which
     /// would lose that data.
-    pub(crate) fn unsaved_state(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
+    pub(crate) fn state_awaiting_disk_space(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
         let stored = &self.full.as_ref()?.stored;
         let owed_credit = self.space_credit.grant.owed_credit;
         (has_unstored_snapshot_data(stored, value) || space_class(stored, value, owed_credit) == SpaceClass::Values)
@@ -103,7 +103,7 @@ impl<M: Hosted> DiskSpace<M> {
         let stored = stored.cloned().unwrap_or_default();
         let needs = space_class(&stored, failed, self.space_credit.grant.owed_credit);
         let failed_class = self.full.as_ref().map_or(needs, |full| needs.min(full.failed_class));
-        self.full = Some(FullStore { stored, failed_class });
+        self.full = Some(OutOfSpaceState { stored, failed_class });
         self.schedule_next_probe(now);
     }
 
@@ -115,7 +115,7 @@ impl<M: Hosted> DiskSpace<M> {
     }
 
     /// Returns when to probe the store for free space, or `None` if it has enough.
-    pub(crate) fn next_probe(&self) -> Option<Instant> {
+    pub(crate) fn next_space_probe_at(&self) -> Option<Instant> {
         (self.is_full() || self.space_credit.is_tight()).then_some(self.probe_at)
     }
 
@@ -150,11 +150,11 @@ mod tests {
     fn a_full_store_does_not_try_to_save_a_snapshot_of_missed_slots() {
         let now = Instant::now();
         let mut space = DiskSpace::<Kv>::new(SpaceCredit::default(), now);
-        space.full = Some(FullStore { stored: Arc::default(), failed_class: SpaceClass::Values });
+        space.full = Some(OutOfSpaceState { stored: Arc::default(), failed_class: SpaceClass::Values });
         let mut installed = Durable::<Kv> { decided: 16, ..Durable::default() };
         installed.snapshot.applied = 16;
         let installed = Arc::new(installed);
-        assert!(space.lacks_space_to_save(&installed) && space.unsaved_state(&installed).is_some());
+        assert!(space.lacks_space_to_save(&installed) && space.state_awaiting_disk_space(&installed).is_some());
         let mut voted = Durable::<Kv>::default();
         voted.accepted.insert(15, voted.promised);
         space.record_commit(Arc::new(voted));
@@ -192,28 +192,28 @@ mod tests {
         );
         space.record_out_of_space(Some(&stored), &metadata, now);
         assert!(space.lacks_space_to_save(&metadata), "metadata should not fit after a save of metadata has failed");
-        let first = space.next_probe().unwrap();
+        let first = space.next_space_probe_at().unwrap();
         space.record_probe(false, first);
         assert!(
-            space.next_probe().unwrap() - first > first - now,
+            space.next_space_probe_at().unwrap() - first > first - now,
             "the interval between probes for free space should grow"
         );
         space.space_credit.update_from_usage(Usage { used: 95, limit: 100 });
         space.record_probe(true, first);
         assert!(!space.is_full() && space.free_bytes() == 0, "nearly full");
         assert!(
-            space.next_probe().is_some(),
+            space.next_space_probe_at().is_some(),
             "a nearly full store should still be probed, because another program may free space"
         );
         let later = first + 3 * SPACE_PROBE_INTERVAL_MAX;
         space.record_out_of_space(Some(&stored), &metadata, later);
         assert_eq!(
-            space.next_probe().unwrap() - later,
+            space.next_space_probe_at().unwrap() - later,
             SPACE_PROBE_INTERVAL_MIN,
             "the probe interval should be back at its minimum after a long time without probes"
         );
         space.space_credit.update_from_usage(Usage { used: 89, limit: 100 });
         space.record_probe(true, later);
-        assert!(space.free_bytes() > 0 && space.next_probe().is_none());
+        assert!(space.free_bytes() > 0 && space.next_space_probe_at().is_none());
     }
 }

@@ -218,7 +218,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.state.as_ref().expect("the replica's state should be present, because no input is being handled"),
         );
         self.start_replica(stored, now);
-        self.router.clients().interrupt_admitted();
+        self.router.clients().fail_admitted_as_unknown();
         // A restarted replica must save a new incarnation number before it answers any request,
         // even a read. It does so on its first request. Trigger that save now with a dummy read,
         // while nothing else has changed and the save is small. A later save would also include
@@ -391,7 +391,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Sets which messages and timers reach the replica from now on. Initially, all of them do.
     pub fn set_participation(&mut self, participation: Participation) {
         if participation == Participation::Excluded && self.participation != participation {
-            self.router.clients().interrupt_admitted();
+            self.router.clients().fail_admitted_as_unknown();
         }
         self.participation = participation;
     }
@@ -556,8 +556,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.to_self.ready.extend(self.router.release(&mut self.batch.before_save, now));
         // A check for free disk space takes priority over a commit. Otherwise a steady load of
         // small saves would postpone the check for ever.
-        let job = if self.space.next_probe().is_some_and(|at| at <= now) {
-            Job::Probe(self.space.unsaved_state(&self.state().durable))
+        let job = if self.space.next_space_probe_at().is_some_and(|at| at <= now) {
+            Job::Probe(self.space.state_awaiting_disk_space(&self.state().durable))
         } else if let Some(value) = &self.batch.save {
             self.router.keepalive.set_writes_snapshot(storage::changes_snapshots(&self.stored, value));
             if let Some(trace) = self.router.trace() {
@@ -637,7 +637,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Returns when the driver next has work to do, unless an input arrives earlier.
     pub fn next_wake(&self) -> Option<Instant> {
         let timer = if self.is_stalled() { None } else { self.timers.next_expiry() };
-        let probe = self.space.next_probe().filter(|_| !self.awaits_disk);
+        let probe = self.space.next_space_probe_at().filter(|_| !self.awaits_disk);
         let heartbeat = self.router.outbound.lock().held_heartbeat_deadline();
         [timer, probe, heartbeat, self.router.clients().next_timeout_at()].into_iter().flatten().min()
     }

@@ -184,7 +184,7 @@ impl<M: Hosted> OutputRouter<M> {
         self.send(leaving);
         // Answer the clients after sending to the peers. Waking many clients takes time, and the
         // messages to the peers can travel meanwhile.
-        self.clients.answer_all(answers);
+        self.clients.send_answers(answers);
         to_self
     }
 }

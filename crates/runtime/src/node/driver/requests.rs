@@ -36,7 +36,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.router.clients().answer(number, ClientAnswer::Outcome(outcome));
             return;
         }
-        if self.lacks_space_for(&request) {
+        if self.lacks_space_for_request(&request) {
             self.router.clients().answer(number, ClientAnswer::Full);
             return;
         }
@@ -51,7 +51,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Whether `request` writes a value for which this node or a quorum lacks space or memory.
-    fn lacks_space_for(&mut self, request: &RequestOf<M>) -> bool {
+    fn lacks_space_for_request(&mut self, request: &RequestOf<M>) -> bool {
         let Request::Write { act: Act::Apply(command), .. } = request else { return false };
         let at_quorum =
             self.free_at_quorum.unwrap_or_else(|| self.reports.quorum_free_space(&self.replica, self.state()));

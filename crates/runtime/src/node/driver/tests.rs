@@ -25,7 +25,7 @@ fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
     let report = Report::Full { why: "full".into(), failed: failed.into(), stored: Some(Stored::default()) };
     driver.take_report(report, begin).expect("the node continues");
     assert!(driver.batch.save.is_some(), "the replica saves its new incarnation, which needs little space");
-    let due = driver.space.next_probe().expect("a full store has a probe scheduled");
+    let due = driver.space.next_space_probe_at().expect("a full store has a probe scheduled");
     assert!(matches!(driver.next_order(due), Some(Order::Probe)));
     driver.take_report(Report::Room(false, Usage { used: 100, limit: 100 }), due).expect("the node continues");
     assert!(matches!(driver.next_order(due), Some(Order::Commit(_))), "after the probe comes the commit");

@@ -148,7 +148,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
             self.retry.get_or_insert_with(|| ResendTimer::new(member, conditions)).restart(conditions);
         }
         self.has_more = items.is_some() || end < decided;
-        self.in_flight.push_back(Chunk { end, items, bytes: sizes::message_memory::<M>(message) });
+        self.in_flight.push_back(Chunk { end, items, bytes: sizes::message_memory_bytes::<M>(message) });
     }
 
     /// Treats all chunks in flight as lost if the member's acknowledgement is overdue. They are

@@ -245,7 +245,7 @@ impl<M: Hosted> Outbound<M> {
             Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut peer.promise {
                 Some(promise) if promise.ballot == *ballot => return std::mem::take(&mut promise.is_due),
                 promise => {
-                    let bytes = sizes::message_memory::<M>(message);
+                    let bytes = sizes::message_memory_bytes::<M>(message);
                     let retry = ResendTimer::new(dst, conditions);
                     *promise = Some(PromiseResendState { ballot: *ballot, bytes, retry, is_due: false });
                 }

@@ -16,17 +16,17 @@ use std::time::{Duration, Instant};
 
 /// A measurement is abandoned after this time, and the next proposal is timed instead. By then the
 /// timed proposal or its vote is presumably lost, or this node has lost the leadership.
-const MEASUREMENT_TIMEOUT: Duration = Duration::from_secs(10);
+const ROUND_TRIP_SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Times round trips to the peers. At most one proposal per peer is timed at once.
 pub(crate) struct RoundTripTracker {
     node: Id,
     health_samples: Arc<HealthSamples>,
-    peers: Mutex<BTreeMap<Id, PeerMeasurement>>,
+    peers: Mutex<BTreeMap<Id, PeerRoundTripState>>,
 }
 
 #[derive(Default)]
-struct PeerMeasurement {
+struct PeerRoundTripState {
     /// The proposal whose vote is awaited, and when it was sent.
     awaited: Option<(Ballot, Slot, Instant)>,
     /// The ballot and number of the latest heartbeat round sent to the peer. Only the first
@@ -51,7 +51,7 @@ impl RoundTripTracker {
         match *message {
             Message::Accept { slot, .. }
                 if measured.awaited.is_none_or(|(awaited_ballot, _, sent)| {
-                    awaited_ballot != ballot || now >= sent + MEASUREMENT_TIMEOUT
+                    awaited_ballot != ballot || now >= sent + ROUND_TRIP_SAMPLE_TIMEOUT
                 }) =>
             {
                 measured.awaited = Some((ballot, slot, now));

@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 /// How long past a request's deadline this table waits for the replica before it answers the client
 /// itself.
-const REPLICA_GRACE_TIME: Duration = Duration::from_millis(100);
+const REPLICA_ANSWER_GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// The limit on the total size of queued requests, in bytes. An empty queue accepts a larger
 /// request.
 const QUEUED_BYTES_MAX: usize = 64 << 20;
@@ -50,20 +50,20 @@ const OVERLOAD_QUEUE_WAIT_THRESHOLD: Duration = Duration::from_secs(8);
 const ABANDONED_WRITE_QUEUE_TIME_MAX: Duration = Duration::from_millis(500);
 /// The maximum size of an urgent request: a read, lease renewal or administrative operation, which
 /// bypasses the queue of ordinary writes.
-const URGENT_BYTES_MAX: usize = 64 << 10;
+const URGENT_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Returns by how much a write of `bytes` bytes changes the overload counter (`refusals`) when it
 /// is refused or accepted. A large write counts several times, because large writes are few, and
 /// the start and the end of an overload would otherwise be detected too late.
 fn overload_weight(bytes: usize) -> usize {
-    (bytes / URGENT_BYTES_MAX).clamp(1, OVERLOAD_REFUSALS_MIN / 2)
+    (bytes / URGENT_REQUEST_BYTES_MAX).clamp(1, OVERLOAD_REFUSALS_MIN / 2)
 }
 
 /// Returns whether `request` bypasses the queue of ordinary writes, so that it is served even under
 /// overload. This applies to small reads, lease renewals and administrative operations.
 pub fn is_urgent<M: Hosted>(request: &RequestOf<M>) -> bool {
     let is_ordinary = matches!(request, Request::Write { act: Act::Apply(command), .. } if !M::is_urgent(command));
-    !is_ordinary && sizes::request_memory::<M>(request) <= URGENT_BYTES_MAX
+    !is_ordinary && sizes::request_memory_bytes::<M>(request) <= URGENT_REQUEST_BYTES_MAX
 }
 
 /// The answer that a waiting client gets.
@@ -176,7 +176,7 @@ struct RequestTable<M: Hosted> {
 impl<M: Hosted> PendingRequest<M> {
     /// Returns the time at which the request times out if the replica has not answered it.
     fn times_out_at(&self) -> Instant {
-        if self.admitted_at.is_some() { self.deadline + REPLICA_GRACE_TIME } else { self.deadline }
+        if self.admitted_at.is_some() { self.deadline + REPLICA_ANSWER_GRACE_PERIOD } else { self.deadline }
     }
 
     fn is_abandoned(&self) -> bool {
@@ -191,7 +191,7 @@ impl<M: Hosted> PendingRequest<M> {
 }
 
 impl<M: Hosted> RequestTable<M> {
-    fn count_refusals(&mut self, count: usize) {
+    fn add_refusals_to_overload_count(&mut self, count: usize) {
         // Cap the overload counter. Each write that is passed to the replica lowers the counter,
         // and writes are passed on in bursts. The cap is high enough that a single burst does not
         // bring the counter below the overload threshold.
@@ -204,7 +204,7 @@ impl<M: Hosted> RequestTable<M> {
     ///
     /// A long wait alone does not show an overload. After a burst, the queue shrinks again. With
     /// clients that wait for each answer, the queue keeps its size.
-    fn detect_overload(&mut self, waited: Duration, queued_bytes: usize, now: Instant) {
+    fn mark_overloaded_if_queue_grows(&mut self, waited: Duration, queued_bytes: usize, now: Instant) {
         self.queue_peak.take_if(|(bytes, _)| queued_bytes >= *bytes || waited <= OVERLOAD_WAIT_MAX);
         let (_, peak_at) = *self.queue_peak.get_or_insert((queued_bytes, now));
         let is_growing = now < peak_at + OVERLOAD_WAIT_MAX;
@@ -214,7 +214,7 @@ impl<M: Hosted> RequestTable<M> {
             && waited > OVERLOAD_QUEUE_WAIT_THRESHOLD.max(self.request_time)
             && self.bytes_at_first_long_wait.is_some_and(|before| queued_bytes > 2 * before)
         {
-            self.count_refusals(OVERLOAD_REFUSALS_MIN);
+            self.add_refusals_to_overload_count(OVERLOAD_REFUSALS_MIN);
         }
     }
 
@@ -263,7 +263,7 @@ impl<M: Hosted> RequestTable<M> {
             if waiting.has_waited_long && waiting.is_abandoned() {
                 // The write waited long in the queue and its client has gone, so executing it was
                 // wasted work. Count that as a sign of overload.
-                self.count_refusals(2);
+                self.add_refusals_to_overload_count(2);
             }
         } else {
             self.answered_in_queue.insert(number, waiting.bytes);
@@ -318,7 +318,7 @@ impl<M: Hosted> PendingRequests<M> {
         let timeout = Duration::from_millis(timeout_ms.into());
         let waited = if let Waiter::Sliding(sliding) = waiter { sliding.waited } else { Duration::ZERO };
         let queued_at = (!is_urgent::<M>(request)).then(|| now.checked_sub(waited).unwrap_or(now));
-        self.insert(waiter, now + timeout, queued_at, sizes::request_memory::<M>(request))
+        self.insert(waiter, now + timeout, queued_at, sizes::request_memory_bytes::<M>(request))
     }
 
     /// Adds a request that takes `bytes` bytes and must be answered by `deadline`. Returns its
@@ -373,7 +373,7 @@ impl<M: Hosted> PendingRequests<M> {
         }
         table.api_queue_bytes = queues.bytes.load(Relaxed);
         if let refusals @ 1.. = queues.refusals.swap(0, Relaxed) {
-            table.count_refusals(refusals);
+            table.add_refusals_to_overload_count(refusals);
         }
     }
 
@@ -422,7 +422,7 @@ impl<M: Hosted> PendingRequests<M> {
         let has_waited_too_long = |since| now - since >= wait_max || table.would_miss_deadline(waiting, since, now);
         if waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
             let waiting = table.remove(number)?;
-            table.count_refusals(overload_weight(waiting.bytes));
+            table.add_refusals_to_overload_count(overload_weight(waiting.bytes));
             table.record_dequeued(number);
             drop(table);
             let refusal = if waiting.deadline <= now { Refusal::Deadline } else { Refusal::Busy };
@@ -445,7 +445,7 @@ impl<M: Hosted> PendingRequests<M> {
             table.admitted_writes += 1;
             table.largest = table.largest.max(LargestWrite { bytes: budgeted_bytes, number });
             table.refusals = table.refusals.saturating_sub(overload_weight(budgeted_bytes));
-            table.detect_overload(waited, queued_bytes, now);
+            table.mark_overloaded_if_queue_grows(waited, queued_bytes, now);
         }
         table.due.remove(&(previous_due, number));
         table.due.insert((due, number));
@@ -462,7 +462,7 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Sends each answer to its client, unless that request is already answered. The table's lock
     /// is released first, so that other threads do not wait for it while the clients are woken.
-    pub(crate) fn answer_all(&self, answers: Vec<(u64, ClientAnswer<M>)>) {
+    pub(crate) fn send_answers(&self, answers: Vec<(u64, ClientAnswer<M>)>) {
         if answers.is_empty() {
             return;
         }
@@ -508,7 +508,7 @@ impl<M: Hosted> PendingRequests<M> {
     }
 
     /// Answers "outcome unknown" to each request that was already passed to the replica.
-    pub(crate) fn interrupt_admitted(&self) {
+    pub(crate) fn fail_admitted_as_unknown(&self) {
         self.table.lock().interrupt(|waiting| waiting.admitted_at.is_some());
     }
 

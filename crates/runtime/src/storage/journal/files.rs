@@ -211,7 +211,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn reserve(&mut self, bytes: usize) -> bool {
-        self.lmdb.budget.reserve_for_journal(bytes)
+        self.lmdb.budget.grow_reserve_for_journal(bytes)
     }
 
     fn tight_step(&self) -> Option<u64> {
@@ -225,7 +225,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     fn note(&mut self, event: Event) {
         self.events.iter_mut().for_each(|events| events.push(event));
         match event {
-            Event::Appended => self.lmdb.budget.count_commit(),
+            Event::Appended => self.lmdb.budget.record_successful_commit(),
             Event::SyncFull(bytes) => self.lmdb.record_full_disk(bytes as u64),
             Event::LongCommit => (self.announce_long_commit)(),
             Event::Wrapped | Event::Grown | Event::Checkpointed => tracing::debug!("journal: {event:?}"),

@@ -11,8 +11,8 @@ use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 
-const MAGIC: u32 = 0xBEEF_C0DE;
-const VERSION: u32 = 1;
+const LMDB_MAGIC: u32 = 0xBEEF_C0DE;
+const LMDB_DATA_VERSION: u32 = 1;
 /// The page size of new stores on every platform. All estimates of disk space assume it.
 pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) const PAGE_HEADER_BYTES: usize = 16;
@@ -44,7 +44,7 @@ pub(crate) const NODE_IS_TREE: u16 = 2;
 const TREE_HAS_INTEGER_KEYS: u16 = 8;
 
 /// The result of a check of the data file. An error says what is wrong with the file.
-pub(crate) type CheckResult<T> = Result<T, String>;
+pub(crate) type DataFileCheckResult<T> = Result<T, String>;
 
 /// Reads the data file without a memory map.
 pub(crate) trait FileReader {
@@ -71,8 +71,8 @@ pub(crate) fn empty_data_file_bytes() -> Vec<u8> {
         let mut put = |at: usize, bytes: &[u8]| page[at..][..bytes.len()].copy_from_slice(bytes);
         put(0, &number.to_ne_bytes());
         put(10, &PAGE_IS_META.to_ne_bytes());
-        put(PAGE_HEADER_BYTES, &MAGIC.to_ne_bytes());
-        put(PAGE_HEADER_BYTES + 4, &VERSION.to_ne_bytes());
+        put(PAGE_HEADER_BYTES, &LMDB_MAGIC.to_ne_bytes());
+        put(PAGE_HEADER_BYTES + 4, &LMDB_DATA_VERSION.to_ne_bytes());
         put(free, &(PAGE_BYTES as u32).to_ne_bytes());
         put(free + 4, &TREE_HAS_INTEGER_KEYS.to_ne_bytes());
         for tree in [free, tables] {
@@ -92,7 +92,7 @@ pub(crate) struct MetaPageLocations {
 }
 
 /// Returns where the two meta pages are in `file`.
-pub(crate) fn locate_meta_pages(file: &dyn FileReader) -> CheckResult<MetaPageLocations> {
+pub(crate) fn locate_meta_pages(file: &dyn FileReader) -> DataFileCheckResult<MetaPageLocations> {
     Ok(MetaPageLocations {
         offsets: [0, MetaPage::page_size(file)? as u64],
         bytes: PAGE_HEADER_BYTES + META_PAGE_BODY_BYTES,
@@ -106,7 +106,7 @@ pub(crate) struct MetaPages {
 }
 
 /// Reads and checks both meta pages.
-pub(crate) fn meta_pages(file: &dyn FileReader) -> CheckResult<MetaPages> {
+pub(crate) fn meta_pages(file: &dyn FileReader) -> DataFileCheckResult<MetaPages> {
     let first = MetaPage::read(file, 0, None)?;
     let second = MetaPage::read(file, 1, Some(MetaPage::page_size(file)?))?;
     if second.page_size != first.page_size {
@@ -146,7 +146,7 @@ pub(crate) struct TreeHeader {
 }
 
 impl TreeHeader {
-    pub(crate) fn read(bytes: &[u8]) -> CheckResult<TreeHeader> {
+    pub(crate) fn read(bytes: &[u8]) -> DataFileCheckResult<TreeHeader> {
         if bytes.len() != TREE_HEADER_BYTES {
             return Err(format!("an LMDB tree header has {} bytes instead of {TREE_HEADER_BYTES}", bytes.len()));
         }
@@ -176,7 +176,7 @@ pub(crate) struct MetaPage {
 }
 
 impl MetaPage {
-    fn page_size(file: &dyn FileReader) -> CheckResult<usize> {
+    fn page_size(file: &dyn FileReader) -> DataFileCheckResult<usize> {
         let mut bytes = [0; PAGE_HEADER_BYTES + META_PAGE_BODY_BYTES];
         read(file, &mut bytes, 0, 0)?;
         let size = u32_at(&bytes, PAGE_HEADER_BYTES + 24) as usize;
@@ -186,7 +186,7 @@ impl MetaPage {
         Ok(size)
     }
 
-    fn read(file: &dyn FileReader, page: u64, page_size: Option<usize>) -> CheckResult<MetaPage> {
+    fn read(file: &dyn FileReader, page: u64, page_size: Option<usize>) -> DataFileCheckResult<MetaPage> {
         let page_size = match page_size {
             Some(size) => size,
             None => MetaPage::page_size(file)?,
@@ -199,7 +199,7 @@ impl MetaPage {
         }
         let magic = u32_at(meta, 0);
         let version = u32_at(meta, 4);
-        if magic != MAGIC || version != VERSION {
+        if magic != LMDB_MAGIC || version != LMDB_DATA_VERSION {
             return Err(format!(
                 "meta page {page} has an unknown LMDB magic number ({magic:08x}) or version ({version})"
             ));
@@ -251,7 +251,7 @@ pub(crate) struct Page<'p> {
 }
 
 impl<'p> Page<'p> {
-    pub(crate) fn parse(bytes: &'p [u8], number: u64, kind: u16) -> CheckResult<Page<'p>> {
+    pub(crate) fn parse(bytes: &'p [u8], number: u64, kind: u16) -> DataFileCheckResult<Page<'p>> {
         let page_error = |why: &str| format!("page {number}: {why}");
         if u64_at(bytes, 0) != number || u16_at(bytes, 10) != kind {
             return Err(page_error("the page header has the wrong page number or type"));
@@ -293,7 +293,7 @@ impl<'p> Page<'p> {
     }
 }
 
-pub(crate) fn read(file: &dyn FileReader, bytes: &mut [u8], page: u64, at: u64) -> CheckResult<()> {
+pub(crate) fn read(file: &dyn FileReader, bytes: &mut [u8], page: u64, at: u64) -> DataFileCheckResult<()> {
     file.read_bytes(bytes, at).map_err(|error| match error.kind() {
         ErrorKind::UnexpectedEof => format!("the file is truncated: it ends before the end of page {page}"),
         _ => format!("page {page} cannot be read: {error}"),

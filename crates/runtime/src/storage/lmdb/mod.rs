@@ -158,8 +158,12 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn reopen(&mut self) -> Result<(), OpenError> {
         self.environment = None;
         let Identity { cluster, node, .. } = &self.identity;
-        let (identity, env) =
-            verify_and_open_environment::<M>(&self.path, cluster, *node, self.budget.configured_limit() as usize)?;
+        let (identity, env) = verify_and_open_environment::<M>(
+            &self.path,
+            cluster,
+            *node,
+            self.budget.configured_limit_bytes() as usize,
+        )?;
         let OpenedEnvironment { environment, journal_start, used } =
             Environment::open_tables(&self.path, env, &self.writer)?;
         self.environment = Some(environment);
@@ -259,11 +263,11 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Whether it is worth retrying after a commit has run out of space: returns true if a similar
     /// commit may succeed now.
-    pub(super) fn can_retry_commit(&mut self) -> bool {
+    pub(super) fn decide_commit_retry(&mut self) -> bool {
         self.budget.recreate_reserve_file();
         self.refresh_free_disk_space();
         let free_bytes_in_file = self.free_bytes_in_file();
-        self.budget.can_retry_commit(free_bytes_in_file)
+        self.budget.decide_commit_retry(free_bytes_in_file)
     }
 
     /// Whether a commit of `value` would fit. To find out, writes `value` in a transaction and then
@@ -370,7 +374,7 @@ impl<M: Hosted> LmdbStore<M> {
             self.last_large_commit = Some(Instant::now());
         }
         self.budget.set_table_sizes(used);
-        self.budget.count_commit();
+        self.budget.record_successful_commit();
         self.refresh_free_disk_space();
     }
 
@@ -425,7 +429,7 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn renew_file_descriptors(&mut self) {
         if !self.is_unusable() {
             self.environment = None;
-            let env = environment(&self.path, Some(self.budget.configured_limit() as usize));
+            let env = environment(&self.path, Some(self.budget.configured_limit_bytes() as usize));
             let opened = env.and_then(|env| Ok(Environment::open_tables(&self.path, env, &self.writer)?.environment));
             self.environment = opened
                 .inspect_err(|error| {

@@ -5,7 +5,7 @@
 
 use super::codec::decode;
 use super::file_names::FILE;
-use super::layout::{self, CheckResult, FileReader, MetaPageLocations};
+use super::layout::{self, DataFileCheckResult, FileReader, MetaPageLocations};
 use super::schema::{
     self, IDENTITY_KEY, JOURNAL_START_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY,
 };
@@ -38,7 +38,10 @@ pub(crate) fn verify_commit_headers(
     check_commits(path, verify::read_commit_summaries(file))
 }
 
-fn check_commits(path: &Path, commits: CheckResult<LastCommits>) -> Result<(Identity, CommitSummary), OpenError> {
+fn check_commits(
+    path: &Path,
+    commits: DataFileCheckResult<LastCommits>,
+) -> Result<(Identity, CommitSummary), OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
     let LastCommits { newest, previous } = commits.map_err(damaged)?;
     for summary in [&newest, &previous] {

@@ -22,7 +22,7 @@
 //! The checksums of all other records are verified later, when the replica's state is loaded.
 
 use super::layout::{
-    CheckResult, FileReader, LAST_PAGE_FIELD_OFFSET, MetaPage, MetaPages, NO_PAGE, NODE_IS_TREE,
+    DataFileCheckResult, FileReader, LAST_PAGE_FIELD_OFFSET, MetaPage, MetaPages, NO_PAGE, NODE_IS_TREE,
     NODE_VALUE_ON_OVERFLOW_PAGES, PAGE_HEADER_BYTES, PAGE_IS_BRANCH, PAGE_IS_LEAF, PAGE_IS_OVERFLOW, Page, TreeHeader,
     meta_pages, read, u16_at, u32_at, u64_at,
 };
@@ -52,7 +52,7 @@ pub(crate) struct LastCommits {
 }
 
 /// Verifies all pages of the newest commit. Returns the summaries of the last two commits.
-pub(crate) fn verify(file: &dyn FileReader) -> CheckResult<LastCommits> {
+pub(crate) fn verify(file: &dyn FileReader) -> DataFileCheckResult<LastCommits> {
     let MetaPages { newest, older } = meta_pages(file)?;
     let mut walk = TreeWalk::new(file, &newest)?;
     let verified = walk.verify_commit(&newest, true)?;
@@ -63,7 +63,7 @@ pub(crate) fn verify(file: &dyn FileReader) -> CheckResult<LastCommits> {
 
 /// Returns the summaries of the last two commits. Unlike [`verify`], verifies only each commit's
 /// list of tables and its table named `meta`.
-pub(crate) fn read_commit_summaries(file: &dyn FileReader) -> CheckResult<LastCommits> {
+pub(crate) fn read_commit_summaries(file: &dyn FileReader) -> DataFileCheckResult<LastCommits> {
     let pages = meta_pages(file)?;
     let summarize = |meta: &MetaPage| TreeWalk::new(file, meta)?.verify_commit(meta, false);
     let newest = summarize(&pages.newest);
@@ -73,13 +73,13 @@ pub(crate) fn read_commit_summaries(file: &dyn FileReader) -> CheckResult<LastCo
 
 /// Verifies the newest commit's lists of free pages. This is cheap, because the lists take only
 /// eight bytes per free page.
-pub(crate) fn verify_free_lists(file: &dyn FileReader) -> CheckResult<()> {
+pub(crate) fn verify_free_lists(file: &dyn FileReader) -> DataFileCheckResult<()> {
     let newest = meta_pages(file)?.newest;
     TreeWalk::new(file, &newest)?.check_no_page_is_used_twice(&newest)
 }
 
 /// A callback that receives a key and its record, and returns whether to continue.
-type RecordVisitor<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> CheckResult<bool>;
+type RecordVisitor<'r> = &'r mut dyn FnMut(&[u8], Vec<u8>) -> DataFileCheckResult<bool>;
 
 /// Passes the records of `table` in the newest commit to `reader`, starting at the key `from`.
 /// Verifies each page that it reads.
@@ -88,7 +88,7 @@ pub(crate) fn visit_records_from_key(
     table: &str,
     from: &[u8],
     reader: RecordVisitor<'_>,
-) -> CheckResult<()> {
+) -> DataFileCheckResult<()> {
     let newest = meta_pages(file)?.newest;
     let mut walk = TreeWalk::new(file, &newest)?;
     let mut is_stopped = false;
@@ -131,7 +131,7 @@ pub(crate) struct UnnumberedCommit {
 ///
 /// The caller must check that the commit's stamp record holds the repaired transaction number. That
 /// shows that the trees were written by this transaction and not by an older one.
-pub(crate) fn find_unnumbered_commit(file: &dyn FileReader) -> CheckResult<UnnumberedCommit> {
+pub(crate) fn find_unnumbered_commit(file: &dyn FileReader) -> DataFileCheckResult<UnnumberedCommit> {
     let MetaPages { newest, older } = meta_pages(file)?;
     if older.last_page > newest.last_page {
         return Err("the older of the data file's last two commits has more pages than the newer one".into());
@@ -169,7 +169,7 @@ enum LeafValue<'a> {
 
 impl LeafValue<'_> {
     /// Reads the record's bytes. LMDB may put any record on overflow pages, in any table.
-    fn read_record(self, file: &dyn FileReader, page_size: usize) -> CheckResult<Vec<u8>> {
+    fn read_record(self, file: &dyn FileReader, page_size: usize) -> DataFileCheckResult<Vec<u8>> {
         match self {
             LeafValue::Inline(bytes) => Ok(bytes.to_vec()),
             LeafValue::Overflow { page, length } => {
@@ -182,7 +182,7 @@ impl LeafValue<'_> {
     }
 }
 
-type LeafVisitor<'v> = &'v mut dyn FnMut(&[u8], LeafValue<'_>) -> CheckResult<()>;
+type LeafVisitor<'v> = &'v mut dyn FnMut(&[u8], LeafValue<'_>) -> DataFileCheckResult<()>;
 
 /// A traversal of the B-trees of one commit.
 struct TreeWalk<'f> {
@@ -197,7 +197,7 @@ struct TreeWalk<'f> {
 }
 
 impl<'f> TreeWalk<'f> {
-    fn new(file: &'f dyn FileReader, meta: &MetaPage) -> CheckResult<TreeWalk<'f>> {
+    fn new(file: &'f dyn FileReader, meta: &MetaPage) -> DataFileCheckResult<TreeWalk<'f>> {
         let length = file.length().map_err(|error| format!("the data file's length cannot be read: {error}"))?;
         let page_size = meta.page_size;
         let last_page = meta.last_page;
@@ -212,7 +212,7 @@ impl<'f> TreeWalk<'f> {
     }
 
     /// Reads the names and tree headers of all tables of the commit in the meta page `from`.
-    fn read_table_headers(&mut self, from: &MetaPage) -> CheckResult<BTreeMap<String, TreeHeader>> {
+    fn read_table_headers(&mut self, from: &MetaPage) -> DataFileCheckResult<BTreeMap<String, TreeHeader>> {
         let mut trees = BTreeMap::new();
         self.walk_tree("main", &from.tables, Ord::cmp, &mut |key, value| match value {
             LeafValue::Tree(tree) => {
@@ -228,7 +228,7 @@ impl<'f> TreeWalk<'f> {
 
     /// Verifies the tables of the commit in the meta page `from`, and returns its summary. Unless
     /// `all_tables` is set, verifies only the list of tables and the table named `meta`.
-    fn verify_commit(&mut self, from: &MetaPage, all_tables: bool) -> CheckResult<CommitSummary> {
+    fn verify_commit(&mut self, from: &MetaPage, all_tables: bool) -> DataFileCheckResult<CommitSummary> {
         let trees = self.read_table_headers(from)?;
         let mut meta = BTreeMap::new();
         let file = self.file;
@@ -255,7 +255,7 @@ impl<'f> TreeWalk<'f> {
     }
 
     /// Fails if a page is used twice, or is both used and free.
-    fn check_no_page_is_used_twice(&mut self, meta: &MetaPage) -> CheckResult<()> {
+    fn check_no_page_is_used_twice(&mut self, meta: &MetaPage) -> DataFileCheckResult<()> {
         let mut lists = Vec::new();
         let file = self.file;
         let page_size = self.page_size;
@@ -293,7 +293,13 @@ impl<'f> TreeWalk<'f> {
 
     /// Verifies the B-tree `tree`, and passes each of its records to `visit`. `name` is for error
     /// messages.
-    fn walk_tree(&mut self, name: &str, tree: &TreeHeader, order: KeyOrder, visit: LeafVisitor<'_>) -> CheckResult<()> {
+    fn walk_tree(
+        &mut self,
+        name: &str,
+        tree: &TreeHeader,
+        order: KeyOrder,
+        visit: LeafVisitor<'_>,
+    ) -> DataFileCheckResult<()> {
         let mut counted = TreeHeader { branches: 0, leaves: 0, overflows: 0, entries: 0, ..*tree };
         let walked = match (tree.root, tree.depth) {
             (NO_PAGE, 0) => Ok(()),
@@ -313,7 +319,7 @@ impl<'f> TreeWalk<'f> {
 
     /// Marks `count` consecutive pages as used, starting at `page`. Fails if they are outside the
     /// file.
-    fn mark_pages_used(&mut self, page: u64, count: u64) -> CheckResult<()> {
+    fn mark_pages_used(&mut self, page: u64, count: u64) -> DataFileCheckResult<()> {
         let end =
             page.checked_add(count).ok_or("a page number is too large: the end of its page range overflows 64 bits")?;
         if page < 2 || end > self.last_page + 1 {
@@ -340,7 +346,7 @@ impl<'f> TreeWalk<'f> {
     /// There may be more pages than the record needs: LMDB keeps them all if a transaction writes a
     /// record and then a shorter one under the same key, as it does itself with free lists. The
     /// tree's count of overflow pages confirms the count in the page header.
-    fn mark_overflow_pages_used(&mut self, first: u64, length: usize, leaf: u64) -> CheckResult<u64> {
+    fn mark_overflow_pages_used(&mut self, first: u64, length: usize, leaf: u64) -> DataFileCheckResult<u64> {
         let needed = (PAGE_HEADER_BYTES + length).div_ceil(self.page_size) as u64;
         self.mark_pages_used(first, needed)?;
         let mut header = [0; PAGE_HEADER_BYTES];
@@ -367,7 +373,7 @@ impl<'f> TreeWalk<'f> {
         order: KeyOrder,
         counted: &mut TreeHeader,
         visit: LeafVisitor<'_>,
-    ) -> CheckResult<()> {
+    ) -> DataFileCheckResult<()> {
         self.mark_pages_used(number, 1)?;
         let mut bytes = vec![0; self.page_size];
         read(self.file, &mut bytes, number, number * self.page_size as u64)?;

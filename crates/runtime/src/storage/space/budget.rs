@@ -27,7 +27,7 @@
 //!
 //! Other programs may still fill the disk. When a commit then runs out of space, the store deletes
 //! its *reserve*, a file that only occupies space, so that smaller commits and the values in flight
-//! still succeed. The node calls [`SpaceBudget::can_retry_commit`] from time to time to decide
+//! still succeed. The node calls [`SpaceBudget::decide_commit_retry`] from time to time to decide
 //! whether to try larger commits again.
 
 use super::full_disk::{self, probe_free_space};
@@ -50,7 +50,7 @@ pub(super) const SAFETY_MARGIN_BYTES_MAX: u64 = 64 << 20;
 /// writes. The margin divided by this number is the part that even they must leave free.
 const IN_FLIGHT_MARGIN_DIVISOR: u64 = 8;
 /// A disk counts as low on space when its free space is less than this multiple of the safety
-/// margin (see [`SpaceBudget::margin`]).
+/// margin (see [`SpaceBudget::safety_margin_bytes`]).
 const LOW_SPACE_MARGIN_FACTOR: u64 = 4;
 /// A disk whose capacity is below this many bytes always counts as low on space, because one
 /// snapshot could fill it.
@@ -84,7 +84,7 @@ pub(crate) struct SpaceBudget {
     limit_without_values: u64,
     /// The free space on the disk, in bytes.
     free: u64,
-    unused: UnusedPages,
+    unused: UnusedPageTracker,
     /// The size of the data file plus the free disk space that it may use, in bytes.
     capacity: u64,
     /// The capacity in bytes below which the disk always counts as low on space. Only tests change
@@ -106,7 +106,7 @@ pub(crate) struct SpaceBudget {
 /// Tracks the pages of the data file that hold no record. A large value needs adjacent pages, so
 /// scattered free pages may be unusable.
 #[derive(Default)]
-struct UnusedPages {
+struct UnusedPageTracker {
     bytes: u64,
     /// The number of unused bytes that are assumed to be too scattered to hold a large value. It is
     /// estimated from the bytes that were unused when LMDB last extended the file, because LMDB
@@ -116,7 +116,7 @@ struct UnusedPages {
     file: u64,
 }
 
-impl UnusedPages {
+impl UnusedPageTracker {
     fn measure(&mut self, file: u64, used: u64) {
         if file >= self.file + SMALL_COMMIT_BYTES as u64 {
             self.fragmented = self.bytes;
@@ -169,7 +169,7 @@ impl SpaceBudget {
             limit_without_values: LIMIT_FACTOR_WITHOUT_CLIENT_DATA
                 * (limit.max(used.all) + IN_FLIGHT_ENTRY_BYTES_MIN as u64),
             free: u64::MAX,
-            unused: UnusedPages::default(),
+            unused: UnusedPageTracker::default(),
             capacity: u64::MAX,
             small_disk_bytes: SMALL_DISK_THRESHOLD_BYTES,
             shortage: None,
@@ -181,7 +181,7 @@ impl SpaceBudget {
     }
 
     /// The configured size limit in bytes.
-    pub(crate) fn configured_limit(&self) -> u64 {
+    pub(crate) fn configured_limit_bytes(&self) -> u64 {
         self.limit
     }
 
@@ -191,7 +191,7 @@ impl SpaceBudget {
     /// The effective limit is normally the configured one. On a disk that is too small, it is
     /// lowered so that refusals begin when only the disk's safety margin is still free.
     pub(crate) fn usage(&self) -> Usage {
-        let without_margin = self.capacity - self.margin();
+        let without_margin = self.capacity - self.safety_margin_bytes();
         Usage { used: self.used, limit: self.limit.min((without_margin / 9).saturating_mul(10)) }
     }
 
@@ -199,19 +199,19 @@ impl SpaceBudget {
     /// leader how many bytes of log entries it can accept. `usage` must include the size of the
     /// journal.
     pub(crate) fn room(&self, usage: Usage) -> Room {
-        self.assess(usage).space
+        self.assess_remaining_space(usage).space
     }
 
     /// Whether every commit must also compact the log. True while space is low or large writes are
     /// refused, because the space of deleted keys is freed only when the log is compacted.
     pub(crate) fn compacts(&self, usage: Usage) -> bool {
-        let SpaceAssessment { space, refuses_large_values } = self.assess(usage);
+        let SpaceAssessment { space, refuses_large_values } = self.assess_remaining_space(usage);
         space.is_tight || refuses_large_values
     }
 
     /// Computes how much space is left for new log entries and client data, and whether a large
     /// value would be refused.
-    fn assess(&self, usage: Usage) -> SpaceAssessment {
+    fn assess_remaining_space(&self, usage: Usage) -> SpaceAssessment {
         let guaranteed_log_space_bytes = self.guaranteed_log_space_bytes();
         let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };
         let below_hard_limit = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
@@ -232,7 +232,7 @@ impl SpaceBudget {
         // New writes are refused once only the safety margin is free. Keep offering space to the
         // leader until half of the margin is used, so that writes admitted just before the refusals
         // began can finish.
-        let has_disk_space = usage.used < self.capacity - self.margin() / 2;
+        let has_disk_space = usage.used < self.capacity - self.safety_margin_bytes() / 2;
         let is_tight = usage.is_nearly_full() || guaranteed_log_space_bytes < IN_FLIGHT_ENTRY_BYTES_MIN as u64;
         let refuses_large_values = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
         let space = Room {
@@ -276,19 +276,19 @@ impl SpaceBudget {
     }
 
     /// Returns the safety margin in bytes: the disk space that new writes may not use.
-    fn margin(&self) -> u64 {
+    fn safety_margin_bytes(&self) -> u64 {
         (self.capacity / 10).min(SAFETY_MARGIN_BYTES_MAX)
     }
 
     /// Whether the store has filled the disk up to the safety margin, which new writes may not use.
     fn has_reached_safety_margin(&self) -> bool {
-        self.used >= self.capacity - self.margin()
+        self.used >= self.capacity - self.safety_margin_bytes()
     }
 
     /// Whether space is so low that a snapshot might not fit in addition to the log.
     pub(crate) fn is_tight(&self) -> bool {
         self.capacity < self.small_disk_bytes
-            || self.remaining_capacity() < LOW_SPACE_MARGIN_FACTOR * self.margin()
+            || self.remaining_capacity() < LOW_SPACE_MARGIN_FACTOR * self.safety_margin_bytes()
             || self.compacts(self.usage())
     }
 
@@ -302,7 +302,7 @@ impl SpaceBudget {
     /// For tests: applies the configured size limit even to commits that add no client data, which
     /// normally have a higher limit.
     #[cfg(test)]
-    pub(crate) fn enforce_limit(&mut self) {
+    pub(crate) fn apply_size_limit_to_all_commits(&mut self) {
         self.limit_without_values = self.limit;
     }
 
@@ -334,7 +334,7 @@ impl SpaceBudget {
     /// Returns the maximum size of the store, in bytes, while it receives a peer's snapshot. The
     /// disk's safety margin is excluded, so that deletes still fit.
     pub(crate) fn limit_for_incoming_snapshot(&self) -> u64 {
-        self.used.max(self.capacity - self.margin())
+        self.used.max(self.capacity - self.safety_margin_bytes())
     }
 
     /// Returns the maximum size of the store after a commit that adds client data. `bytes` is the
@@ -347,7 +347,7 @@ impl SpaceBudget {
         let on_disk = if self.guaranteed_log_space_bytes() == 0 {
             0
         } else {
-            self.capacity - self.margin() / IN_FLIGHT_MARGIN_DIVISOR
+            self.capacity - self.safety_margin_bytes() / IN_FLIGHT_MARGIN_DIVISOR
         };
         (bytes + history.min(self.limit / 2)).min(on_disk)
     }
@@ -381,7 +381,7 @@ impl SpaceBudget {
 
     /// Extends the reserve file, if necessary, so that deleting it frees enough space to move a
     /// full journal of `bytes` bytes into LMDB. Returns whether the reserve is now that large.
-    pub(crate) fn reserve_for_journal(&mut self, bytes: usize) -> bool {
+    pub(crate) fn grow_reserve_for_journal(&mut self, bytes: usize) -> bool {
         if self.has_reserve
             && self.reserved_journal_bytes < bytes
             && reserve::extend(&self.path, bytes).unwrap_or(false)
@@ -393,15 +393,15 @@ impl SpaceBudget {
 
     /// Records that log entries of up to `bytes` bytes are expected. Extends the reserve file to
     /// hold space for such an entry, if the disk has ample free space.
-    pub(crate) fn expect_entries(&mut self, bytes: usize) {
+    pub(crate) fn reserve_space_for_entries(&mut self, bytes: usize) {
         self.entry_bytes = bytes.max(IN_FLIGHT_ENTRY_BYTES_MIN);
         if bytes > IN_FLIGHT_ENTRY_BYTES_MIN {
-            self.reserve_for_journal(2 * bytes);
+            self.grow_reserve_for_journal(2 * bytes);
         }
     }
 
     /// Counts a successful commit, and periodically tries to recreate a missing reserve file.
-    pub(crate) fn count_commit(&mut self) {
+    pub(crate) fn record_successful_commit(&mut self) {
         if !self.has_reserve {
             self.commits_without_reserve += 1;
             if self.commits_without_reserve >= RESERVE_FILE_RETRY_INTERVAL_COMMITS {
@@ -454,7 +454,7 @@ impl SpaceBudget {
     /// Whether it is worth retrying after a commit has run out of space: returns true if a similar
     /// commit may succeed now. `free_bytes_in_file` is the number of bytes in the data file that
     /// hold no record.
-    pub(crate) fn can_retry_commit(&mut self, free_bytes_in_file: u64) -> bool {
+    pub(crate) fn decide_commit_retry(&mut self, free_bytes_in_file: u64) -> bool {
         let has_space = match &self.shortage {
             None | Some(SpaceShortage::Other) => true,
             // Return true as soon as a little space is free. A commit that adds client data may

@@ -9,7 +9,7 @@ use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
 /// An upper bound, in bytes, on the space that a file system reserves temporarily during a write.
-const WRITE_SLACK_BYTES: u64 = 8 << 20;
+const FILE_SYSTEM_WRITE_SLACK_BYTES: u64 = 8 << 20;
 
 /// Whether `error` means that the disk is full, a quota is exceeded, or a file has reached its
 /// maximum size.
@@ -23,15 +23,15 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 /// LMDB reports an input/output error when only some of a transaction's pages could be written.
 /// That error does not name the cause. The disk may have space for a few more blocks even so: ext4
 /// and XFS hold some back during a write, and release them after it. So the disk counts as full
-/// unless it has space for the transaction and for [`WRITE_SLACK_BYTES`].
+/// unless it has space for the transaction and for [`FILE_SYSTEM_WRITE_SLACK_BYTES`].
 ///
 /// The store can continue after such an error: LMDB aborts a transaction whose pages were not all
 /// written and synced, and no committed data uses those pages. The exception is a failed write of a
 /// meta page, after which LMDB refuses every later transaction.
-pub(crate) fn is_disk_full(path: &Path, error: &io::Error, bytes: u64) -> bool {
+pub(crate) fn is_lmdb_disk_full_error(path: &Path, error: &io::Error, bytes: u64) -> bool {
     const EIO: i32 = 5;
     let lacks_space = || {
-        free_bytes(path) < 2 * bytes + WRITE_SLACK_BYTES
+        free_bytes(path) < 2 * bytes + FILE_SYSTEM_WRITE_SLACK_BYTES
             || probe_free_space(path, 1).is_err_and(|error| is_full(&error))
     };
     is_full(error) || error.raw_os_error() == Some(EIO) && lacks_space()
@@ -44,13 +44,13 @@ pub(crate) fn is_disk_full(path: &Path, error: &io::Error, bytes: u64) -> bool {
 /// free space, the function fails without writing, so as not to take the remaining space from other
 /// programs.
 pub(crate) fn probe_free_space(path: &Path, bytes: u64) -> io::Result<()> {
-    const CHUNK_BYTES: usize = 16 << 10;
+    const PROBE_CHUNK_BYTES: usize = 16 << 10;
     if free_bytes(path) < bytes {
         return Err(ErrorKind::StorageFull.into());
     }
     let mut file = tempfile::tempfile_in(path)?;
-    for _ in 0..bytes.div_ceil(CHUNK_BYTES as u64) {
-        file.write_all(&incompressible_bytes(CHUNK_BYTES))?;
+    for _ in 0..bytes.div_ceil(PROBE_CHUNK_BYTES as u64) {
+        file.write_all(&incompressible_bytes(PROBE_CHUNK_BYTES))?;
     }
     file.sync_all()
 }

@@ -51,7 +51,7 @@ fn run_with_compaction(steps: &[SnapshotStep], mut choices: u64) {
             store.set_low_on_space(choices & 1 != 0);
             store.set_writes_snapshots_in_parts(choices & 2 != 0);
             if choices & 4 != 0 {
-                store.fill_journal();
+                store.simulate_full_journal();
             }
             store.commit(&Arc::new(replica.value.clone())).expect("the commit fits");
             if matches!(step, SnapshotStep::Reopen) {
@@ -98,7 +98,7 @@ fn with_low_disk_space_no_entry_before_the_snapshot_is_kept() {
     store.commit(&Arc::new(replica.value.clone())).unwrap();
     store.set_low_on_space(true);
     replica.decide_slots(5);
-    store.fill_journal();
+    store.simulate_full_journal();
     store.commit(&Arc::new(replica.value.clone())).unwrap();
     replica.decide_slots(5);
     store.commit(&Arc::new(replica.value.clone())).unwrap();
@@ -122,7 +122,7 @@ fn a_large_snapshot_is_written_in_parts() {
     replica.snapshot(10);
     let mut parts = Vec::new();
     loop {
-        store.fill_journal();
+        store.simulate_full_journal();
         store.commit(&Arc::new(replica.value.clone())).unwrap();
         let stored = store.committed();
         assert_equivalent(stored, &replica);

@@ -176,7 +176,7 @@ fn entries_without_values_go_to_the_journal_while_lmdb_is_full() {
     // The store holds more than the size limit given here (400 KiB), so LMDB accepts no log
     // entries. It still accepts metadata, such as a promise.
     let mut store = DiskStore::open(fixture.path(), "c", 1, 400 << 10).unwrap();
-    store.enforce_limit();
+    store.apply_size_limit_to_all_commits();
     store.load().unwrap();
     let files = || [LMDB_FILE, journal::FILE].map(|file| read(fixture.path(), file));
     let mut with_entry = |entry: Entry<Command>| {

@@ -87,7 +87,7 @@ impl Store for LmdbStore {
     }
 
     fn has_room(&mut self) -> bool {
-        self.can_retry_commit()
+        self.decide_commit_retry()
     }
 }
 

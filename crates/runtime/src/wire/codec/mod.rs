@@ -78,7 +78,7 @@ pub fn encode(message: &Msg) -> Option<Vec<u8>> {
 /// bytes.
 #[doc(hidden)]
 pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
-    let buffer = Vec::with_capacity(sizes::message_memory::<M>(message) + 2 * size_of::<Report>());
+    let buffer = Vec::with_capacity(sizes::message_memory_bytes::<M>(message) + 2 * size_of::<Report>());
     let bytes = crate::machine::append_encoded(message, buffer);
     (bytes.len() <= MESSAGE_MAX).then_some(bytes)
 }

@@ -86,7 +86,7 @@ pub enum Sent<S: StateMachine> {
 
 /// The size of the snapshot items after the key `after`, up to and including the key `to`, in
 /// bytes.
-fn snapshot_bytes_between<S: StateMachine>(
+fn snapshot_bytes_in_key_range<S: StateMachine>(
     snapshot: &Executor<S>,
     after: Option<&SnapshotKeyOf<S>>,
     to: Option<&SnapshotKeyOf<S>>,
@@ -167,7 +167,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// [`crate::replica::inputs::Measurements::takes_snapshot`] asks for one. Runs when the resend
     /// timer fires. The snapshot is saved at once, so that the storage layer also drops its
     /// reference to the old one.
-    pub(crate) fn take_early_snapshot(&mut self) {
+    pub(crate) fn snapshot_early_if_requested(&mut self) {
         let Measurements { takes_snapshot, is_full, .. } = self.replica.measured;
         if takes_snapshot && !is_full && self.state.durable.snapshot.applied < self.state.executor.applied {
             self.replace_snapshot();
@@ -223,7 +223,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// The size of the entries in `slots`, in bytes.
-    fn log_bytes(&self, slots: Range<Slot>) -> usize {
+    fn entry_bytes_in_slots(&self, slots: Range<Slot>) -> usize {
         let entries = self.state.durable.log.range(slots);
         entries.map(|(_, entry)| entry_bytes::<S>(entry)).fold(0, usize::saturating_add)
     }
@@ -339,8 +339,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             } else if from >= self.first_sendable_slot(src) {
                 let sent = Sent::Entries(from);
                 let needed = transfer.needs();
-                let received_bytes = self.log_bytes(needed..from.max(needed));
-                let behind = (transfer.behind + self.log_bytes(from..needed.max(from))).saturating_sub(received_bytes);
+                let received_bytes = self.entry_bytes_in_slots(needed..from.max(needed));
+                let behind = (transfer.behind + self.entry_bytes_in_slots(from..needed.max(from)))
+                    .saturating_sub(received_bytes);
                 let transfer = match transfer.sent {
                     // The member has made no progress, so its timeout counter (`silent`) is not
                     // reset. The requested slot `from` can even decrease: a member that restarts
@@ -400,13 +401,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 let to = after.as_ref();
                 let (behind, given) = match ongoing {
                     Some((_, received, transfer)) => {
-                        (transfer.behind, transfer.given + snapshot_bytes_between(snapshot, received.as_ref(), to))
+                        (transfer.behind, transfer.given + snapshot_bytes_in_key_range(snapshot, received.as_ref(), to))
                     }
                     // This transfer is new, but the member may already have received the start of
                     // the same snapshot from another node. Count that part as received.
                     None => {
                         let decided = self.state.durable.decided;
-                        (self.log_bytes(snapshot.applied..decided), snapshot_bytes_between(snapshot, None, to))
+                        (
+                            self.entry_bytes_in_slots(snapshot.applied..decided),
+                            snapshot_bytes_in_key_range(snapshot, None, to),
+                        )
                     }
                 };
                 OutgoingTransfer { sent, silent: 0, again: 1, behind, given }

@@ -126,7 +126,7 @@ impl Configurations {
 
     /// Returns a new schedule in which `configuration` takes effect at slot `from`. All earlier
     /// slots get the configuration that `self` has for slot `now`.
-    pub(crate) fn followed_by(&self, now: Slot, from: Slot, configuration: Configuration) -> Self {
+    pub(crate) fn with_next_configuration(&self, now: Slot, from: Slot, configuration: Configuration) -> Self {
         Configurations { from: OrdMap::from_iter([(0, self.at(now).clone()), (from, configuration)]) }
     }
 

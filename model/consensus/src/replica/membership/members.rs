@@ -81,7 +81,8 @@ impl Settings {
             && members.iter().all(|(node, _)| usize::from(*node) < NODE_NUMBER_LIMIT);
         let next_number_needed = members.iter().map(|(node, _)| usize::from(*node) + 1).max();
         is_allowed.then(|| {
-            let configurations = self.configurations.followed_by(slot, slot + 1 + self.horizon, configuration);
+            let configurations =
+                self.configurations.with_next_configuration(slot, slot + 1 + self.horizon, configuration);
             let is_member =
                 |node: &Id| configurations.iter().any(|(_, scheduled)| scheduled.members.contains_key(node));
             Settings {

@@ -26,10 +26,10 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     assert_eq!(clients.admit(first, now), None, "a request that was refused must not be executed");
     clients.time_out_overdue_requests(now + 2 * SECOND);
     assert!(second_answer.try_recv().is_err(), "the replica has a little longer to answer");
-    clients.time_out_overdue_requests(now + 2 * SECOND + REPLICA_GRACE_TIME);
+    clients.time_out_overdue_requests(now + 2 * SECOND + REPLICA_ANSWER_GRACE_PERIOD);
     assert_eq!(second_answer.try_recv(), Ok(ClientAnswer::Interrupted));
     clients.answer(second, ClientAnswer::Full);
-    clients.interrupt_admitted();
+    clients.fail_admitted_as_unknown();
     assert!(third_answer.try_recv().is_err(), "a request that is still queued is not interrupted");
     clients.close();
     assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));

@@ -125,7 +125,7 @@ impl LockWorld {
             }
             (LockAction::Look, CallStage::Contending(own)) => self.calls[number].1 = self.look(lease, own)?,
             (LockAction::GiveUp, CallStage::Contending(own)) => {
-                self.transact(lock::withdraw_txn(NAME, &own));
+                self.transact(lock::stop_waiting_txn(NAME, &own));
                 self.calls[number].1 = CallStage::Failed;
                 let may_be_held = own.version > 1 && self.queue().first() == Some(&own);
                 ensure!(may_be_held || self.store.get(&own.key) != own, "the key of a failed call blocks the queue");
@@ -156,7 +156,7 @@ impl LockWorld {
     fn has_one_holder(&self) -> Check {
         ensure!(self.holders.len() <= 1, "these leases hold the lock, with their tokens: {:?}", self.holders);
         let Some(holder) = self.holders.first() else { return Ok(()) };
-        let shown = match self.store.read(&Caller::Anonymous, &Read::Range(lock::holder_range(NAME))).result {
+        let shown = match self.store.read(&Caller::Anonymous, &Read::Range(lock::read_lock_holder_range(NAME))).result {
             Ok(Response::Range(found)) => {
                 Vec::from_iter(found.records.iter().map(|record| (record.lease, record.create_revision)))
             }
