@@ -71,8 +71,8 @@ pub(crate) use paxos_model::mvcc::Required;
 pub(crate) use paxos_runtime::cluster::desired::Desired;
 pub(crate) use paxos_runtime::node::Consistency;
 pub(crate) use request::{
-    AtRevision, Caller, Condition, Context, Credentials, Error, IdempotencyKey, Identity, Key, Rejection,
-    SessionPosition, Unavailable, Unknown, UserChangeOutcome, Write, WriteResult,
+    Caller, Condition, Context, Credentials, Error, IdempotencyKey, Identity, Key, Rejection, SessionPosition,
+    Unavailable, Unknown, UserChangeOutcome, WithRevision, Write, WriteResult,
 };
 #[cfg(test)]
 pub(crate) use store::KEYS_PER_PAGE;

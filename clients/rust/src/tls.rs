@@ -43,7 +43,7 @@ struct ClientIdentity<'a> {
 fn config(roots: &[CertificateDer<'static>], identity: Option<ClientIdentity<'_>>) -> Result<TlsConfig, String> {
     let certificate = |der: &CertificateDer<'static>| Certificate::from_der(der).to_owned();
     let client_cert = identity.map(|ClientIdentity { chain, key }| {
-        let key = pem::key_text(key).map_err(|why| format!("key: {why}"))?;
+        let key = pem::private_key_pem(key).map_err(|why| format!("key: {why}"))?;
         let key = PrivateKey::from_pem(key.as_bytes()).map_err(|error| format!("key: {error}"))?;
         Ok::<_, String>(ClientCert::new_with_certs(&chain.iter().map(certificate).collect::<Vec<_>>(), key))
     });

@@ -13,7 +13,7 @@ use std::path::Path;
 /// The maximum file size, in bytes. The CA bundle of an operating system takes about 300 KB.
 const PEM_FILE_BYTES_MAX: u64 = 4 << 20;
 const BEGIN_MARKER: &str = "-----BEGIN ";
-const DASHES: &str = "-----";
+const PEM_BOUNDARY_DASHES: &str = "-----";
 /// The bytes with which an attribute of an X.509 name begins in the binary DER format. A file that
 /// contains them holds a binary certificate or revocation list, rather than PEM text.
 const DER_X509_ATTRIBUTE_PREFIX: [u8; 4] = [0x06, 0x03, 0x55, 0x04];
@@ -38,7 +38,7 @@ impl PemBlock {
         self.label == "X509 CRL"
     }
 
-    fn is_key(&self) -> bool {
+    fn is_private_key(&self) -> bool {
         self.label.ends_with("PRIVATE KEY")
     }
 
@@ -46,7 +46,10 @@ impl PemBlock {
     pub fn text(&self) -> String {
         let PemBlock { label, base64 } = self;
         let lines: Vec<_> = base64.as_bytes().chunks(64).map(String::from_utf8_lossy).collect();
-        format!("{BEGIN_MARKER}{label}{DASHES}\n{}\n-----END {label}{DASHES}\n", lines.join("\n"))
+        format!(
+            "{BEGIN_MARKER}{label}{PEM_BOUNDARY_DASHES}\n{}\n-----END {label}{PEM_BOUNDARY_DASHES}\n",
+            lines.join("\n")
+        )
     }
 
     /// Decodes the block's base64 content.
@@ -121,7 +124,7 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
     let mut offset = 0;
     loop {
         let comment = text[offset..].split(BEGIN_MARKER).next().unwrap_or_default();
-        if let Some(found) = find_block_fragment(comment) {
+        if let Some(found) = find_damaged_block_remains(comment) {
             return Err(line_error(
                 offset + found,
                 "a PEM block is damaged, or has no beginning (`-----BEGIN`): copy the file again",
@@ -133,9 +136,9 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
             return Err(line_error(offset, "a PEM block begins in a comment: remove the block, or the `#`"));
         }
         let no_end = || line_error(offset, "a PEM block is damaged, or has no end (`-----END`): copy the file again");
-        let (label, rest) = rest.split_once(DASHES).ok_or_else(no_end)?;
-        let (body, rest) = rest.split_once(&format!("-----END {label}{DASHES}")).ok_or_else(no_end)?;
-        if body.contains(DASHES) || label.contains(|char: char| char.is_ascii_control()) {
+        let (label, rest) = rest.split_once(PEM_BOUNDARY_DASHES).ok_or_else(no_end)?;
+        let (body, rest) = rest.split_once(&format!("-----END {label}{PEM_BOUNDARY_DASHES}")).ok_or_else(no_end)?;
+        if body.contains(PEM_BOUNDARY_DASHES) || label.contains(|char: char| char.is_ascii_control()) {
             return Err(no_end());
         }
         let base64: String = body.split_ascii_whitespace().collect();
@@ -157,7 +160,7 @@ fn is_base64(char: char) -> bool {
 /// Searches `comment`, the text between two PEM blocks, for the remains of a damaged block: a piece
 /// of a `-----BEGIN` or `-----END` line, or a line of base64. Returns the offset of the first one
 /// found.
-fn find_block_fragment(comment: &str) -> Option<usize> {
+fn find_damaged_block_remains(comment: &str) -> Option<usize> {
     let marks = ["-----BEG", "-----END", "BEGIN CERTIFICATE", "END CERTIFICATE", "BEGIN X509", "END X509", "KEY---"];
     let capitals = comment.to_ascii_uppercase();
     let marked = marks.iter().filter_map(|mark| if mark.contains('-') { &capitals } else { comment }.find(mark));
@@ -175,7 +178,7 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> 
     for block in blocks(text.as_bytes())? {
         if block.is_certificate() {
             found.push(block.der()?.into());
-        } else if !block.is_key() && !block.label.ends_with("PARAMETERS") {
+        } else if !block.is_private_key() && !block.label.ends_with("PARAMETERS") {
             return Err(block.unexpected_block_error());
         }
     }
@@ -184,15 +187,15 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> 
 
 /// Returns the private key in a PEM text, which may also hold certificates.
 pub fn key(text: &str) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_slice(key_text(text)?.as_bytes())
+    PrivateKeyDer::from_pem_slice(private_key_pem(text)?.as_bytes())
         .map_err(|_| "the key is damaged, or has an unknown format: convert it with `openssl pkey -in FILE`".into())
 }
 
 /// Returns the PEM block with the private key. Fails unless `text` has exactly one key, which must
 /// not be encrypted.
 #[doc(hidden)]
-pub fn key_text(text: &str) -> Result<String, String> {
-    let keys: Vec<PemBlock> = blocks(text.as_bytes())?.into_iter().filter(PemBlock::is_key).collect();
+pub fn private_key_pem(text: &str) -> Result<String, String> {
+    let keys: Vec<PemBlock> = blocks(text.as_bytes())?.into_iter().filter(PemBlock::is_private_key).collect();
     match &keys[..] {
         [] => Err("the PEM text has no private key (`BEGIN PRIVATE KEY`)".into()),
         [key] if key.label == ENCRYPTED_KEY_LABEL => Err("the key is encrypted: remove the passphrase with \

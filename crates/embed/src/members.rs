@@ -5,7 +5,7 @@ use crate::{Error, Handle, Ticket};
 use paxos_model::replica::message::Request;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
-use paxos_runtime::cluster::desired::{Desired, Step, convert_command_type, new_voters};
+use paxos_runtime::cluster::desired::{Desired, Step, cast_operation_command_type, voters_after_operation};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
 use paxos_runtime::options::{check_advertised_address, split};
@@ -132,7 +132,7 @@ impl<M: Hosted> Handle<M> {
                 Step::Refused(why) => return Err(why),
                 Step::Wait => changes.changed().await.map_err(|_| self.ended_message())?,
                 Step::Act(act) => {
-                    if let Some(voters) = new_voters(&settings, &act)
+                    if let Some(voters) = voters_after_operation(&settings, &act)
                         && !has_quorum(&voters, &self.book, &self.pins).await
                     {
                         return Err(
@@ -145,7 +145,7 @@ impl<M: Hosted> Handle<M> {
                     // meantime, so it is safe to repeat.
                     let request = Request::Write {
                         session: None,
-                        act: convert_command_type(act)
+                        act: cast_operation_command_type(act)
                             .expect("a membership step should convert, because it contains no state machine command"),
                     };
                     self.submit_with_retries(request, |_| true)

@@ -24,7 +24,7 @@ use paxos_runtime::options::Options;
 use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::{OpenError, STORE_FILE, Store, can_create_store, is_in_use, refuse_network};
 use paxos_runtime::tls;
-use paxos_runtime::transport::pins::{Pins, joined_existing_cluster, last_peer_address};
+use paxos_runtime::transport::pins::{Pins, joined_existing_cluster, last_configured_peer_address};
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use stateright::actor::Id;
 use std::io::{self, ErrorKind};
@@ -181,7 +181,7 @@ impl<M: Hosted> Node<M> {
 fn retire_old_data_directory<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
     let registration =
         old.voted.settings.as_ref().and_then(|settings| settings.registration(Id::from(old.identity.node as usize)));
-    let old_addresses = last_peer_address(&old.data, old.identity.node)
+    let old_addresses = last_configured_peer_address(&old.data, old.identity.node)
         .into_iter()
         .chain(registration.map(|member| member.rpc.to_string()));
     let successor = std::path::absolute(successor).unwrap_or_else(|_| successor.into());

@@ -20,7 +20,7 @@ impl Ended {
     /// Returns the process's error message as one line: the first line of stderr that contains
     /// `word`, or else the last line.
     pub fn said(&self, word: &str) -> String {
-        error_line(&self.stderr, word)
+        error_message_from_stderr(&self.stderr, word)
     }
 }
 
@@ -66,7 +66,7 @@ pub fn run(command: &mut Command, name: &str, limit_seconds: u64) -> Result<Ende
 
 /// Extracts an error message from `stderr`. Takes the first line that contains `word`, or else the
 /// last line, and appends the causes that cargo lists under `Caused by:`.
-fn error_line(stderr: &str, word: &str) -> String {
+fn error_message_from_stderr(stderr: &str, word: &str) -> String {
     let line = stderr.lines().find(|line| line.contains(word)).or_else(|| stderr.lines().last());
     let causes =
         stderr.lines().zip(stderr.lines().skip(1)).filter(|(line, _)| *line == "Caused by:").map(|pair| pair.1);
@@ -76,13 +76,16 @@ fn error_line(stderr: &str, word: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::error_line;
+    use super::error_message_from_stderr;
 
     #[test]
     fn the_error_line_and_its_causes_are_extracted() {
-        assert_eq!(error_line("warning: a\nerror: b\n  c\n", "error"), "error: b");
-        assert_eq!(error_line("a\nb\n", "error"), "b");
-        assert_eq!(error_line("", "error"), "no error message was printed");
-        assert_eq!(error_line("error: a\n\nCaused by:\n  b\n\nCaused by:\n  c\n", "error"), "error: a: b: c");
+        assert_eq!(error_message_from_stderr("warning: a\nerror: b\n  c\n", "error"), "error: b");
+        assert_eq!(error_message_from_stderr("a\nb\n", "error"), "b");
+        assert_eq!(error_message_from_stderr("", "error"), "no error message was printed");
+        assert_eq!(
+            error_message_from_stderr("error: a\n\nCaused by:\n  b\n\nCaused by:\n  c\n", "error"),
+            "error: a: b: c"
+        );
     }
 }

@@ -113,7 +113,7 @@ pub fn open_directory<M: Hosted>(
 /// of memory. The store cannot report that itself, because its public error type has no such
 /// variant and must not change.
 fn classify_load_failure(failure: Failure, config: &Options) -> Failure {
-    if config.memory.has_refused_load() { Failure::OutOfMemory(failure.into()) } else { failure }
+    if config.memory.load_failed_for_lack_of_memory() { Failure::OutOfMemory(failure.into()) } else { failure }
 }
 
 /// The sockets on which a node receives messages from its peers.
@@ -209,11 +209,11 @@ impl<M: Hosted> Running<M> {
         pins.versions.update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
         pins.versions.update_capabilities(number, |it| it.digests = digest_kind::<M>());
         pins.versions.set_supported_feature_level(M::highest_level(), M::draft());
-        // Load the store before `begin_run` records this start of the node. A start on a damaged
+        // Load the store before `record_node_start` records this start of the node. A start on a damaged
         // store must not be recorded, because peers verify a store by comparing its recorded starts
         // with the starts that they have seen.
         let stored = store.load().map_err(|error| classify_load_failure(error.into(), config))?;
-        pins.begin_run(number, store_id, cluster_id);
+        pins.record_node_start(number, store_id, cluster_id);
         let book = Arc::new(AddressBook { me: hello, addresses });
         let pins = Arc::new(pins);
         let transport_kind = own.transport.unwrap_or(config.transport);
@@ -257,7 +257,7 @@ impl<M: Hosted> Running<M> {
         let node_for_counting = node.clone();
         let mut background = vec![
             spawn(async move { refused.other_clusters.count_keys(node_for_counting).await }),
-            spawn(transport::maintain_identity(pins.clone())),
+            spawn(transport::keep_identity_record_updated(pins.clone())),
             spawn(register::run(node.clone(), id, registration, pins.clone())),
             spawn(promote::run(node.clone(), book.clone(), pins.clone())),
             spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),

@@ -169,7 +169,7 @@ impl<'a> Draft<'a> {
     }
 
     fn last_visible_position(&self, revision: Option<Revision>) -> Position {
-        Position::last_of(revision.unwrap_or(self.store.revision()))
+        Position::last_in_revision(revision.unwrap_or(self.store.revision()))
     }
 
     /// Returns the records of the keys in `keys` that exist at `revision`. If `revision` is `None`,

@@ -154,13 +154,13 @@ impl Serialize for Item {
 
 impl<'de> Deserialize<'de> for Item {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Item, D::Error> {
-        deserializer.deserialize_struct("Versioned", &["val", "ver", "table"], ItemVisitor)
+        deserializer.deserialize_struct("Versioned", &["val", "ver", "table"], ItemDeserializeVisitor)
     }
 }
 
-struct ItemVisitor;
+struct ItemDeserializeVisitor;
 
-impl<'de> Visitor<'de> for ItemVisitor {
+impl<'de> Visitor<'de> for ItemDeserializeVisitor {
     type Value = Item;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -237,7 +237,7 @@ struct SnapshotItemConverter<K, V> {
 /// Returns the entries of `table` in snapshot form, skipping those up to and including the snapshot
 /// key `after`. If `after` belongs to this table, pass the corresponding table key as `key`.
 /// Otherwise pass `None`.
-fn table_items_after<'a, K: Ord + Clone, V: Clone>(
+fn table_items_after_key<'a, K: Ord + Clone, V: Clone>(
     table: &'a OrdMap<K, V>,
     SnapshotItemConverter { place, item }: SnapshotItemConverter<K, V>,
     after: Option<&ItemKey>,
@@ -261,23 +261,23 @@ fn changed_table_items<'a, K: Ord + Clone, V: Clone + PartialEq>(
     })
 }
 
-fn record_item(version: &SharedVersion) -> Item {
+fn record_to_snapshot_item(version: &SharedVersion) -> Item {
     Item::Table(TableItem::Record(version.record.clone().into()))
 }
 
-const TOMBSTONE_TO_ITEM: SnapshotItemConverter<Bytes, u64> =
+const TOMBSTONE_ITEM_CONVERTER: SnapshotItemConverter<Bytes, u64> =
     SnapshotItemConverter { place: ItemKey::Deleted, item: TableItem::Deleted };
-const LEASE_TO_ITEM: SnapshotItemConverter<LeaseId, Lease> =
+const LEASE_ITEM_CONVERTER: SnapshotItemConverter<LeaseId, Lease> =
     SnapshotItemConverter { place: ItemKey::Lease, item: TableItem::Lease };
-const REMEMBERED_TO_ITEM: SnapshotItemConverter<u64, Arc<Remembered>> =
+const IDEMPOTENCY_ITEM_CONVERTER: SnapshotItemConverter<u64, Arc<Remembered>> =
     SnapshotItemConverter { place: ItemKey::Remembered, item: TableItem::Remembered };
-const OWNERSHIP_TO_ITEM: SnapshotItemConverter<LeaseId, LeaseOwnership> =
+const OWNERSHIP_ITEM_CONVERTER: SnapshotItemConverter<LeaseId, LeaseOwnership> =
     SnapshotItemConverter { place: ItemKey::LeaseOwnership, item: TableItem::LeaseOwnership };
 
 impl Mvcc {
     /// Returns the two items that precede the records in a snapshot: [`ItemKey::Head`] and
     /// [`ItemKey::Users`]. Below feature level 2, both are `None`.
-    fn leading_items(&self) -> [(ItemKey, Option<Item>); 2] {
+    fn leading_snapshot_items(&self) -> [(ItemKey, Option<Item>); 2] {
         let exists = self.check_level().is_ok();
         let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.counters)));
         let users = || match *self.users.roles == Roles::default() {
@@ -292,7 +292,7 @@ impl Mvcc {
 
     /// Returns the six entries that come last in a snapshot, such as the quotas and the alarms.
     /// They exist from feature level 3 on, and each is `None` if it has no data.
-    fn trailing_items(&self) -> [(ItemKey, Option<Item>); 6] {
+    fn trailing_snapshot_items(&self) -> [(ItemKey, Option<Item>); 6] {
         let quotas = (*self.quotas != Quotas::default()).then(|| self.quotas.clone());
         let roles = (*self.users.roles != Roles::default()).then(|| self.users.roles.clone());
         [
@@ -309,7 +309,7 @@ impl Mvcc {
     pub(super) fn items_after(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
         let in_base = after.map_or(Some(None), |after| after.released().map(Some));
         let base = in_base.map(|after| self.keyspace.base.items_after(after)).into_iter().flatten();
-        let leading = self.leading_items().into_iter().filter(move |(place, _)| Some(place) > after);
+        let leading = self.leading_snapshot_items().into_iter().filter(move |(place, _)| Some(place) > after);
         let (key, lease, serial) = match after {
             Some(ItemKey::Deleted(key)) => (Some(key), None, None),
             Some(ItemKey::Lease(id)) => (None, Some(id), None),
@@ -318,17 +318,19 @@ impl Mvcc {
         };
         let first = if let Some(ItemKey::Record(position)) = after { *position } else { Position::LOWEST };
         let records = (after <= Some(&ItemKey::Record(first))).then(|| self.keyspace.history.since(first));
-        let records =
-            records.into_iter().flatten().map(|version| (ItemKey::Record(version.position()), record_item(version)));
+        let records = records
+            .into_iter()
+            .flatten()
+            .map(|version| (ItemKey::Record(version.position()), record_to_snapshot_item(version)));
         let owned_lease = if let Some(ItemKey::LeaseOwnership(id)) = after { Some(id) } else { None };
-        let trailing = self.trailing_items().into_iter().filter(move |(place, _)| Some(place) > after);
+        let trailing = self.trailing_snapshot_items().into_iter().filter(move |(place, _)| Some(place) > after);
         base.map(|(key, item)| (key.into(), Item::Released(item)))
             .chain(leading.filter_map(|(place, item)| Some((place, item?))))
             .chain(records.skip_while(move |(place, _)| Some(place) == after))
-            .chain(table_items_after(&self.keyspace.deleted, TOMBSTONE_TO_ITEM, after, key))
-            .chain(table_items_after(&self.leases, LEASE_TO_ITEM, after, lease))
-            .chain(table_items_after(&self.remembered.requests, REMEMBERED_TO_ITEM, after, serial))
-            .chain(table_items_after(&self.owners.leases, OWNERSHIP_TO_ITEM, after, owned_lease))
+            .chain(table_items_after_key(&self.keyspace.deleted, TOMBSTONE_ITEM_CONVERTER, after, key))
+            .chain(table_items_after_key(&self.leases, LEASE_ITEM_CONVERTER, after, lease))
+            .chain(table_items_after_key(&self.remembered.requests, IDEMPOTENCY_ITEM_CONVERTER, after, serial))
+            .chain(table_items_after_key(&self.owners.leases, OWNERSHIP_ITEM_CONVERTER, after, owned_lease))
             .chain(trailing.filter_map(|(place, item)| Some((place, item?))))
     }
 
@@ -337,21 +339,25 @@ impl Mvcc {
     pub fn changes<'a>(&'a self, before: &'a Mvcc) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
         let base = self.keyspace.base.changes(&before.keyspace.base);
         let records = self.keyspace.history.changes(&before.keyspace.history);
-        let leading = self.leading_items().into_iter().zip(before.leading_items());
-        let trailing = self.trailing_items().into_iter().zip(before.trailing_items());
+        let leading = self.leading_snapshot_items().into_iter().zip(before.leading_snapshot_items());
+        let trailing = self.trailing_snapshot_items().into_iter().zip(before.trailing_snapshot_items());
         base.map(|(key, item)| (key.into(), item.map(Item::Released)))
             .chain(leading.filter_map(|(now, before)| (now != before).then_some(now)))
-            .chain(records.map(|(position, version)| (ItemKey::Record(position), version.map(record_item))))
-            .chain(changed_table_items(&before.keyspace.deleted, &self.keyspace.deleted, TOMBSTONE_TO_ITEM))
-            .chain(changed_table_items(&before.leases, &self.leases, LEASE_TO_ITEM))
-            .chain(changed_table_items(&before.remembered.requests, &self.remembered.requests, REMEMBERED_TO_ITEM))
-            .chain(changed_table_items(&before.owners.leases, &self.owners.leases, OWNERSHIP_TO_ITEM))
+            .chain(records.map(|(position, version)| (ItemKey::Record(position), version.map(record_to_snapshot_item))))
+            .chain(changed_table_items(&before.keyspace.deleted, &self.keyspace.deleted, TOMBSTONE_ITEM_CONVERTER))
+            .chain(changed_table_items(&before.leases, &self.leases, LEASE_ITEM_CONVERTER))
+            .chain(changed_table_items(
+                &before.remembered.requests,
+                &self.remembered.requests,
+                IDEMPOTENCY_ITEM_CONVERTER,
+            ))
+            .chain(changed_table_items(&before.owners.leases, &self.owners.leases, OWNERSHIP_ITEM_CONVERTER))
             .chain(trailing.filter_map(|(now, before)| (now != before).then_some(now)))
     }
 
     /// Loads one snapshot item. Items may arrive in any order. An item whose type does not match
     /// its key is ignored.
-    pub(super) fn put_item(&mut self, place: ItemKey, item: Item) {
+    pub(super) fn load_snapshot_item(&mut self, place: ItemKey, item: Item) {
         let item = match item {
             Item::Table(item) => item,
             Item::Released(item) => return place.released().map_or((), |key| self.keyspace.base.put(key, item)),

@@ -250,7 +250,7 @@ impl Keyspace {
     /// Returns the record that each key in `range` had at `revision`. The result may include keys
     /// that did not exist at that revision, so callers filter it with [`Record::exists`].
     pub(super) fn scan<'a>(&'a self, range: &'a KeyRange, revision: Revision) -> impl Iterator<Item = Record> + 'a {
-        self.scan_at_position(range, Position::last_of(revision), || ())
+        self.scan_at_position(range, Position::last_in_revision(revision), || ())
     }
 
     /// Returns the record that each key in `range` had at the history position `until`, which may
@@ -292,7 +292,7 @@ impl Keyspace {
         }
         let end = if *range.end == [0] { Unbounded } else { Excluded(&range.end) };
         let existed = |entry: &LatestRecord| {
-            entry.exists_since.is_some_and(|since| Position::last_of(since.get()) <= until)
+            entry.exists_since.is_some_and(|since| Position::last_in_revision(since.get()) <= until)
                 || self.record_at_position(entry, until, || ()).exists()
         };
         self.latest.range::<_, Bytes>((Included(&range.key), end)).filter(|(_, latest)| existed(latest)).count()
@@ -586,8 +586,10 @@ impl Keyspace {
         self.remove_legacy_entry(key);
         self.set_tombstone(key, (!record.exists()).then_some(record.ver));
         if record.exists() {
-            let last =
-                self.history.last_at_or_before(Position::last_of(record.mod_revision)).map(|last| last.position());
+            let last = self
+                .history
+                .last_at_or_before(Position::last_in_revision(record.mod_revision))
+                .map(|last| last.position());
             let last = last.filter(|last| last.revision == record.mod_revision);
             let index = last.map_or(0, |last| last.index.saturating_add(1));
             self.insert(Position { revision: record.mod_revision, index }, record.clone());

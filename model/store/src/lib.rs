@@ -345,7 +345,7 @@ impl Mvcc {
         self.keyspace.sweep(2 * count);
     }
 
-    fn authorize_all(&self, caller: &Caller, required: &[Required]) -> Result<(), Error> {
+    fn check_all_permissions(&self, caller: &Caller, required: &[Required]) -> Result<(), Error> {
         required.iter().try_for_each(|required| self.authorize(caller, required))
     }
 
@@ -353,7 +353,7 @@ impl Mvcc {
     /// cached for the first attempt. The caller must still have the permissions that the request
     /// required. Call this on a store that has applied the log at least up to the retry.
     pub fn may_show(&self, caller: &Caller, reply: &Returned) -> Result<(), Error> {
-        self.authorize_all(caller, &reply.required)
+        self.check_all_permissions(caller, &reply.required)
     }
 
     fn make_reply(&self, result: Result<Response, Error>) -> Returned {
@@ -362,13 +362,13 @@ impl Mvcc {
 
     /// Answers a read from this state, after checking the permissions of `caller`.
     pub fn read(&self, caller: &Caller, read: &Read) -> Returned {
-        self.answer_with_draft(caller, read, Draft::for_read(self))
+        self.answer_read_using_draft(caller, read, Draft::for_read(self))
     }
 
-    fn answer_with_draft(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
+    fn answer_read_using_draft(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
         let required =
             if self.users.are_enforced() { self.permissions_needed_for_read(caller, read) } else { Vec::new() };
-        let allowed = self.check_level().and_then(|()| self.authorize_all(caller, &required));
+        let allowed = self.check_level().and_then(|()| self.check_all_permissions(caller, &required));
         let allowed = allowed.and_then(|()| self.check_no_unfinished_restore());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
         let allowed = allowed.and_then(|()| if reads_keys { self.check_alarm(AlarmKind::Corrupt) } else { Ok(()) });
@@ -387,7 +387,7 @@ impl Mvcc {
 
     /// Authorizes and validates a client's request, and applies it unless its idempotency key shows
     /// that it was applied before.
-    fn apply_call(&mut self, call: &Call) -> Returned {
+    fn authorize_and_apply_request(&mut self, call: &Call) -> Returned {
         let Call { caller, attempt, idempotency_key, request } = call;
         // If the request belongs to a session (`attempt` is not 0), compute its required
         // permissions even while permissions are not enforced. The session caches them with the
@@ -396,7 +396,7 @@ impl Mvcc {
         let required =
             if needs_permissions { self.permissions_needed_for_request(caller, request) } else { Vec::new() };
         let allowed = self.check_level().and_then(|()| self.check_initial_member_request(caller, request));
-        let allowed = allowed.and_then(|()| self.authorize_all(caller, &required));
+        let allowed = allowed.and_then(|()| self.check_all_permissions(caller, &required));
         let allowed = allowed.and_then(|()| self.check_allowed_during_restore(request));
         let valid = allowed.and_then(|()| request.validate_within(self.hard_request_limits()));
         let earlier_attempt = valid.and_then(|()| match idempotency_key {
@@ -547,7 +547,7 @@ impl StateMachine for Mvcc {
 
     fn apply(&mut self, command: &Command) -> Reply {
         match command {
-            Command::Call(call) => Reply::Returned(Arc::new(self.apply_call(call))),
+            Command::Call(call) => Reply::Returned(Arc::new(self.authorize_and_apply_request(call))),
             Command::Maintain(maintenance) => {
                 let result = self.apply_maintenance(maintenance);
                 Reply::Returned(Arc::new(self.make_reply(result)))
@@ -601,7 +601,7 @@ impl StateMachine for Mvcc {
     }
 
     fn put(&mut self, place: ItemKey, item: Item) {
-        self.put_item(place, item);
+        self.load_snapshot_item(place, item);
     }
 
     fn reply_size(reply: &Reply) -> usize {

@@ -149,7 +149,7 @@ impl ListingBuilder<'_> {
     fn last_visible_position(&self, revision: Revision, has_written: bool) -> Position {
         match self.writes.checked_sub(1) {
             Some(index) => Position { revision, index },
-            None => Position::last_of(revision - Revision::from(has_written)),
+            None => Position::last_in_revision(revision - Revision::from(has_written)),
         }
     }
 
@@ -162,7 +162,7 @@ impl ListingBuilder<'_> {
     fn range(&mut self, range: &Range, response: &mut RangeResponse) -> Result<(), Error> {
         let until = match range.revision {
             ..=0 => self.last_visible_position(response.revision, false),
-            revision => self.store.check_revision(revision).map(|()| Position::last_of(revision))?,
+            revision => self.store.check_revision(revision).map(|()| Position::last_in_revision(revision))?,
         };
         let keyspace = &self.store.keyspace;
         let limit = range.result_records_max();
@@ -226,14 +226,14 @@ impl Mvcc {
     /// Counts the current keys in `keys`, without checking permissions.
     #[doc(hidden)]
     pub fn count(&self, keys: &KeyRange) -> usize {
-        self.keyspace.count(keys, Position::last_of(self.revision()))
+        self.keyspace.count(keys, Position::last_in_revision(self.revision()))
     }
 
     /// Like [`Mvcc::read`], but gives up and returns `None` if the read is too expensive. `visits`
     /// is the maximum number of records, current or historical, that the read may examine.
     #[doc(hidden)]
     pub fn read_with_visit_limit(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
-        Some(self.answer_with_draft(caller, read, Draft::for_bounded_read(self, visits)))
+        Some(self.answer_read_using_draft(caller, read, Draft::for_bounded_read(self, visits)))
             .filter(|returned| returned.result != Err(Error::TooManyKeys))
     }
 
@@ -242,7 +242,7 @@ impl Mvcc {
     /// any size.
     #[doc(hidden)]
     pub fn read_with_paged_listings(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
-        let mut returned = self.answer_with_draft(caller, read, Draft::for_paged_read(self));
+        let mut returned = self.answer_read_using_draft(caller, read, Draft::for_paged_read(self));
         let mut listing_builder = self.listing_builder();
         let expanded = match (read, &mut returned.result) {
             (Read::Range(range), Ok(Response::Range(response))) => listing_builder.range(range, response),
@@ -270,7 +270,7 @@ impl Mvcc {
         // the records do not depend on it.
         required.retain(|required| !matches!(required, Required::Lease(_)));
         required.extend(txn.permissions_for_previous_records());
-        self.authorize_all(caller, &required)?;
+        self.check_all_permissions(caller, &required)?;
         self.check_revision(revision)?;
         let mut listing_builder = self.listing_builder();
         listing_builder.txn(txn, response)?;

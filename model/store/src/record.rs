@@ -57,11 +57,11 @@ pub struct Position {
 impl Position {
     pub(super) const LOWEST: Position = Position { revision: Revision::MIN, index: 0 };
 
-    pub(super) fn first_of(revision: Revision) -> Position {
+    pub(super) fn first_in_revision(revision: Revision) -> Position {
         Position { revision, index: 0 }
     }
 
-    pub(super) fn last_of(revision: Revision) -> Position {
+    pub(super) fn last_in_revision(revision: Revision) -> Position {
         Position { revision, index: u32::MAX }
     }
 }

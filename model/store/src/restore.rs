@@ -187,11 +187,11 @@ fn key_needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Optio
 /// comes from. A result above `clock` would break this guarantee, so it is returned only if the
 /// clock is evidently wrong.
 fn first_safe_revision(known: Revision, clock: i64) -> Revision {
-    if clock > known.max(PLAUSIBLE_CLOCK_US_MIN) { clock } else { revision_after_gap(known, clock) }
+    if clock > known.max(PLAUSIBLE_CLOCK_US_MIN) { clock } else { revision_above_lost_revisions(known, clock) }
 }
 
 /// Returns the revision [`LOST_REVISIONS_MAX`] above `known`, or `clock` if that is higher.
-fn revision_after_gap(known: Revision, clock: i64) -> Revision {
+fn revision_above_lost_revisions(known: Revision, clock: i64) -> Revision {
     known.saturating_add(LOST_REVISIONS_MAX).max(clock)
 }
 
@@ -260,7 +260,7 @@ impl Mvcc {
         let to = if self.head.level >= LEVEL_3 {
             first_safe_revision(known, clock)
         } else {
-            revision_after_gap(known, clock)
+            revision_above_lost_revisions(known, clock)
         };
         self.jump_to_revision(to);
     }

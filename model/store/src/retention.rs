@@ -17,13 +17,13 @@ use std::collections::VecDeque;
 /// The value of [`Mvcc::history_bytes_max`] that means "no fixed limit; trim the history by age".
 pub const RETAIN_BY_AGE: u64 = u64::MAX;
 /// The age at which a revision may be trimmed, in milliseconds.
-const TRIM_AGE_MS: u64 = 300_000;
+const REVISION_AGE_BEFORE_TRIM_MS: u64 = 300_000;
 /// The minimum age of a revision that is trimmed because the history is too large, in milliseconds.
 /// It gives watchers time to read the revision's events.
-const WATCHER_GRACE_MS: u64 = 1000;
+const TRIM_GRACE_FOR_WATCHERS_MS: u64 = 1000;
 /// The time that watchers get to read a revision before it is trimmed, in milliseconds, while the
 /// node is short of memory.
-const LOW_MEMORY_GRACE_MS: u64 = 100;
+const TRIM_GRACE_ON_LOW_MEMORY_MS: u64 = 100;
 
 /// A sample of the store's revision, with the time at which the node took the sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -56,13 +56,15 @@ impl Retention {
         if self.samples.back().is_none_or(|last| last.revision < revision) {
             self.samples.push_back(RevisionSample { at_ms: now_ms, revision });
         }
-        // Of the samples that are older than `TRIM_AGE_MS`, keep only the newest.
-        let expired = self.samples.partition_point(|&RevisionSample { at_ms: at, .. }| at + TRIM_AGE_MS <= now_ms);
+        // Of the samples that are older than `REVISION_AGE_BEFORE_TRIM_MS`, keep only the newest.
+        let expired = self
+            .samples
+            .partition_point(|&RevisionSample { at_ms: at, .. }| at + REVISION_AGE_BEFORE_TRIM_MS <= now_ms);
         self.samples.drain(..expired.saturating_sub(1));
     }
 
     /// Returns the newest revision that is known to have existed at `time`.
-    fn revision_at(&self, time: Option<u64>) -> Option<Revision> {
+    fn newest_revision_at_time(&self, time: Option<u64>) -> Option<Revision> {
         let earlier = self.samples.partition_point(|sample| Some(sample.at_ms) <= time);
         Some(self.samples.get(earlier.checked_sub(1)?)?.revision)
     }
@@ -83,19 +85,21 @@ impl Retention {
         let by_size = if is_low_on_memory {
             revision_to_trim(
                 MemoryFootprint::history_memory_min(quota),
-                self.revision_at(now_ms.checked_sub(LOW_MEMORY_GRACE_MS)),
+                self.newest_revision_at_time(now_ms.checked_sub(TRIM_GRACE_ON_LOW_MEMORY_MS)),
             )
         } else {
             // Never trim the current revision, because the store would then advance to a new, empty
             // revision.
-            let last = self.revision_at(now_ms.checked_sub(WATCHER_GRACE_MS)).min(Some(store.revision() - 1));
+            let last = self
+                .newest_revision_at_time(now_ms.checked_sub(TRIM_GRACE_FOR_WATCHERS_MS))
+                .min(Some(store.revision() - 1));
             let quota_share = store.footprint().history_memory_max(quota, self.is_by_size_only);
             revision_to_trim(if limit == RETAIN_BY_AGE { quota_share } else { limit }, last)
         };
-        // Keep the revision that was current `TRIM_AGE_MS` (five minutes) ago readable: trim only
+        // Keep the revision that was current `REVISION_AGE_BEFORE_TRIM_MS` (five minutes) ago readable: trim only
         // the revisions before it.
         let oldest_kept = self
-            .revision_at(now_ms.checked_sub(TRIM_AGE_MS))
+            .newest_revision_at_time(now_ms.checked_sub(REVISION_AGE_BEFORE_TRIM_MS))
             .filter(|_| limit == RETAIN_BY_AGE)
             .filter(|_| !self.is_by_size_only);
         let by_age = revision_to_trim(HISTORY_BYTES, oldest_kept).map(|revision| revision - 1);

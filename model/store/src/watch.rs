@@ -93,7 +93,7 @@ impl Mvcc {
         // For a watch of a single key, follow the links between that key's records instead of
         // scanning the whole history. Speed matters here, because thousands of such watches resume
         // at once when a node fails.
-        let first = Position::first_of(cursor.next);
+        let first = Position::first_in_revision(cursor.next);
         let keys = &cursor.keys;
         let of_one_key = keys.is_one().then(|| self.keyspace.records_of_key_since(&keys.key, first)).flatten();
         let of_all_keys = of_one_key.is_none().then(|| self.keyspace.history.since(first));
@@ -157,7 +157,7 @@ impl Mvcc {
     fn previous_record(&self, position: Position, record: &Record) -> Option<Record> {
         let revision = record.mod_revision;
         let has_previous = record.create_revision != revision && revision > self.keyspace.counters.compacted_by_client;
-        let until = Position::last_of(revision - 1);
+        let until = Position::last_in_revision(revision - 1);
         has_previous
             .then(|| self.keyspace.older_record_at_position(&record.key, position, until, || ()))
             .filter(Record::exists)

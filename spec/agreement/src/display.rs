@@ -50,7 +50,7 @@ pub(crate) fn describe_step<M: Debug>(action: &ActorModelAction<M, Timer, ()>) -
     }
 }
 
-pub(crate) fn describe_chosen(proposals: &[&Proposal]) -> String {
+pub(crate) fn describe_chosen_value(proposals: &[&Proposal]) -> String {
     if proposals.is_empty() {
         return "nothing was chosen".into();
     }
@@ -59,7 +59,7 @@ pub(crate) fn describe_chosen(proposals: &[&Proposal]) -> String {
     })
 }
 
-pub(crate) fn describe_decided(states: &[Arc<State<Kv>>]) -> String {
+pub(crate) fn describe_decided_entry(states: &[Arc<State<Kv>>]) -> String {
     let mut all = Vec::new();
     for (node, durable) in states.iter().map(|state| &state.durable).enumerate() {
         let describe = |(slot, entry)| format!("node {node} has decided `{}` in slot {slot}", describe_entry(entry));

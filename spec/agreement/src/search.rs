@@ -71,9 +71,9 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     let violated = [AGREEMENT, DECIDED_IS_CHOSEN].into_iter().find(|name| checker.discovery(name).is_some());
     let shorter = |path: &Path| check(path.clone().into_vec().len())?.discovery(violated?);
     let verdict = if let Some(path) = successors(violated.and_then(|name| checker.discovery(name)), shorter).last() {
-        let mut reason = display::describe_chosen(&path.last_state().history.chosen(bounds.elections.len()));
+        let mut reason = display::describe_chosen_value(&path.last_state().history.chosen(bounds.elections.len()));
         if violated == Some(DECIDED_IS_CHOSEN) {
-            reason = format!("{}, but {reason}", display::describe_decided(&path.last_state().actor_states));
+            reason = format!("{}, but {reason}", display::describe_decided_entry(&path.last_state().actor_states));
         }
         Verdict::Violated { steps: path.into_actions().iter().map(display::describe_step).collect(), reason }
     } else if time_left() == Some(Duration::ZERO) {

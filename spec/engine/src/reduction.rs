@@ -31,7 +31,7 @@
 
 use crate::cache::{self, CachedStep, DeliveryLiveness};
 use crate::state::State;
-use crate::step::LocalStep;
+use crate::step::NodeLocalStep;
 use crate::universe::{HistoryUpdate, InternedNumbers, RESTART_INPUT, Universe};
 use crate::{Ghost, Subject, properties};
 use smallvec::SmallVec;
@@ -158,7 +158,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     fn classify_delivery(&self, local: u32, message: u32) -> DeliveryEffect {
         let now = self.step(self.find_or_run_step(local, message));
         let envelope = self.envelope(message);
-        let is_quiet = |step: &LocalStep| {
+        let is_quiet = |step: &NodeLocalStep| {
             (step.next, step.breaks) == (step.local, 0)
                 && step.panicked.is_none()
                 && self.ghost.may_remove(self.local(step.local), &envelope.msg, envelope.reducible)

@@ -14,7 +14,7 @@ use std::sync::OnceLock;
 
 /// A node's reaction to one input in one local state.
 #[derive(Default)]
-pub(crate) struct LocalStep {
+pub(crate) struct NodeLocalStep {
     pub(crate) node: usize,
     /// The ID of the node's state before the step, as an index into the table of all node states
     /// seen. A node has no state before its first start, so for that step this field equals `next`.
@@ -65,7 +65,7 @@ pub(crate) struct LocalStep {
 impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Starts a node for the first time, and returns the index of that step in `Universe::steps`.
     #[inline]
-    pub(crate) fn first_start(&self, node: usize) -> u32 {
+    pub(crate) fn run_first_start_step(&self, node: usize) -> u32 {
         let step = self.run_handler(node, None, RESTART_INPUT);
         if let Some(message) = &step.panicked {
             panic!("node {node} panics at its first start: {message}");
@@ -76,7 +76,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Runs the handler of `node` on `input`, and returns the resulting step. `local` is the ID of
     /// the node's state before the step, or `None` at the node's first start.
     #[inline(never)]
-    pub(crate) fn run_handler(&self, node: usize, local: Option<u32>, input: InputNumber) -> LocalStep {
+    pub(crate) fn run_handler(&self, node: usize, local: Option<u32>, input: InputNumber) -> NodeLocalStep {
         let before = local.map(|local| self.local(local));
         let restart = input == RESTART_INPUT;
         // A restart loses the actor's state and its timers.
@@ -84,14 +84,19 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let stored = before.map_or(&None, |before| &before.stored);
         let state = running.map(|running| &running.state);
         let decoded_input = self.input(input);
-        let mut step =
-            LocalStep { node, input, local: local.unwrap_or_default(), touched: restart, ..LocalStep::default() };
+        let mut step = NodeLocalStep {
+            node,
+            input,
+            local: local.unwrap_or_default(),
+            touched: restart,
+            ..NodeLocalStep::default()
+        };
         let variant = variant_of(input);
         let actor = variant.map_or(&self.actors[node], |variant| &self.ghost.variants(node)[variant]);
         let run = || actor_step::step(actor, Id::from(node), state, stored, &decoded_input);
         let result = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(result) => result,
-            Err(payload) => return LocalStep { next: step.local, panicked: Some(panic_text(&*payload)), ..step },
+            Err(payload) => return NodeLocalStep { next: step.local, panicked: Some(panic_text(&*payload)), ..step },
         };
         let timers_before = running.map_or(&[][..], |running| &running.timer_numbers);
         // A timer that has just fired is no longer set.
@@ -126,7 +131,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             first: local.is_none(),
         };
         let effect = self.ghost.effect(&view).map(|effect| self.effects.intern(effect));
-        LocalStep {
+        NodeLocalStep {
             effect,
             breaks: self.ghost.rules_broken_by_variant(variant, &view),
             cost: self.ghost.cost(&view),
@@ -139,7 +144,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[inline]
     fn record_outputs(
         &self,
-        step: &mut LocalStep,
+        step: &mut NodeLocalStep,
         timers: &mut InternedNumbers,
         outputs: Vec<OutputOf<A>>,
     ) -> Option<A::Storage> {

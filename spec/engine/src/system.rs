@@ -470,7 +470,7 @@ fn initial_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
         broken: 0,
     };
     for node in 0..universe.actors.len() {
-        let number = universe.first_start(node);
+        let number = universe.run_first_start_step(node);
         let step = universe.step(number);
         state.locals.push(step.next);
         state.broken |= step.breaks;

@@ -3,7 +3,7 @@
 //! timer, without adding that input to the state.
 
 use crate::state::{Action, State};
-use crate::step::LocalStep;
+use crate::step::NodeLocalStep;
 use crate::universe::{InputNumber, RESTART_INPUT, Universe};
 use crate::{Ghost, Subject, System};
 
@@ -48,8 +48,8 @@ impl Action {
     }
 }
 
-impl LocalStep {
-    fn has_same_result(&self, other: &LocalStep) -> bool {
+impl NodeLocalStep {
+    fn has_same_result(&self, other: &NodeLocalStep) -> bool {
         (self.next, self.effect, self.breaks) == (other.next, other.effect, other.breaks)
             && self.sends_all == other.sends_all
             && self.panicked == other.panicked
@@ -60,7 +60,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Tries `step` with each alternative actor (variant) of its node. Returns the variants whose
     /// result differs from that of the node's own actor and from those of all earlier variants.
     /// Each variant is returned as the bits of `VARIANT_MASK` that select it.
-    pub(crate) fn distinct_variants<'a>(&'a self, step: &'a LocalStep) -> &'a [InputNumber] {
+    pub(crate) fn distinct_variants<'a>(&'a self, step: &'a NodeLocalStep) -> &'a [InputNumber] {
         let count = if step.input == RESTART_INPUT { 0 } else { self.ghost.variants(step.node).len() as u32 };
         assert!(
             count <= VARIANT_MASK >> VARIANT_SHIFT,

@@ -5,7 +5,7 @@
 
 use super::encoding::{EncodeResponse, Message, WireFormat};
 use super::messages::{Header, LeaseTimeToLiveResponse, WatchResponse};
-use super::range_stream::LastMessageFields;
+use super::range_stream::FinalRangeMessageFields;
 use crate::api::body::{self, Body, EventEncodingCache};
 use crate::service::{DeferredRecords, InMemoryPages, Paged, Records};
 use bytes::Bytes;
@@ -403,7 +403,10 @@ pub(super) fn record_field_len(record: &Record) -> usize {
 
 /// Encodes one message of a `RangeStream` response. `last_message_fields` is set for the last
 /// message. The encoding is always protobuf, since the JSON gateway does not offer this call.
-pub(super) fn encode_range_stream_message(records: &[Record], last_message_fields: Option<&LastMessageFields>) -> Body {
+pub(super) fn encode_range_stream_message(
+    records: &[Record],
+    last_message_fields: Option<&FinalRangeMessageFields>,
+) -> Body {
     let format = WireFormat::Protobuf;
     let mut range = Body::default();
     let mut fields = FieldWriter::new(format, &mut range);

@@ -11,7 +11,7 @@ use super::outbox::Outbox;
 use super::status::{Code, OUTCOME_UNKNOWN, REVISION_COMPACTED, Status};
 use super::watch_requests::wait_for_read_barrier;
 use crate::api::body::to_shared_bytes;
-use crate::service::{AtRevision, Consistency, DeferredRecords, Error, Events, Paged};
+use crate::service::{Consistency, DeferredRecords, Error, Events, Paged, WithRevision};
 use paxos_model::mvcc::lock::{self, LockStatus};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use tokio::sync::oneshot;
@@ -33,9 +33,9 @@ fn collect_records(deferred_records: &mut DeferredRecords, listed: Vec<Record>) 
 
 /// Executes `txn`, and reads all records of its results into memory. Use this only if the
 /// transaction's ranges return few records; they may still scan many keys.
-async fn execute_txn_and_collect(call: &Call, txn: Txn) -> Result<AtRevision<TxnResponse>, Status> {
+async fn execute_txn_and_collect(call: &Call, txn: Txn) -> Result<WithRevision<TxnResponse>, Status> {
     let done = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
-    let AtRevision { revision, repeated, value: (mut value, mut deferred_records) } = done;
+    let WithRevision { revision, repeated, value: (mut value, mut deferred_records) } = done;
     for response in &mut value.responses {
         if let OperationResponse::Range(mvcc::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } = response
@@ -43,7 +43,7 @@ async fn execute_txn_and_collect(call: &Call, txn: Txn) -> Result<AtRevision<Txn
             *records = collect_records(&mut deferred_records, std::mem::take(records));
         }
     }
-    Ok(AtRevision { revision, repeated, value })
+    Ok(WithRevision { revision, repeated, value })
 }
 
 /// Waits until one of `keys` changes after `revision`. Also returns if the history after `revision`

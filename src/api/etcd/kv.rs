@@ -8,7 +8,7 @@ use super::messages::{
 };
 use super::status::{Code, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status};
 use crate::api::body::to_shared_bytes;
-use crate::service::{AtRevision, Consistency, DeferredRecords};
+use crate::service::{Consistency, DeferredRecords, WithRevision};
 use paxos_model::mvcc::limits::KEY_BYTES_MAX;
 use paxos_model::mvcc::{
     self, Delete, KeyRange, Operation, OperationResponse, Put, Range, Record, Relation, SortOrder, SortTarget, Target,
@@ -127,7 +127,7 @@ fn to_txn(request: TxnRequest, empty_placeholder: &mut Option<Operation>) -> Res
 
 fn to_kv_response<T>(
     call: &Call,
-    done: AtRevision<(T, DeferredRecords)>,
+    done: WithRevision<(T, DeferredRecords)>,
     as_operation: impl FnOnce(T) -> OperationResponse,
 ) -> KvResponse {
     let header = call.header(done.revision).unwrap_or_default();

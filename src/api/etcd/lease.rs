@@ -81,7 +81,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox:
         if long_lived.is_none() {
             long_lived = Some(call.mark_long_lived()?);
         }
-        outbox.send_encoded(answers).await?;
+        outbox.send_encoded_messages(answers).await?;
     }
     refusal.map(Err).or(ended).unwrap_or(Ok(()))
 }

@@ -27,7 +27,7 @@ const ALARM_KINDS: [EtcdAlarm; 2] = [
 const HEALTH_STATUS_SERVING: i32 = 1;
 /// etcdctl accepts a snapshot only if its length is a multiple of this many bytes, plus a trailing
 /// SHA-256 checksum.
-const SNAPSHOT_BLOCK_BYTES: usize = 512;
+const SNAPSHOT_ALIGNMENT_BYTES: usize = 512;
 /// Maximum number of snapshot bytes in one message.
 const SNAPSHOT_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
@@ -144,7 +144,7 @@ pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
     Ok(Empty {})
 }
 
-fn snapshot_part(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
+fn snapshot_stream_message(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
     SnapshotResponse { remaining_bytes, blob: blob.into(), version: MINOR_VERSION.into() }
 }
 
@@ -166,7 +166,8 @@ async fn send_snapshot_part(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaini
         );
     };
     let sent =
-        run_unless_interrupted(wait_until_upload_too_slow, outbox.send(snapshot_part(blob, remaining_bytes))).await;
+        run_unless_interrupted(wait_until_upload_too_slow, outbox.send(snapshot_stream_message(blob, remaining_bytes)))
+            .await;
     sent.unwrap_or_else(|| Err(outbox.abort()))
 }
 
@@ -181,7 +182,7 @@ async fn send_etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> 
             send_snapshot_part(call, outbox, blob.to_vec(), remaining_bytes).await?;
         }
     }
-    outbox.send(snapshot_part(sum.finalize().to_vec(), remaining_bytes)).await
+    outbox.send(snapshot_stream_message(sum.finalize().to_vec(), remaining_bytes)).await
 }
 
 /// Streams a snapshot, in etcd's format if the node is configured for that. Otherwise it sends a
@@ -206,7 +207,7 @@ pub(super) async fn snapshot(call: &Call, inbox: &mut RequestReceiver, outbox: &
         }
         tokio::task::yield_now().await;
     }
-    let mut last = vec![b'\n'; length.next_multiple_of(SNAPSHOT_BLOCK_BYTES) - length];
+    let mut last = vec![b'\n'; length.next_multiple_of(SNAPSHOT_ALIGNMENT_BYTES) - length];
     sum.update(&last);
     last.extend(sum.finalize());
     send(&last, 0).await

@@ -43,20 +43,20 @@ fn grpc_response_head(mut headers: HeaderMap) -> Response<()> {
     response
 }
 
-fn trailers(result: &Result<(), Status>) -> HeaderMap {
-    let mut trailers = HeaderMap::new();
+fn grpc_trailers(result: &Result<(), Status>) -> HeaderMap {
+    let mut grpc_trailers = HeaderMap::new();
     let code = result.as_ref().map_or_else(|error| (error.code as u16).into(), |()| HeaderValue::from_static("0"));
-    trailers.insert(const { HeaderName::from_static("grpc-status") }, code);
+    grpc_trailers.insert(const { HeaderName::from_static("grpc-status") }, code);
     if let Err(error) = result
         && let Ok(message) = utf8_percent_encode(&error.message, GRPC_MESSAGE_ESCAPE_SET).to_string().try_into()
     {
-        trailers.insert("grpc-message", message);
+        grpc_trailers.insert("grpc-message", message);
     }
-    trailers
+    grpc_trailers
 }
 
 /// Appends `message` with gRPC's prefix: a zero compression flag, and the length.
-pub(super) fn append_framed(message: Body, to: &mut Body) {
+pub(super) fn append_length_prefixed_message(message: Body, to: &mut Body) {
     to.tail.push(0);
     to.tail.extend((message.len() as u32).to_be_bytes());
     to.append(message);
@@ -78,12 +78,12 @@ impl Outbox {
     }
 
     pub(super) async fn send(&self, message: impl EncodeResponse) -> Result<(), Status> {
-        self.send_encoded([message.encode(self.format()).await]).await
+        self.send_encoded_messages([message.encode(self.format()).await]).await
     }
 
     /// Sends encoded `messages`. Over gRPC, small messages are combined into one frame to save
     /// system calls.
-    pub(super) async fn send_encoded(&self, messages: impl IntoIterator<Item = Body>) -> Result<(), Status> {
+    pub(super) async fn send_encoded_messages(&self, messages: impl IntoIterator<Item = Body>) -> Result<(), Status> {
         let mut messages = messages.into_iter().peekable();
         let mut all = Body::default();
         while let Some(message) = messages.next() {
@@ -111,16 +111,16 @@ impl Outbox {
             let each = GRPC_PREFIX_BYTES + message.tail.len();
             let count = 1 + messages.size_hint().0;
             all.tail.reserve(if all.is_empty() { each.saturating_mul(count).min(CHUNK_BYTES + each) } else { each });
-            append_framed(message, &mut all);
+            append_length_prefixed_message(message, &mut all);
             if all.len() >= CHUNK_BYTES || messages.peek().is_none() {
-                self.send_framed(std::mem::take(&mut all)).await?;
+                self.send_length_prefixed_messages(std::mem::take(&mut all)).await?;
             }
         }
         Ok(())
     }
 
-    /// Sends gRPC messages that [`append_framed`] has already prefixed with their lengths.
-    pub(super) async fn send_framed(&self, messages: Body) -> Result<(), Status> {
+    /// Sends gRPC messages that [`append_length_prefixed_message`] has already prefixed with their lengths.
+    pub(super) async fn send_length_prefixed_messages(&self, messages: Body) -> Result<(), Status> {
         let ResponseSink::Grpc(stream) = &self.sink else {
             return Err(Code::Unimplemented.with_text("this call is available only over gRPC"));
         };
@@ -147,7 +147,7 @@ impl Outbox {
     /// Ends the call, and reports `result` to the client.
     pub(super) async fn finish(self, result: Result<(), Status>) {
         match (self.sink, result) {
-            (ResponseSink::Grpc(stream), result) => stream.finish(Some(trailers(&result)), grpc_response_head),
+            (ResponseSink::Grpc(stream), result) => stream.finish(Some(grpc_trailers(&result)), grpc_response_head),
             (ResponseSink::Gateway { lines, .. }, Err(error)) => drop(lines.send(Err(error)).await),
             (ResponseSink::Gateway { .. }, Ok(())) => {}
         }

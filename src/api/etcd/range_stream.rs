@@ -9,7 +9,7 @@ use super::call::Call;
 use super::inbox::RequestReceiver;
 use super::kv;
 use super::messages::{Header, RangeRequest};
-use super::outbox::{Outbox, append_framed};
+use super::outbox::{Outbox, append_length_prefixed_message};
 use super::status::{Code, Status};
 use crate::api::body::{self, Body, CHUNK_BYTES};
 use crate::service::{MemoryHeldByResponse, Paged, Records};
@@ -29,7 +29,7 @@ const FIRST_MESSAGE_RECORDS_MAX: usize = 10;
 
 /// The response fields that only the last message of a `RangeStream` contains.
 #[derive(Clone)]
-pub(super) struct LastMessageFields {
+pub(super) struct FinalRangeMessageFields {
     pub(super) header: Header,
     pub(super) more: bool,
     pub(super) count: i64,
@@ -37,9 +37,9 @@ pub(super) struct LastMessageFields {
 
 /// One message of a `RangeStream` response.
 #[derive(Clone)]
-struct RangeMessage {
+struct RangeStreamMessage {
     records: Vec<Record>,
-    last_message_fields: Option<LastMessageFields>,
+    last_message_fields: Option<FinalRangeMessageFields>,
 }
 
 /// Divides the records of a range into the messages of a `RangeStream`. Every message has at least
@@ -53,11 +53,11 @@ struct RangeSplitter {
     pending_bytes: usize,
     records_max: usize,
     /// The fields for the last message. `None` once that message has been produced.
-    last_message_fields: Option<LastMessageFields>,
+    last_message_fields: Option<FinalRangeMessageFields>,
 }
 
 impl RangeSplitter {
-    fn take_message(&mut self) -> RangeMessage {
+    fn take_message(&mut self) -> RangeStreamMessage {
         let mut records = Vec::new();
         let mut bytes = 0;
         while let Some(next) = self.pending.front().map(record_field_len) {
@@ -71,14 +71,14 @@ impl RangeSplitter {
         self.pending_bytes -= bytes;
         self.records_max = self.records_max.saturating_mul(2);
         let is_last = self.pending.is_empty() && self.unread.is_empty();
-        RangeMessage { records, last_message_fields: self.last_message_fields.take_if(|_| is_last) }
+        RangeStreamMessage { records, last_message_fields: self.last_message_fields.take_if(|_| is_last) }
     }
 }
 
 impl Paged for RangeSplitter {
-    type Item = RangeMessage;
+    type Item = RangeStreamMessage;
 
-    fn next_page(&mut self) -> Option<Vec<RangeMessage>> {
+    fn next_page(&mut self) -> Option<Vec<RangeStreamMessage>> {
         self.last_message_fields.as_ref()?;
         // Produce a message only when more records are pending than fit in it, so that at least one
         // record remains for the last message.
@@ -138,13 +138,16 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut RequestReceiver, outbo
         pending: VecDeque::new(),
         pending_bytes: 0,
         records_max: FIRST_MESSAGE_RECORDS_MAX,
-        last_message_fields: Some(LastMessageFields { header, more: range.more, count: range.count }),
+        last_message_fields: Some(FinalRangeMessageFields { header, more: range.more, count: range.count }),
     };
     let mut messages = Body::default();
     // `bytes` omits the few bytes of framing in each message. That is harmless, because the length
     // is used only for memory accounting.
     messages.push_list(parts, bytes, "", |part, to| {
-        append_framed(encode_range_stream_message(&part.records, part.last_message_fields.as_ref()), to)
+        append_length_prefixed_message(
+            encode_range_stream_message(&part.records, part.last_message_fields.as_ref()),
+            to,
+        )
     });
-    outbox.send_framed(messages).await
+    outbox.send_length_prefixed_messages(messages).await
 }

@@ -4,7 +4,7 @@
 use super::inbox::run_unless_interrupted;
 use super::status::{CLIENT_GONE, Status};
 use crate::api::body::{Body, CHUNK_BYTES};
-use crate::api::listener::{ConnectionActivity, until_write_timeout};
+use crate::api::listener::{ConnectionActivity, wait_for_write_timeout};
 use crate::api::shares::MemoryPools;
 use bytes::Bytes;
 use h2::server::SendResponse;
@@ -138,7 +138,7 @@ impl ResponseStream {
     /// Resets the stream if the client stalls and must be dropped.
     async fn wait_for_capacity(&self, wanted: usize) -> Result<usize, Status> {
         let capacity = run_unless_interrupted(
-            || until_write_timeout(&self.activity, self.uses_etcd_api),
+            || wait_for_write_timeout(&self.activity, self.uses_etcd_api),
             poll_fn(|cx| self.poll_flow_control_window(cx, wanted)),
         )
         .await;

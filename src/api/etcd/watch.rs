@@ -354,7 +354,7 @@ impl WatchStream<'_> {
         let head = self.response_for_events(NO_WATCH_ID, sends_past_events_like_etcd, &whole);
         let events = Events::new(format, whole.batch.events);
         let message = move |watch_id| events.encode_response(format, &WatchResponse { watch_id, ..head.clone() });
-        self.outbox.send_encoded(ids.into_iter().map(message)).await
+        self.outbox.send_encoded_messages(ids.into_iter().map(message)).await
     }
 
     /// Sends the polled events to their watch, merged with further batches if the watch lags. If
@@ -431,7 +431,7 @@ impl WatchStream<'_> {
         if last.is_some() {
             self.watches.entry(number).and_modify(|watch| watch.record_sent_events(last_revision));
         }
-        self.outbox.send_encoded(last).await
+        self.outbox.send_encoded_messages(last).await
     }
 
     /// Splits the events `wanted` into fragments, and sends all but the last. Returns the events of
@@ -450,7 +450,7 @@ impl WatchStream<'_> {
                 bytes += event_len(&event);
                 if !events.is_empty() && (bytes > FRAGMENT_BYTES_MAX || events.len() == FRAGMENT_EVENTS_MAX) {
                     let fragment = Events::new(format, std::mem::take(&mut events)).encode_response(format, &head);
-                    let mut sent = pin!(self.outbox.send_encoded([fragment]));
+                    let mut sent = pin!(self.outbox.send_encoded_messages([fragment]));
                     loop {
                         // The unsent events may keep an old version of the store in memory. After a
                         // compaction, copy them to release that version, as `slow_reader.rs` does.

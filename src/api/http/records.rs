@@ -5,7 +5,7 @@ use super::encoding::Encoding;
 use super::errors::{HttpError, StoreCode};
 use super::response::{self, HttpResponse, json_body};
 use crate::api::body::{self, Body};
-use crate::service::{AtRevision, Paged, Records};
+use crate::service::{Paged, Records, WithRevision};
 use paxos_model::mvcc::{Bytes, KeyRange, Record};
 use serde_json::Value;
 use warp::http::HeaderValue;
@@ -124,13 +124,13 @@ pub(super) async fn write_keys_as_json_array(
 }
 
 /// Builds a 200 response with `body` and the revision of `result`.
-pub(super) fn json_response_with_revision<T>(result: &AtRevision<T>, body: &Value) -> HttpResponse {
+pub(super) fn json_response_with_revision<T>(result: &WithRevision<T>, body: &Value) -> HttpResponse {
     streamed_response_with_revision(result, body.to_string().into_bytes().into())
 }
 
 /// Builds a 200 response that carries the revision of `result`. The `body` is encoded only as the
 /// client reads it, so it may have any size.
-pub(super) fn streamed_response_with_revision<T>(result: &AtRevision<T>, body: Body) -> HttpResponse {
+pub(super) fn streamed_response_with_revision<T>(result: &WithRevision<T>, body: Body) -> HttpResponse {
     let mut response = response::with_revision(json_body(200, body), result.revision);
     if result.repeated {
         response.headers_mut().insert("idempotent-replayed", HeaderValue::from_static("true"));

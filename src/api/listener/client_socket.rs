@@ -90,7 +90,7 @@ impl ClientSocket {
             self.activity.load.count_sent_bytes(bytes);
         }
         self.is_write_blocked = written.is_pending();
-        self.activity.note_sent(self.is_write_blocked);
+        self.activity.record_send_attempt(self.is_write_blocked);
         written
     }
 
@@ -113,7 +113,7 @@ impl ClientSocket {
             }
             // While an earlier response is still being sent, ignore that the client has closed its
             // sending side.
-            if ready.is_read_closed() && !self.is_write_blocked && self.activity.note_half_closed() {
+            if ready.is_read_closed() && !self.is_write_blocked && self.activity.record_client_half_close() {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
         }
@@ -128,9 +128,9 @@ impl AsyncRead for ClientSocket {
         let read = on_stream!(&mut self.socket, it => Pin::new(it).poll_read(cx, buffer));
         if read.is_ready() {
             self.activity.load.count_received_bytes(buffer.filled().len() - before);
-            self.activity.note_received();
+            self.activity.record_bytes_received();
         } else if !self.is_write_blocked {
-            self.activity.note_idle();
+            self.activity.record_idle();
         }
         read
     }

@@ -104,21 +104,21 @@ impl ConnectionActivity {
 
     /// Records that the server has tried to send response data. `is_blocked` means that the socket
     /// write is waiting for the client to read.
-    pub(super) fn note_sent(&self, is_blocked: bool) {
+    pub(super) fn record_send_attempt(&self, is_blocked: bool) {
         if !self.is_answering() {
             self.unused_since_ms.store(if is_blocked { 0 } else { self.now_ms() }, Relaxed);
         }
     }
 
     /// Records that bytes have arrived from the client, so the connection is no longer idle.
-    pub(super) fn note_received(&self) {
+    pub(super) fn record_bytes_received(&self) {
         if !self.is_answering() {
             self.unused_since_ms.store(0, Relaxed);
         }
     }
 
     /// Records that there is nothing to read and nothing to send.
-    pub(super) fn note_idle(&self) {
+    pub(super) fn record_idle(&self) {
         if !self.is_answering() {
             self.mark_unused();
         }
@@ -126,7 +126,7 @@ impl ConnectionActivity {
 
     /// Records that the client has closed its sending side of the connection. Returns whether the
     /// current request must be canceled as a result.
-    pub(super) fn note_half_closed(&self) -> bool {
+    pub(super) fn record_client_half_close(&self) -> bool {
         if self.is_answering() && self.is_read_request.load(Relaxed) {
             self.mark_unused();
         }
@@ -141,17 +141,17 @@ impl ConnectionActivity {
 
     /// Returns how long the connection has been unused, in milliseconds, or `None` if it may not be
     /// evicted as unused.
-    fn evictable_unused_ms(&self) -> Option<u64> {
+    fn unused_ms_if_evictable(&self) -> Option<u64> {
         let since = self.unused_since_ms.load(Relaxed);
-        let evictable_unused_ms = self.now_ms().saturating_sub(since);
+        let unused_ms_if_evictable = self.now_ms().saturating_sub(since);
         (since > 0
-            && u128::from(evictable_unused_ms) >= UNUSED_TIME_BEFORE_EVICTION.as_millis()
+            && u128::from(unused_ms_if_evictable) >= UNUSED_TIME_BEFORE_EVICTION.as_millis()
             && !self.stalls.has_long_lived_call())
-        .then_some(evictable_unused_ms)
+        .then_some(unused_ms_if_evictable)
     }
 
     fn rank(&self) -> Option<EvictionRank> {
-        self.evictable_unused_ms()
+        self.unused_ms_if_evictable()
             .map(EvictionRank::Unused)
             .or_else(|| self.stalls.rank())
             .filter(|_| !self.is_close_requested.load(Relaxed))
@@ -168,7 +168,7 @@ impl ConnectionActivity {
         loop {
             self.close_if_unused.notified().await;
             // The connection may have been used again since it was chosen for eviction.
-            if self.evictable_unused_ms().is_some() {
+            if self.unused_ms_if_evictable().is_some() {
                 return;
             }
             self.is_close_requested.store(false, Relaxed);
@@ -229,13 +229,13 @@ impl ConnectionTable {
 }
 
 /// Keeps a connection in [`OpenConnections`], where it can be evicted, until this value is dropped.
-pub(super) struct Registration {
+pub(super) struct TrackedConnection {
     connections: Arc<OpenConnections>,
     number: u64,
     pub(super) activity: Arc<ConnectionActivity>,
 }
 
-impl Registration {
+impl TrackedConnection {
     /// Excludes the connection from eviction. Call this for a connection beyond `connections_max`,
     /// since evicting it would not make way for a new client.
     pub(super) fn exclude_from_eviction(&self) {
@@ -243,7 +243,7 @@ impl Registration {
     }
 }
 
-impl Drop for Registration {
+impl Drop for TrackedConnection {
     fn drop(&mut self) {
         let mut table = self.connections.lock_table();
         table.open.remove(&self.number);
@@ -262,7 +262,7 @@ impl OpenConnections {
     }
 
     /// Starts tracking a new connection from the client address `host`.
-    pub(super) fn register(self: &Arc<Self>, host: IpAddr) -> Registration {
+    pub(super) fn register(self: &Arc<Self>, host: IpAddr) -> TrackedConnection {
         let activity = Arc::new(ConnectionActivity {
             start: self.start,
             unused_since_ms: AtomicU64::new(0),
@@ -280,13 +280,13 @@ impl OpenConnections {
         table.last_connection_number += 1;
         let number = table.last_connection_number;
         table.open.insert(number, activity.clone());
-        Registration { connections: self.clone(), number, activity }
+        TrackedConnection { connections: self.clone(), number, activity }
     }
 
     /// Frees memory by ending the calls of stalled clients and closing unused connections. If
     /// `evict_all` is false, only some of the stalled clients are affected, so call this repeatedly
     /// while the shortage lasts.
-    pub(super) fn free_memory(&self, evict_all: bool) {
+    pub(super) fn evict_to_free_memory(&self, evict_all: bool) {
         let table = self.lock_table();
         let mut ranked_candidates = table.ranked_candidates();
         // Normally evict a connection only if it exceeds its fair share of memory. If the memory
@@ -339,7 +339,7 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
 
     /// Makes an unused connection appear to have been unused for `seconds` longer.
-    fn add_unused_time(registration: &Registration, seconds: u64) {
+    fn add_unused_time(registration: &TrackedConnection, seconds: u64) {
         let since = registration.activity.unused_since_ms.load(Relaxed);
         registration.activity.unused_since_ms.store(since.saturating_sub(1000 * seconds), Relaxed);
     }
@@ -356,10 +356,10 @@ mod tests {
         writes.activity.begin_answer(false);
         busy.activity.begin_answer(true);
         for registration in [&idle, &later, &polls, &writes, &busy] {
-            registration.activity.note_idle();
+            registration.activity.record_idle();
         }
         for registration in [&polls, &writes] {
-            registration.activity.note_half_closed();
+            registration.activity.record_client_half_close();
         }
         assert!(!connections.evict_one_connection(), "all connections were used too recently to be evicted");
         for (registration, seconds) in [(&idle, 9), (&polls, 8), (&later, 7), (&writes, 6), (&busy, 5)] {
@@ -387,7 +387,7 @@ mod tests {
         );
         let [first, ended, sending] = [(); 3].map(|()| connections.register([127, 0, 0, 1].into()));
         for (registration, seconds) in [(&first, 9), (&ended, 8)] {
-            registration.activity.note_idle();
+            registration.activity.record_idle();
             add_unused_time(registration, seconds);
         }
         assert!(connections.evict_one_connection(), "two idle connections can be evicted");
@@ -396,11 +396,11 @@ mod tests {
         // A slow reader's connection counts as in use until the whole response is sent.
         sending.activity.begin_answer(true);
         sending.activity.end_answer();
-        sending.activity.note_sent(true);
+        sending.activity.record_send_attempt(true);
         add_unused_time(&sending, 7);
         connections.lock_table().last_search = None;
         assert!(!connections.evict_one_connection());
-        sending.activity.note_sent(false);
+        sending.activity.record_send_attempt(false);
         add_unused_time(&sending, 7);
         connections.lock_table().last_search = None;
         assert!(connections.evict_one_connection());

@@ -18,7 +18,7 @@ pub(super) use stalls::LongLivedMarker;
 
 use crate::api::shares::MemoryPools;
 use client_socket::{ClientSocket, WriteTimeout};
-use eviction::{OpenConnections, Registration};
+use eviction::{OpenConnections, TrackedConnection};
 use paxos_runtime::addresses::{ClientStream, Listeners};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::Pressure;
@@ -56,7 +56,7 @@ const OVER_LIMIT_CONNECTIONS_MAX: usize = 64;
 const OVER_LIMIT_CONNECTION_LIFETIME: Duration = Duration::from_secs(10);
 /// How long a new connection waits for an evicted connection to close, in order to take its place
 /// within `connections_max`.
-const EVICTION_TIMEOUT: Duration = Duration::from_secs(1);
+const EVICTED_CLOSE_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after a connection could not be accepted. The usual reason is that the process has too
 /// many open files.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
@@ -128,7 +128,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
         let connections_max = limit.current();
         let free = permits.resize_and_get_semaphore(connections_max);
         if let Ok(permit) = free.clone().try_acquire_owned() {
-            tokio::spawn(accepted.serve_with_permit(permit, api));
+            tokio::spawn(accepted.serve_within_connection_limit(permit, api));
             continue;
         }
         over_limit_tasks.retain(|(_, task)| !task.is_finished());
@@ -146,10 +146,13 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             let is_evicting = open.evict_one_connection();
             let activity = accepted.registration.activity.clone();
             let task = tokio::spawn(async move {
-                let permit =
-                    if is_evicting { timeout(EVICTION_TIMEOUT, free.acquire_owned()).await.ok() } else { None };
+                let permit = if is_evicting {
+                    timeout(EVICTED_CLOSE_WAIT_TIMEOUT, free.acquire_owned()).await.ok()
+                } else {
+                    None
+                };
                 if let Some(Ok(permit)) = permit {
-                    return drop(tokio::spawn(accepted.serve_with_permit(permit, api)));
+                    return drop(tokio::spawn(accepted.serve_within_connection_limit(permit, api)));
                 }
                 let _over_limit = over_limit;
                 accepted.registration.exclude_from_eviction();
@@ -171,14 +174,14 @@ async fn evict_while_memory_is_short(open: Arc<OpenConnections>) {
         sleep(MEMORY_CHECK_INTERVAL).await;
         let pressure = open.pools.memory.pressure();
         if pressure >= Pressure::Short || open.pools.are_nearly_full() {
-            open.free_memory(pressure == Pressure::Exhausted);
+            open.evict_to_free_memory(pressure == Pressure::Exhausted);
         }
     }
 }
 
 /// Resolves when the node must stop waiting for a client to read its response. Call this at the
 /// moment when a write to the client blocks.
-pub(super) async fn until_write_timeout(activity: &ConnectionActivity, uses_etcd_api: bool) {
+pub(super) async fn wait_for_write_timeout(activity: &ConnectionActivity, uses_etcd_api: bool) {
     let since = Instant::now();
     if uses_etcd_api {
         return activity.stalls.until_call_evicted(since).await;
@@ -204,13 +207,13 @@ struct AcceptedConnection {
     /// and plain connections. Clients with TLS get the APIs in `audience`.
     plain_audience: Option<PortAudience>,
     stop: watch::Receiver<bool>,
-    registration: Registration,
+    registration: TrackedConnection,
 }
 
 impl AcceptedConnection {
     /// Serves a connection that is within `connections_max`. `_permit` counts it towards that limit
     /// until it closes.
-    async fn serve_with_permit<F: Future<Output = ()>>(
+    async fn serve_within_connection_limit<F: Future<Output = ()>>(
         self,
         _permit: OwnedSemaphorePermit,
         api: impl Fn(Connection) -> F,
@@ -236,7 +239,7 @@ impl AcceptedConnection {
         let timeout_activity = activity.clone();
         let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), move || {
             let activity = timeout_activity.clone();
-            Box::pin(async move { until_write_timeout(&activity, activity.stalls.uses_etcd_api()).await })
+            Box::pin(async move { wait_for_write_timeout(&activity, activity.stalls.uses_etcd_api()).await })
         });
         let (stream, lacks_tls) = match &tls {
             None => (MaybeTlsStream::plain(stream), false),

@@ -47,7 +47,7 @@ const OUTAGE_FINDINGS: [&str; 2] = ["no_answer", "no_quorum"];
 
 /// Returns the codes of the findings that `kv doctor` should not count against the cluster's
 /// health. They come from `PAXOS_ACCEPT` and from `lists`, the values of `--accept`.
-pub(crate) fn accepted_codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
+pub(crate) fn accepted_finding_codes(lists: &[String]) -> Result<Vec<&'static str>, Failure> {
     let variable = std::env::var_os(ACCEPT_ENV_VAR).unwrap_or_default();
     let mut codes = parse_finding_codes(ACCEPT_ENV_VAR, &variable.to_string_lossy())?;
     codes.extend(parse_finding_codes("--accept", &lists.join(","))?);
@@ -76,7 +76,7 @@ fn find_acceptable_code(name: &str) -> Result<&'static str, String> {
 
 /// Returns a line that tells the user how to pass `code` to `--accept`. Returns `None` unless the
 /// finding is one that an operator may have caused on purpose.
-pub(crate) fn acceptance_hint(code: &str) -> Option<String> {
+pub(crate) fn accept_flag_hint(code: &str) -> Option<String> {
     POSSIBLY_INTENDED_FINDINGS
         .contains(&code)
         .then(|| format!("  If this condition is intended, add --accept {code}, or set {ACCEPT_ENV_VAR}={code}."))

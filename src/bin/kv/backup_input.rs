@@ -17,7 +17,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// An etcd snapshot is padded to a multiple of this many bytes, before its hash is appended.
-const SNAPSHOT_BLOCK_BYTES: u64 = 512;
+const SNAPSHOT_ALIGNMENT_BYTES: u64 = 512;
 const SHA256_BYTES: usize = 32;
 
 const GZIP_MAGIC: &[u8] = b"\x1f\x8b";
@@ -74,7 +74,7 @@ impl BackupInput {
             let command = format.unpack_command;
             return Err(format!("is compressed, or an archive: run `{command} FILE | kv restore -`"));
         }
-        if length % SNAPSHOT_BLOCK_BYTES != SHA256_BYTES as u64 || !beginning.starts_with(b"{\"") {
+        if length % SNAPSHOT_ALIGNMENT_BYTES != SHA256_BYTES as u64 || !beginning.starts_with(b"{\"") {
             return Ok(file.into());
         }
         let text_bytes = length - SHA256_BYTES as u64;
@@ -93,7 +93,7 @@ impl BackupInput {
 
     /// Converts a snapshot in etcd's format into a backup in a temporary file.
     fn from_etcd_snapshot(file: File, length: u64) -> Result<BackupInput, String> {
-        if length % SNAPSHOT_BLOCK_BYTES != SHA256_BYTES as u64 {
+        if length % SNAPSHOT_ALIGNMENT_BYTES != SHA256_BYTES as u64 {
             return Err(
                 "is truncated, or is the `db` file of an etcd data directory: it lacks the SHA-256 with which a snapshot \
                  ends. Take a snapshot with `etcdctl snapshot save`"
@@ -126,7 +126,7 @@ impl BackupInput {
 /// Reads the first block of a file, and rewinds the file.
 fn read_first_block(mut file: &File) -> Result<Vec<u8>, String> {
     let mut beginning = Vec::new();
-    file.take(SNAPSHOT_BLOCK_BYTES)
+    file.take(SNAPSHOT_ALIGNMENT_BYTES)
         .read_to_end(&mut beginning)
         .and_then(|_| file.rewind())
         .map_err(read_error_message)?;

@@ -63,7 +63,7 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
             lines.extend(output::escape_for_terminal(&text).replace(". If ", ".\n    If ").lines().map(String::from));
         }
         if !is_accepted && *severity != Severity::Note {
-            lines.extend(accept::acceptance_hint(code));
+            lines.extend(accept::accept_flag_hint(code));
         }
     }
     if json {

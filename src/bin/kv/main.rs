@@ -112,7 +112,9 @@ fn run(store: &Store, command: KvSubcommand) -> Result<(), Exit> {
             status::print_table(client, wide)
         }
         KvSubcommand::Status { .. } => status::print_json_lines(client),
-        KvSubcommand::Doctor { json, accept } => return doctor::run(client, json, &accept::accepted_codes(&accept)?),
+        KvSubcommand::Doctor { json, accept } => {
+            return doctor::run(client, json, &accept::accepted_finding_codes(&accept)?);
+        }
         KvSubcommand::Backup { file, into, keep, force, local, data } => {
             let of_node = if local { backup::Source::Node(client) } else { backup::Source::Cluster(client) };
             let source = data.as_deref().map_or(of_node, backup::Source::Directory);

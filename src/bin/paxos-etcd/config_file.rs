@@ -7,7 +7,7 @@ use super::yaml::{self, Yaml};
 
 /// The sections of the configuration file, that is, the keys whose values are nested maps. A dot
 /// separates the levels of nesting.
-const SECTIONS: [&str; 9] = [
+const NESTED_SECTION_NAMES: [&str; 9] = [
     "client-transport-security",
     "peer-transport-security",
     "socket-options",
@@ -126,7 +126,7 @@ fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &m
     };
     for (key, value) in entries {
         let path = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
-        if SECTIONS.contains(&&*path) {
+        if NESTED_SECTION_NAMES.contains(&&*path) {
             read_section(&path, value, values, warnings)?;
         } else if let Some(flag) = flag_for_key(section, key) {
             // For a flag that is neither implemented nor relevant to security, a map value gets

@@ -6,7 +6,7 @@ use super::flags::Flags;
 use super::options::NodeLimits;
 use super::urls::{self, Url};
 use paxos::daemon::directory::EtcdData;
-use paxos::etcd_snapshot::{Snapshot, SnapshotMeasurements};
+use paxos::etcd_snapshot::{Snapshot, SnapshotDigestAndSizes};
 use paxos::model::identity::lineage;
 use std::fs::File;
 
@@ -38,7 +38,7 @@ pub(crate) fn initial_member_from_etcd_data(
             "is not the db file that `etcdutl snapshot restore` wrote together with the WAL in this directory".into(),
         ));
     }
-    let SnapshotMeasurements { digest, stored_bytes, disk_bytes, footprint } =
+    let SnapshotDigestAndSizes { digest, stored_bytes, disk_bytes, footprint } =
         snapshot.measure(limits.requests).map_err(unusable)?;
     for (flag, needed, available) in [
         ("quota-backend-bytes", stored_bytes, ((limits.store_mib as u64) << 20) / 10 * 9),

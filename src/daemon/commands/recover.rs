@@ -13,7 +13,7 @@ use crate::daemon::directory::{
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{LastStartOptions, absolute};
 use crate::join_command::{option, shell_quote};
-use crate::transport::pins::{fence_in, joined_existing_cluster, last_peer_address};
+use crate::transport::pins::{fence_in, joined_existing_cluster, last_configured_peer_address};
 use commands::StartCommands;
 use futures_util::FutureExt;
 use paxos_model::mvcc::RevisionJump;
@@ -244,7 +244,7 @@ fn find_known_addresses(old: &OldStore, data: &Path, config: &Options) -> KnownA
     let own = own.unwrap_or_else(|| Addresses { rpc: Arc::from("HOST:PORT"), http: Arc::from("HOST:PORT") });
     let voters = old.voted.configurations(&old.replica.configurations).latest().1.voters();
     let lost: Vec<Addresses> = voters.filter(|it| *it != id).filter_map(|it| in_log(it).or(in_file(it))).collect();
-    let mut previous = Vec::from_iter(last_peer_address(data, old.identity.node));
+    let mut previous = Vec::from_iter(last_configured_peer_address(data, old.identity.node));
     previous.extend(in_log(id).map(|addresses| addresses.rpc.to_string()));
     if previous.is_empty() {
         previous.push(own.rpc.to_string());

@@ -112,7 +112,7 @@ pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Resu
             let old = facts.has_store.then(read).and_then(|old| old.inspect_err(warn).ok());
             old.filter(|old| built.as_ref().is_none_or(|it| it.identity.store != old.identity.store))
         }
-        _ if facts.is_in_use || !request.reads_store(facts.had_force_flag) => None,
+        _ if facts.is_in_use || !request.needs_to_read_store(facts.had_force_flag) => None,
         Request::Start { .. } if !store.join(STORE_FILE).exists() => None,
         Request::Start { .. } | Request::Recover { .. } => Some(read()?),
     };

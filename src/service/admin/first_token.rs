@@ -29,7 +29,7 @@ use tokio::time::sleep;
 /// The name of the file, in a node's data directory, that holds the hash of a new token.
 pub const FILE: &str = paxos_runtime::storage::NEW_TOKEN_FILE;
 /// How often the node looks for the token file, and retries a failed commit.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+const TOKEN_FILE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The contents of the token file.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -103,7 +103,7 @@ pub(crate) async fn run(users: Arc<UserAdmin>) {
                 ),
             }
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(TOKEN_FILE_POLL_INTERVAL).await;
     }
 }
 

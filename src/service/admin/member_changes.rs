@@ -9,7 +9,7 @@ use super::members::{ListedMember, MemberState, member_state, to_node_id};
 use super::unfinished::PendingMembershipChange;
 use crate::service::auth::AuditRecord;
 use crate::service::level::require_replicated_settings;
-use crate::service::node::{State, convert_command_type};
+use crate::service::node::{State, cast_operation_command_type};
 use crate::service::request::{Context, Error, Unavailable};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{Command, Mvcc, Required};
@@ -18,7 +18,7 @@ use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
-use paxos_runtime::cluster::desired::{Desired, Step, new_voters};
+use paxos_runtime::cluster::desired::{Desired, Step, voters_after_operation};
 use paxos_runtime::node::{Common, Consistency, Waiter};
 use paxos_runtime::options::{check_advertised_address, split};
 use paxos_runtime::transport;
@@ -262,7 +262,7 @@ impl Cluster {
         let local_settings = self.node.common().borrow().settings.clone();
         let local_settings = self.gate.membership(local_settings);
         let voters = match desired.next_step(&local_settings, true) {
-            Step::Act(act) if !options.force => new_voters(&local_settings, &act),
+            Step::Act(act) if !options.force => voters_after_operation(&local_settings, &act),
             _ => None,
         };
         let checking = OptionFuture::from(voters.map(|members| async move {
@@ -340,7 +340,7 @@ impl Cluster {
                     }
                 }
                 Step::Act(act) => {
-                    let act = convert_command_type(act).ok_or_else(|| Error::unexpected(&desired))?;
+                    let act = cast_operation_command_type(act).ok_or_else(|| Error::unexpected(&desired))?;
                     let checked = async {
                         has_waited |=
                             self.check_membership_step(&desired, settings, &act, options, quorum_check.take()).await?;
@@ -440,7 +440,7 @@ impl Cluster {
     ) -> Result<bool, Error> {
         // A dry run does not connect to the new address.
         let has_probed = !force && !dry_run && self.probe_peer_address(desired, act).await?;
-        let Some(voters) = new_voters(settings, act).filter(|_| !force) else { return Ok(has_probed) };
+        let Some(voters) = voters_after_operation(settings, act).filter(|_| !force) else { return Ok(has_probed) };
         let is_valid =
             |check: &NewVotersQuorumCheck| check.members == voters && check.checked_at.elapsed() < QUORUM_CHECK_AGE_MAX;
         let earlier_result = quorum_check.filter(is_valid).map(|check| check.has_quorum);

@@ -5,7 +5,7 @@ use super::users::UserAdmin;
 use crate::service::auth::issue_login_token;
 use crate::service::level::require_request_limits;
 use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
-use crate::service::request::{AtRevision, Context, Error};
+use crate::service::request::{Context, Error, WithRevision};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT, Request, Required, Revision, RoleChange, Users};
 use paxos_runtime::machine::users::{hash, random_hex};
@@ -101,7 +101,7 @@ impl UserAdmin {
         context: &Context<'_>,
         name: &str,
         password: String,
-    ) -> Result<AtRevision<LoginOutcome>, Error> {
+    ) -> Result<WithRevision<LoginOutcome>, Error> {
         let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
         let revision = state.machine.revision();
         let users = self.auth.user_table_from_record(&state.machine.permissions());
@@ -127,6 +127,6 @@ impl UserAdmin {
             let token = holder.filter(|_| is_correct).map(|it| issue_login_token(&self.node, deadline, &users, it));
             OptionFuture::from(token).await.flatten().map_or(LoginOutcome::WrongPassword, LoginOutcome::Token)
         };
-        Ok(AtRevision { revision, repeated: false, value })
+        Ok(WithRevision { revision, repeated: false, value })
     }
 }

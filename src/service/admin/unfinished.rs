@@ -7,12 +7,12 @@
 //! cluster's settings.
 
 use super::cluster::Cluster;
-use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, convert_command_type};
+use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, cast_operation_command_type};
 use crate::service::request::{Context, Error, Unavailable};
 use paxos_model::mvcc::{Command, Label, Maintenance, MemberLabelKind};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
-use paxos_runtime::cluster::desired::{Desired, Step, new_voters};
+use paxos_runtime::cluster::desired::{Desired, Step, voters_after_operation};
 use paxos_runtime::node::Common;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -185,8 +185,8 @@ impl MembershipChangeProgress {
                     return Some(());
                 }
                 Step::Act(act) => {
-                    let act = convert_command_type(act)?;
-                    if let Some(voters) = new_voters(&settings, &act).filter(|_| !self.is_forced) {
+                    let act = cast_operation_command_type(act)?;
+                    if let Some(voters) = voters_after_operation(&settings, &act).filter(|_| !self.is_forced) {
                         self.cluster.has_quorum(&voters).await.then_some(())?;
                     }
                     self.unconfirmed_step = Some((settings, act.clone()));

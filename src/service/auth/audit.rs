@@ -28,7 +28,7 @@ const LOGGED_DENIALS_MAX: usize = 20;
 /// The denied requests in the current time window of the rate limit, which lasts for
 /// [`RATE_LIMIT_WINDOW`].
 #[derive(Default)]
-struct Denials(Mutex<RateLimitWindow>);
+struct DenialsInWindow(Mutex<RateLimitWindow>);
 
 #[derive(Default)]
 struct RateLimitWindow {
@@ -49,7 +49,7 @@ struct DenialKey {
 /// Ends the rate limit's time window when it is dropped: forgets which denials were logged, and
 /// logs how many were suppressed. A guard is used so that this also happens at shutdown.
 struct RateLimitWindowGuard {
-    denials: Arc<Denials>,
+    denials: Arc<DenialsInWindow>,
     this_node: u64,
 }
 
@@ -110,7 +110,7 @@ impl Drop for AuditRecord {
 pub(crate) struct Audit {
     node: Arc<Node>,
     auth: Arc<Authorizer>,
-    denials: Arc<Denials>,
+    denials: Arc<DenialsInWindow>,
 }
 
 impl Audit {
@@ -118,7 +118,7 @@ impl Audit {
         Audit { node, auth, denials: Arc::default() }
     }
 
-    fn user_name_of(&self, caller: &Caller) -> Option<String> {
+    fn caller_user_name(&self, caller: &Caller) -> Option<String> {
         self.auth.local_users().and_then(|users| caller.user_name(&users))
     }
 
@@ -130,7 +130,8 @@ impl Audit {
         action: &'static str,
         detail: impl Display,
     ) -> AuditRecord {
-        let (user, from) = caller.into().map(|caller| (self.user_name_of(caller), caller.address)).unwrap_or_default();
+        let (user, from) =
+            caller.into().map(|caller| (self.caller_user_name(caller), caller.address)).unwrap_or_default();
         AuditRecord {
             this_node: self.node.about.node,
             user,
@@ -146,7 +147,7 @@ impl Audit {
     pub(crate) fn record_denial(&self, caller: &Caller, request: &str, why: &str) {
         metrics::counter!("paxos_http_denied_total").increment(1);
         let this_node = self.node.about.node;
-        let user = self.user_name_of(caller);
+        let user = self.caller_user_name(caller);
         let mut window = self.denials.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_first = window.logged.is_empty();
         let host = caller.address.map(|from| from.ip());

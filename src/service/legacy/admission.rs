@@ -12,7 +12,7 @@ use super::auth_cache::Timestamp;
 use super::state::{Legacy, LegacyResult};
 use crate::service::request::Context;
 use paxos_runtime::machine::PermissionsRecord;
-use paxos_runtime::machine::users::{USERS_KEY, permissions_record};
+use paxos_runtime::machine::users::{USERS_KEY, permissions_record_from_entry};
 use paxos_runtime::node::Consistency;
 
 impl Legacy {
@@ -25,7 +25,7 @@ impl Legacy {
         record: &PermissionsRecord,
         consistency: Consistency,
     ) -> LegacyResult<PermissionsRecord> {
-        if consistency == Consistency::Local || self.auth_cache.is_confirmed() {
+        if consistency == Consistency::Local || self.auth_cache.are_users_recently_confirmed() {
             return Ok(record.clone());
         }
         self.auth.refuse_anonymous_if_removed(context, record)?;
@@ -33,7 +33,7 @@ impl Legacy {
         let (users, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         // Give the authorizer the users that were just read before marking them as confirmed.
         // Otherwise another request could treat outdated permissions as confirmed.
-        self.auth.newest_user_table(&permissions_record(users));
+        self.auth.newest_user_table(&permissions_record_from_entry(users));
         self.auth_cache.confirm(began);
         Ok(self.auth.published_permissions(context).await?)
     }

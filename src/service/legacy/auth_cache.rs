@@ -7,9 +7,9 @@ use tokio::time::Instant;
 
 /// How long a node uses its copy of the users after a quorum has confirmed that the copy is
 /// current.
-pub(super) const CONFIRMATION_LIFETIME: Duration = Duration::from_secs(1);
+pub(super) const USERS_CONFIRMATION_LIFETIME: Duration = Duration::from_secs(1);
 /// How long it takes after a change of the users until no node uses the previous users any more. It
-/// exceeds [`CONFIRMATION_LIFETIME`], because clocks run at slightly different speeds.
+/// exceeds [`USERS_CONFIRMATION_LIFETIME`], because clocks run at slightly different speeds.
 pub(super) const USER_CHANGE_PROPAGATION_TIME: Duration = Duration::from_millis(1050);
 
 /// A point in time on two clocks. Neither is enough alone: the monotonic clock stops while the
@@ -26,19 +26,19 @@ impl Timestamp {
         Timestamp { monotonic: Instant::now(), wall: SystemTime::now() }
     }
 
-    /// Returns whether less than [`CONFIRMATION_LIFETIME`] has passed between this timestamp and
+    /// Returns whether less than [`USERS_CONFIRMATION_LIFETIME`] has passed between this timestamp and
     /// `now`, on both clocks.
-    fn is_recent(self, now: Timestamp) -> bool {
-        now.monotonic.duration_since(self.monotonic) < CONFIRMATION_LIFETIME
-            && now.wall.duration_since(self.wall).is_ok_and(|passed| passed < CONFIRMATION_LIFETIME)
+    fn is_within_confirmation_lifetime(self, now: Timestamp) -> bool {
+        now.monotonic.duration_since(self.monotonic) < USERS_CONFIRMATION_LIFETIME
+            && now.wall.duration_since(self.wall).is_ok_and(|passed| passed < USERS_CONFIRMATION_LIFETIME)
     }
 }
 
 /// The time at which the last linearizable read of the users began.
 #[derive(Default)]
-pub(super) struct AuthCache(Mutex<Option<Timestamp>>);
+pub(super) struct UsersCacheFreshness(Mutex<Option<Timestamp>>);
 
-impl AuthCache {
+impl UsersCacheFreshness {
     /// Records that a linearizable read of the users has succeeded. `began` is the time at which
     /// that read started.
     pub(super) fn confirm(&self, began: Timestamp) {
@@ -46,10 +46,10 @@ impl AuthCache {
         *confirmed = confirmed.max(Some(began));
     }
 
-    /// Returns whether the users were confirmed within the last [`CONFIRMATION_LIFETIME`].
-    pub(super) fn is_confirmed(&self) -> bool {
+    /// Returns whether the users were confirmed within the last [`USERS_CONFIRMATION_LIFETIME`].
+    pub(super) fn are_users_recently_confirmed(&self) -> bool {
         let confirmed = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        confirmed.is_some_and(|at| at.is_recent(Timestamp::now()))
+        confirmed.is_some_and(|at| at.is_within_confirmation_lifetime(Timestamp::now()))
     }
 }
 
@@ -60,17 +60,22 @@ mod tests {
     #[test]
     fn a_confirmation_expires_if_either_clock_says_so() {
         let then @ Timestamp { monotonic, wall } = Timestamp::now();
-        assert!(then.is_recent(Timestamp {
-            monotonic: monotonic + CONFIRMATION_LIFETIME / 2,
-            wall: wall + CONFIRMATION_LIFETIME / 2
+        assert!(then.is_within_confirmation_lifetime(Timestamp {
+            monotonic: monotonic + USERS_CONFIRMATION_LIFETIME / 2,
+            wall: wall + USERS_CONFIRMATION_LIFETIME / 2
         }));
         assert!(
-            !then.is_recent(Timestamp { monotonic, wall: wall + CONFIRMATION_LIFETIME }),
+            !then.is_within_confirmation_lifetime(Timestamp { monotonic, wall: wall + USERS_CONFIRMATION_LIFETIME }),
             "the machine was suspended"
         );
-        assert!(!then.is_recent(Timestamp { monotonic: monotonic + CONFIRMATION_LIFETIME, wall }));
         assert!(
-            !then.is_recent(Timestamp { monotonic, wall: wall - CONFIRMATION_LIFETIME }),
+            !then.is_within_confirmation_lifetime(Timestamp {
+                monotonic: monotonic + USERS_CONFIRMATION_LIFETIME,
+                wall
+            })
+        );
+        assert!(
+            !then.is_within_confirmation_lifetime(Timestamp { monotonic, wall: wall - USERS_CONFIRMATION_LIFETIME }),
             "the wall clock was set back"
         );
     }

@@ -5,7 +5,9 @@
 //! `Kv` behaves like an `Mvcc` whose feature level (protocol version) stays below 2. All
 //! conversions of requests, answers and states between the two are in this module.
 
-use crate::service::node::{Link, MachineHandle, QueuedAnswer, State, applied_state_stream, convert_command_type};
+use crate::service::node::{
+    Link, MachineHandle, QueuedAnswer, State, applied_state_stream, cast_operation_command_type,
+};
 use futures_util::future::{BoxFuture, Either};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
@@ -127,7 +129,7 @@ fn request_to_kv(request: RequestOf<Mvcc>) -> Option<RequestOf<Kv>> {
         Request::Write { session, act } => {
             let act = match act {
                 Act::Apply(command) => Act::Apply(command.released()?),
-                act => convert_command_type(act)?,
+                act => cast_operation_command_type(act)?,
             };
             Request::Write { session, act }
         }

@@ -1,7 +1,7 @@
 //! The shared state and the error type of the operations at feature levels 0 and 1, which are
 //! called legacy operations.
 
-use super::auth_cache::AuthCache;
+use super::auth_cache::UsersCacheFreshness;
 use super::deduplication::{DEDUPLICATION_TABLE_COUNT, DeduplicationTables};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
@@ -43,7 +43,7 @@ impl From<mvcc::Error> for Failure {
 pub(crate) struct Legacy {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) auth_cache: AuthCache,
+    pub(super) auth_cache: UsersCacheFreshness,
     /// This node's cached view of the deduplication tables, which record the writes that had an
     /// idempotency key.
     pub(super) tables: DeduplicationTables,

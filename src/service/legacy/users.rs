@@ -11,7 +11,7 @@ use paxos_model::kv::{Entry, Put, Written};
 use paxos_model::mvcc::{self, Account, Command, FirstToken, Permission, Reply, Required, TokenChange, UserChange};
 use paxos_model::replica::message::{Act, Done};
 use paxos_runtime::VALUE_MAX;
-use paxos_runtime::machine::users::{USERS_KEY, User, Users, permissions_record};
+use paxos_runtime::machine::users::{USERS_KEY, User, Users, permissions_record_from_entry};
 use paxos_runtime::node::Consistency;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
@@ -73,7 +73,11 @@ impl Legacy {
         let answer_by = context.deadline - TIME_RESERVED_FOR_ANSWER;
         loop {
             let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
-            self.auth.authorize_with_permissions(context, &Required::Admin, &permissions_record(entry.clone()))?;
+            self.auth.authorize_with_permissions(
+                context,
+                &Required::Admin,
+                &permissions_record_from_entry(entry.clone()),
+            )?;
             let mut users = parse_users(&entry)?;
             // Refuse changes while access control is off. Otherwise anybody who reaches a node
             // could become the first administrator.
@@ -88,7 +92,7 @@ impl Legacy {
                 ))
                 .into());
             }
-            let revokes = users.revokes_access_of(&before);
+            let revokes = users.revokes_any_earlier_access(&before);
             let user_change_propagation_time = self.user_change_propagation_time();
             if revokes
                 && !user_change_propagation_time.is_zero()

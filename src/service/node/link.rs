@@ -13,7 +13,7 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::OperationId;
 use paxos_runtime::RequestOf;
-pub(crate) use paxos_runtime::cluster::desired::convert_command_type;
+pub(crate) use paxos_runtime::cluster::desired::cast_operation_command_type;
 use paxos_runtime::cluster::history;
 use paxos_runtime::cluster::labels;
 use paxos_runtime::cluster::leases::{self, Timers};

@@ -10,7 +10,7 @@ mod session_name;
 mod user_change;
 mod write;
 
-pub(crate) use at_revision::AtRevision;
+pub(crate) use at_revision::WithRevision;
 pub(crate) use caller::{Caller, Credentials, Identity};
 pub(crate) use context::{Context, SessionPosition};
 pub(crate) use error::{Error, Rejection, Unavailable, Unknown};

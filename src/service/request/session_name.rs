@@ -7,7 +7,7 @@
 
 use paxos_model::mvcc::{Caller, User, Users};
 use paxos_model::replica::message::SessionId;
-use paxos_runtime::machine::users::{is_owner_tag, owner_tag};
+use paxos_runtime::machine::users::{has_owner_tag_format, owner_tag};
 use std::fmt::{self, Debug, Display};
 use std::str::FromStr;
 
@@ -60,7 +60,9 @@ impl FromStr for SessionName {
             let mut parts = text.splitn(3, '.');
             let id = SessionId { slot: parts.next()?.parse().ok()?, position: parts.next()?.parse().ok()? };
             let signature = parts.next();
-            signature.is_none_or(is_owner_tag).then(|| SessionName { id, signature: signature.map(str::to_owned) })
+            signature
+                .is_none_or(has_owner_tag_format)
+                .then(|| SessionName { id, signature: signature.map(str::to_owned) })
         };
         parse().ok_or_else(|| format!("{text:?} is not a session name: expected slot.position"))
     }

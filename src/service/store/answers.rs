@@ -3,7 +3,7 @@
 
 use super::calls::Store;
 use crate::service::level::into_read_result;
-use crate::service::request::{AtRevision, Context, Error, Rejection};
+use crate::service::request::{Context, Error, Rejection, WithRevision};
 use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::shares::{self, MEMORY_BUDGET_PERMITS, permits_for_bytes};
@@ -253,9 +253,9 @@ impl Store {
         &self,
         context: &Context<'_>,
         txn: Txn,
-        abridged: AtRevision<TxnResponse>,
-    ) -> Result<AtRevision<(TxnResponse, DeferredRecords)>, Error> {
-        let AtRevision { revision, repeated, value: mut response } = abridged;
+        abridged: WithRevision<TxnResponse>,
+    ) -> Result<WithRevision<(TxnResponse, DeferredRecords)>, Error> {
+        let WithRevision { revision, repeated, value: mut response } = abridged;
         let expand = move |store: &mvcc::Mvcc, caller: &mvcc::Caller| {
             store.expand(caller, &txn, revision, &mut response).map(|listings| (response, listings))
         };
@@ -273,7 +273,7 @@ impl Store {
             Ok((response, self.sort_listings(context, listings, 2 * sort_memory_bytes_max(self.node.memory())).await?))
         };
         match expanded.await {
-            Ok(value) => Ok(AtRevision { revision, repeated, value }),
+            Ok(value) => Ok(WithRevision { revision, repeated, value }),
             Err(error @ Error::Rejected(Rejection::IdempotencyKeyReused, _)) => Err(error),
             // The write was executed, so this failure must not look like a refusal to the client.
             Err(error) => Err(Error::unknown_write_outcome(&format!(
@@ -290,6 +290,6 @@ pub(super) fn with_deferred_records<T>(
     returned: Arc<Returned>,
     deferred: DeferredRecords,
     pick: impl FnOnce(Response) -> Result<T, Response>,
-) -> Result<AtRevision<(T, DeferredRecords)>, Error> {
-    AtRevision::from_reply(returned, |response| pick(response).map(|value| (value, deferred)))
+) -> Result<WithRevision<(T, DeferredRecords)>, Error> {
+    WithRevision::from_reply(returned, |response| pick(response).map(|value| (value, deferred)))
 }

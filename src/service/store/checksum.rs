@@ -3,7 +3,7 @@
 
 use super::answers::KEYS_PER_PAGE;
 use super::calls::Store;
-use crate::service::request::{AtRevision, Context, Error};
+use crate::service::request::{Context, Error, WithRevision};
 use paxos_model::mvcc::{Caller, KeyRange, Mvcc, Range, Read, Required, Revision};
 use paxos_runtime::node::Consistency;
 
@@ -15,11 +15,11 @@ impl Store {
         context: &Context<'_>,
         revision: Revision,
         consistency: Consistency,
-    ) -> Result<AtRevision<(u32, Revision)>, Error> {
+    ) -> Result<WithRevision<(u32, Revision)>, Error> {
         self.gate.authorize(context, &Required::Read(KeyRange::all()), consistency).await?;
         let read = move |store: &Mvcc, caller: &Caller| {
             let value = (checksum(store, caller, revision)?, store.compacted());
-            Ok(AtRevision { revision: store.revision(), repeated: false, value })
+            Ok(WithRevision { revision: store.revision(), repeated: false, value })
         };
         let slot = self.node.confirmed_state(context, consistency).await?.applied;
         self.scan(context, slot, read).await?

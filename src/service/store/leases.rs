@@ -3,7 +3,7 @@
 
 use super::calls::Store;
 use super::renewals::RenewalDelay;
-use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
+use crate::service::request::{Context, Error, IdempotencyKey, WithRevision};
 use paxos_model::mvcc::{Bytes, LeaseId, Read, Request, Response};
 use paxos_runtime::node::Consistency;
 use std::ops::Range;
@@ -43,7 +43,7 @@ impl Store {
         id: LeaseId,
         ttl: i64,
         idempotency_key: Option<IdempotencyKey<'_>>,
-    ) -> Result<AtRevision<(LeaseId, i64)>, Error> {
+    ) -> Result<WithRevision<(LeaseId, i64)>, Error> {
         let request = Request::Grant { id, ttl };
         let returned = if id == 0 {
             self.gate.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
@@ -53,7 +53,7 @@ impl Store {
         } else {
             self.call(context, request, idempotency_key).await?
         };
-        AtRevision::from_reply(returned, |response| match response {
+        WithRevision::from_reply(returned, |response| match response {
             Response::Granted { id, ttl } => Ok((id, ttl)),
             other => Err(other),
         })
@@ -87,10 +87,10 @@ impl Store {
         context: &Context<'_>,
         ids: Vec<LeaseId>,
         idempotency_key: Option<IdempotencyKey<'_>>,
-    ) -> Result<AtRevision<Vec<Option<i64>>>, Error> {
+    ) -> Result<WithRevision<Vec<Option<i64>>>, Error> {
         let count = ids.len();
         let returned = self.call(context, Request::Renew(ids), idempotency_key).await?;
-        AtRevision::from_reply(returned, |response| match response {
+        WithRevision::from_reply(returned, |response| match response {
             Response::Renewed(ttls) if ttls.len() == count => Ok(ttls),
             other => Err(other),
         })
@@ -102,8 +102,8 @@ impl Store {
         context: &Context<'_>,
         id: LeaseId,
         idempotency_key: Option<IdempotencyKey<'_>>,
-    ) -> Result<AtRevision<()>, Error> {
-        AtRevision::done(self.call(context, Request::Revoke(id), idempotency_key).await?)
+    ) -> Result<WithRevision<()>, Error> {
+        WithRevision::done(self.call(context, Request::Revoke(id), idempotency_key).await?)
     }
 
     /// Returns a lease, or `None` if it does not exist. If `keys` is true, includes the attached
@@ -114,7 +114,7 @@ impl Store {
         id: LeaseId,
         keys: bool,
         consistency: Consistency,
-    ) -> Result<AtRevision<Option<LeaseState>>, Error> {
+    ) -> Result<WithRevision<Option<LeaseState>>, Error> {
         let read = || self.execute_read(context, Read::Lease { id, keys }, consistency);
         let mut returned = read().await?.0;
         if consistency == Consistency::Linearizable && matches!(returned.result, Ok(Response::Lease(Some(_), _))) {
@@ -127,7 +127,7 @@ impl Store {
                 returned = read().await?.0;
             }
         }
-        AtRevision::from_reply(returned, |response| match response {
+        WithRevision::from_reply(returned, |response| match response {
             Response::Lease(lease, keys) => Ok(lease.map(|lease| {
                 let remaining = self.lease_timers.remaining_ms(id, lease) / 1000;
                 LeaseState { ttl: lease.ttl, remaining, keys }
@@ -158,7 +158,7 @@ impl Store {
         &self,
         context: &Context<'_>,
         consistency: Consistency,
-    ) -> Result<AtRevision<Vec<LeaseId>>, Error> {
+    ) -> Result<WithRevision<Vec<LeaseId>>, Error> {
         let mut found = self.leases(context, consistency).await?;
         let state = self.node.applied_state(context.latest_deadline(), 0).await?;
         self.lease_timers.sort_by_expiry(&mut found.value, &state.machine);
@@ -170,13 +170,12 @@ impl Store {
         &self,
         context: &Context<'_>,
         consistency: Consistency,
-    ) -> Result<AtRevision<Vec<LeaseId>>, Error> {
-        AtRevision::from_reply(
-            self.execute_read(context, Read::Leases, consistency).await?.0,
-            |response| match response {
+    ) -> Result<WithRevision<Vec<LeaseId>>, Error> {
+        WithRevision::from_reply(self.execute_read(context, Read::Leases, consistency).await?.0, |response| {
+            match response {
                 Response::Leases(ids) => Ok(ids),
                 other => Err(other),
-            },
-        )
+            }
+        })
     }
 }

@@ -76,7 +76,9 @@ impl Store {
             return Ok(request);
         }
         let count = move |store: &Mvcc, _: &_| {
-            let bytes = |keys: &KeyRange| store.records(keys).map(|it| memory::deletion_bytes(&it.key)).sum::<u64>();
+            let bytes = |keys: &KeyRange| {
+                store.records(keys).map(|it| memory::deletion_record_memory_bytes(&it.key)).sum::<u64>()
+            };
             (
                 estimate(&request, &|keys| store.count(keys) as u64, &|keys| {
                     bytes(keys) / MEMORY_BYTES_PER_DELETED_KEY

@@ -2,7 +2,7 @@
 
 use super::answers::{DeferredRecords, with_deferred_records};
 use super::calls::Store;
-use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
+use crate::service::request::{Context, Error, IdempotencyKey, WithRevision};
 use paxos_model::mvcc::{Range, RangeResponse, Read, Request, Response, Revision};
 use paxos_runtime::node::Consistency;
 
@@ -13,7 +13,7 @@ impl Store {
         context: &Context<'_>,
         range: Range,
         consistency: Consistency,
-    ) -> Result<AtRevision<(RangeResponse, DeferredRecords)>, Error> {
+    ) -> Result<WithRevision<(RangeResponse, DeferredRecords)>, Error> {
         let (returned, deferred) = self.execute_read(context, Read::Range(range), consistency).await?;
         with_deferred_records(returned, deferred, |response| match response {
             Response::Range(range) => Ok(range),
@@ -27,7 +27,7 @@ impl Store {
         context: &Context<'_>,
         revision: Revision,
         idempotency_key: Option<IdempotencyKey<'_>>,
-    ) -> Result<AtRevision<()>, Error> {
-        AtRevision::done(self.call(context, Request::Compact(revision), idempotency_key).await?)
+    ) -> Result<WithRevision<()>, Error> {
+        WithRevision::done(self.call(context, Request::Compact(revision), idempotency_key).await?)
     }
 }

@@ -3,7 +3,7 @@
 
 use super::calls::Store;
 use crate::service::level::{require_request_limits, store_revision_if_supported};
-use crate::service::request::{AtRevision, Context, Error};
+use crate::service::request::{Context, Error, WithRevision};
 use paxos_model::mvcc::{Mvcc, RETAIN_BY_AGE, Request, RequestLimits};
 use std::collections::BTreeMap;
 
@@ -71,6 +71,6 @@ impl Store {
         context: &Context<'_>,
         request: Request,
     ) -> Result<(), Error> {
-        AtRevision::done(self.call(context, request, None).await?).map(drop)
+        WithRevision::done(self.call(context, request, None).await?).map(drop)
     }
 }

@@ -3,7 +3,7 @@
 
 use super::answers::{DeferredRecords, with_deferred_records};
 use super::calls::Store;
-use crate::service::request::{AtRevision, Context, Error, IdempotencyKey};
+use crate::service::request::{Context, Error, IdempotencyKey, WithRevision};
 use paxos_model::mvcc::{Maintenance, Operation, Read, Request, Required, Response, Txn, TxnResponse};
 use paxos_model::replica::message::Act;
 use paxos_runtime::node::Consistency;
@@ -18,7 +18,7 @@ impl Store {
         txn: Txn,
         consistency: Consistency,
         idempotency_key: Option<IdempotencyKey<'_>>,
-    ) -> Result<AtRevision<(TxnResponse, DeferredRecords)>, Error> {
+    ) -> Result<WithRevision<(TxnResponse, DeferredRecords)>, Error> {
         let (returned, deferred) = if txn.is_read_only() {
             self.execute_read(context, Read::Txn(txn), consistency).await?
         } else {
@@ -35,8 +35,12 @@ impl Store {
                 let revision = returned.revision;
                 let repeated = returned.repeated;
                 let value = response.clone();
-                return Box::pin(self.fill_in_omitted_records(context, txn, AtRevision { revision, repeated, value }))
-                    .await;
+                return Box::pin(self.fill_in_omitted_records(
+                    context,
+                    txn,
+                    WithRevision { revision, repeated, value },
+                ))
+                .await;
             }
             (returned, DeferredRecords::default())
         };

@@ -1,7 +1,7 @@
 //! Sums the sizes of the keys below a prefix, by folder.
 
 use super::calls::Store;
-use crate::service::request::{AtRevision, Context, Error};
+use crate::service::request::{Context, Error, WithRevision};
 use paxos_model::mvcc::{Bytes, Caller, KeyRange, Mvcc, Required};
 use paxos_runtime::node::Consistency;
 use std::cmp::Reverse;
@@ -38,14 +38,14 @@ impl Store {
         context: &Context<'_>,
         prefix: Bytes,
         consistency: Consistency,
-    ) -> Result<AtRevision<Usage>, Error> {
+    ) -> Result<WithRevision<Usage>, Error> {
         let required = Required::Read(KeyRange::prefix(&prefix));
         self.gate.authorize(context, &required, consistency).await?;
         self.gate.require_feature_level_2(context).await?;
         let read = move |store: &Mvcc, caller: &Caller| -> Result<_, Error> {
             store.authorize(caller, &required)?;
             store.check_no_unfinished_restore()?;
-            Ok(AtRevision { revision: store.revision(), repeated: false, value: sum_usage_by_folder(store, &prefix) })
+            Ok(WithRevision { revision: store.revision(), repeated: false, value: sum_usage_by_folder(store, &prefix) })
         };
         let slot = self.node.barrier(context.deadline, consistency).await?;
         self.scan(context, slot, read).await?

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 /// The minimum time between two estimates of which revisions will soon be compacted. This is
 /// frequent enough because a revision is kept for at least a second, unless memory is short.
-const ESTIMATE_INTERVAL: Duration = Duration::from_millis(250);
+const EXPIRY_ESTIMATE_INTERVAL: Duration = Duration::from_millis(250);
 /// The estimates of upcoming compactions may use at most 1/50 of a CPU. They need a limit because
 /// each estimate visits up to half of the history.
 const ESTIMATE_CPU_SHARE_DIVISOR: u32 = 50;
@@ -94,8 +94,8 @@ pub(super) async fn publish_expiring_revision(node: Arc<Node>, expiring: watch::
             };
             let Ok((revision, time)) = spawn_blocking(work).await else { return };
             expiring.send_if_modified(|known| std::mem::replace(known, revision) < revision);
-            sleep((ESTIMATE_CPU_SHARE_DIVISOR * time).saturating_sub(ESTIMATE_INTERVAL)).await;
+            sleep((ESTIMATE_CPU_SHARE_DIVISOR * time).saturating_sub(EXPIRY_ESTIMATE_INTERVAL)).await;
         }
-        sleep(ESTIMATE_INTERVAL).await;
+        sleep(EXPIRY_ESTIMATE_INTERVAL).await;
     }
 }

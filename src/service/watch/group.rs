@@ -2,7 +2,7 @@
 
 use super::streams::{Events, Watcher, WatcherNotifier};
 use super::watches::Watches;
-use crate::service::request::{AtRevision, Context, Error};
+use crate::service::request::{Context, Error, WithRevision};
 use paxos_model::mvcc::dispatcher::stream_progress;
 use paxos_model::mvcc::{KeyRange, Required, Revision};
 use paxos_model::replica::ballot::Slot;
@@ -83,7 +83,7 @@ impl WatchGroup {
         keys: KeyRange,
         start: Revision,
         wants_previous: bool,
-    ) -> Result<AtRevision<u64>, Error> {
+    ) -> Result<WithRevision<u64>, Error> {
         let state = self.watches.node.applied_state(context.latest_deadline(), confirmed.slot).await?;
         self.watches.auth.authorize_with_permissions(
             context,
@@ -93,13 +93,13 @@ impl WatchGroup {
         self.watches.validate(&keys)?;
         let revision = confirmed.revision;
         let start = if start > 0 { start } else { revision + 1 };
-        let AtRevision { repeated, value: mut watcher, .. } =
+        let WithRevision { repeated, value: mut watcher, .. } =
             self.watches.begin_watch(context, state, keys, start, Some(self.notifier.clone()))?;
         watcher.set_wants_previous(wants_previous);
         let number = watcher.number;
         self.watchers.insert(number, watcher);
         self.notifier.notify(number);
-        Ok(AtRevision { revision, repeated, value: number })
+        Ok(WithRevision { revision, repeated, value: number })
     }
 
     /// Ends a watch. Returns the last revision up to which it has delivered all events.

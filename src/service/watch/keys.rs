@@ -55,7 +55,7 @@ pub(super) struct KeyWatch {
 impl KeyWatch {
     /// Waits until the key is reported as possibly changed, and returns the report. Ignores reports
     /// from states that have applied no more than `seen` log slots.
-    pub(super) async fn changed_since(&mut self, seen: Slot) -> KeyChange {
+    pub(super) async fn wait_for_change_after_slot(&mut self, seen: Slot) -> KeyChange {
         let later = |change: &Option<KeyChange>| change.as_ref().is_some_and(|change| change.found.applied > seen);
         let change = match self.changes.wait_for(later).await {
             Ok(change) => change.clone(),
@@ -117,7 +117,7 @@ impl KeyWatches {
                 };
                 // If the node loop has ended, the waiting requests time out.
                 let Some(state) = state else { return pending().await };
-                self.notify(&state, latest.as_ref().map(|before| &before.machine));
+                self.notify_changed_keys(&state, latest.as_ref().map(|before| &before.machine));
                 latest = Some(state);
             }
         }
@@ -125,7 +125,7 @@ impl KeyWatches {
 
     /// Notifies the watchers of keys that differ from the state `before`, and of keys that were
     /// added since the last call.
-    fn notify(&self, executor: &Executor<Mvcc>, before: Option<&Mvcc>) {
+    fn notify_changed_keys(&self, executor: &Executor<Mvcc>, before: Option<&Mvcc>) {
         let machine = &executor.machine;
         let applied = executor.applied;
         let changes = before.into_iter().flat_map(|before| machine.changes(before));
@@ -179,32 +179,32 @@ mod tests {
         let [mut a, mut also_a, mut b, mut c] = ["a", "a", "b", "c"].map(|key| watches.watch(&key.into()));
         // The first diff reports every newly watched key, since the key may have changed after it
         // was read.
-        watches.notify(&executor, None);
-        assert_eq!(a.changed_since(0).now_or_never().map(|seen| seen.found.record.ver), Some(1));
+        watches.notify_changed_keys(&executor, None);
+        assert_eq!(a.wait_for_change_after_slot(0).now_or_never().map(|seen| seen.found.record.ver), Some(1));
         assert!(
-            a.changed_since(1).now_or_never().is_none(),
+            a.wait_for_change_after_slot(1).now_or_never().is_none(),
             "a change that was already seen must not wake the watcher"
         );
         let before = executor.machine.clone();
         write(&mut executor, "b", "1");
-        watches.notify(&executor, Some(&before));
-        assert!(a.changed_since(1).now_or_never().is_none());
+        watches.notify_changed_keys(&executor, Some(&before));
+        assert!(a.wait_for_change_after_slot(1).now_or_never().is_none());
         assert_eq!(
-            b.changed_since(1).now_or_never().map(|seen| (seen.found.applied, seen.found.record.ver)),
+            b.wait_for_change_after_slot(1).now_or_never().map(|seen| (seen.found.applied, seen.found.record.ver)),
             Some((2, 1))
         );
         let before = executor.machine.clone();
         executor.machine.apply(&Command::RaiseFloor { to: 7 });
         executor.applied += 1;
-        watches.notify(&executor, Some(&before));
+        watches.notify_changed_keys(&executor, Some(&before));
         assert_eq!(
-            c.changed_since(1).now_or_never().map(|seen| seen.found.record.ver),
+            c.wait_for_change_after_slot(1).now_or_never().map(|seen| seen.found.record.ver),
             Some(7),
             "an absent key must get the raised version"
         );
         drop((a, b, c));
         assert_eq!(watches.lock_watched_keys().keys.len(), 1);
-        assert_eq!(also_a.changed_since(2).now_or_never().map(|seen| seen.found.record.ver), Some(1));
+        assert_eq!(also_a.wait_for_change_after_slot(2).now_or_never().map(|seen| seen.found.record.ver), Some(1));
         drop(also_a);
         assert!(watches.lock_watched_keys().keys.is_empty());
     }

@@ -8,7 +8,7 @@ use super::streams::{RangeWatchers, Watcher, WatcherNotifier};
 use crate::service::auth::Authorizer;
 use crate::service::level::LevelGate;
 use crate::service::node::{Node, State};
-use crate::service::request::{AtRevision, Context, Error, Key, Rejection, Unavailable};
+use crate::service::request::{Context, Error, Key, Rejection, Unavailable, WithRevision};
 use crate::service::store::{KeyState, Store};
 use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
@@ -104,7 +104,7 @@ impl Watches {
         let mut stop = self.node.stop.clone();
         while found.record.ver <= above {
             let changed = tokio::select! {
-                changed = timeout_at(context.deadline, watch.changed_since(found.applied)) => changed,
+                changed = timeout_at(context.deadline, watch.wait_for_change_after_slot(found.applied)) => changed,
                 _ = stop.wait_for(|stop| *stop) => return Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
             };
             let Ok(change) = changed else { break };
@@ -124,7 +124,7 @@ impl Watches {
         context: &Context<'_>,
         keys: KeyRange,
         start: Revision,
-    ) -> Result<AtRevision<Watcher>, Error> {
+    ) -> Result<WithRevision<Watcher>, Error> {
         self.gate
             .check_permissions_early(context, Consistency::Linearizable, || {
                 Read::Range(Range::of(keys.clone())).required()
@@ -155,7 +155,7 @@ impl Watches {
         keys: KeyRange,
         start: Revision,
         group_notifier: Option<Arc<WatcherNotifier>>,
-    ) -> Result<AtRevision<Watcher>, Error> {
+    ) -> Result<WithRevision<Watcher>, Error> {
         let revision = state.machine.revision();
         let cursor = state.machine.watch(keys, start);
         // Poll once without fetching events, to refuse a watch that would fail at once. For a watch
@@ -171,7 +171,7 @@ impl Watches {
         let caller = context.caller.clone();
         let notifier = group_notifier.unwrap_or_default();
         let watcher = Watcher::new(streams, stop, state, cursor, caller, notifier, connection);
-        Ok(AtRevision { revision, repeated: false, value: watcher })
+        Ok(WithRevision { revision, repeated: false, value: watcher })
     }
 
     /// Acquires a permit to hold a connection open indefinitely. Fails if too few connections would

@@ -1,6 +1,6 @@
 //! Opens TCP connections to peers, optionally from a configured source address.
 
-use super::names::all_addresses;
+use super::names::resolve_to_socket_addresses;
 use crate::telemetry::log_throttle;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -39,7 +39,7 @@ pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Res
 /// accepts the connection.
 pub(crate) async fn resolve_and_connect(peer: &str, source: Option<IpAddr>) -> io::Result<TcpStream> {
     let mut last_error = io::ErrorKind::AddrNotAvailable.into();
-    for address in all_addresses(peer.to_owned()).await? {
+    for address in resolve_to_socket_addresses(peer.to_owned()).await? {
         match connect(address, source).await {
             Ok(stream) => return Ok(stream),
             Err(error) => last_error = error,

@@ -1,7 +1,7 @@
 //! Binds all sockets of a node, and retries while its addresses are not available yet.
 
 use super::listeners::Listeners;
-use super::names::{all_addresses, is_ip_address};
+use super::names::{host_looks_like_ip_address, resolve_to_socket_addresses};
 use super::own_host::{self, PeerLocation};
 use super::sockets::Sockets;
 use super::unix::UnixSocket;
@@ -137,9 +137,9 @@ impl ListenAddress {
     }
 
     async fn resolve_host_port(field: String, text: String, is_advertised: bool) -> Result<ListenAddress, ListenError> {
-        match all_addresses(text.clone()).await {
+        match resolve_to_socket_addresses(text.clone()).await {
             Ok(addresses) => Ok(ListenAddress { field, text, is_advertised, addresses, is_shared: false }),
-            Err(error) if is_ip_address(&text) => {
+            Err(error) if host_looks_like_ip_address(&text) => {
                 Err(ListenError::Fatal(format!("{field}: cannot listen on {text}: {error}")))
             }
             Err(error) => Err(ListenError::Unresolved(format!(
@@ -346,7 +346,7 @@ mod tests {
         let config = config(&format!(r#"{advertised}, "listen": {{"rpc": "localhost:0", "http": "localhost:0"}}"#));
         let sockets = NodeSockets::of_node(&config, 0).await.unwrap();
         let port = sockets.clients.local_addr().unwrap().port();
-        let addresses = all_addresses(format!("localhost:{port}")).await.unwrap();
+        let addresses = resolve_to_socket_addresses(format!("localhost:{port}")).await.unwrap();
         let mut reached = 0;
         for address in addresses {
             match TcpStream::connect(address).await {

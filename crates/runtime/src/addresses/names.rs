@@ -28,7 +28,7 @@ impl HostName {
 
     /// Creates a name whose next lookup returns `addresses`.
     #[cfg(test)]
-    pub(crate) fn resolving_to(addresses: Vec<SocketAddr>) -> HostName {
+    pub(crate) fn with_fixed_lookup_result(addresses: Vec<SocketAddr>) -> HostName {
         HostName { look_up: Some(tokio::spawn(async { Ok(addresses) })), ..HostName::new("test".into()) }
     }
 
@@ -41,7 +41,7 @@ impl HostName {
             return Ok(&self.known);
         }
         let text = &self.text;
-        let look_up = self.look_up.get_or_insert_with(|| tokio::spawn(all_addresses(text.clone())));
+        let look_up = self.look_up.get_or_insert_with(|| tokio::spawn(resolve_to_socket_addresses(text.clone())));
         let why = match timeout(time_limit, look_up).await {
             Err(_) => "the name server does not answer the DNS lookup in time".into(),
             Ok(ended) => {
@@ -61,7 +61,7 @@ impl HostName {
 
 /// Whether the host of `address` looks like an IP address, valid or not. Host names never end in a
 /// numeric label.
-pub(super) fn is_ip_address(address: &str) -> bool {
+pub(super) fn host_looks_like_ip_address(address: &str) -> bool {
     let host = split(address).map_or(address, |(host, _)| host).trim_end_matches('.');
     let last = host.rsplit('.').next().unwrap_or(host);
     host.contains(':') || last.bytes().all(|byte| byte.is_ascii_digit())
@@ -71,7 +71,7 @@ pub(super) fn is_ip_address(address: &str) -> bool {
 ///
 /// An IPv4-mapped address such as `::ffff:10.0.0.1` is converted to IPv4, because an IPv6-only
 /// socket cannot bind it.
-pub(super) async fn all_addresses(text: String) -> io::Result<Vec<SocketAddr>> {
+pub(super) async fn resolve_to_socket_addresses(text: String) -> io::Result<Vec<SocketAddr>> {
     let mut found: Vec<SocketAddr> = Vec::new();
     for mut address in lookup_host(text).await? {
         address.set_ip(address.ip().to_canonical());
@@ -88,13 +88,15 @@ mod tests {
 
     #[test]
     fn an_invalid_ip_address_is_not_taken_for_a_host_name() {
-        assert!(["127.0.0.1:1", "127.1:1", "256.0.0.1:1", "[::1]:1", "[::x]:1"].into_iter().all(is_ip_address));
-        assert!(!["db:1", "db1:1", "1.db:1", "3com.example.:1"].into_iter().any(is_ip_address));
+        assert!(
+            ["127.0.0.1:1", "127.1:1", "256.0.0.1:1", "[::1]:1", "[::x]:1"].into_iter().all(host_looks_like_ip_address)
+        );
+        assert!(!["db:1", "db1:1", "1.db:1", "3com.example.:1"].into_iter().any(host_looks_like_ip_address));
     }
 
     #[tokio::test]
     async fn an_ipv4_mapped_address_is_converted_to_ipv4() {
-        let found = all_addresses("[::ffff:127.0.0.1]:7".into()).await.unwrap();
+        let found = resolve_to_socket_addresses("[::ffff:127.0.0.1]:7".into()).await.unwrap();
         assert_eq!(found, [SocketAddr::from(([127, 0, 0, 1], 7))]);
     }
 

@@ -6,7 +6,7 @@
 //! entirely on one host must not be exposed to the network. This module tells the two cases apart
 //! by resolving the peers' names.
 
-use super::names::{all_addresses, is_ip_address};
+use super::names::{host_looks_like_ip_address, resolve_to_socket_addresses};
 use crate::options::{Options, split};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(super) fn has_host_name(address: &str) -> bool {
     let first = host.split('.').next().unwrap_or_default();
     let is_loopback_alias =
         ["localhost", "loopback"].iter().any(|word| first.contains(word)) || host.ends_with(".localhost");
-    !is_ip_address(address) && !is_loopback_alias
+    !host_looks_like_ip_address(address) && !is_loopback_alias
 }
 
 /// Looks up where the peers of node `index` are.
@@ -51,7 +51,7 @@ pub(super) async fn locate_peers(config: &Options, index: usize) -> PeerLocation
         if host(node) == host(index) {
             return PeerLocation::Here;
         }
-        match timeout(PEER_DNS_LOOKUP_TIMEOUT, all_addresses(config.nodes[node].rpc.clone())).await {
+        match timeout(PEER_DNS_LOOKUP_TIMEOUT, resolve_to_socket_addresses(config.nodes[node].rpc.clone())).await {
             Ok(Ok(found)) if is_loopback(&found) => PeerLocation::Here,
             Ok(Ok(_)) => PeerLocation::Elsewhere,
             Ok(Err(_)) | Err(_) => PeerLocation::Unknown,

@@ -51,15 +51,15 @@ pub enum Step {
     Refused(String),
 }
 
-type Members = BTreeMap<Id, Role>;
+type RolesByMember = BTreeMap<Id, Role>;
 
-fn members_of(settings: &Settings) -> Members {
+fn member_roles(settings: &Settings) -> RolesByMember {
     settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect()
 }
 
 /// Returns a refusal if the addresses in `new` collide with those that `node` has registered
 /// (`known`). The case that both have the same peer (`rpc`) address is left to the caller.
-fn address_conflict(node: Id, known: &Registration, new: &Registration) -> Option<Step> {
+fn refusal_for_address_conflict(node: Id, known: &Registration, new: &Registration) -> Option<Step> {
     let is_known = !new.http.is_empty() && [&known.http, &known.rpc].contains(&&new.http);
     let address = if is_known { &new.http } else { Some(&new.rpc).filter(|rpc| **rpc == known.http)? };
     Some(Step::Refused(format!("node {} has {address} as its address already", usize::from(node))))
@@ -67,11 +67,11 @@ fn address_conflict(node: Id, known: &Registration, new: &Registration) -> Optio
 
 /// Whether `known` is the registration of a member that was added to replace `node`. Such a member
 /// may use the addresses of `node`.
-fn is_replacement_of(node: Id, known: &Registration) -> bool {
+fn was_added_to_replace_node(node: Id, known: &Registration) -> bool {
     known.promotion == Promotion::Replaces(node)
 }
 
-fn register(settings: &Settings, node: Id, registration: Registration) -> Step {
+fn registration_step(settings: &Settings, node: Id, registration: Registration) -> Step {
     Step::Act(Act::Register { based_on: settings.since, node, registration: registration.into() })
 }
 
@@ -93,7 +93,7 @@ impl Desired {
     /// remove a member; `removal` returns the command line for that, given the member's number.
     #[doc(hidden)]
     pub fn step(&self, settings: &Settings, is_complete: bool, removal: fn(usize) -> String) -> Step {
-        let members = members_of(settings);
+        let members = member_roles(settings);
         let registration = |node| settings.registration(node).cloned().unwrap_or_default();
 
         if let Some(node) = self.affected_member().filter(|node| !members.contains_key(node)) {
@@ -114,20 +114,20 @@ impl Desired {
                     promotion: *promotion,
                     ..Default::default()
                 };
-                self.plan_addition(settings, &members, new, *is_told, is_complete, removal)
+                self.plan_member_addition(settings, &members, new, *is_told, is_complete, removal)
             }
             Desired::Votes(node) => {
                 let known = registration(*node);
                 if members.get(node) == Some(&Role::Voter) || known.promotion != Promotion::Never {
                     Step::Done(*node)
                 } else {
-                    register(settings, *node, Registration { promotion: Promotion::Votes, ..known })
+                    registration_step(settings, *node, Registration { promotion: Promotion::Votes, ..known })
                 }
             }
             Desired::Learns(node) => {
                 let known = registration(*node);
                 if known.promotion != Promotion::Never {
-                    register(settings, *node, Registration { promotion: Promotion::Never, ..known })
+                    registration_step(settings, *node, Registration { promotion: Promotion::Never, ..known })
                 } else if members.get(node) == Some(&Role::Learner) {
                     Step::Done(*node)
                 } else {
@@ -149,26 +149,26 @@ impl Desired {
                     settings.registered.iter().filter(|(other, _)| other != node && members.contains_key(other));
                 let taken = others.find_map(|(other, theirs)| {
                     let is_theirs =
-                        moved.rpc != known.rpc && moved.rpc == theirs.rpc && !is_replacement_of(*node, theirs);
+                        moved.rpc != known.rpc && moved.rpc == theirs.rpc && !was_added_to_replace_node(*node, theirs);
                     let taken = || {
                         Step::Refused(format!("node {} has {} as its address already", usize::from(*other), moved.rpc))
                     };
-                    address_conflict(*other, theirs, &moved).or_else(|| is_theirs.then(taken))
+                    refusal_for_address_conflict(*other, theirs, &moved).or_else(|| is_theirs.then(taken))
                 });
                 match taken {
                     _ if moved == known => Step::Done(*node),
                     Some(taken) => taken,
-                    None => register(settings, *node, moved),
+                    None => registration_step(settings, *node, moved),
                 }
             }
         }
     }
 
     /// Plans the next step in adding a member that has the addresses in `new`.
-    fn plan_addition(
+    fn plan_member_addition(
         &self,
         settings: &Settings,
-        members: &Members,
+        members: &RolesByMember,
         new: Registration,
         is_http_explicit: bool,
         is_complete: bool,
@@ -182,16 +182,20 @@ impl Desired {
         let old = if let Promotion::Replaces(old) = promotion { Some(old) } else { None };
         let taken = registered_members().find_map(|(node, known)| {
             // A replacement may use the addresses of the node that it replaces.
-            if Some(*node) != old && known.rpc != new.rpc { address_conflict(*node, known, &new) } else { None }
+            if Some(*node) != old && known.rpc != new.rpc {
+                refusal_for_address_conflict(*node, known, &new)
+            } else {
+                None
+            }
         });
         if let Some((node, known)) = at_address.clone().find(|(_, known)| known.promotion == promotion) {
             let has_wrong_http = is_http_explicit && known.store.is_empty() && known.http != new.http;
             return match (members.get(node), promotion) {
                 // Only the client address of a node that has never started is corrected here. After
                 // its first start, the node registers that address itself.
-                _ if has_wrong_http => {
-                    taken.unwrap_or_else(|| register(settings, *node, Registration { http: new.http, ..known.clone() }))
-                }
+                _ if has_wrong_http => taken.unwrap_or_else(|| {
+                    registration_step(settings, *node, Registration { http: new.http, ..known.clone() })
+                }),
                 (Some(Role::Voter), Promotion::Never) => already_votes(*node),
                 _ => Step::Done(*node),
             };
@@ -222,7 +226,7 @@ impl Desired {
                     usize::from(*node),
                     removal(usize::from(*node))
                 )),
-                _ => register(settings, *node, Registration { promotion, ..known.clone() }),
+                _ => registration_step(settings, *node, Registration { promotion, ..known.clone() }),
             };
         }
         if let Some(taken) = taken {
@@ -234,14 +238,14 @@ impl Desired {
             **role == Role::Learner && is_latest(node) && settings.registration(**node).is_none()
         };
         match members.iter().find(is_unregistered) {
-            Some((node, _)) => register(settings, *node, new),
+            Some((node, _)) => registration_step(settings, *node, new),
             None => self.plan_member_change(settings, is_complete),
         }
     }
 
     /// Plans the operation that changes the set of members or their roles.
     fn plan_member_change(&self, settings: &Settings, is_complete: bool) -> Step {
-        let mut members = members_of(settings);
+        let mut members = member_roles(settings);
         match self {
             Desired::Add { .. } => {
                 members.insert(settings.next_number.into(), Role::Learner);
@@ -266,7 +270,7 @@ impl Desired {
     /// Returns the learners that await promotion, except the node that this request is about.
     /// [`Desired::voters`] includes them when it counts the voters after the change.
     pub fn not_voting_yet(&self, settings: &Settings) -> Vec<u64> {
-        let members = members_of(settings);
+        let members = member_roles(settings);
 
         let is_pending = |(node, known): &&(Id, Registration)| {
             members.get(node) == Some(&Role::Learner)
@@ -278,8 +282,8 @@ impl Desired {
 
     /// Returns the number of voters before and after this change.
     pub fn voters(&self, settings: &Settings) -> (usize, usize) {
-        let voters = |members: &Members| members.values().filter(|role| **role == Role::Voter).count();
-        let before = members_of(settings);
+        let voters = |members: &RolesByMember| members.values().filter(|role| **role == Role::Voter).count();
+        let before = member_roles(settings);
         let mut after = before.clone();
         // Learners that await promotion count as voters after the change.
         for node in self.not_voting_yet(settings).into_iter().map(|node| Id::from(node as usize)) {
@@ -316,7 +320,7 @@ impl Desired {
 
 /// Returns the voters after `act`, or `None` if `act` does not change the voters in `settings`.
 #[doc(hidden)]
-pub fn new_voters<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id, Role)>> {
+pub fn voters_after_operation<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id, Role)>> {
     let Act::ChangeMembers { members, .. } = act else { return None };
     let voters = Vec::from_iter(members.iter().copied().filter(|(_, role)| *role == Role::Voter));
     (!settings.latest().voters().eq(voters.iter().map(|(node, _)| *node))).then_some(voters)
@@ -325,7 +329,7 @@ pub fn new_voters<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id
 /// Converts an operation for a state machine with commands of type `A` into the same operation for
 /// one with commands of type `B`. Returns `None` if `act` is itself such a command.
 #[doc(hidden)]
-pub fn convert_command_type<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
+pub fn cast_operation_command_type<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
     Some(match act {
         Act::Apply(_) => return None,
         Act::OpenSession => Act::OpenSession,
@@ -391,7 +395,7 @@ mod tests {
         }
 
         fn members(&self) -> Vec<(usize, Role)> {
-            members_of(self.settings()).into_iter().map(|(node, role)| (node.into(), role)).collect()
+            member_roles(self.settings()).into_iter().map(|(node, role)| (node.into(), role)).collect()
         }
     }
 

@@ -13,7 +13,7 @@
 //! old idempotency keys.
 
 use super::maintenance::{CounterSamples, Limits, submit, wait_for_feature_level};
-use crate::memory::{Headroom, Pressure};
+use crate::memory::{MemoryHeadroom, Pressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
 use paxos_model::mvcc::{
@@ -161,7 +161,8 @@ impl CompactionPolicy {
         // within it, and trying would keep the history of all nodes empty. So such a node compacts
         // only when it comes close to the system's memory limit, to avoid dropping out of the
         // cluster.
-        let may_help = !Mvcc::data_has_outgrown_node(&state, number) || node.memory.headroom() != Headroom::Enough;
+        let may_help =
+            !Mvcc::data_has_outgrown_node(&state, number) || node.memory.headroom() != MemoryHeadroom::Enough;
         let is_short = pressure >= Pressure::Short && may_help;
         let quota = Mvcc::memory_quota(&state).filter(|_| !is_short).unwrap_or(node.memory.quota());
         let shortage =

@@ -35,7 +35,7 @@ const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// check.
 const SAMPLES_PER_SESSION_TIMEOUT: u32 = 16;
 /// The lower bound on the time between two samples of the applied slot.
-const SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const COUNTER_SAMPLE_INTERVAL_MIN: Duration = Duration::from_millis(50);
 /// The maximum number of tombstones (deleted keys) that one command removes. A larger command would
 /// delay the heartbeats of the node that applies it.
 const TOMBSTONES_PER_COMMAND_MAX: usize = 4096;
@@ -49,7 +49,7 @@ const SLOTS_UNTIL_SNAPSHOT_SAVED: Slot = 2;
 const FORCED_SNAPSHOT_INTERVAL: Duration = Duration::from_secs(20);
 /// The timeout of one maintenance command, in milliseconds. It is extended if links or disks are
 /// slow.
-const COMMAND_TIMEOUT_MS: u32 = 5000;
+const MAINTENANCE_COMMAND_TIMEOUT_MS: u32 = 5000;
 
 /// Timestamped samples of a number that grows as this node applies the log, such as a slot.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ pub(super) struct CounterSamples(VecDeque<(Instant, Slot)>);
 
 impl CounterSamples {
     fn sample_interval(timeout: Duration) -> Duration {
-        (timeout / SAMPLES_PER_SESSION_TIMEOUT).max(SAMPLE_INTERVAL_MIN)
+        (timeout / SAMPLES_PER_SESSION_TIMEOUT).max(COUNTER_SAMPLE_INTERVAL_MIN)
     }
 
     /// Returns the interval between two rounds of maintenance.
@@ -118,7 +118,7 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
             continue;
         }
         if let Some(since) = unused {
-            expire_unused_sessions(&node, since).await;
+            expire_idle_client_sessions(&node, since).await;
         }
         if tombstones > limits.tombstones_max {
             collect_tombstones(&node, limits.tombstones_max).await;
@@ -138,14 +138,14 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
 }
 
 /// Whether there is a client's session that was last used before slot `since`.
-fn has_unused_session<M: Hosted>(executor: &Executor<M>, since: Slot) -> bool {
+fn has_idle_client_session<M: Hosted>(executor: &Executor<M>, since: Slot) -> bool {
     executor.sessions.values().any(|session| session.owner.is_none() && session.used < since)
 }
 
 /// Ends the clients' sessions that were last used before slot `since`.
-async fn expire_unused_sessions<M: Hosted>(node: &NodeHandle<M>, since: Slot) {
+async fn expire_idle_client_sessions<M: Hosted>(node: &NodeHandle<M>, since: Slot) {
     if let Ok(executor) = node.applied().await
-        && has_unused_session(&executor, since)
+        && has_idle_client_session(&executor, since)
     {
         let before = executor.sessions.len();
         drop(executor);
@@ -205,10 +205,10 @@ pub async fn submit<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Op
     submit_in_session(node, None, act).await
 }
 
-/// Like [`submit`], but in a temporary session: see [`in_temporary_session`].
+/// Like [`submit`], but in a temporary session: see [`submit_in_temporary_session`].
 #[doc(hidden)]
 pub async fn submit_in_own_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
-    in_temporary_session(node, act, |session, act| {
+    submit_in_temporary_session(node, act, |session, act| {
         async move { submit_in_session(node, session, act).await.ok_or(()) }.boxed()
     })
     .await
@@ -226,7 +226,7 @@ type SessionPosition = Option<(OperationId, u64)>;
 /// The leader delays some operations until its peers respond. Such an operation needs its own
 /// session: in the node's shared session, it would block the node's other requests.
 #[doc(hidden)]
-pub async fn in_temporary_session<'a, M: Hosted, E>(
+pub async fn submit_in_temporary_session<'a, M: Hosted, E>(
     node: &NodeHandle<M>,
     act: Act<M::Command>,
     perform: impl Fn(SessionPosition, Act<M::Command>) -> BoxFuture<'a, Result<Done<M::Reply>, E>>,
@@ -246,7 +246,9 @@ async fn submit_in_session<M: Hosted>(
     session: SessionPosition,
     act: Act<M::Command>,
 ) -> Option<Done<M::Reply>> {
-    let answer = node.request(Request::Write { session, act }, node.timeouts().extend_ms(COMMAND_TIMEOUT_MS)).ok()?;
+    let answer = node
+        .request(Request::Write { session, act }, node.timeouts().extend_ms(MAINTENANCE_COMMAND_TIMEOUT_MS))
+        .ok()?;
     match answer.await {
         Ok(ClientAnswer::Outcome(Outcome::Done(done))) => Some(done),
         Ok(ClientAnswer::Outcome(Outcome::Answer { .. } | Outcome::Refused(_) | Outcome::Unknown(_)))

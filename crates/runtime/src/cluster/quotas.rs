@@ -6,7 +6,7 @@
 use super::maintenance::{submit, wait_for_feature_level};
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::memory::Headroom;
+use crate::memory::MemoryHeadroom;
 use crate::memory::{self, Pressure};
 use crate::node::NodeHandle;
 use crate::options::RequestLimitOverrides;
@@ -36,7 +36,7 @@ fn memory_to_delete_largest_lease(store: &Mvcc, memory: Gauge) -> u64 {
     // Skip the scan while less than an eighth of the memory limit is in use. The threshold is this
     // low because deleting long keys takes several times as much memory as the keys themselves.
     let may_matter = memory::used().is_some_and(|used| used > memory.limit() / 8);
-    let of_lease = |(id, _)| store.keys_of(id).iter().map(|key| memory::deletion_bytes(key)).sum::<u64>();
+    let of_lease = |(id, _)| store.keys_of(id).iter().map(|key| memory::deletion_record_memory_bytes(key)).sum::<u64>();
     store.leases().take_while(|_| may_matter).map(of_lease).max().unwrap_or(0)
 }
 
@@ -61,7 +61,7 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
         let Ok(state) = node.applied_states().next().await else { continue };
         // If the operating system has no more memory to give, although the configured quota is not
         // reached, treat the memory in use as the quota.
-        let granted = memory::used().filter(|_| node.memory.headroom() == Headroom::Exhausted);
+        let granted = memory::used().filter(|_| node.memory.headroom() == MemoryHeadroom::Exhausted);
         let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
         let is_outgrown = Mvcc::data_has_outgrown_node(&state, this_node);
         let mut larger = Mvcc::voters_with_more_memory(&state, this_node, quota);

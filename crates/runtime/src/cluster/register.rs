@@ -20,7 +20,7 @@ const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Compares `own`, the actual addresses and disk ID of node `id`, with its registration in the log.
 /// If they differ, returns the slot since which the cluster's current settings apply, and the
 /// registration to submit. Returns `None` if they agree, or if the node is not a member.
-fn needed_registration(
+fn registration_update_if_outdated(
     settings: Option<&Settings>,
     id: Id,
     own: &Registration,
@@ -45,7 +45,10 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registratio
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {
         let (needed, may_register) = pins.apply(|identity, view| {
-            (needed_registration(view.settings.as_deref(), id, &own, keeps_rpc), identity.may_register(view))
+            (
+                registration_update_if_outdated(view.settings.as_deref(), id, &own, keeps_rpc),
+                identity.may_register(view),
+            )
         });
         let Some((based_on, registration)) = needed else {
             is_registering.send_replace(false);

@@ -101,7 +101,7 @@ impl Repair {
                 "{cause}. But a second check of the data directory found no damage: start the node again"
             ));
         }
-        let identity = identity.map_err(|why| advise_replacement(&format!(". {}", explain_no_repair(why))))?;
+        let identity = identity.map_err(|why| advise_replacement(&format!(". {}", explain_repair_obstacle(why))))?;
         let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else {
             return Err(advise_replacement(""));
         };
@@ -127,7 +127,7 @@ impl Repair {
     pub fn save_new_identity(self, record: Record) -> Result<(), String> {
         let Repair { data, content, .. } = self;
         if !set_aside::second_store_fits(&data) {
-            return Err(format!("{} is damaged. {}", data.display(), explain_no_repair(RepairObstacle::NoSpace)));
+            return Err(format!("{} is damaged. {}", data.display(), explain_repair_obstacle(RepairObstacle::NoSpace)));
         }
         let content = IdentityContent { record, opened_by: None, awaits_store: true, ..content };
         let saved = set_aside::prepare(&data, &[pins::RECORD_FILE, pins::FILE]);
@@ -163,7 +163,7 @@ pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, number: u64, joi
     Ok(())
 }
 
-fn explain_no_repair(why: RepairObstacle) -> String {
+fn explain_repair_obstacle(why: RepairObstacle) -> String {
     let why = match why {
         RepairObstacle::TurnedOff => "the node was started with --no-repair",
         RepairObstacle::Fenced => {

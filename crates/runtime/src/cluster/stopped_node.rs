@@ -101,7 +101,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     /// Returns the first client address at which `node` answers, and the node's `/status`. Several
     /// addresses are tried, because the configuration file may have the old address of a node that
     /// has moved.
-    fn find_status(&self, node: usize, client: &PeerClient) -> Result<(String, Value), String> {
+    fn fetch_node_status(&self, node: usize, client: &PeerClient) -> Result<(String, Value), String> {
         let mut tried = Vec::new();
         for Member { store: address, .. } in self.known_addresses_of_node(node) {
             match ask(&address, "/status", client) {
@@ -122,7 +122,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
 
     /// Returns the status of `peer`, if it is running with the disk ID `known`.
     pub fn peer_status_with_disk_id(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
-        let status = self.find_status(peer, &self.new_peer_client()?).ok().map(|(_, status)| status);
+        let status = self.fetch_node_status(peer, &self.new_peer_client()?).ok().map(|(_, status)| status);
         Ok(status.filter(|status| status["store"] == known.to_string()))
     }
 
@@ -153,7 +153,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         let others: Vec<usize> =
             members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
         for other in &others {
-            let (address, status) = self.find_status(*other, client).map_err(|tried| {
+            let (address, status) = self.fetch_node_status(*other, client).map_err(|tried| {
                 let why = "and that node may hold the only remaining copy of some writes";
                 format!("node {other} does not answer at {tried}, {why}. Start it first")
             })?;

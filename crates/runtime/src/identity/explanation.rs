@@ -12,7 +12,7 @@ const JOIN_AGAIN_ADVICE: &str =
 
 /// If this node is excluded from voting and from serving clients, returns a message with the reason
 /// and the remedy.
-pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &NodeSetup) -> Option<String> {
+pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, setup: &NodeSetup) -> Option<String> {
     let record = identity.record();
     if let Some(founder) = record.member_restored_alone.map(usize::from) {
         return Some(format!(
@@ -103,7 +103,7 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &NodeSe
             setup.unfence_steps()
         )
     });
-    Some(format!("{}. {remedy}{}", describe_cause(fence, false), as_new.unwrap_or_default()))
+    Some(format!("{}. {remedy}{}", describe_fence_cause(fence, false), as_new.unwrap_or_default()))
 }
 
 /// Explains why a node is fenced (neither votes nor serves), without giving a specific remedy. This
@@ -112,13 +112,13 @@ pub(crate) fn explain_exclusion(identity: &Identity, view: &View, setup: &NodeSe
 pub(crate) fn explain_fence(fence: Fence) -> String {
     format!(
         "{}. While the node runs, its log and `kv doctor` print the commands that lift the fence",
-        describe_cause(fence, false)
+        describe_fence_cause(fence, false)
     )
 }
 
 /// Describes why the node is fenced, that is, has stopped voting and serving. The `witness` field
 /// in `fence` is the peer that reported the problem.
-fn describe_cause(fence: Fence, is_embedded: bool) -> String {
+fn describe_fence_cause(fence: Fence, is_embedded: bool) -> String {
     let number = usize::from;
     match fence {
         Fence::OtherStore { witness, .. } => {
@@ -147,7 +147,7 @@ fn describe_cause(fence: Fence, is_embedded: bool) -> String {
 
 /// Explains why node `refuser` has refused a connection with node `refused`. Returns `None` if the
 /// text of the corresponding [`crate::transport::Rejection`] is sufficient.
-pub(crate) fn explain_refusal(refusal: Refusal, refuser: u64, refused: u64) -> Option<String> {
+pub(crate) fn explain_handshake_refusal(refusal: Refusal, refuser: u64, refused: u64) -> Option<String> {
     Some(match refusal {
         Refusal::Copy => {
             format!(
@@ -185,12 +185,12 @@ fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
         ),
     };
     let pause = if is_paused { ". This node pauses until the other cluster stops connecting to it" } else { "" };
-    format!("{}{pause}. {remedy}", describe_cause(fence, true))
+    format!("{}{pause}. {remedy}", describe_fence_cause(fence, true))
 }
 
 /// Explains why a peer connection was rejected. A server gets the `Display` text of `rejection`,
 /// which suggests commands. An embedded node gets a text that names library functions instead.
-pub(crate) fn explain_rejection(rejection: &Rejection, setup: &NodeSetup) -> String {
+pub(crate) fn explain_connection_rejection(rejection: &Rejection, setup: &NodeSetup) -> String {
     match rejection {
         _ if !setup.is_embedded => rejection.to_string(),
         Rejection::Certificate(node) => format!(

@@ -39,7 +39,7 @@ pub const FILE: &str = "peers.json";
 pub const RECORD_FILE: &str = "identity.json";
 /// How long a handshake waits for `identity.json` to be saved. This is shorter than the time for
 /// which the dialing peer waits for the answer.
-const SAVE_TIMEOUT: Duration = Duration::from_millis(250);
+const IDENTITY_SAVE_TIMEOUT: Duration = Duration::from_millis(250);
 
 pub(crate) fn id(node: u64) -> Id {
     Id::from(node as usize)
@@ -89,7 +89,7 @@ impl IdentityState {
 
     /// Whether the identity record has a change that must be saved at once. Other changes are saved
     /// later by a background task.
-    fn must_save(&self) -> bool {
+    fn needs_immediate_save(&self) -> bool {
         let urgent_fields = |record: &Record| {
             (
                 record.origin,
@@ -183,7 +183,7 @@ pub fn unfence_directory(directory: &Path) -> Result<bool, String> {
 /// Returns the peer address that was configured for `node` at the last start on the data in
 /// `directory`.
 #[doc(hidden)]
-pub fn last_peer_address(directory: &Path, node: u64) -> Option<String> {
+pub fn last_configured_peer_address(directory: &Path, node: u64) -> Option<String> {
     IdentityFiles::new(directory).read_record().ok()??.addresses.remove(&node)
 }
 
@@ -305,7 +305,7 @@ impl Pins {
 
     /// Records that this node has started, and draws a random *run number* that identifies this
     /// start. `cluster` is the ID of the cluster that the node joins, or 0 if none was given.
-    pub(crate) fn begin_run(&self, node: u64, store: StoreId, cluster: u64) {
+    pub(crate) fn record_node_start(&self, node: u64, store: StoreId, cluster: u64) {
         self.set_own_node_and_disk_id(node, store);
         let before = {
             let mut state = self.lock();
@@ -327,7 +327,7 @@ impl Pins {
         let mut state = self.lock();
         let mut view = View::default();
         view.history = state.history;
-        self.publish_admission(&mut state, &view);
+        self.publish_voting_and_peer_status(&mut state, &view);
     }
 
     /// Makes the identity checks read the state of the running replica from `view` from now on.
@@ -336,7 +336,7 @@ impl Pins {
     }
 
     /// Whether the replica is running, so that the identity checks can read its state.
-    pub(crate) fn has_replica(&self) -> bool {
+    pub(crate) fn is_replica_running(&self) -> bool {
         self.view.get().is_some()
     }
 
@@ -358,11 +358,11 @@ impl Pins {
         state.identity.observe(&view);
         let result = rule(&mut state.identity, &view);
         if state.identity != before {
-            self.report_admissions(before.record(), state.identity.record());
+            self.report_replaced_peer_disks(before.record(), state.identity.record());
         }
-        let must_save = state.must_save();
+        let needs_immediate_save = state.needs_immediate_save();
         drop(state);
-        if must_save && let Err(error) = self.save() {
+        if needs_immediate_save && let Err(error) = self.save() {
             // Throttle the warning, because anybody who claims to be a peer can trigger it
             // repeatedly.
             log_throttle::warn(
@@ -371,7 +371,7 @@ impl Pins {
                 format_args!("{FILE} cannot be written: {error}"),
             );
         }
-        self.publish_admission(&mut self.lock(), &view);
+        self.publish_voting_and_peer_status(&mut self.lock(), &view);
         result
     }
 
@@ -383,7 +383,7 @@ impl Pins {
     /// Reacts to each peer whose disk ID differs between the old record `before` and the new
     /// `record`. Logs that the peer's new disk is admitted, removes the peer from the list of
     /// refused peers, and wakes the task that connects to it.
-    fn report_admissions(&self, before: &Record, record: &Record) {
+    fn report_replaced_peer_disks(&self, before: &Record, record: &Record) {
         for (node, pin) in &record.pins {
             let peer = usize::from(*node) as u64;
             let Some(store) = pin.holder.store().map(StoreId) else { continue };
@@ -398,18 +398,22 @@ impl Pins {
 
     /// Recomputes whether this node may vote, and whether each connected peer is still admitted.
     /// Notifies the node loop and the connections if anything has changed.
-    fn publish_admission(&self, state: &mut IdentityState, view: &View) {
+    fn publish_voting_and_peer_status(&self, state: &mut IdentityState, view: &View) {
         let IdentityState { identity, handshakes, node, .. } = state;
         let mut has_changed = false;
-        for (greeting, verdict) in handshakes.values_mut().filter(|_| self.has_replica()) {
+        for (greeting, verdict) in handshakes.values_mut().filter(|_| self.is_replica_running()) {
             let again = identity.admit_again(greeting, view);
             has_changed |= std::mem::replace(verdict, again) != again;
         }
         let admission = Admission {
             is_too_small: false,
             participation: identity.participation(view),
-            fenced: explanation::explain_exclusion(identity, view, self.refused.node_setup_for_error_advice(*node))
-                .map(Arc::from),
+            fenced: explanation::explain_why_node_is_excluded(
+                identity,
+                view,
+                self.refused.node_setup_for_error_advice(*node),
+            )
+            .map(Arc::from),
             is_removed: identity.record().fence == Some(Fence::Removed),
         };
         self.admission.send_if_modified(|known| {
@@ -438,11 +442,11 @@ impl Pins {
 
     /// Writes and syncs the identity files, if the identity record has changed since the last save.
     pub(crate) fn save(&self) -> io::Result<()> {
-        self.save_with(|_| ())
+        self.edit_and_save_files(|_| ())
     }
 
     /// Like [`Pins::save`], but first applies `change` to the content that is written.
-    pub(crate) fn save_with(&self, change: impl FnOnce(&mut IdentityContent)) -> io::Result<()> {
+    pub(crate) fn edit_and_save_files(&self, change: impl FnOnce(&mut IdentityContent)) -> io::Result<()> {
         let mut files = self.files.as_ref().map(|files| files.lock());
         let (saved, mut content) = {
             let state = self.lock();
@@ -450,7 +454,7 @@ impl Pins {
         };
         // Record the version of this binary only once the replica runs, which proves that this
         // version can read the whole store.
-        if self.has_replica() && content.record.is_repairable {
+        if self.is_replica_running() && content.record.is_repairable {
             content.opened_by = Some(binary_version());
         }
         change(&mut content);
@@ -462,19 +466,19 @@ impl Pins {
     }
 
     /// Whether the identity record has changes that are not saved to disk yet.
-    pub(crate) fn is_unsaved(&self) -> bool {
+    pub(crate) fn has_unsaved_changes(&self) -> bool {
         let state = self.lock();
         *state.identity.record() != state.saved.record
     }
 
     /// Waits until the identity record is saved. After a handshake, this makes durable the random
-    /// ID of the peer's current start (its run number). Gives up after [`SAVE_TIMEOUT`], because a
+    /// ID of the peer's current start (its run number). Gives up after [`IDENTITY_SAVE_TIMEOUT`], because a
     /// full or hanging disk must not cut this node off from its peers.
     pub(crate) async fn wait_until_identity_saved(&self) {
         let mut tried = self.save_tried.subscribe();
-        if self.has_replica() && self.is_unsaved() {
+        if self.is_replica_running() && self.has_unsaved_changes() {
             self.save_requested.notify_one();
-            let _ = timeout(SAVE_TIMEOUT, tried.changed()).await;
+            let _ = timeout(IDENTITY_SAVE_TIMEOUT, tried.changed()).await;
         }
     }
 

@@ -201,7 +201,7 @@ impl AddressBook {
             (greeting.store == hello.store.0).then_some((greeting.cluster.is_some(), *verdict))
         });
         self.check_hello_except_disk_id(hello, last_handshake.is_some_and(|(knows_cluster, _)| knows_cluster), pins)?;
-        let checked = match last_handshake.filter(|_| pins.has_replica()) {
+        let checked = match last_handshake.filter(|_| pins.is_replica_running()) {
             Some((_, verdict)) => verdict.map_err(Refused::Store),
             None => {
                 let greeting = Greeting::new(id(hello.from), hello.store.0, None, None);
@@ -222,11 +222,14 @@ impl AddressBook {
         let advice =
             pins.refused.of_peers(self.me.from).into_iter().find(|(node, _)| rejection == Rejection::Store(*node));
         let in_words = match refused {
-            Refused::Store(refusal) => explanation::explain_refusal(*refusal, self.me.from, hello.from),
+            Refused::Store(refusal) => explanation::explain_handshake_refusal(*refusal, self.me.from, hello.from),
             Refused::Outright(_) => None,
         };
         advice.map(|(_, why)| why).or(in_words).unwrap_or_else(|| {
-            explanation::explain_rejection(&rejection, pins.refused.node_setup_for_error_advice(self.me.from))
+            explanation::explain_connection_rejection(
+                &rejection,
+                pins.refused.node_setup_for_error_advice(self.me.from),
+            )
         })
     }
 }
@@ -310,12 +313,14 @@ impl Pins {
 fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pins: &Pins) {
     let known = &pins.roster.known;
     if known.send_if_modified(|known| known.dialing.follow(abandoned) | known.dialing.met_at(node, address)) {
-        warn_if_not_saved(pins.save_with(|content| content.abandoned.clone_from(known.borrow().dialing.abandoned())));
+        warn_if_not_saved(
+            pins.edit_and_save_files(|content| content.abandoned.clone_from(known.borrow().dialing.abandoned())),
+        );
     }
     if known.send_if_modified(|known| known.dialing.end_wait_for_dial()) {
         let number = pins.roster.own_number();
         let address = pins.roster.own_address();
-        warn_if_not_saved(pins.save_with(|content| drop(content.addresses.insert(number, address))));
+        warn_if_not_saved(pins.edit_and_save_files(|content| drop(content.addresses.insert(number, address))));
     }
 }
 

@@ -4,7 +4,7 @@
 //! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
 //! size and its validation are defined here.
 
-use super::users::{Users, is_users_record, permissions_record};
+use super::users::{Users, is_users_record, permissions_record_from_entry};
 use super::{Hosted, PermissionsRecord, append_encoded, decode_exact};
 use crate::{KEY_MAX, VALUE_MAX};
 use paxos_model::kv::{Command, Kv, Put, Query, StoreKey, Versioned};
@@ -70,7 +70,7 @@ impl Hosted for Kv {
     }
 
     fn permissions(&self) -> PermissionsRecord {
-        permissions_record(self.get(&Arc::default()))
+        permissions_record_from_entry(self.get(&Arc::default()))
     }
 
     fn peer_token(&self) -> Option<String> {

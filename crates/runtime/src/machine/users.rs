@@ -170,7 +170,7 @@ impl Users {
     }
 
     /// Whether any token or permission that was valid in `before` is missing from `self`.
-    pub fn revokes_access_of(&self, before: &Users) -> bool {
+    pub fn revokes_any_earlier_access(&self, before: &Users) -> bool {
         before.users.iter().any(|(name, old)| {
             self.users.get(name).is_none_or(|new| {
                 old.token.is_some() && old.token != new.token
@@ -181,7 +181,7 @@ impl Users {
 }
 
 /// Returns the version and the serialized users from the store's `entry` for [`USERS_KEY`].
-pub fn permissions_record(entry: Entry) -> PermissionsRecord {
+pub fn permissions_record_from_entry(entry: Entry) -> PermissionsRecord {
     // If the key is absent, report version 0. The store's own version for an absent key rises
     // whenever it forgets deleted keys, which would look like a change of the permissions.
     (if entry.val.is_empty() { 0 } else { entry.ver }, entry.val)
@@ -192,7 +192,7 @@ pub fn permissions_record(entry: Entry) -> PermissionsRecord {
 pub fn owner_tag(secret: &str, owner: &str, session: &str) -> String {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret.as_bytes());
     let tag = hmac::sign(&key, format!("{session} {owner}").as_bytes());
-    hex(&tag.as_ref()[..OWNER_TAG_BYTES])
+    encode_hex(&tag.as_ref()[..OWNER_TAG_BYTES])
 }
 
 /// Returns the token that authenticates HTTP requests between nodes, derived from the cluster's
@@ -202,7 +202,7 @@ pub fn peer_token(secret: &str) -> String {
 }
 
 /// Whether `text` has the format of a session tag. See [`Users::owner_tag`].
-pub fn is_owner_tag(text: &str) -> bool {
+pub fn has_owner_tag_format(text: &str) -> bool {
     text.len() == 2 * OWNER_TAG_BYTES && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
@@ -221,13 +221,13 @@ pub fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
-fn hex(bytes: &[u8]) -> String {
+fn encode_hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Returns 32 random bytes in hexadecimal.
 pub fn random_hex() -> String {
-    hex(&rand::random::<[u8; 32]>())
+    encode_hex(&rand::random::<[u8; 32]>())
 }
 
 /// Generates a new token.
@@ -238,7 +238,7 @@ pub fn new_token() -> String {
 /// Returns the hash under which `token` is stored. Tokens are random, so a token cannot be found
 /// from its hash.
 pub fn hash(token: &str) -> String {
-    hex(&Sha256::digest(token))
+    encode_hex(&Sha256::digest(token))
 }
 
 #[cfg(test)]
@@ -274,7 +274,11 @@ mod tests {
         users.set("root", user("admin", "y")).expect("an administrator can be added");
         assert_eq!(users.check_has_admin(false), Ok(()));
         let before = users.clone();
-        assert!(users.remove("a") && users.revokes_access_of(&before) && !before.revokes_access_of(&users));
+        assert!(
+            users.remove("a")
+                && users.revokes_any_earlier_access(&before)
+                && !before.revokes_any_earlier_access(&users)
+        );
         assert_ne!(users.owner("a"), before.owner("a"));
         let as_released: Users = serde_json::from_str(&users.value()).expect("the record has no new field");
         assert_eq!(Users::parse(&as_released.value()).as_ref(), Ok(&users));

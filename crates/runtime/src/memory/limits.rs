@@ -157,7 +157,7 @@ impl Gauge {
         while self.system_limit() <= bytes {
             sleep(CGROUP_LIMIT_POLL_INTERVAL).await;
         }
-        self.0.has_refused_load.store(false, Relaxed);
+        self.0.load_failed_for_lack_of_memory.store(false, Relaxed);
     }
 }
 

@@ -29,7 +29,7 @@ pub const INSUFFICIENT_MEMORY_MESSAGE: &str = "the node has too little memory fo
     Its store is intact: restart the node with more memory, and raise --memory-max-mib if that flag is set";
 
 /// The memory that a running node needs in addition to its loaded data, in bytes.
-const BASE_OVERHEAD_BYTES: u64 = 24 << 20;
+const BASE_MEMORY_OVERHEAD_BYTES: u64 = 24 << 20;
 /// While a node loads its data, memory use is measured each time this many bytes have been loaded.
 const LOAD_CHECK_INTERVAL_BYTES: usize = 256 << 10;
 /// How many copies of the largest request may be allocated between two measurements of memory use.
@@ -37,12 +37,12 @@ const LOAD_CHECK_INTERVAL_BYTES: usize = 256 << 10;
 /// database page), and several requests may be in flight.
 pub(crate) const REQUEST_COPIES_IN_MEMORY: u64 = 12;
 /// The bytes of memory that the record of a deleted key occupies until old revisions are compacted.
-/// A long key needs more: see [`deletion_bytes`].
+/// A long key needs more: see [`deletion_record_memory_bytes`].
 pub const MEMORY_BYTES_PER_DELETED_KEY: u64 = 512;
 
 /// Returns the bytes of memory that the record of deleting `key` occupies until old revisions are
 /// compacted.
-pub fn deletion_bytes(key: &[u8]) -> u64 {
+pub fn deletion_record_memory_bytes(key: &[u8]) -> u64 {
     MEMORY_BYTES_PER_DELETED_KEY + paxos_model::mvcc::long_key_deletion_bytes(key)
 }
 
@@ -62,14 +62,14 @@ pub enum Pressure {
     Exhausted,
 }
 
-/// How much memory is left below the operating system's limit, compared with the [`safety_margin`]
+/// How much memory is left below the operating system's limit, compared with the [`safety_margin_bytes`]
 /// that the process tries to keep free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Headroom {
+pub(crate) enum MemoryHeadroom {
     Enough,
-    /// The free memory is less than twice the [`safety_margin`].
+    /// The free memory is less than twice the [`safety_margin_bytes`].
     Low,
-    /// The free memory is less than the [`safety_margin`].
+    /// The free memory is less than the [`safety_margin_bytes`].
     Exhausted,
 }
 
@@ -77,7 +77,7 @@ pub(crate) enum Headroom {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MemoryReading {
     pressure: Pressure,
-    headroom: Headroom,
+    headroom: MemoryHeadroom,
 }
 
 /// A memory limit of the system, and the bytes that are free below it.
@@ -89,7 +89,7 @@ struct SystemLimit {
     limit: u64,
 }
 
-fn pressure_of(bytes: u64, limit: u64) -> Pressure {
+fn pressure_for_usage(bytes: u64, limit: u64) -> Pressure {
     match bytes / (limit / 16).max(1) {
         ..10 => Pressure::Low,
         10..14 => Pressure::Tight,
@@ -100,7 +100,7 @@ fn pressure_of(bytes: u64, limit: u64) -> Pressure {
 
 /// Returns how many bytes the process tries to keep free below the system's memory `limit`: a fifth
 /// of the limit up to 48 MiB, but at least a 16th of the limit.
-fn safety_margin(limit: u64) -> u64 {
+fn safety_margin_bytes(limit: u64) -> u64 {
     (limit / 16).max((limit / 5).min(48 << 20)).max(1)
 }
 
@@ -130,7 +130,7 @@ struct GaugeState {
     /// The latest memory measurement. Before the first one, the node does not react to the system's
     /// memory limit.
     reading: watch::Sender<Option<MemoryReading>>,
-    has_refused_load: AtomicBool,
+    load_failed_for_lack_of_memory: AtomicBool,
     pools: Mutex<Vec<&'static (dyn Any + Send + Sync)>>,
 }
 
@@ -240,21 +240,24 @@ impl Gauge {
         let expected = (REQUEST_COPIES_IN_MEMORY * largest_recent_bytes).saturating_sub(limit / 16).min(limit / 3)
             + self.0.reserved.load(Relaxed);
         self.0.largest_recent_bytes.fetch_sub(largest_recent_bytes / 128, Relaxed);
-        if pressure_of(used().unwrap_or(0) + expected, limit) > Pressure::Low || self.headroom() != Headroom::Enough {
+        if pressure_for_usage(used().unwrap_or(0) + expected, limit) > Pressure::Low
+            || self.headroom() != MemoryHeadroom::Enough
+        {
             purge();
         }
         let used = used().unwrap_or(0);
         let SystemLimit { free, limit: system_limit } = self.nearest_system_limit();
         // A quota that the operator has set may exceed the system's limit. So the pressure also
         // rises when little memory is free below the system's limit.
-        let (pressure_min, headroom) = match free / safety_margin(system_limit) {
-            0 => (Pressure::Exhausted, Headroom::Exhausted),
-            1 => (Pressure::Tight, Headroom::Low),
-            _ => (Pressure::Low, Headroom::Enough),
+        let (pressure_min, headroom) = match free / safety_margin_bytes(system_limit) {
+            0 => (Pressure::Exhausted, MemoryHeadroom::Exhausted),
+            1 => (Pressure::Tight, MemoryHeadroom::Low),
+            _ => (Pressure::Low, MemoryHeadroom::Enough),
         };
-        let reading = Some(MemoryReading { pressure: pressure_of(used + expected, limit).max(pressure_min), headroom });
+        let reading =
+            Some(MemoryReading { pressure: pressure_for_usage(used + expected, limit).max(pressure_min), headroom });
         self.0.reading.send_if_modified(|before| std::mem::replace(before, reading) != reading);
-        (limit / 2).saturating_sub(used).min(free.saturating_sub(2 * safety_margin(system_limit)))
+        (limit / 2).saturating_sub(used).min(free.saturating_sub(2 * safety_margin_bytes(system_limit)))
     }
 
     /// Returns how close memory use was to the quota when it was last measured.
@@ -262,8 +265,8 @@ impl Gauge {
         self.0.reading.borrow().map_or(Pressure::Low, |reading| reading.pressure)
     }
 
-    pub(crate) fn headroom(self) -> Headroom {
-        self.0.reading.borrow().map_or(Headroom::Enough, |reading| reading.headroom)
+    pub(crate) fn headroom(self) -> MemoryHeadroom {
+        self.0.reading.borrow().map_or(MemoryHeadroom::Enough, |reading| reading.headroom)
     }
 
     /// Waits until `wanted` returns true for the current pressure.
@@ -285,14 +288,14 @@ impl Gauge {
 
     /// Returns whether the process can allocate `bytes` and still have a reserve below the system's
     /// limit. `half_margins` is the size of that reserve: 0 for none, 1 for half the
-    /// [`safety_margin`], and 2 for the whole margin.
+    /// [`safety_margin_bytes`], and 2 for the whole margin.
     pub(crate) fn can_allocate(self, bytes: u64, half_margins: u64) -> bool {
         let SystemLimit { free, limit } = self.nearest_system_limit();
-        self.0.reading.borrow().is_none() || free >= bytes + safety_margin(limit) / 2 * half_margins
+        self.0.reading.borrow().is_none() || free >= bytes + safety_margin_bytes(limit) / 2 * half_margins
     }
 
     /// Returns the maximum size of the journal (the write-ahead log), in bytes. The whole journal
-    /// is held in memory while it is enlarged, so it must fit into the [`safety_margin`].
+    /// is held in memory while it is enlarged, so it must fit into the [`safety_margin_bytes`].
     pub(crate) fn journal_bytes_max(self) -> usize {
         self.0.reading.borrow().map_or(usize::MAX, |_| {
             let limit_mib = (self.nearest_system_limit().limit >> 20) as usize;
@@ -301,20 +304,20 @@ impl Gauge {
     }
 
     /// Fails unless the process can allocate `bytes` for the data that it is loading.
-    pub(crate) fn check_load(self, bytes: u64) -> Result<(), String> {
-        self.0.has_refused_load.fetch_or(!self.can_allocate(bytes, 0), Relaxed);
-        if self.has_refused_load() { Err(INSUFFICIENT_MEMORY_MESSAGE.into()) } else { Ok(()) }
+    pub(crate) fn check_memory_for_loading(self, bytes: u64) -> Result<(), String> {
+        self.0.load_failed_for_lack_of_memory.fetch_or(!self.can_allocate(bytes, 0), Relaxed);
+        if self.load_failed_for_lack_of_memory() { Err(INSUFFICIENT_MEMORY_MESSAGE.into()) } else { Ok(()) }
     }
 
     /// Returns a callback that the loader calls with the size of each record that it reads from
     /// disk. Each time another `LOAD_CHECK_INTERVAL_BYTES` have been read, the callback runs
-    /// [`Gauge::check_load`].
+    /// [`Gauge::check_memory_for_loading`].
     pub(crate) fn memory_checker_for_loading(self) -> impl FnMut(usize) -> Result<(), String> {
         let mut unmeasured = 0;
         move |bytes| {
             unmeasured = unmeasured % LOAD_CHECK_INTERVAL_BYTES + bytes;
             if unmeasured >= LOAD_CHECK_INTERVAL_BYTES {
-                self.check_load(BASE_OVERHEAD_BYTES + bytes as u64)
+                self.check_memory_for_loading(BASE_MEMORY_OVERHEAD_BYTES + bytes as u64)
             } else {
                 Ok(())
             }
@@ -322,8 +325,8 @@ impl Gauge {
     }
 
     /// Returns whether loading a node's data from disk has failed for lack of memory. If so,
-    /// [`Gauge::check_load`] keeps failing until [`Gauge::wait_for_limit_above`] returns.
-    pub(crate) fn has_refused_load(self) -> bool {
-        self.0.has_refused_load.load(Relaxed)
+    /// [`Gauge::check_memory_for_loading`] keeps failing until [`Gauge::wait_for_limit_above`] returns.
+    pub(crate) fn load_failed_for_lack_of_memory(self) -> bool {
+        self.0.load_failed_for_lack_of_memory.load(Relaxed)
     }
 }

@@ -11,14 +11,14 @@ use paxos_model::replica::Options;
 
 /// A fraction of the node's memory quota.
 #[derive(Clone, Copy, Debug)]
-pub struct Share {
+pub struct QuotaShare {
     divisor: u64,
 }
 
 impl super::Gauge {
     /// Returns the size of `share` in bytes, but at most `bytes_max`. The result changes with the
     /// quota.
-    pub fn share(self, share: Share, bytes_max: usize) -> usize {
+    pub fn share(self, share: QuotaShare, bytes_max: usize) -> usize {
         usize::try_from(self.quota() / share.divisor).map_or(bytes_max, |bytes| bytes.min(bytes_max))
     }
 
@@ -37,9 +37,9 @@ impl super::Gauge {
 /// Declares the shares, and lists them all for the test that adds them up.
 macro_rules! shares {
     ($($group:ident { $($(#[$doc:meta])* $name:ident = 1 / $divisor:expr;)* })*) => {
-        $($($(#[$doc])* pub const $name: Share = Share { divisor: $divisor };)*)*
+        $($($(#[$doc])* pub const $name: QuotaShare = QuotaShare { divisor: $divisor };)*)*
         #[cfg(test)]
-        const ALL: &[(&str, Share)] = &[$($((stringify!($group), $name),)*)*];
+        const ALL_QUOTA_SHARES: &[(&str, QuotaShare)] = &[$($((stringify!($group), $name),)*)*];
     };
 }
 
@@ -115,7 +115,7 @@ pub fn permits_for_bytes(bytes: usize, bytes_max: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Pressure, pressure_of};
+    use super::super::{Pressure, pressure_for_usage};
     use super::*;
     use paxos_model::mvcc::MemoryFootprint;
 
@@ -131,19 +131,19 @@ mod tests {
     fn a_full_store_fits_with_writes_and_after_trimming_history_with_any_other_group() {
         const QUOTA: u64 = 1 << 30;
         let sum = |is_counted: &dyn Fn(&str) -> bool| -> u64 {
-            ALL.iter().filter(|(group, _)| is_counted(group)).map(|(_, share)| QUOTA / share.divisor).sum()
+            ALL_QUOTA_SHARES.iter().filter(|(group, _)| is_counted(group)).map(|(_, share)| QUOTA / share.divisor).sum()
         };
         let data = MemoryFootprint::default().data_memory_max(QUOTA);
         let history = MemoryFootprint { data, deletion: 0 }.history_memory_max(QUOTA, true);
         let writes = sum(&|name| name == "writes");
         assert!(
-            pressure_of(data + history + writes, QUOTA) < Pressure::Short,
+            pressure_for_usage(data + history + writes, QUOTA) < Pressure::Short,
             "writes alone must not force a compaction"
         );
-        for (group, _) in ALL {
+        for (group, _) in ALL_QUOTA_SHARES {
             let used =
                 data + MemoryFootprint::history_memory_min(QUOTA) + sum(&|name| name == "writes" || name == *group);
-            assert!(pressure_of(used, QUOTA) < Pressure::Exhausted, "values are refused because of {group}");
+            assert!(pressure_for_usage(used, QUOTA) < Pressure::Exhausted, "values are refused because of {group}");
         }
         assert_eq!(data + history + sum(&|name| name != "per_item"), QUOTA / 64 * 102, "the sum in limits.md");
     }

@@ -118,7 +118,7 @@ pub(super) enum Input<M: Hosted> {
 
 /// The receivers from which the node's event loop takes peer messages, client requests and control
 /// signals.
-pub(super) struct Inbox<M: Hosted> {
+pub(super) struct NodeLoopInbox<M: Hosted> {
     pub(super) peers: Receiver<PeerMessage<M>>,
     pub(super) requests: Receiver<NumberedRequest<M>>,
     /// The queue of reads, lease renewals and administrative requests. The node loop keeps handling

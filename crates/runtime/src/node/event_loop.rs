@@ -1,7 +1,9 @@
 //! One iteration of the node loop: it passes the queued inputs to the replica, gives the disk
 //! thread its next job, and publishes the results. `run.rs` has the threads that run the loop.
 
-use super::channels::{Admission, Common, Inbox, Input, NodeStatePublishers, NodeThreadSignals, PeerMessage, Status};
+use super::channels::{
+    Admission, Common, Input, NodeLoopInbox, NodeStatePublishers, NodeThreadSignals, PeerMessage, Status,
+};
 use super::driver::disk::{Completion, Job, Outcome};
 use super::driver::output_router::OutputRouter;
 use super::driver::timers::now;
@@ -11,7 +13,7 @@ use super::health::differing_state;
 use super::health::health_samples::{EventKind, EventLoopHealthSample};
 use super::health::leadership::LeaderChangeLogger;
 use super::health::member_events;
-use super::health::peer_contact::PeerContact;
+use super::health::peer_contact::PeerSilenceTracker;
 use super::kept_log::LogSizeSnapshotTrigger;
 use super::memory_guard::MemoryGuard;
 use super::stale_snapshot::StaleSnapshotDetector;
@@ -50,7 +52,7 @@ const STOP_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 pub(super) struct EventLoop<M: Hosted> {
     driver: ReplicaDriver<M>,
     router: Arc<OutputRouter<M>>,
-    inbox: Inbox<M>,
+    inbox: NodeLoopInbox<M>,
     publish: NodeStatePublishers<M>,
     signals: Arc<NodeThreadSignals>,
     jobs: Sender<Job<M>>,
@@ -63,7 +65,7 @@ pub(super) struct EventLoop<M: Hosted> {
     /// The status that was last published, copied so that the loop can read it without a lock.
     status: Status,
     leadership: LeaderChangeLogger,
-    contact: PeerContact,
+    contact: PeerSilenceTracker,
     differences: SettingsMismatchLogger,
     next_health_sample_at: Instant,
     next_memory_check_at: Instant,
@@ -78,7 +80,7 @@ pub(super) struct EventLoop<M: Hosted> {
 
 /// The node loop's ends of its channels to the other threads.
 pub(super) struct LoopChannels<M: Hosted> {
-    pub(super) inbox: Inbox<M>,
+    pub(super) inbox: NodeLoopInbox<M>,
     pub(super) publish: NodeStatePublishers<M>,
     pub(super) signals: Arc<NodeThreadSignals>,
     pub(super) jobs: Sender<Job<M>>,
@@ -108,7 +110,7 @@ impl<M: Hosted> EventLoop<M> {
             current_admission: Admission::default(),
             status: Status::default(),
             leadership: LeaderChangeLogger::new(*id, begin),
-            contact: PeerContact::new(*id, configuration.members.keys().copied(), options.election.end, begin),
+            contact: PeerSilenceTracker::new(*id, configuration.members.keys().copied(), options.election.end, begin),
             differences: SettingsMismatchLogger::new(CommonSettings::of_file(configuration, options)),
             next_health_sample_at: begin,
             next_memory_check_at: begin,
@@ -169,7 +171,7 @@ impl<M: Hosted> EventLoop<M> {
     /// the actor thread. This requires that no other input is queued, and that no slow work is
     /// pending.
     pub(super) fn can_handle_input_inline(&self, now: Instant) -> bool {
-        let Inbox { peers, requests, urgent, admission, .. } = &self.inbox;
+        let NodeLoopInbox { peers, requests, urgent, admission, .. } = &self.inbox;
         let is_idle = peers.is_empty() && requests.is_empty() && urgent.is_empty() && self.completions.is_empty();
         let is_undisturbed =
             self.router.memory.pressure() == Pressure::Low && !admission.has_changed().unwrap_or(false);
@@ -406,7 +408,7 @@ impl<M: Hosted> EventLoop<M> {
             }
             self.contact.silent_time = self.driver.timeouts().leaderless_time_max();
             let durable = &self.driver.state().durable;
-            let heard = self.contact.last_heard();
+            let heard = self.contact.last_message_times();
             let silent_time = self.contact.silent_time;
             let votes = durable.accepted.iter().map(|(slot, ballot)| (*slot, *ballot)).collect();
             self.router.health_samples.record_loop_sample(
@@ -439,7 +441,7 @@ impl<M: Hosted> EventLoop<M> {
                     .for_each(|text| self.router.health_samples.note_event(EventKind::Other, text));
             }
             self.differences.log_if_changed(settings, M::IS_EMBEDDED);
-            self.contact.set_peers(settings.latest().members.keys().copied(), now());
+            self.contact.set_watched_peers(settings.latest().members.keys().copied(), now());
         }
         self.publish.common.send_replace(common);
     }

@@ -4,7 +4,9 @@
 //! Each kind of input has a bounded queue, and no call here blocks. If a queue is full, a message
 //! is dropped and a request is refused.
 
-use super::channels::{Admission, Common, Inbox, Input, NodeStatePublishers, NumberedRequest, PeerMessage, Status};
+use super::channels::{
+    Admission, Common, Input, NodeLoopInbox, NodeStatePublishers, NumberedRequest, PeerMessage, Status,
+};
 use super::driver::output_router::OutputRouter;
 use super::driver::quick::{is_quick_message, is_quick_request};
 use super::driver::timers::now;
@@ -68,7 +70,7 @@ impl<M: Hosted> NodeHandle<M> {
         router: &OutputRouter<M>,
         capacity: usize,
         admission: watch::Receiver<Admission>,
-    ) -> (Self, Inbox<M>, NodeStatePublishers<M>) {
+    ) -> (Self, NodeLoopInbox<M>, NodeStatePublishers<M>) {
         let (peer_sender, peers) = bounded(capacity);
         let (request_sender, requests) = bounded(capacity);
         let (urgent_sender, urgent) = bounded(capacity);
@@ -102,7 +104,7 @@ impl<M: Hosted> NodeHandle<M> {
             links: router.peers.links().unwrap_or_default(),
             delegator: Arc::new(Delegator::new(Arc::downgrade(&router.peers))),
         };
-        (handle, Inbox { peers, requests, urgent, handover_requests, stop, admission }, publish)
+        (handle, NodeLoopInbox { peers, requests, urgent, handover_requests, stop, admission }, publish)
     }
 
     /// Queues a message from node `src`. Returns true if it was queued, and false if it was

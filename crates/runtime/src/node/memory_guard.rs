@@ -7,7 +7,7 @@
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::memory::{Headroom, INSUFFICIENT_MEMORY_MESSAGE, REQUEST_COPIES_IN_MEMORY};
+use crate::memory::{INSUFFICIENT_MEMORY_MESSAGE, MemoryHeadroom, REQUEST_COPIES_IN_MEMORY};
 use crate::telemetry::log_throttle;
 use paxos_model::replica::message::{Act, Operation, Payload};
 use std::sync::atomic::AtomicBool;
@@ -46,7 +46,7 @@ impl MemoryGuard {
     /// Whether memory is too short for a message. If `is_for_chunk` is true, the message is a chunk
     /// of a snapshot, which must also fit within the configured quota together with the old state.
     fn lacks_memory(&self, is_for_chunk: bool) -> bool {
-        self.memory.headroom() == Headroom::Exhausted || is_for_chunk && self.memory.is_at_hard_limit()
+        self.memory.headroom() == MemoryHeadroom::Exhausted || is_for_chunk && self.memory.is_at_hard_limit()
     }
 
     /// Whether to pass `message`, which takes `bytes` bytes, to the replica.

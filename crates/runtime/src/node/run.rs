@@ -62,7 +62,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     router.start_granting(&mut *store, stored.as_ref());
     let (handle, inbox, publish) = NodeHandle::new(&router, settings.inputs_max, admission);
     let [store_router, disk_router, keepalive_router] = [(); 3].map(|()| router.clone());
-    store.on_long_commit(Box::new(move || store_router.keepalive.set_writes_snapshot(true)));
+    store.on_long_commit(Box::new(move || store_router.keepalive.set_is_writing_snapshot(true)));
     let (jobs, job_receiver) = bounded(1);
     let (completion_sender, completions) = bounded(1);
     let shared = handle.shared.clone();

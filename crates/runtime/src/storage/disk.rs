@@ -13,7 +13,7 @@ use super::journal::files::StoreFiles;
 use super::lmdb::LmdbStore;
 use super::lmdb::peek;
 use super::scrub::Scrub;
-use super::space::reserve::retry_without_reserve;
+use super::space::reserve::free_reserve_and_retry_if_full;
 use super::{CommitError, OpenError, Store, Usage, journal};
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -57,7 +57,7 @@ impl<M: Hosted> DiskStore<M> {
         let mut files = StoreFiles::open(path, LmdbStore::open(path, cluster, node, bytes_max, memory)?)?;
         let store = files.lmdb.identity().store.0;
         let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::from_fault(path, fault));
-        let storage = retry_without_reserve(path, open)?;
+        let storage = free_reserve_and_retry_if_full(path, open)?;
         files.lmdb.budget.create_reserve_file();
         files.lmdb.refresh_free_disk_space();
         Ok(DiskStore { storage, files, last_committed: None })

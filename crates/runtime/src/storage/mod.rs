@@ -54,7 +54,7 @@ use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::room::{Credit, Room};
 pub(crate) use paxos_model::storage::{SpaceClass, delta::changes_snapshots};
-pub(crate) use space::class::space_class;
+pub(crate) use space::class::classify_commit_by_space_use;
 #[doc(hidden)]
 pub use space::{
     estimates::{bytes_on_disk, required_free_bytes},

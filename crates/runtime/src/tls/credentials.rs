@@ -3,7 +3,7 @@
 
 use super::files::{ChainAndKey, INCOMING_CERTIFICATE_OPTIONS, OUTGOING_CERTIFICATE_OPTIONS, TlsFiles};
 use super::names::{self, CertificateInfo};
-use super::revocation::{RevocationCheckingVerifier, Revocations};
+use super::revocation::{RevocationCheckingVerifier, RevocationLists};
 use super::rules;
 use super::server_cert_as_client::ServerCertAsClientVerifier;
 use crate::options::{TlsMode, TlsOptions, TlsRules};
@@ -72,7 +72,7 @@ pub(crate) struct Credentials {
     peers_verifier: Option<Arc<dyn ClientCertVerifier>>,
     /// Verifies the certificates of users that connect.
     users_verifier: Option<Arc<dyn ClientCertVerifier>>,
-    revoked: Arc<Revocations>,
+    revoked: Arc<RevocationLists>,
     skips_verification: bool,
     /// The configuration for incoming connections from clients.
     pub(super) client_server_config: Arc<ServerConfig>,
@@ -101,7 +101,7 @@ pub(super) struct MonitoredCertificate {
 /// `requires_certificate` is set, the verifier also accepts connections without a certificate.
 pub(super) fn client_certificate_verifier(
     authorities: &Chain,
-    revoked: &Arc<Revocations>,
+    revoked: &Arc<RevocationLists>,
     requires_certificate: bool,
 ) -> Result<Option<Arc<dyn ClientCertVerifier>>, String> {
     if authorities.is_empty() {
@@ -141,7 +141,8 @@ impl Credentials {
             texts.check_pair(&outgoing, OUTGOING_CERTIFICATE_OPTIONS)?;
         }
         let ChainAndKey { chain, key } = incoming;
-        let revoked = Revocations::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
+        let revoked =
+            RevocationLists::new(texts.revocation_lists()?, roots.iter().chain(&client_roots).chain(&chain[1..]));
         let revoked = Arc::new(revoked.map_err(|why| texts.option_error("revoked", why))?);
         let mut peers_verifier =
             client_certificate_verifier(&roots, &revoked, true).map_err(|why| texts.option_error("ca", why))?;
@@ -325,7 +326,7 @@ fn disable_session_resumption(mut config: ServerConfig) -> ServerConfig {
 #[derive(Debug)]
 struct AnyNameVerifier {
     verifier: Arc<WebPkiServerVerifier>,
-    revoked: Arc<Revocations>,
+    revoked: Arc<RevocationLists>,
     /// The accepted names. `None` if verification is turned off, so that any certificate is
     /// accepted.
     names: Option<Vec<ServerName<'static>>>,

@@ -35,7 +35,7 @@ fn intermediate_cas_max(ca: &[u8]) -> Option<usize> {
 }
 
 /// Returns whether `certificate` names `ca` as its issuer. Does not check the signature.
-fn is_named_issuer(certificate: &[u8], ca: &[u8]) -> bool {
+fn certificate_names_ca_as_issuer(certificate: &[u8], ca: &[u8]) -> bool {
     let issuer = SignedDer::read(certificate).and_then(|signed| signed.issuer());
     issuer.is_ok_and(|issuer| SignedDer::read(ca).and_then(|ca| ca.subject()).is_ok_and(|subject| subject == issuer))
 }
@@ -63,7 +63,8 @@ pub(super) fn check_issuing_authorities(roots: &Chain, chain: &Chain) -> Result<
             path.extend(unused.drain(..).cloned());
         }
         while path.len() <= depth_max
-            && let Some(index) = unused.iter().position(|ca| path.last().is_some_and(|last| is_named_issuer(last, ca)))
+            && let Some(index) =
+                unused.iter().position(|ca| path.last().is_some_and(|last| certificate_names_ca_as_issuer(last, ca)))
         {
             path.push(unused.remove(index).clone());
         }
@@ -121,7 +122,7 @@ pub(super) async fn certificate_names_address(chain: &Chain, address: IpAddr) ->
         return true;
     }
     for name in certificate.names.iter().filter(|name| !name.starts_with('*')) {
-        if resolves_to(name, address).await {
+        if host_resolves_to_address(name, address).await {
             return true;
         }
     }
@@ -129,7 +130,7 @@ pub(super) async fn certificate_names_address(chain: &Chain, address: IpAddr) ->
 }
 
 /// Returns whether `host`, a DNS name or an IP address, resolves to `address`.
-pub(super) async fn resolves_to(host: &str, address: IpAddr) -> bool {
+pub(super) async fn host_resolves_to_address(host: &str, address: IpAddr) -> bool {
     let mut found = lookup_host((host.trim_matches(['[', ']']), 0)).await.into_iter().flatten();
     found.any(|found| found.ip().to_canonical() == address.to_canonical())
 }

@@ -223,7 +223,7 @@ impl Tls {
         }
         match host {
             _ if self.rules().outgoing.is_some() => true,
-            Some(host) => like_etcd::resolves_to(host, source).await,
+            Some(host) => like_etcd::host_resolves_to_address(host, source).await,
             None => false,
         }
     }

@@ -68,7 +68,7 @@ impl RevocationList {
 
 /// All revocation lists of a node.
 #[derive(Debug, Default)]
-pub(super) struct Revocations {
+pub(super) struct RevocationLists {
     /// Each list, with the CA that signed it. The CA is `None` if it is not in the node's files, as
     /// may happen for an intermediate CA.
     lists: Vec<(RevocationList, Option<SignedDer>)>,
@@ -76,15 +76,15 @@ pub(super) struct Revocations {
     revoked_cas: Vec<SignedDer>,
 }
 
-impl Revocations {
+impl RevocationLists {
     /// Collects the revocation `lists`, and finds the CA among `cas` that signed each list. Fails
     /// if a list names one of `cas` as its issuer, but was not signed by that CA.
     pub(super) fn new<'a>(
         lists: Vec<RevocationList>,
         cas: impl Iterator<Item = &'a CertificateDer<'static>>,
-    ) -> Result<Revocations, String> {
+    ) -> Result<RevocationLists, String> {
         let cas: Vec<SignedDer> = cas.filter_map(|ca| SignedDer::read(ca).ok()).collect();
-        let mut revoked = Revocations::default();
+        let mut revoked = RevocationLists::default();
         for list in lists {
             let cas_with_name: Vec<_> =
                 cas.iter().filter(|ca| ca.subject().is_ok_and(|name| name == list.issuer)).collect();
@@ -132,7 +132,7 @@ impl Revocations {
 #[derive(Debug)]
 pub(super) struct RevocationCheckingVerifier {
     pub(super) verifier: Arc<dyn ClientCertVerifier>,
-    pub(super) revoked: Arc<Revocations>,
+    pub(super) revoked: Arc<RevocationLists>,
 }
 
 impl ClientCertVerifier for RevocationCheckingVerifier {

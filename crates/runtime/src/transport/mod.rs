@@ -36,7 +36,7 @@ pub use crate::wire::rejection::Rejection;
 pub use crate::wire::versions;
 pub use crate::wire::versions::PeerVersions;
 pub use network::Network;
-pub(crate) use peers::follow::{follow_cluster_settings, maintain_identity};
+pub(crate) use peers::follow::{follow_cluster_settings, keep_identity_record_updated};
 pub use peers::peer_queue::PeerQueues;
 #[doc(hidden)]
 pub use {

@@ -170,7 +170,7 @@ impl Identity {
             // disk looks empty, because the peer may have lost its applied state in a crash.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
                 if !self.is_of_other_cluster(peer, view) {
-                    self.handle_own_admission(peer, evidence, holder, floor, view);
+                    self.on_own_disk_id_confirmed(peer, evidence, holder, floor, view);
                 }
             }
             _ => self.handle_witness(peer, DialKind::Matching(contact), view),

@@ -124,7 +124,7 @@ impl Identity {
     /// peer's record of that disk. If the peer has accepted the disk as the replacement of a lost
     /// one, this node may vote again. It then records `floor`, the first slot in which the lost
     /// disk's votes cannot matter.
-    pub(super) fn handle_own_admission(
+    pub(super) fn on_own_disk_id_confirmed(
         &mut self,
         peer: &Greeting,
         evidence: &Testimony,

@@ -185,7 +185,7 @@ impl<S: StateMachine> Actor for Replica<S> {
         let mut state = Cow::Owned(state);
         self.handle(id, &mut state, out, |handler| {
             handler.reset_election_timer();
-            handler.arm_resend();
+            handler.arm_resend_timer();
         });
         state.into_owned()
     }
@@ -332,15 +332,15 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
     }
 
-    fn arm_resend(&mut self) {
+    fn arm_resend_timer(&mut self) {
         let resend = self.replica.options.resend;
         self.out.set_timer(Timer::Resend, resend..resend);
     }
 
     /// Handles the resend timer. Resends the messages that may have been lost, within the limits of
     /// flow control ([`inputs::Flow`]), and does the replica's other periodic work.
-    fn on_resend(&mut self) {
-        self.arm_resend();
+    fn on_resend_timer(&mut self) {
+        self.arm_resend_timer();
         self.tick_transfer_timeouts();
         match &self.state.role {
             Role::Following => {}
@@ -444,7 +444,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     fn on_timer(&mut self, timer: &Timer) {
         match timer {
             Timer::Election => self.on_election_timeout(),
-            Timer::Resend => self.on_resend(),
+            Timer::Resend => self.on_resend_timer(),
             Timer::Flush => {
                 self.flush_requests();
                 self.flush_leader_queues();

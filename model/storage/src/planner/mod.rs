@@ -33,7 +33,7 @@ impl Request {
     /// If two starts in a row have the flag, the operator has forgotten to remove it, and the
     /// cluster may have grown since. The flag is then ignored and the store is not opened, so that
     /// a damaged store can still be repaired as usual.
-    pub fn reads_store(self, had_force_flag: bool) -> bool {
+    pub fn needs_to_read_store(self, had_force_flag: bool) -> bool {
         let Request::Start { force_new_cluster } = self else { return true };
         LaterPoint::ForceFlagForgotten.hit_if(force_new_cluster && had_force_flag);
         force_new_cluster && !had_force_flag
@@ -44,7 +44,7 @@ impl Request {
 pub fn plan(request: Request, facts: &HostState) -> Result<Plan, Refusal> {
     match request {
         Request::Recover { accepts_loss } => plan_recovery(accepts_loss, facts),
-        Request::StartRecovered => plan_recovered_start(facts),
+        Request::StartRecovered => plan_first_start_after_recovery(facts),
         Request::Start { force_new_cluster } => plan_start(force_new_cluster, facts),
     }
 }
@@ -71,11 +71,11 @@ fn plan_recovery(accepts_loss: bool, facts: &HostState) -> Result<Plan, Refusal>
 /// Plans the first start of a node on a store that `node recover` has built. Until this node takes
 /// over the surviving node's address, the old cluster may keep accepting writes. So the new store
 /// may have become outdated.
-fn plan_recovered_start(facts: &HostState) -> Result<Plan, Refusal> {
+fn plan_first_start_after_recovery(facts: &HostState) -> Result<Plan, Refusal> {
     let disk = match &facts.new {
         NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewStoreIsUnfinished),
         NewStore::Built { from, command, .. } => {
-            if may_lack_writes(facts, from, *command) {
+            if recovered_store_may_lack_writes(facts, from, *command) {
                 LaterPoint::AttemptOutdated.hit();
                 return Err(Refusal::NewStoreIsOutdated);
             }
@@ -97,7 +97,7 @@ fn plan_recovered_start(facts: &HostState) -> Result<Plan, Refusal> {
 /// Whether the new store may lack writes that were made after it was built. `from` is the state of
 /// the surviving store at that time. `command` is the digest of the command line that starts the
 /// new store.
-fn may_lack_writes(facts: &HostState, from: &Source, command: u32) -> bool {
+fn recovered_store_may_lack_writes(facts: &HostState, from: &Source, command: u32) -> bool {
     let Some(survivor) = &facts.survivor else { return facts.set_aside.iter().any(|old| old.disk == from.disk) };
     let now = &survivor.source;
     if now.disk != from.disk {

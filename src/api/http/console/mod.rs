@@ -36,7 +36,7 @@ macro_rules! files {
     };
 }
 
-const FILES: &[StaticFile] = files! {
+const CONSOLE_FILES: &[StaticFile] = files! {
     "text/css": "console.css" "theme.css";
     "image/svg+xml": "icon.svg";
     "text/javascript": "actions.js" "api.js" "bytes.js" "charts.js" "cluster.js" "editor.js" "elements.js" "health.js"
@@ -59,6 +59,7 @@ pub(super) async fn page(_: &Service, _: &HttpRequest, _: &str) -> HandlerResult
 
 /// `GET /console/{name}`: returns a script, style sheet or image of the console.
 pub(super) async fn file(_: &Service, _: &HttpRequest, name: &str) -> HandlerResult {
-    let found = FILES.iter().find(|file| file.name == name).map(|file| file_response(file.content_type, file.text));
+    let found =
+        CONSOLE_FILES.iter().find(|file| file.name == name).map(|file| file_response(file.content_type, file.text));
     found.ok_or_else(|| HttpError::new(ErrorCode::NotFound, "the console has no such file"))
 }

@@ -41,7 +41,7 @@ pub struct Snapshot {
 
 /// The digest of a snapshot, and the disk space and memory that restoring it takes.
 #[derive(Default)]
-pub struct SnapshotMeasurements {
+pub struct SnapshotDigestAndSizes {
     /// A hash of the snapshot's contents.
     pub digest: u64,
     /// A lower estimate of the disk space that the restored records need, in bytes.
@@ -65,7 +65,7 @@ struct KeyLocationAndVersion {
 
 /// One pass of sorting the snapshot's keys. It collects the smallest keys from `start` on, as many
 /// as fit into the memory budget.
-struct SortPass {
+struct KeySortPass {
     keys: BTreeMap<Vec<u8>, KeyLocationAndVersion>,
     bytes_left: isize,
     start: Vec<u8>,
@@ -73,7 +73,7 @@ struct SortPass {
     end: Option<Vec<u8>>,
 }
 
-impl SortPass {
+impl KeySortPass {
     /// Applies `change` to the entry of `key`, if the key is in the range that this sorting pass
     /// covers. If the memory budget is then exceeded, leaves the last keys in sort order to the
     /// next pass.
@@ -181,8 +181,12 @@ impl Snapshot {
     pub(crate) fn for_each_record(&self, mut visit: impl FnMut(Record) -> Result<(), String>) -> Result<(), String> {
         let mut next = Some(Vec::new());
         while let Some(start) = next {
-            let mut sorted =
-                SortPass { keys: BTreeMap::new(), bytes_left: self.sort_memory_bytes_max as isize, start, end: None };
+            let mut sorted = KeySortPass {
+                keys: BTreeMap::new(),
+                bytes_left: self.sort_memory_bytes_max as isize,
+                start,
+                end: None,
+            };
             self.file.for_each_entry("key", &mut |revision, value, at| {
                 let location = revision.get(17..).is_none_or(|mark| mark != b"t").then_some((at, value.len()));
                 let KeyWithoutValue { key } = decode(value, "a record")?;
@@ -221,9 +225,9 @@ impl Snapshot {
 
     /// Computes the snapshot's digest, and the disk space and memory that restoring it needs. Fails
     /// if a key or a value exceeds these `limits`.
-    pub fn measure(&self, limits: RequestLimits) -> Result<SnapshotMeasurements, String> {
+    pub fn measure(&self, limits: RequestLimits) -> Result<SnapshotDigestAndSizes, String> {
         let mut sum = HashingWriter(Sha256::new());
-        let mut measure = SnapshotMeasurements::default();
+        let mut measure = SnapshotDigestAndSizes::default();
         self.write_backup_within_limits(BufWriter::new(&mut sum), limits, |record| {
             measure.stored_bytes += record.size() as u64;
             measure.disk_bytes += paxos_runtime::storage::bytes_on_disk(record.key.len() + record.value.len()).end();
@@ -231,7 +235,7 @@ impl Snapshot {
                 measure.footprint.add_memory_of_record(record);
             }
         })?;
-        Ok(SnapshotMeasurements { digest: read_big_endian_u64(&sum.0.finalize())?, ..measure })
+        Ok(SnapshotDigestAndSizes { digest: read_big_endian_u64(&sum.0.finalize())?, ..measure })
     }
 
     /// Converts the snapshot to this store's backup format, and writes it to `output`.

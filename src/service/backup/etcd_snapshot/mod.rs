@@ -23,7 +23,7 @@ mod wal;
 
 pub use crate::service::backup::bbolt::MAGIC;
 pub(crate) use export::Export;
-pub use import::{Snapshot, SnapshotMeasurements};
+pub use import::{Snapshot, SnapshotDigestAndSizes};
 pub use users::check_users_are_restorable;
 pub use wal::{RestoredCluster, RestoredMember, wal_files};
 

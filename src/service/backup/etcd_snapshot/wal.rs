@@ -27,15 +27,15 @@ pub fn wal_files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// A running CRC-32C. Each WAL record stores the checksum of all data up to and including its own.
-struct Checksum {
+struct RunningCrc32c {
     table: [u32; 256],
     sum: u32,
 }
 
-impl Checksum {
-    fn new() -> Checksum {
+impl RunningCrc32c {
+    fn new() -> RunningCrc32c {
         let remainder = |byte| (0..8).fold(byte as u32, |sum, _| (sum >> 1) ^ ((sum & 1) * 0x82f6_3b78));
-        Checksum { table: std::array::from_fn(remainder), sum: 0 }
+        RunningCrc32c { table: std::array::from_fn(remainder), sum: 0 }
     }
 
     fn add(&mut self, bytes: &[u8]) -> u32 {
@@ -50,7 +50,7 @@ pub(super) fn for_each_wal_record(
     mut segment: impl BufRead,
     mut visit: impl FnMut(i64, &[u8]) -> Option<()>,
 ) -> Option<()> {
-    let mut running = Checksum::new();
+    let mut running = RunningCrc32c::new();
     while !segment.fill_buf().ok()?.is_empty() {
         let mut length = [0; 8];
         segment.read_exact(&mut length).ok()?;

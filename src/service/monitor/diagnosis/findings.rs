@@ -289,13 +289,13 @@ pub(super) fn collect(overview: &ClusterOverview) -> Vec<Finding> {
     rules.check_saturated_links();
     rules.check_slow_links();
     rules.found.extend(super::far_leader::check_leader_distance(overview));
-    rules.found.extend(super::long_revisions::check_revision_length(overview));
+    rules.found.extend(super::long_revisions::check_revision_digit_count(overview));
     rules.check_long_round_trips();
     rules.check_elections();
     rules.check_security();
     rules.check_membership();
     rules.check_versions();
-    super::replacements::revise_remedies(overview, &mut rules.found);
+    super::replacements::adapt_remedies_to_replacements(overview, &mut rules.found);
     rules.found.sort_by_key(|finding| finding.severity);
     rules.found
 }

@@ -4,7 +4,7 @@ use super::ClusterOverview;
 use super::findings::{Finding, Severity};
 use paxos_model::mvcc::RevisionJump;
 
-pub(super) fn check_revision_length(overview: &ClusterOverview) -> Option<Finding> {
+pub(super) fn check_revision_digit_count(overview: &ClusterOverview) -> Option<Finding> {
     // Check only nodes that run `paxos-etcd`. With the `node` binary, every restore produces a
     // revision of more than 14 digits by default.
     let of_etcd = overview.statuses().filter(|status| status.setup().is_paxos_etcd());

@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 const LISTED_EVENTS_MAX: usize = 40;
 /// A grace period after an election or after a follower's start, in milliseconds. During it, the
 /// follower counts as in contact even if the leader has not heard from it.
-const CONTACT_GRACE_MS: u64 = 2000;
+const FOLLOWER_CONTACT_GRACE_MS: u64 = 2000;
 /// A follower counts as lagging if it is this many log slots behind a leader of an older release. A
 /// newer leader reports how far it had decided a few seconds ago, and a follower is compared with
 /// that slot instead.
@@ -147,7 +147,7 @@ impl ClusterOverview {
             })
         });
         let allowance_ms = leader_status.map_or(0, |it| it.allowance_ms);
-        let grace_ms = CONTACT_GRACE_MS.saturating_add(allowance_ms);
+        let grace_ms = FOLLOWER_CONTACT_GRACE_MS.saturating_add(allowance_ms);
         // On slow links or disks, the leader extends request timeouts by `allowance_ms`. If that
         // exceeds `APPLY_LAG_THRESHOLD`, even a healthy follower may still be waiting for as many
         // slots as the leader may have in flight (`WINDOW_MAX`). Do not count those slots as lag.

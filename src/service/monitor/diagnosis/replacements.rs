@@ -8,7 +8,7 @@ use super::status::Replacement;
 /// The codes of the diagnosed problems for which the advice may be to replace a member.
 const REPLACEMENT_FINDING_CODES: [&str; 4] = ["silent", "fenced", "store_refused", "slow_disk"];
 
-pub(super) fn revise_remedies(overview: &ClusterOverview, findings: &mut [Finding]) {
+pub(super) fn adapt_remedies_to_replacements(overview: &ClusterOverview, findings: &mut [Finding]) {
     let latest = overview.statuses().filter(|it| it.is_active()).max_by_key(|it| it.applied);
     for &Replacement { old, new } in latest.iter().flat_map(|it| &it.health_samples).flat_map(|it| &it.replacements) {
         let has_started = overview.members.iter().any(|it| it.node == new && (it.in_contact || it.status.is_some()));

@@ -20,7 +20,7 @@
 use super::space_credit::SpaceCredit;
 use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::storage::{SpaceClass, space_class};
+use crate::storage::{SpaceClass, classify_commit_by_space_use};
 use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use std::time::{Duration, Instant};
 
@@ -82,7 +82,8 @@ impl<M: Hosted> DiskSpace<M> {
         // data, even if the log is short. Do not try to save it until a probe for free space has
         // shown that it fits.
         let covers_missed_slots = value.first() > stored.decided && !stored.accepted.contains_key(&(value.first() - 1));
-        covers_missed_slots || space_class(stored, value, self.space_credit.grant.owed_credit) >= *failed_class
+        covers_missed_slots
+            || classify_commit_by_space_use(stored, value, self.space_credit.grant.owed_credit) >= *failed_class
     }
 
     /// If the store is full, and the durable state `value` holds snapshot data or client values
@@ -94,14 +95,15 @@ impl<M: Hosted> DiskSpace<M> {
     pub(crate) fn state_awaiting_disk_space(&self, value: &StoredOf<M>) -> Option<StoredOf<M>> {
         let stored = &self.full.as_ref()?.stored;
         let owed_credit = self.space_credit.grant.owed_credit;
-        (has_unstored_snapshot_data(stored, value) || space_class(stored, value, owed_credit) == SpaceClass::Values)
+        (has_unstored_snapshot_data(stored, value)
+            || classify_commit_by_space_use(stored, value, owed_credit) == SpaceClass::Values)
             .then(|| value.clone())
     }
 
     /// Records that the state `failed` did not fit in the store, which holds `stored`.
     pub(crate) fn record_out_of_space(&mut self, stored: Option<&StoredOf<M>>, failed: &StoredOf<M>, now: Instant) {
         let stored = stored.cloned().unwrap_or_default();
-        let needs = space_class(&stored, failed, self.space_credit.grant.owed_credit);
+        let needs = classify_commit_by_space_use(&stored, failed, self.space_credit.grant.owed_credit);
         let failed_class = self.full.as_ref().map_or(needs, |full| needs.min(full.failed_class));
         self.full = Some(OutOfSpaceState { stored, failed_class });
         self.schedule_next_probe(now);

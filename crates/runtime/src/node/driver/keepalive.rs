@@ -40,7 +40,7 @@ impl Keepalive {
     }
 
     /// Records whether the running commit writes a snapshot.
-    pub(crate) fn set_writes_snapshot(&self, writes: bool) {
+    pub(crate) fn set_is_writing_snapshot(&self, writes: bool) {
         self.writes_snapshot.store(writes, Relaxed);
     }
 
@@ -53,7 +53,7 @@ impl Keepalive {
     /// Returns for how long after its first sending the last heartbeat or acknowledgement may still
     /// be repeated. The result is zero if the node is not busy. Call this once per heartbeat
     /// interval.
-    pub(super) fn heartbeat_repeat_time(&self) -> Duration {
+    pub(super) fn heartbeat_repeat_window(&self) -> Duration {
         let iteration = self.iteration.load(Relaxed);
         let is_in_long_iteration = self.checked_iteration.swap(iteration, Relaxed) == iteration && iteration != 0;
         let snapshot_allowance =
@@ -86,7 +86,7 @@ mod tests {
             before,
         );
         let later = before + pause;
-        let due = |at| outbound.lock().keepalives_to_resend(pause..keepalive.heartbeat_repeat_time(), at).into_vec();
+        let due = |at| outbound.lock().keepalives_to_resend(pause..keepalive.heartbeat_repeat_window(), at).into_vec();
         assert_eq!(due(later), [], "the loop sleeps");
         keepalive.begin_iteration(1);
         assert_eq!(due(later), [], "the iteration has just begun");
@@ -96,7 +96,7 @@ mod tests {
         keepalive.set_commit_repeat_time(2 * pause);
         assert_eq!([due(later).len(), due(later + pause).len()], [1, 0]);
         keepalive.set_commit_repeat_time(Duration::ZERO);
-        keepalive.set_writes_snapshot(true);
+        keepalive.set_is_writing_snapshot(true);
         outbound.lock().on_leader_change(Some(ballot));
         assert_eq!([due(later).len(), due(later + EXTRA_HEARTBEAT_REPEAT_TIME_FOR_SNAPSHOT).len()], [1, 0]);
         outbound.lock().on_leader_change(None);

@@ -559,7 +559,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let job = if self.space.next_space_probe_at().is_some_and(|at| at <= now) {
             Job::Probe(self.space.state_awaiting_disk_space(&self.state().durable))
         } else if let Some(value) = &self.batch.save {
-            self.router.keepalive.set_writes_snapshot(storage::changes_snapshots(&self.stored, value));
+            self.router.keepalive.set_is_writing_snapshot(storage::changes_snapshots(&self.stored, value));
             if let Some(trace) = self.router.trace() {
                 trace.mark_saves_submitted();
             }
@@ -600,7 +600,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn complete(&mut self, completion: Completion<M>, now: Instant) -> Result<(), Failure> {
         assert!(self.awaits_disk, "a disk job should be in progress when its completion arrives");
         self.awaits_disk = false;
-        self.router.keepalive.set_writes_snapshot(false);
+        self.router.keepalive.set_is_writing_snapshot(false);
         self.router.keepalive.set_commit_repeat_time(Duration::ZERO);
         // A store can ask for the applied state, in order to write a snapshot early. Ignore that
         // request if the state machine is an embedding application's own: `kept_log.rs` then

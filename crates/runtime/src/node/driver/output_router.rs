@@ -141,7 +141,7 @@ impl<M: Hosted> OutputRouter<M> {
     /// this once every `pause`, the interval between heartbeats.
     #[doc(hidden)]
     pub fn keep_alive(&self, pause: std::time::Duration, now: Instant) {
-        let repeats = self.outbound.lock().keepalives_to_resend(pause..self.keepalive.heartbeat_repeat_time(), now);
+        let repeats = self.outbound.lock().keepalives_to_resend(pause..self.keepalive.heartbeat_repeat_window(), now);
         self.send(repeats);
     }
 

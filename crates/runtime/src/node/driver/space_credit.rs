@@ -4,7 +4,7 @@
 
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::memory::Headroom;
+use crate::memory::MemoryHeadroom;
 use crate::memory::Pressure;
 use crate::storage::{Store, Usage};
 use paxos_model::replica::durable::Durable;
@@ -91,7 +91,7 @@ impl SpaceCredit {
         // A node that is out of memory drops proposed values. If such a value needed this node's
         // vote, its slot would stay undecided and block later deletes, which could free memory. So
         // tell the leader that this node can accept no more bytes.
-        if memory.headroom() != Headroom::Enough && memory.pressure() == Pressure::Exhausted {
+        if memory.headroom() != MemoryHeadroom::Enough && memory.pressure() == Pressure::Exhausted {
             report.credit.bytes = 0;
         }
         // A learner whose disk or memory is full reports no free space. Its store may look nearly

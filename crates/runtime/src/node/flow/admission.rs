@@ -88,14 +88,17 @@ impl WriteCapacity {
     /// voter.
     pub(super) fn leaderless(members: &Configuration, conditions: &LinkAndDiskConditions) -> WriteCapacity {
         let budget = |peer| {
-            bytes_transferred(conditions.link(peer).measured_bandwidth_from_peer(), conditions.target_latency(peer))
+            bytes_transferred(
+                conditions.link(peer).measured_bandwidth_from_peer(),
+                conditions.target_write_latency(peer),
+            )
         };
         let budget = members
             .voters()
             .filter(|peer| *peer != conditions.id)
             .map(budget)
             .fold(UNMEASURED_LINK_BUDGET_BYTES, usize::min);
-        WriteCapacity { budget, ..WriteCapacity::unmeasured(conditions.quorum_round_time(members)) }
+        WriteCapacity { budget, ..WriteCapacity::unmeasured(conditions.quorum_round_trip_plus_sync(members)) }
     }
 
     /// Returns the limits for a leader, or `None` if it needs other voters for a quorum and reaches
@@ -108,17 +111,17 @@ impl WriteCapacity {
         members: &Configuration,
         conditions: &LinkAndDiskConditions,
     ) -> Option<WriteCapacity> {
-        let round = conditions.quorum_round_time(members);
+        let round = conditions.quorum_round_trip_plus_sync(members);
         let speed = |peer| Reverse(conditions.link(peer).reported_bandwidth_to_peer().unwrap_or(u64::MAX));
         let peer = conditions
             .quorum_bottleneck_peer(members, speed)
             .or(members.voters().all(|it| it == conditions.id).then_some(conditions.id))?;
         let options = &conditions.options;
         let slowest_disk = conditions
-            .quorum_bottleneck_peer(members, |peer| Reverse(conditions.disk_budget_bytes(peer)))
+            .quorum_bottleneck_peer(members, |peer| Reverse(conditions.bytes_to_keep_disks_busy(peer)))
             .unwrap_or(peer);
         let disk_budget =
-            conditions.disk_budget_bytes(slowest_disk).min(options.window_bytes_max.saturating_mul(3) / 2);
+            conditions.bytes_to_keep_disks_busy(slowest_disk).min(options.window_bytes_max.saturating_mul(3) / 2);
         let writes_max = options.batch_max.saturating_mul(UNANSWERED_WRITES_WINDOW_MULTIPLE * options.window as usize);
         if peer == conditions.id {
             return Some(WriteCapacity {
@@ -131,7 +134,7 @@ impl WriteCapacity {
         let Some(bandwidth) = conditions.link(peer).reported_bandwidth_to_peer() else {
             return Some(WriteCapacity::unmeasured(round));
         };
-        let link_budget = bytes_transferred(bandwidth, conditions.target_latency(peer));
+        let link_budget = bytes_transferred(bandwidth, conditions.target_write_latency(peer));
         let target = link_budget.min(disk_budget);
         let sizes = leader.proposals.values().map(|it| it.bytes).chain(leader.queue.iter().map(operation_bytes::<M>));
         let (undecided, largest) = sizes.fold((0, 0), |(sum, largest), size| (sum + size, size.max(largest)));
@@ -140,8 +143,9 @@ impl WriteCapacity {
         let allowed = target + 2 * largest;
         let lag = |peer: Id| {
             let link = conditions.link(peer);
-            let speed =
-                link.reported_bandwidth_to_peer().filter(|speed| 2 * speed >= bandwidth && conditions.reaches(peer))?;
+            let speed = link
+                .reported_bandwidth_to_peer()
+                .filter(|speed| 2 * speed >= bandwidth && conditions.is_peer_reachable(peer))?;
             link.is_saturated()
                 .then(|| bytes_transferred(speed, link.outbound_queue_delay(conditions.now)) as f64 / allowed as f64)
         };
@@ -151,7 +155,7 @@ impl WriteCapacity {
             .fold(1.0, f64::max)
             .min(LAG_OVERLOAD_FACTOR_MAX);
         let needs_share = |peer: &&Id| {
-            conditions.reaches(**peer) && conditions.link(**peer).probe().is_some_and(|it| it.load.is_origin)
+            conditions.is_peer_reachable(**peer) && conditions.link(**peer).probe().is_some_and(|it| it.load.is_origin)
         };
         let origins = (conditions.links.keys().filter(needs_share).count() + usize::from(is_origin)).max(1);
         // `excess` is the ratio of undecided bytes to allowed bytes, and at least 1. The write
@@ -163,7 +167,7 @@ impl WriteCapacity {
         let excess = excess.max(lag);
         // Count the values that have not reached the leader yet toward the backlog, because a lease
         // renewal may wait behind them.
-        let links = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
+        let links = conditions.links.iter().filter(|(peer, _)| conditions.is_peer_reachable(**peer));
         let incoming_bytes = links
             .map(|(_, link)| link.arriving_frame_bytes.max(link.probe().map_or(0, |it| it.load.admitted as usize)));
         Some(WriteCapacity {
@@ -186,7 +190,7 @@ impl WriteCapacity {
     /// the total size, in bytes, of the follower's unanswered writes.
     pub(super) fn for_follower(peer: Id, admitted: usize, conditions: &LinkAndDiskConditions) -> WriteCapacity {
         let link = conditions.link(peer);
-        let round = conditions.round_time(peer);
+        let round = conditions.round_trip_plus_sync_time(peer);
         let Some((probe, bandwidth_to_peer)) = link.probe().zip(link.reported_bandwidth_to_peer()) else {
             return WriteCapacity::unmeasured(round);
         };
@@ -195,14 +199,14 @@ impl WriteCapacity {
         let bandwidth = bandwidth_to_peer.min(link.measured_bandwidth_from_peer());
         let own_budget = bytes_transferred(
             bandwidth,
-            conditions.target_latency(peer) + 2 * probe.load.round.get().saturating_sub(round),
+            conditions.target_write_latency(peer) + 2 * probe.load.round.get().saturating_sub(round),
         );
         let backlog = probe.load.backlog.get().max(2 * transfer_time(admitted + link.arriving_frame_bytes, bandwidth));
-        let is_congested = conditions.is_congested(peer, backlog);
+        let is_link_congested = conditions.is_link_congested(peer, backlog);
         WriteCapacity {
-            writes_min: if is_congested { 0 } else { probe.load.writes_min },
+            writes_min: if is_link_congested { 0 } else { probe.load.writes_min },
             writes_max: probe.load.writes_max as usize,
-            budget: if is_congested { 0 } else { own_budget.min(probe.load.budget as usize) / 2 * 3 },
+            budget: if is_link_congested { 0 } else { own_budget.min(probe.load.budget as usize) / 2 * 3 },
             batch_bytes: Some(own_budget / BATCHES_IN_FLIGHT_PER_LINK),
             round: round.max(probe.load.round.get()),
             backlog,

@@ -35,12 +35,12 @@ impl LinkAndDiskConditions {
         self.links.get(&peer).copied().unwrap_or_default()
     }
 
-    fn running_commit_time(&self) -> Duration {
+    fn current_commit_elapsed_time(&self) -> Duration {
         self.commits.running_since.map_or(Duration::ZERO, |at| time_since(Some(at), self.now))
     }
 
     pub(super) fn is_disk_hung(&self) -> bool {
-        self.running_commit_time() > self.commits.disk_hang_timeout()
+        self.current_commit_elapsed_time() > self.commits.disk_hang_timeout()
     }
 
     /// Returns how long a commit takes at `node`. A peer that has not reported this is assumed to
@@ -48,7 +48,7 @@ impl LinkAndDiskConditions {
     pub(super) fn sync_time(&self, node: Id) -> Duration {
         let own = || {
             let peak = self.commits.peak.filter(|(_, until)| self.now < *until).map(|(time, _)| time);
-            let running = (!self.is_disk_hung()).then(|| self.running_commit_time());
+            let running = (!self.is_disk_hung()).then(|| self.current_commit_elapsed_time());
             self.commits.usual_commit_duration().max(peak.max(running).unwrap_or_default())
         };
         self.link(node).probe().map_or_else(own, |probe| probe.load.sync.get()).min(COMMIT_TIME_MAX)
@@ -56,7 +56,7 @@ impl LinkAndDiskConditions {
 
     /// Returns the time of one *round* with `peer`: a round trip without queueing, plus a sync at
     /// the slower node.
-    pub(super) fn round_time(&self, peer: Id) -> Duration {
+    pub(super) fn round_trip_plus_sync_time(&self, peer: Id) -> Duration {
         self.link(peer).base_round_trip + self.sync_time(peer).max(self.sync_time(self.id))
     }
 
@@ -68,7 +68,7 @@ impl LinkAndDiskConditions {
     }
 
     /// Whether data gets through to and from `peer`, as far as this node can determine.
-    pub(super) fn reaches(&self, peer: Id) -> bool {
+    pub(super) fn is_peer_reachable(&self, peer: Id) -> bool {
         let link = self.link(peer);
         let quiet = link.probe().map(|probe| probe.quiet.get().max(time_since(link.last_byte_at, self.now)));
         link.is_connected && quiet.is_none_or(|quiet| quiet < self.healthy_link_silence_max(peer))
@@ -76,7 +76,7 @@ impl LinkAndDiskConditions {
 
     /// Returns the target latency of a write while the link to `peer` is saturated. Having this
     /// much transfer time's worth of data in flight is enough to keep the link busy.
-    pub(super) fn target_latency(&self, peer: Id) -> Duration {
+    pub(super) fn target_write_latency(&self, peer: Id) -> Duration {
         VALUE_QUEUE_TIME_MAX
             + 3 * self.link(peer).base_round_trip
             + 5 * self.sync_time(peer).max(self.sync_time(self.id))
@@ -85,7 +85,7 @@ impl LinkAndDiskConditions {
     /// Returns how many bytes must be in flight to keep the disks of this node and `peer` busy. The
     /// estimate uses the disks' base latency, because their measured commit time itself grows with
     /// the bytes in flight.
-    pub(super) fn disk_budget_bytes(&self, peer: Id) -> usize {
+    pub(super) fn bytes_to_keep_disks_busy(&self, peer: Id) -> usize {
         let link = self.link(peer);
         let own = self.commits.speed();
         let other = link.probe().map_or(own, |probe| probe.load.disk);
@@ -98,10 +98,10 @@ impl LinkAndDiskConditions {
 
     /// Whether the queueing delay to `peer` exceeds the expected `backlog` by so much that further
     /// values should be held back.
-    pub(super) fn is_congested(&self, peer: Id, backlog: Duration) -> bool {
+    pub(super) fn is_link_congested(&self, peer: Id, backlog: Duration) -> bool {
         self.link(peer).outbound_queue_delay(self.now)
-            > backlog + self.healthy_link_silence_max(peer) + 4 * self.target_latency(peer)
-            && self.reaches(peer)
+            > backlog + self.healthy_link_silence_max(peer) + 4 * self.target_write_latency(peer)
+            && self.is_peer_reachable(peer)
     }
 
     /// Returns the peer that limits the speed of the best quorum. That quorum consists of the
@@ -109,14 +109,16 @@ impl LinkAndDiskConditions {
     /// highest cost. Returns `None` if this node is a quorum by itself, or reaches no voter.
     pub(super) fn quorum_bottleneck_peer<T: Ord>(&self, members: &Configuration, cost: impl Fn(Id) -> T) -> Option<Id> {
         let needed = members.voters().count() / 2 + usize::from(!members.is_voter(self.id));
-        let mut peers: Vec<Id> = members.voters().filter(|peer| self.reaches(*peer)).collect();
+        let mut peers: Vec<Id> = members.voters().filter(|peer| self.is_peer_reachable(*peer)).collect();
         peers.sort_by_key(|peer| cost(*peer));
         peers.into_iter().take(needed).next_back()
     }
 
     /// Returns the time of a round trip to the fastest quorum, plus a sync.
-    pub(super) fn quorum_round_time(&self, members: &Configuration) -> Duration {
-        self.round_time(self.quorum_bottleneck_peer(members, |peer| self.round_time(peer)).unwrap_or(self.id))
+    pub(super) fn quorum_round_trip_plus_sync(&self, members: &Configuration) -> Duration {
+        self.round_trip_plus_sync_time(
+            self.quorum_bottleneck_peer(members, |peer| self.round_trip_plus_sync_time(peer)).unwrap_or(self.id),
+        )
     }
 }
 

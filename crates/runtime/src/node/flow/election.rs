@@ -69,12 +69,12 @@ impl ElectionTimer {
         if self.backoff.timeout(base_timeout, Duration::MAX) == base_timeout {
             return base_timeout;
         }
-        let is_unmeasured = |peer: Id| conditions.reaches(peer) && conditions.link(peer).probe().is_none();
+        let is_unmeasured = |peer: Id| conditions.is_peer_reachable(peer) && conditions.link(peer).probe().is_none();
         // If a peer sends no latency measurements, assume that its link is slow, but only while
         // there is no leader. Such a peer is no reason to wait longer for a leader that was
         // working.
         let is_guessed = state.following.is_none() && members.voters().any(is_unmeasured);
-        let round = conditions.quorum_round_time(members)
+        let round = conditions.quorum_round_trip_plus_sync(members)
             + if is_guessed { ASSUMED_ROUND_TRIP_AND_SYNC } else { Duration::ZERO };
         let vote_bytes = state.durable.accepted.keys().map(|slot| entry_bytes::<M>(&state.durable.log[slot])).sum();
         let bandwidth = members.voters().filter_map(|peer| conditions.link(peer).reported_bandwidth_to_peer()).min();
@@ -90,8 +90,8 @@ impl ElectionTimer {
         members: &Configuration,
         conditions: &LinkAndDiskConditions,
     ) -> Duration {
-        let base_timeout =
-            conditions.options.election.end + ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_time(members);
+        let base_timeout = conditions.options.election.end
+            + ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_trip_plus_sync(members);
         if state.following.is_none() || state.following != self.stable_leader {
             self.stable_leader = state.following;
             self.stable_since = conditions.now;
@@ -119,13 +119,13 @@ impl ElectionTimer {
             (Role::Following, Some(leader)) => {
                 timeout_with_backoff(TCP_LOSS_RECOVERY_ROUND_TRIPS * conditions.link(leader.node).round_trip())
             }
-            (Role::Polling { .. }, _) => self.random_timeout + conditions.quorum_round_time(members),
+            (Role::Polling { .. }, _) => self.random_timeout + conditions.quorum_round_trip_plus_sync(members),
             _ => {
                 let round_trip = |peer| conditions.link(peer).round_trip();
                 let with_queues =
                     conditions.quorum_bottleneck_peer(members, round_trip).map(round_trip).unwrap_or_default();
                 timeout_with_backoff(
-                    ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_time(members).max(with_queues),
+                    ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_trip_plus_sync(members).max(with_queues),
                 )
             }
         };
@@ -175,7 +175,7 @@ fn last_awaited_peer_activity<M: Hosted>(
                     .probe()
                     .map(|it| it.large_quiet.get().min(time_since(link.last_large_byte_at, conditions.now)));
                 let is_disk_working = link.role() != Some(PeerRole::Hanging);
-                is_disk_working && conditions.reaches(*peer) && quiet.is_some_and(|quiet| quiet < timeout)
+                is_disk_working && conditions.is_peer_reachable(*peer) && quiet.is_some_and(|quiet| quiet < timeout)
             };
             let mut alive = leader.contacts.iter().copied().chain([conditions.id]).collect();
             let has_heard_quorum = members.is_quorum(&alive);

@@ -85,13 +85,13 @@ impl<M: Hosted> FlowControl<M> {
         let conditions = &self.conditions;
         let link = self.conditions.link(voter);
         // Judge by the time of the last byte received from the voter.
-        // `LinkAndDiskConditions::reaches` would be misleading here: it relies on the voter's last
+        // `LinkAndDiskConditions::is_peer_reachable` would be misleading here: it relies on the voter's last
         // status report (probe), which may date from before the voter restarted.
         let is_down = !link.is_connected
             || time_since(link.last_byte_at, conditions.now) >= conditions.healthy_link_silence_max(voter)
             || link.role() == Some(PeerRole::Hanging);
         let is_behind = self.outbound.lock().peers_by_lag(true).any(|peer| peer == voter)
-            || conditions.is_congested(voter, self.capacity.backlog);
+            || conditions.is_link_congested(voter, self.capacity.backlog);
         let write_latency = self.write_latency(voter, health_samples).unwrap_or(Duration::MAX);
         SuccessorRank { is_down, is_behind, write_latency }
     }

@@ -125,7 +125,7 @@ impl<M: Hosted> FlowControl<M> {
         outbound.lock().ack_pause = Some(options.resend / 4);
         let conditions =
             LinkAndDiskConditions { id, options, memory, now, links: BTreeMap::new(), commits: Default::default() };
-        let budget = bytes_transferred(ASSUMED_BANDWIDTH, conditions.target_latency(id));
+        let budget = bytes_transferred(ASSUMED_BANDWIDTH, conditions.target_write_latency(id));
         FlowControl {
             batches: RoundPacer::default(),
             batches_in_flight_max: 0,
@@ -193,7 +193,8 @@ impl<M: Hosted> FlowControl<M> {
         let is_sending = |peer| {
             links::time_since(conditions.link(peer).last_large_byte_at, conditions.now) <= 2 * conditions.options.resend
         };
-        let next_hop = self.route.next_hop.filter(|peer| conditions.reaches(*peer) && !conditions.is_disk_hung());
+        let next_hop =
+            self.route.next_hop.filter(|peer| conditions.is_peer_reachable(*peer) && !conditions.is_disk_hung());
         next_hop.is_some_and(|peer| is_sending(peer) || state.source.is_some_and(is_sending))
     }
 
@@ -271,7 +272,7 @@ impl<M: Hosted> FlowControl<M> {
         let timeouts = self.update_estimates(replica, state, admitted);
         let conditions = &self.conditions;
         self.writes_wanted = timeouts.writes_in_flight_max().min(conditions.options.requests_max / 4 * 3);
-        let readings = conditions.links.iter().filter(|(peer, _)| conditions.reaches(**peer));
+        let readings = conditions.links.iter().filter(|(peer, _)| conditions.is_peer_reachable(**peer));
         health_samples
             .set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
 
@@ -280,7 +281,7 @@ impl<M: Hosted> FlowControl<M> {
             ..self.batch_pacing_and_route(state, now)
         };
         flow.awaits_chunk = state.source.is_some_and(|source| {
-            let pause = conditions.options.resend + 4 * conditions.round_time(source);
+            let pause = conditions.options.resend + 4 * conditions.round_trip_plus_sync_time(source);
             links::time_since(conditions.link(source).last_large_byte_at, now) < pause
         });
         self.outbound.lock().tick(&mut flow, state, conditions, timeouts.backlog);
@@ -318,11 +319,12 @@ impl<M: Hosted> FlowControl<M> {
         self.capacity = measured.unwrap_or_else(|| WriteCapacity::leaderless(members, conditions));
         self.capacity.backlog = self.capacity.backlog.max(draining);
         let WriteCapacity { round, backlog, bandwidth, .. } = self.capacity;
-        let peer =
-            conditions.quorum_bottleneck_peer(members, |peer| conditions.round_time(peer)).unwrap_or(conditions.id);
+        let peer = conditions
+            .quorum_bottleneck_peer(members, |peer| conditions.round_trip_plus_sync_time(peer))
+            .unwrap_or(conditions.id);
         let base_round_trip = conditions.link(peer).base_round_trip;
         let window = state.executor.window(&conditions.options);
-        let sync = conditions.round_time(peer) - base_round_trip;
+        let sync = conditions.round_trip_plus_sync_time(peer) - base_round_trip;
         self.batches.spacing = spacing(base_round_trip, sync, window).filter(|_| !self.has_fixed_pipeline);
         self.batches_in_flight_max = overlap::batches_in_flight_max(base_round_trip, sync, self.batches.spacing);
         let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).base_round_trip);
@@ -409,7 +411,9 @@ impl<M: Hosted> FlowControl<M> {
             _ if self.conditions.is_disk_hung() => PeerRole::Hanging,
             (Role::Leading(leader), _) => PeerRole::Leader(leader.ballot),
             (Role::Preparing(proposer), _) => PeerRole::Candidate(proposer.ballot),
-            (_, Some(leader)) if self.route.next_hop == Some(leader.node) && self.conditions.reaches(leader.node) => {
+            (_, Some(leader))
+                if self.route.next_hop == Some(leader.node) && self.conditions.is_peer_reachable(leader.node) =>
+            {
                 PeerRole::Follower(leader)
             }
             _ => PeerRole::Leaderless,

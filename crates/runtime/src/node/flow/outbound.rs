@@ -156,7 +156,7 @@ impl<M: Hosted> Outbound<M> {
         backlog: Duration,
     ) {
         for (peer, progress) in &mut self.peers {
-            progress.is_blocked = !conditions.link(*peer).is_connected || conditions.is_congested(*peer, backlog);
+            progress.is_blocked = !conditions.link(*peer).is_connected || conditions.is_link_congested(*peer, backlog);
             progress.transfer.tick(conditions);
             flow.awaits_chunk |=
                 state.serving.contains_key(peer) && progress.transfer.can_still_expect_answer(conditions);
@@ -254,7 +254,8 @@ impl<M: Hosted> Outbound<M> {
             // else its leader.
             Message::Fetch { .. } if state.following.is_some_and(|leader| next_hop == Some(leader.node)) => {
                 let is_sending = state.stalled < conditions.options.source_patience;
-                return state.source.filter(|it| is_sending && conditions.reaches(*it)).or(next_hop) == Some(dst);
+                return state.source.filter(|it| is_sending && conditions.is_peer_reachable(*it)).or(next_hop)
+                    == Some(dst);
             }
             _ => peer.transfer.record_sent(dst, message, state.durable.decided, conditions),
         }

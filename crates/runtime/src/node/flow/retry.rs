@@ -63,7 +63,7 @@ impl ResendTimer {
     /// Whether an answer can still be expected: the peer is reachable, and has left at most
     /// [`RESENDS_UNTIL_UNRESPONSIVE`] resends unanswered.
     pub(super) fn can_still_expect_answer(&self, conditions: &LinkAndDiskConditions) -> bool {
-        self.repeats <= RESENDS_UNTIL_UNRESPONSIVE && conditions.reaches(self.peer)
+        self.repeats <= RESENDS_UNTIL_UNRESPONSIVE && conditions.is_peer_reachable(self.peer)
     }
 
     /// Whether the messages had to be repeated although the connection stayed open.

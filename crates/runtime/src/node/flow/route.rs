@@ -97,7 +97,7 @@ impl Route {
                 Some(_) => return None,
                 None => state.following,
             };
-            conditions.reaches(peer).then_some(LeaderPath { peer, connection: link.connections, leader })
+            conditions.is_peer_reachable(peer).then_some(LeaderPath { peer, connection: link.connections, leader })
         };
         let mut paths: Vec<_> = conditions.links.keys().copied().filter_map(path_through).collect();
         let is_direct = |path: &LeaderPath| path.leader.is_some_and(|ballot| ballot.node == path.peer);

@@ -97,13 +97,13 @@ fn a_disk_with_a_high_latency_gets_many_bytes_and_one_with_a_low_bandwidth_few()
     let target = |latency_ms, bandwidth| {
         let LinkedNodes { mut conditions, .. } = LinkedNodes::new();
         for _ in 0..200 {
-            let bytes = conditions.disk_budget_bytes(0.into()).min(32 << 20) / 3;
+            let bytes = conditions.bytes_to_keep_disks_busy(0.into()).min(32 << 20) / 3;
             conditions.commits.waiting_bytes = bytes;
             conditions.commits.begin(conditions.now);
             conditions.now += Duration::from_millis(latency_ms + 1000 * bytes as u64 / bandwidth);
             conditions.commits.end(conditions.now);
         }
-        conditions.disk_budget_bytes(0.into()) >> 20
+        conditions.bytes_to_keep_disks_busy(0.into()) >> 20
     };
     let slow_syncs = target(1000, 200 << 20);
     let slow_writes = target(10, 4 << 20);

@@ -15,7 +15,7 @@ const PEER_SILENCE_THRESHOLD_MIN: Duration = Duration::from_secs(3);
 const PEER_SILENCE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Tracks when each peer was last heard from.
-pub(crate) struct PeerContact {
+pub(crate) struct PeerSilenceTracker {
     node: Id,
     peers: BTreeMap<Id, PeerActivity>,
     pub(crate) silent_time: Duration,
@@ -36,11 +36,11 @@ struct PeerActivity {
     limit: StateChangeLogLimiter,
 }
 
-impl PeerContact {
+impl PeerSilenceTracker {
     /// Starts to watch `peers` for silence, except `node`, which is this node. `election` is the
     /// longest election timeout.
     pub(crate) fn new(node: Id, peers: impl Iterator<Item = Id>, election: Duration, now: Instant) -> Self {
-        PeerContact {
+        PeerSilenceTracker {
             node,
             peers: peers.filter(|peer| *peer != node).map(|peer| (peer, PeerActivity::default())).collect(),
             silent_time: PEER_SILENCE_THRESHOLD_MIN.max(2 * election),
@@ -51,7 +51,7 @@ impl PeerContact {
 
     /// Replaces the set of watched peers with `peers`. A new peer does not count as silent
     /// immediately, because it may not have started yet.
-    pub(crate) fn set_peers(&mut self, peers: impl Iterator<Item = Id>, now: Instant) {
+    pub(crate) fn set_watched_peers(&mut self, peers: impl Iterator<Item = Id>, now: Instant) {
         let mut known = std::mem::take(&mut self.peers);
         let peers = peers.filter(|peer| *peer != self.node);
         let new = || PeerActivity { added_at: Some(now), ..PeerActivity::default() };
@@ -59,7 +59,7 @@ impl PeerContact {
     }
 
     /// Returns when each peer was last heard from. Peers that were never heard from are omitted.
-    pub(crate) fn last_heard(&self) -> Vec<(Id, Instant)> {
+    pub(crate) fn last_message_times(&self) -> Vec<(Id, Instant)> {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, peer.heard?))).collect()
     }
 
@@ -139,8 +139,8 @@ mod tests {
     fn a_peer_is_marked_silent_after_the_timeout_until_its_next_message() {
         let start = Instant::now();
         let second = Duration::from_secs(1);
-        let mut contact = PeerContact::new(Id::from(0), (0..3).map(Id::from), second, start);
-        let silent = |contact: &PeerContact| -> Vec<usize> {
+        let mut contact = PeerSilenceTracker::new(Id::from(0), (0..3).map(Id::from), second, start);
+        let silent = |contact: &PeerSilenceTracker| -> Vec<usize> {
             contact.peers.iter().filter(|(_, peer)| peer.silent.is_some()).map(|(id, _)| usize::from(*id)).collect()
         };
         contact.log_silent_peers(false, start + 60 * second);
@@ -155,7 +155,7 @@ mod tests {
         assert!(silent(&contact).is_empty());
         contact.log_silent_peers(true, elected_at + 5 * second);
         assert_eq!(silent(&contact), [1_usize]);
-        contact.set_peers([0, 1, 3].map(Id::from).into_iter(), elected_at + 5 * second);
+        contact.set_watched_peers([0, 1, 3].map(Id::from).into_iter(), elected_at + 5 * second);
         contact.log_silent_peers(true, elected_at + 7 * second);
         assert_eq!(silent(&contact), [1_usize], "node 3 should not count as silent yet, because it was just added");
         contact.log_silent_peers(true, elected_at + 8 * second);

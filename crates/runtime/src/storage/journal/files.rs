@@ -10,7 +10,7 @@ use crate::storage::identity::format_for_feature_level;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::highest_feature_level_of_entries;
 use crate::storage::space::full_disk::is_full;
-use crate::storage::{OpenError, SpaceClass, Usage, journal, space_class};
+use crate::storage::{OpenError, SpaceClass, Usage, classify_commit_by_space_use, journal};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::{Credit, Room};
@@ -77,7 +77,7 @@ impl<M: Hosted> StoreFiles<M> {
     }
 
     /// Converts the result of a journal operation. `verb` names the operation in the error message.
-    fn convert_journal_result(&self, verb: &str, result: io::Result<()>) -> Result<(), Fault> {
+    fn map_journal_error(&self, verb: &str, result: io::Result<()>) -> Result<(), Fault> {
         result.map_err(|error| match is_full(&error).then(|| OpenError::from_io(&self.path, &error)) {
             Some(OpenError::NoRoom(_, why)) => Fault::Full(format!("the {} could not be {verb}: {why}", journal::FILE)),
             _ => Fault::Failed(format!("the {} could not be written: {error}", journal::FILE)),
@@ -86,7 +86,7 @@ impl<M: Hosted> StoreFiles<M> {
 
     /// Converts the result of an LMDB commit. If LMDB has become unusable, it is unknown whether
     /// the commit took effect.
-    fn convert_lmdb_result(&self, result: Result<(), Fault>) -> Result<(), Fault> {
+    fn map_lmdb_commit_error(&self, result: Result<(), Fault>) -> Result<(), Fault> {
         result.map_err(|error| match error {
             Fault::Full(why) if self.lmdb.is_unusable() => Fault::Unsettled(why),
             fault => fault,
@@ -101,7 +101,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         // Check that memory suffices for the whole file and for a copy of its records.
         self.lmdb
             .memory
-            .check_load((self.start().sectors * journal::SECTOR_BYTES) as u64 * 2)
+            .check_memory_for_loading((self.start().sectors * journal::SECTOR_BYTES) as u64 * 2)
             .map_err(Fault::Failed)?;
         journal::read(&self.path).map_err(OpenError::into_fault)
     }
@@ -111,15 +111,15 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
             true => self.journal.write_all_at(bytes, at as u64),
             false => journal::extend(&self.journal, at, bytes),
         };
-        self.convert_journal_result("written", written)
+        self.map_journal_error("written", written)
     }
 
     fn truncate(&mut self, bytes: usize) -> Result<(), Fault> {
-        self.convert_journal_result("truncated", self.journal.set_len(bytes as u64))
+        self.map_journal_error("truncated", self.journal.set_len(bytes as u64))
     }
 
     fn sync(&mut self) -> Result<(), Fault> {
-        self.convert_journal_result("synced", self.journal.sync_data())
+        self.map_journal_error("synced", self.journal.sync_data())
     }
 
     fn load(&mut self) -> Result<Option<StoredOf<M>>, Fault> {
@@ -132,7 +132,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         {
             self.skips_journal &= committed.is_err();
         }
-        self.convert_lmdb_result(committed)
+        self.map_lmdb_commit_error(committed)
     }
 
     fn begin_checkpoint(&mut self, value: &StoredOf<M>, next: Start) -> bool {
@@ -151,7 +151,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         if let Err(Fault::Full(why)) = &ended {
             tracing::warn!(why, "a background checkpoint of the journal into the database failed for lack of space");
         }
-        self.convert_lmdb_result(ended)
+        self.map_lmdb_commit_error(ended)
     }
 
     fn reopen(&mut self) -> Result<(), Fault> {
@@ -199,7 +199,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn class(&self, before: &Durable<M>, value: &Durable<M>) -> SpaceClass {
-        space_class(before, value, self.granted_credit)
+        classify_commit_by_space_use(before, value, self.granted_credit)
     }
 
     fn journal_max(&self) -> usize {

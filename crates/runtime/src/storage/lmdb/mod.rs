@@ -28,7 +28,7 @@ pub(crate) mod verify;
 use super::directory::{self, Lock};
 use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_for_feature_level};
 use super::space::budget::{SpaceBudget, SpaceShortage};
-use super::space::reserve::{SMALL_COMMIT_BYTES, retry_without_reserve};
+use super::space::reserve::{SMALL_COMMIT_BYTES, free_reserve_and_retry_if_full};
 use super::{OpenError, SpaceClass};
 use crate::StoredOf;
 use crate::machine::Hosted;
@@ -249,7 +249,8 @@ impl<M: Hosted> LmdbStore<M> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
         let loaded = tables.read::<M>(&txn, &mut self.memory.memory_checker_for_loading());
-        let error = if self.memory.has_refused_load() { OpenError::Directory } else { OpenError::Damaged };
+        let error =
+            if self.memory.load_failed_for_lack_of_memory() { OpenError::Directory } else { OpenError::Damaged };
         let loaded = loaded.map_err(|why| error(self.path.clone(), why))?;
         let (committed, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
         let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
@@ -535,7 +536,7 @@ fn verify_and_open_environment<M: Hosted>(
     bytes_max: usize,
 ) -> Result<(Identity, Env<WithoutTls>), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
-    retry_without_reserve(path, || sync_before_use(path))?;
+    free_reserve_and_retry_if_full(path, || sync_before_use(path))?;
     let (mut identity, newest) = verify_and_repair_last_commit(path, cluster, node)?;
     identity.check(path, cluster, node)?;
     identity.check_format::<M>(path)?;
@@ -544,7 +545,7 @@ fn verify_and_open_environment<M: Hosted>(
     check_transaction_number(path, &env, newest)?;
     if identity.format < FORMAT_AT_LEVEL_0 {
         let from = std::mem::replace(&mut identity.format, FORMAT_AT_LEVEL_0);
-        retry_without_reserve(path, || upgrade::<M>(path, &env, &identity, from, newest))?;
+        free_reserve_and_retry_if_full(path, || upgrade::<M>(path, &env, &identity, from, newest))?;
     }
     Ok((identity, env))
 }

@@ -251,7 +251,7 @@ impl SpaceBudget {
         if self.has_reserve {
             return reserve::credit(self.reserved_journal_bytes) as u64;
         }
-        let on_disk = self.free.saturating_sub(reserve::BYTES_FOR_DELETES as u64);
+        let on_disk = self.free.saturating_sub(reserve::RESERVE_BYTES_FOR_DELETES as u64);
         let bytes = on_disk.saturating_add(self.unused.bytes - self.unused.fragmented) / 2;
         // After a write has failed, distrust the reported free space: a thin-provisioned volume may
         // not have it.

@@ -20,7 +20,11 @@ use paxos_model::storage::delta::changes_incoming_snapshot;
 /// If the store has compacted its log, `value` may have log entries that the store has already
 /// dropped, and an older snapshot than the stored one. The store writes neither of these, so they
 /// do not affect the class.
-pub(crate) fn space_class<M: Hosted>(before: &Durable<M>, value: &Durable<M>, owed: Credit) -> SpaceClass {
+pub(crate) fn classify_commit_by_space_use<M: Hosted>(
+    before: &Durable<M>,
+    value: &Durable<M>,
+    owed: Credit,
+) -> SpaceClass {
     let first = before.first();
     let entries = || {
         before.log.diff(&value.log).filter_map(move |change| match change {
@@ -78,9 +82,9 @@ mod tests {
         value.log.extend((0..9u64).map(|slot| (slot, Entry::Noop)));
         let mut compacted = Durable { log: value.log.clone().skip(5), ..value.clone() };
         compacted.snapshot.applied = 5;
-        assert_eq!(space_class(&compacted, &value, Credit::default()), SpaceClass::Marks);
+        assert_eq!(classify_commit_by_space_use(&compacted, &value, Credit::default()), SpaceClass::Marks);
         value.log.insert(9, Entry::Noop);
-        assert_eq!(space_class(&compacted, &value, Credit::default()), SpaceClass::Entries);
+        assert_eq!(classify_commit_by_space_use(&compacted, &value, Credit::default()), SpaceClass::Entries);
     }
 
     #[test]
@@ -96,8 +100,8 @@ mod tests {
         let mut value = before.clone();
         let mut expect = |needs, change: &dyn Fn(&mut Durable<Kv>)| {
             change(&mut value);
-            assert_eq!(space_class(&before, &value, Credit::default()), needs);
-            assert_eq!(space_class(&value, &value, Credit::default()), SpaceClass::Marks);
+            assert_eq!(classify_commit_by_space_use(&before, &value, Credit::default()), needs);
+            assert_eq!(classify_commit_by_space_use(&value, &value, Credit::default()), SpaceClass::Marks);
         };
         expect(SpaceClass::Marks, &|value| value.incarnation += 1);
         // Entries that were reloaded from the disk have other addresses in memory, but are still
@@ -114,7 +118,10 @@ mod tests {
             value.snapshot.applied = 1;
         });
         expect(SpaceClass::Values, &|value| drop(value.log.insert(2, with_value("v"))));
-        assert_eq!(space_class(&before, &value, Credit { from: 1, bytes: 1000 }), SpaceClass::Snapshot);
-        assert_eq!(space_class(&before, &value, Credit { from: 1, bytes: 100 }), SpaceClass::Values);
+        assert_eq!(
+            classify_commit_by_space_use(&before, &value, Credit { from: 1, bytes: 1000 }),
+            SpaceClass::Snapshot
+        );
+        assert_eq!(classify_commit_by_space_use(&before, &value, Credit { from: 1, bytes: 100 }), SpaceClass::Values);
     }
 }

@@ -35,12 +35,12 @@ const RESERVE_PREFILLED_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
 const RESERVE_BYTES_FOR_COMPACTION: usize = 4 << 20;
 /// The bytes of the reserve file that are kept for deletes. Writes that add client data may not use
 /// them.
-pub(crate) const BYTES_FOR_DELETES: usize = RESERVE_PREFILLED_BYTES + RESERVE_BYTES_FOR_COMPACTION;
+pub(crate) const RESERVE_BYTES_FOR_DELETES: usize = RESERVE_PREFILLED_BYTES + RESERVE_BYTES_FOR_COMPACTION;
 /// The reserve file holds space for at least this many bytes of log entries that are in flight from
 /// the leader. That is enough for the largest entry under the default limits.
 pub(crate) const IN_FLIGHT_ENTRY_BYTES_MIN: usize = 2 << 20;
 /// The initial size of the reserve file.
-pub(crate) const BYTES: usize = BYTES_FOR_DELETES + 2 * IN_FLIGHT_ENTRY_BYTES_MIN;
+pub(crate) const BYTES: usize = RESERVE_BYTES_FOR_DELETES + 2 * IN_FLIGHT_ENTRY_BYTES_MIN;
 
 /// Returns how many bytes of in-flight log entries (already proposed by the leader) the reserve
 /// file must have space for. The amount grows with the size of the write-ahead journal,
@@ -64,7 +64,7 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
     }
     let mut options = fs::File::options();
     let mut opened = private_files::open(options.create(true).write(true).truncate(false), &file)?;
-    let result = allocate_and_fill(&mut opened);
+    let result = allocate_and_prefill_file(&mut opened);
     if result.is_err() {
         let _ = if before == 0 { fs::remove_file(&file) } else { opened.set_len(before) };
     }
@@ -76,7 +76,7 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
 /// whether the reserve is now large enough.
 pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
     let wanted =
-        (BYTES_FOR_DELETES + 2 * (journal_bytes.saturating_sub(journal::BYTES) + credit(journal_bytes))) as u64;
+        (RESERVE_BYTES_FOR_DELETES + 2 * (journal_bytes.saturating_sub(journal::BYTES) + credit(journal_bytes))) as u64;
     let file = fs::File::options().write(true).open(path.join(FILE))?;
     let before = file.metadata()?.len();
     if before >= wanted || free_bytes(path) < 4 * wanted {
@@ -88,7 +88,7 @@ pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
     }
 }
 
-fn allocate_and_fill(file: &mut fs::File) -> io::Result<()> {
+fn allocate_and_prefill_file(file: &mut fs::File) -> io::Result<()> {
     let written = match platform::allocate_disk_blocks(file, 0, BYTES as u64) {
         Err(Errno::OPNOTSUPP) => BYTES,
         allocated => allocated.map(|()| RESERVE_PREFILLED_BYTES)?,
@@ -104,7 +104,7 @@ pub(crate) fn delete(path: &Path) -> bool {
 
 /// Runs `work`. If that fails because the disk is full, deletes the reserve file to free space, and
 /// runs `work` once more.
-pub(crate) fn retry_without_reserve<T>(
+pub(crate) fn free_reserve_and_retry_if_full<T>(
     path: &Path,
     mut work: impl FnMut() -> Result<T, OpenError>,
 ) -> Result<T, OpenError> {

@@ -272,9 +272,12 @@ async fn perform_handshake(
         pins.wait_until_identity_saved().await;
     }
     verdict.map_err(|rejection| {
-        let why = refusal.and_then(|refusal| explanation::explain_refusal(refusal, node, book.me.from));
+        let why = refusal.and_then(|refusal| explanation::explain_handshake_refusal(refusal, node, book.me.from));
         let why = why.unwrap_or_else(|| {
-            explanation::explain_rejection(&rejection, pins.refused.node_setup_for_error_advice(book.me.from))
+            explanation::explain_connection_rejection(
+                &rejection,
+                pins.refused.node_setup_for_error_advice(book.me.from),
+            )
         });
         format!("this node was rejected by the peer: {why}")
     })?;
@@ -342,16 +345,22 @@ mod tests {
         let call = DialTarget { node: 1, address: "test", is_probe: false };
         let mut last_address = None;
         for failed in [2, 0] {
-            let mut name = HostName::resolving_to(addresses.to_vec());
+            let mut name = HostName::with_fixed_lookup_result(addresses.to_vec());
             let reached = dial(call, &mut name, last_address, time_limit, &book, &pins).await;
             let reached = reached.unwrap_or_else(|not| panic!("{}", not.why));
             assert_eq!((reached.at, reached.failed.len()), (addresses[2], failed), "{:?}", reached.failed);
             last_address = Some(reached.at);
         }
         answering.await.unwrap();
-        let none =
-            dial(call, &mut HostName::resolving_to(addresses[..2].to_vec()), last_address, time_limit, &book, &pins)
-                .await;
+        let none = dial(
+            call,
+            &mut HostName::with_fixed_lookup_result(addresses[..2].to_vec()),
+            last_address,
+            time_limit,
+            &book,
+            &pins,
+        )
+        .await;
         let Err(DialFailure { why, timed_out: true }) = none else { panic!("nobody answers there") };
         assert!(why.contains(&format!("{}: ", addresses[0])) && why.contains("no answer in time"), "{why}");
     }

@@ -38,7 +38,12 @@ pub(crate) async fn follow_cluster_settings<M: Hosted>(
 ) {
     let mut log = node.common();
     let Ok(stored) = log.wait_for(|log| *log != Common::default()).await.map(|log| log.clone()) else { return };
-    init_dialing(&book, addresses_by_node_number(node, &named_peers).await.unwrap_or_default(), &pins, &stored);
+    decide_initial_dialing_policy(
+        &book,
+        addresses_by_node_number(node, &named_peers).await.unwrap_or_default(),
+        &pins,
+        &stored,
+    );
     let mut has_cluster_id = stored.settings.is_some();
     let mut known = pins.roster.known.subscribe();
     loop {
@@ -82,7 +87,7 @@ async fn addresses_by_node_number<M: Hosted>(node: NodeHandle<M>, named: &[(Stri
 /// Decides at startup whether this node may connect to the peer addresses that are recorded in the
 /// replicated log, and saves the decision. If the addresses have changed, the node may be running
 /// on a copy of another node's data, and must not contact the original cluster.
-fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
+fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
     let own = pins.roster.own_address();
     if pins.lock().saved.addresses.get(&book.me.from).is_some_and(|last| *last != own) {
         pins.apply(|identity, view| identity.handle_address_change(view));
@@ -90,7 +95,7 @@ fn init_dialing(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Comm
     let mut file = named.clone();
     file.extend(book.addresses.clone().into_iter().chain([(book.me.from, own)]));
     let replica = (pins.apply(|_, view| view.history), stored.settings.as_deref());
-    let saved = pins.save_with(|content| {
+    let saved = pins.edit_and_save_files(|content| {
         let saved = (&mut content.addresses, &mut content.abandoned);
         let (mut dialing, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
         pins.roster.wait_for_dial_if_moved(&mut dialing, stored);
@@ -133,7 +138,7 @@ fn end_wait_for_incoming_peer(pins: &Pins) {
 /// Keeps this node's identity record up to date: periodically updates the record from the replica's
 /// state, and saves any changes. Also drives the identity's two timers, [`STARTUP_WAIT_FOR_PEERS`]
 /// and [`OTHER_CLUSTER_SILENCE_BEFORE_RESUME`]. Runs until the task is aborted.
-pub(crate) async fn maintain_identity(pins: Arc<Pins>) {
+pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
     pins.roster.wait_until_log_applied().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended
     // does not count.

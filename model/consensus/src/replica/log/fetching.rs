@@ -76,7 +76,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.fetch_more_entries(src);
             self.restart_candidacy_if_members_changed(candidacy);
             self.lead_if_quorum_promised();
-            if self.decide_chosen() {
+            if self.decide_entries_with_quorum() {
                 self.send_heartbeats();
             }
         }

@@ -33,7 +33,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 proposal.votes.insert(src);
             }
         }
-        if counts && self.decide_chosen() {
+        if counts && self.decide_entries_with_quorum() {
             self.send_heartbeats();
         } else if counts && src == self.id {
             self.share_vote(ballot, slot);
@@ -47,7 +47,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// One exception: a decided entry may change the membership, which makes this replica begin a
     /// new ballot. The result is then false, because the replica sends heartbeats when it starts to
     /// lead in that ballot.
-    pub(crate) fn decide_chosen(&mut self) -> bool {
+    pub(crate) fn decide_entries_with_quorum(&mut self) -> bool {
         let ballot = self.state.durable.promised;
         let mut has_decided = false;
         while let Role::Leading(leader) = &self.state.role {

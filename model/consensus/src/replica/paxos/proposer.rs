@@ -121,7 +121,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             proposer.add_promise(src, first, votes);
         }
         if self.awaits_initial_members() {
-            self.arm_resend();
+            self.arm_resend_timer();
             return;
         }
         self.lead_if_quorum_promised();

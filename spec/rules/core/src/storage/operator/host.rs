@@ -73,7 +73,7 @@ pub(super) struct Host {
 
 impl Host {
     pub(super) fn facts(&self, command: Command, request: Request, fault: Fault) -> HostState {
-        let survivor = self.store.filter(|_| request.reads_store(self.has_marker)).map(|disk| Survivor {
+        let survivor = self.store.filter(|_| request.needs_to_read_store(self.has_marker)).map(|disk| Survivor {
             source: disk.source(),
             ancestors: (0..8).filter(|id| disk.ancestors >> id & 1 == 1).collect(),
             has_data: disk.data != 0,
