@@ -362,13 +362,13 @@ impl LevelGate {
     /// replaced.
     pub(crate) async fn has_issued_session(&self, context: &Context<'_>, session: &SessionName) -> Result<bool, Error> {
         let caller = context.caller.to_store_caller();
-        if session.may_be_issued_by(self.cluster_id(), &self.auth.local_users().unwrap_or_default(), &caller) {
+        if session.may_be_issued_by_cluster(self.cluster_id(), &self.auth.local_users().unwrap_or_default(), &caller) {
             return Ok(true);
         }
         // This node may lag behind the node that opened the session, so catch up with the log and
         // check again.
         let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
-        Ok(session.may_be_issued_by(
+        Ok(session.may_be_issued_by_cluster(
             cluster_id_in_state(&state),
             &self.auth.user_table_from_record(&state.machine.permissions()),
             &caller,

@@ -52,7 +52,7 @@ mod watch;
 pub use admin::root_password::hash_password_in_file as hash_of_password_file;
 pub(crate) use admin::{
     ClusterSettings, ListedMember, LoginOutcome, MemberChangeReport, MemberLabels, MemberState,
-    MembershipChangeOptions, NewMember, PreparedMembershipChange, TokenAction, UpdatedUser,
+    MembershipChangeOptions, NewMember, PreparedMembershipChange, TokenAction, UserUpdateResult,
 };
 pub use admin::{first_token, join_command};
 pub use assembly::Service;
@@ -61,7 +61,7 @@ pub use backup::backup_from_data_directory as backup_of_directory;
 #[doc(hidden)]
 pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
-pub(crate) use backup::{BackupFormat, BackupSource, RestoredBatch, permissions_to_restore, revision_jump};
+pub(crate) use backup::{BackupFormat, BackupSource, RestoreBatchResult, permissions_to_restore, revision_jump};
 pub(crate) use lifecycle::LifecyclePhase;
 pub(crate) use monitor::{EtcdMetrics, NodeStatus};
 pub use monitor::{checked_build, diagnosis};

@@ -40,7 +40,7 @@ pub struct Scopes {
 /// Counts the scopes (bounded models) that are listed in `record`, the JSON file that the model
 /// check writes. Returns `None` if the file cannot be read, or lacks one of the lists.
 pub fn scopes(record: &Path) -> Option<Scopes> {
-    let record = read_record(record);
+    let record = read_model_check_record(record);
     let count = |list: &str| record[list].as_array().map(Vec::len);
     let default = count("scopes")?;
     Some(Scopes { checked: default + count("larger")?, total: default + count("all_larger")? })
@@ -49,12 +49,12 @@ pub fn scopes(record: &Path) -> Option<Scopes> {
 /// Returns the model's dependencies as listed in the file `record`, each as `NAME VERSION`.
 #[doc(hidden)]
 pub fn dependencies(record: &Path) -> Vec<String> {
-    serde_json::from_value(read_record(record)["dependencies"].clone()).unwrap_or_default()
+    serde_json::from_value(read_model_check_record(record)["dependencies"].clone()).unwrap_or_default()
 }
 
 /// Reads the JSON record of the last model check. Returns `null` if the file cannot be read, so
 /// that the protocol counts as unchecked.
-fn read_record(record: &Path) -> serde_json::Value {
+fn read_model_check_record(record: &Path) -> serde_json::Value {
     serde_json::from_str(&fs::read_to_string(record).unwrap_or_default()).unwrap_or_default()
 }
 
@@ -80,7 +80,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
         }
     };
     let scopes = scopes(record);
-    let record = read_record(record);
+    let record = read_model_check_record(record);
     let coverage = scopes.map(|Scopes { checked, total }| {
         let methods = record["seeded"].as_u64().zip(record["cases"].as_u64()).map(|(seeded, cases)| {
             let exhausted = (checked as u64).saturating_sub(seeded).saturating_sub(cases);
@@ -96,8 +96,8 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
             (Ok(used), Some(recorded)) => {
                 format!(
                     "; the compiler differs from the record's: {}, not {}",
-                    version_and_host(&used),
-                    version_and_host(recorded)
+                    compiler_version_and_host(&used),
+                    compiler_version_and_host(recorded)
                 )
             }
             _ => "; whether the compiler differs from the one used for that check is unknown".into(),
@@ -117,7 +117,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
 }
 
 /// Extracts the version and the host from the output of [`compiler`].
-fn version_and_host(compiler: &str) -> String {
+fn compiler_version_and_host(compiler: &str) -> String {
     let host = compiler.split("; ").find_map(|part| part.strip_prefix("host: "));
     format!("{} on {}", compiler.split("; ").next().unwrap_or_default(), host.unwrap_or("an unknown host"))
 }

@@ -22,7 +22,7 @@ use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::disk::DiskStore;
-use paxos_runtime::storage::{OpenError, STORE_FILE, Store, can_create_store, is_in_use, refuse_network};
+use paxos_runtime::storage::{OpenError, STORE_FILE, Store, has_no_earlier_store_files, is_in_use, refuse_network};
 use paxos_runtime::tls;
 use paxos_runtime::transport::pins::{Pins, joined_existing_cluster, last_configured_peer_address};
 use paxos_runtime::transport::predecessors::PredecessorFile;
@@ -138,7 +138,7 @@ impl<M: Hosted> Node<M> {
             .for_each(|settings| Arc::make_mut(settings).prepare_new_cluster(ticket.cluster_id, &[]));
 
         let options = config.joining_options::<M>(&ticket, directory).map_err(StartError::Config)?;
-        if !can_create_store(directory) {
+        if !has_no_earlier_store_files(directory) {
             let remedy = "If a node has already run in this directory, call `Node::open`. Otherwise move the \
                           directory aside, or pass an unused directory";
             return Err(StartError::Storage(format!(

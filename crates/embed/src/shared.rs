@@ -106,7 +106,7 @@ impl<M: Hosted> SharedMachine<M> {
         if M::IS_BUILT_IN { estimate } else { estimate.max(encoded_bytes(value)) }
     }
 
-    fn cached_sizes(SizedCommand { command, sizes }: &SizedCommand<M::Command>) -> CommandSizes {
+    fn cached_command_sizes(SizedCommand { command, sizes }: &SizedCommand<M::Command>) -> CommandSizes {
         *sizes.0.get_or_init(|| {
             let size = Self::max_of_estimate_and_encoded_size(M::size(command), command);
             CommandSizes { on_wire: size, in_memory: size.max(M::memory(command)) }
@@ -212,7 +212,7 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         fn raise_level(&mut self, level: u32) = Arc::make_mut(&mut self.0).raise_level(level);
         fn set_cluster_id(&mut self, cluster_id: u64) = Arc::make_mut(&mut self.0).set_cluster_id(cluster_id);
         fn items(&self, after: Option<&M::Place>) -> impl Iterator<Item = (M::Place, M::Item)> = self.0.items(after);
-        fn size(sized: &Self::Command) -> usize = Self::cached_sizes(sized).on_wire;
+        fn size(sized: &Self::Command) -> usize = Self::cached_command_sizes(sized).on_wire;
         fn reply_size(reply: &M::Reply) -> usize = Self::max_of_estimate_and_encoded_size(M::reply_size(reply), reply);
         fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::max_of_estimate_and_encoded_size(M::item_size(at, item), &(at, item));
         fn highest_level() -> u32 = M::highest_level();
@@ -248,7 +248,7 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
         fn is_urgent(sized: &Self::Command) -> bool = M::is_urgent(&sized.command);
         fn is_allowed(sized: &Self::Command) -> bool = M::is_allowed(&sized.command);
         fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
-        fn memory(sized: &Self::Command) -> usize = Self::cached_sizes(sized).in_memory;
+        fn memory(sized: &Self::Command) -> usize = Self::cached_command_sizes(sized).in_memory;
         fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::state_if_built_in_store(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
             Self::state_if_built_in_store(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ffi::OsString, fs, io, path::Path};
 
 /// Whether a file or directory in the root of the workspace is part of the sources.
-fn is_source(name: &str) -> bool {
+fn is_workspace_source_entry(name: &str) -> bool {
     !matches!(name, "target" | "data") && (!name.starts_with('.') || name == ".cargo")
 }
 
@@ -11,7 +11,7 @@ fn entry_names(directory: &Path, is_root: bool) -> io::Result<BTreeSet<OsString>
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(directory)? {
         let name = entry?.file_name();
-        if !is_root || is_source(&name.to_string_lossy()) {
+        if !is_root || is_workspace_source_entry(&name.to_string_lossy()) {
             names.insert(name);
         }
     }

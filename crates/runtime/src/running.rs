@@ -24,9 +24,9 @@ use crate::storage::{Store, refuse_network};
 use crate::telemetry::trace::Trace;
 use crate::tls::{self, Tls};
 use crate::transport::thread::PeerThread;
-use crate::transport::{self, AddressBook, Network, OwnNode, Roster, tcp, udp};
+use crate::transport::{self, AddressBook, Network, OwnNodeProperties, Roster, tcp, udp};
 use crate::wire::codec::{Hello, PROTOCOL};
-use crate::wire::versions::digest_kind;
+use crate::wire::versions::state_digest_kind;
 use paxos_model::identity::Opened;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::registration::{Promotion, Registration};
@@ -196,7 +196,7 @@ impl<M: Hosted> Running<M> {
         // empty placeholder store. Give it no peer addresses, so that no peer ever sees that store.
         let stays_out = config.stays_out;
         let addresses = member_addresses.chain(config.details(index).peers).filter(|_| !stays_out).collect();
-        pins.roster = Roster::new(OwnNode {
+        pins.roster = Roster::new(OwnNodeProperties {
             joins: file.is_empty(),
             follows_log: true,
             number,
@@ -207,7 +207,7 @@ impl<M: Hosted> Running<M> {
             leaves_address_to_operator: serving.is_like_etcd,
         });
         pins.versions.update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
-        pins.versions.update_capabilities(number, |it| it.digests = digest_kind::<M>());
+        pins.versions.update_capabilities(number, |it| it.digests = state_digest_kind::<M>());
         pins.versions.set_supported_feature_level(M::highest_level(), M::draft());
         // Load the store before `record_node_start` records this start of the node. A start on a damaged
         // store must not be recorded, because peers verify a store by comparing its recorded starts

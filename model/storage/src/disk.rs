@@ -200,7 +200,7 @@ pub trait Disk<S: StateMachine> {
 
     /// Returns how much disk space would be left if the journal held the given number of records,
     /// with the given total size in bytes.
-    fn space(&self, records_and_bytes: (u64, usize)) -> Space;
+    fn space(&self, journal_records_and_bytes: (u64, usize)) -> Space;
     /// Returns the [`SpaceClass`] of a commit that changes the stored state from `before` to
     /// `value`.
     fn class(&self, before: &Durable<S>, value: &Durable<S>) -> SpaceClass;

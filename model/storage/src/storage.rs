@@ -163,20 +163,25 @@ impl<S: StateMachine> Storage<S> {
     /// Whether the store is nearly full, and committing the same state again would free space.
     pub fn can_free_space(&self, disk: &dyn Disk<S>) -> bool {
         let has_decided_entries = self.committed.as_ref().is_some_and(|stored| stored.first() < stored.decided);
-        self.compaction.is_some() && has_decided_entries && disk.space(self.records_and_bytes()) == Space::NearlyFull
+        self.compaction.is_some()
+            && has_decided_entries
+            && disk.space(self.journal_records_and_bytes()) == Space::NearlyFull
     }
 
     /// Returns the [`SpaceClass`] of a commit of `value`, by which a nearly full disk accepts or
     /// refuses the commit. Also returns the smallest state that this commit can store. That state
     /// has all decided entries moved from the log into the snapshot. The commit falls back to it
     /// when space runs out.
-    pub fn smallest_commit(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
+    pub fn space_class_and_smallest_state(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> (SpaceClass, Stored<S>) {
         let next = self.durable_state_to_write(disk, value);
-        (disk.class(&self.committed.clone().unwrap_or_default(), &next), self.fully_compacted(&next).unwrap_or(next))
+        (
+            disk.class(&self.committed.clone().unwrap_or_default(), &next),
+            self.fully_compacted_state(&next).unwrap_or(next),
+        )
     }
 
     /// Returns the number and the size of the journal's records that are not yet in the database.
-    pub fn records_and_bytes(&self) -> (u64, usize) {
+    pub fn journal_records_and_bytes(&self) -> (u64, usize) {
         self.journal.record_count_and_bytes()
     }
 
@@ -274,7 +279,7 @@ impl<S: StateMachine> Storage<S> {
         let advanced = self
             .compaction
             .as_ref()
-            .and_then(|compaction| compaction.with_advanced_snapshot(&next, self.snapshot_pace(disk)));
+            .and_then(|compaction| compaction.with_advanced_snapshot(&next, self.snapshot_write_mode(disk)));
         let mut written = self.write_to_database(disk, class, advanced.as_ref().unwrap_or(&next));
         if is_out_of_space(&written) && self.compact(disk)? {
             next = self.durable_state_to_write(disk, value);
@@ -284,7 +289,7 @@ impl<S: StateMachine> Storage<S> {
         // state may be smaller, because the entries may delete more data than they add.
         if is_out_of_space(&written)
             && class > SpaceClass::Entries
-            && let Some(compacted) = self.fully_compacted(&next)
+            && let Some(compacted) = self.fully_compacted_state(&next)
         {
             written = self.write_to_database(disk, class, &compacted);
         }
@@ -294,7 +299,7 @@ impl<S: StateMachine> Storage<S> {
         // recovery would then ignore the record.
         if is_out_of_space(&written)
             && class <= SpaceClass::Entries
-            && let Some(record) = self.journal_record_for(disk, &next)
+            && let Some(record) = self.encode_journal_record(disk, &next)
             && self.append(disk, &record)?
         {
             self.committed = Some(next);
@@ -306,7 +311,7 @@ impl<S: StateMachine> Storage<S> {
     /// Commits `value` to the journal. Returns false if the journal cannot take this commit; the
     /// caller must then write `value` to the database.
     fn write_to_journal(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<bool, Fault> {
-        let Some(record) = self.journal_record_for(disk, value) else { return Ok(false) };
+        let Some(record) = self.encode_journal_record(disk, value) else { return Ok(false) };
         if self.is_journal_half_full(self.journal.bytes_on_disk(&record.bytes)) && self.try_grow_journal(disk)? {
             return Ok(false);
         }
@@ -316,7 +321,7 @@ impl<S: StateMachine> Storage<S> {
 
     /// Encodes the change from the committed state to `value`. Returns `None` if no journal record
     /// can express it.
-    fn journal_record_for(&self, disk: &mut dyn Disk<S>, value: &Durable<S>) -> Option<JournalRecord> {
+    fn encode_journal_record(&self, disk: &mut dyn Disk<S>, value: &Durable<S>) -> Option<JournalRecord> {
         let committed = self.committed.as_ref()?;
         let may_lag = self.compaction.is_some() && disk.format() >= Format::Ring;
         let delta = if may_lag && (self.can_checkpoint(disk) || !changes_snapshots(committed, value)) {
@@ -331,10 +336,10 @@ impl<S: StateMachine> Storage<S> {
     /// are later copied to the database, so `record` is refused if the database might lack the
     /// space for them.
     fn append_if_database_has_space(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
-        let (records, bytes) = self.records_and_bytes();
+        let (records, bytes) = self.journal_records_and_bytes();
         let bytes = bytes + self.journal.bytes_on_disk(&record.bytes);
         let database_has_space = disk.space((records + 1, bytes)) != Space::NearlyFull
-            && (bytes <= self.limits.linear || self.may_fill_journal(disk, self.journal.capacity()));
+            && (bytes <= self.limits.linear || self.try_reserve_for_full_journal(disk, self.journal.capacity()));
         Ok(database_has_space && self.append(disk, record)?)
     }
 
@@ -362,7 +367,7 @@ impl<S: StateMachine> Storage<S> {
     fn try_grow_journal(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         let bytes = (self.limits.growth * self.journal.capacity()).min(self.limits.ring_max).min(disk.journal_max());
         let sectors = bytes / self.limits.sector;
-        if sectors <= self.next_sectors || !self.may_fill_journal(disk, bytes) {
+        if sectors <= self.next_sectors || !self.try_reserve_for_full_journal(disk, bytes) {
             return Ok(false);
         }
         disk.note(Event::LongCommit);
@@ -380,12 +385,12 @@ impl<S: StateMachine> Storage<S> {
 
     /// Whether a journal whose size is `bytes` may be filled completely. That requires checkpoints,
     /// and enough database space for all its records. This function reserves that space.
-    fn may_fill_journal(&self, disk: &mut dyn Disk<S>, bytes: usize) -> bool {
+    fn try_reserve_for_full_journal(&self, disk: &mut dyn Disk<S>, bytes: usize) -> bool {
         self.can_checkpoint(disk) && disk.reserve(bytes)
     }
 
     fn can_checkpoint(&self, disk: &dyn Disk<S>) -> bool {
-        disk.format() >= Format::Ring && disk.space(self.records_and_bytes()) == Space::Ample
+        disk.format() >= Format::Ring && disk.space(self.journal_records_and_bytes()) == Space::Ample
     }
 
     fn is_journal_half_full(&self, extra_bytes: usize) -> bool {
@@ -421,23 +426,25 @@ impl<S: StateMachine> Storage<S> {
     /// Returns the state to write to the disk when the replica saves `value`. With log compaction
     /// enabled, that state may have a different snapshot and a shorter log than `value`.
     fn durable_state_to_write(&mut self, disk: &dyn Disk<S>, value: &Stored<S>) -> Stored<S> {
-        let snapshot_pace = self.snapshot_pace(disk);
+        let snapshot_write_mode = self.snapshot_write_mode(disk);
         match (&mut self.compaction, &self.committed) {
-            (Some(compaction), Some(stored)) => compaction.durable_state_to_write(disk, stored, value, snapshot_pace),
+            (Some(compaction), Some(stored)) => {
+                compaction.durable_state_to_write(disk, stored, value, snapshot_write_mode)
+            }
             _ => value.clone(),
         }
     }
 
     /// Returns `value` with all its decided entries moved into the snapshot, or `None` if it has
     /// none or compaction is not possible.
-    fn fully_compacted(&self, value: &Stored<S>) -> Option<Stored<S>> {
+    fn fully_compacted_state(&self, value: &Stored<S>) -> Option<Stored<S>> {
         self.compaction.as_ref()?.compacted(value, u64::MAX)
     }
 
-    fn snapshot_pace(&self, disk: &dyn Disk<S>) -> SnapshotWriteMode {
+    fn snapshot_write_mode(&self, disk: &dyn Disk<S>) -> SnapshotWriteMode {
         match disk.tight_step() {
             Some(bytes) => SnapshotWriteMode::Compacting(bytes),
-            None if disk.space(self.records_and_bytes()) == Space::NearlyFull || self.can_checkpoint(disk) => {
+            None if disk.space(self.journal_records_and_bytes()) == Space::NearlyFull || self.can_checkpoint(disk) => {
                 SnapshotWriteMode::AtOnce
             }
             None => SnapshotWriteMode::InParts,

@@ -49,15 +49,16 @@ impl Mvcc {
         Ok(())
     }
 
-    pub(super) fn check_alarm(&self, kind: AlarmKind) -> Result<(), Error> {
+    pub(super) fn fail_if_alarm_is_active(&self, kind: AlarmKind) -> Result<(), Error> {
         if self.alarms.iter().any(|alarm| alarm.kind == kind) { Err(Error::Alarm(kind)) } else { Ok(()) }
     }
 
-    pub(super) fn check_alarms_for(&self, request: &Request) -> Result<(), Error> {
+    pub(super) fn fail_if_alarm_blocks_request(&self, request: &Request) -> Result<(), Error> {
         use Request::{Compact, Grant, Restore, Revoke, Txn, Write};
         if matches!(request, Write(_) | Txn(_) | Compact(_) | Grant { .. } | Revoke(_) | Restore(_)) {
-            self.check_alarm(AlarmKind::Corrupt)?;
+            self.fail_if_alarm_is_active(AlarmKind::Corrupt)?;
         }
-        self.check_alarm(AlarmKind::NoSpace).or_else(|error| if request.adds_data() { Err(error) } else { Ok(()) })
+        self.fail_if_alarm_is_active(AlarmKind::NoSpace)
+            .or_else(|error| if request.adds_data() { Err(error) } else { Ok(()) })
     }
 }

@@ -371,7 +371,8 @@ impl Mvcc {
         let allowed = self.check_level().and_then(|()| self.check_all_permissions(caller, &required));
         let allowed = allowed.and_then(|()| self.check_no_unfinished_restore());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
-        let allowed = allowed.and_then(|()| if reads_keys { self.check_alarm(AlarmKind::Corrupt) } else { Ok(()) });
+        let allowed =
+            allowed.and_then(|()| if reads_keys { self.fail_if_alarm_is_active(AlarmKind::Corrupt) } else { Ok(()) });
         let valid = allowed.and_then(|()| read.validate_within(self.hard_request_limits()));
         self.make_reply(valid.and_then(|()| match read {
             Read::Get(key) => Ok(Response::Record(self.get(key))),
@@ -422,7 +423,7 @@ impl Mvcc {
 
     /// Applies a request that has been validated and authorized.
     fn execute_request(&mut self, caller: &Caller, request: &Request) -> Result<Response, Error> {
-        self.check_alarms_for(request)?;
+        self.fail_if_alarm_blocks_request(request)?;
         let borrowed = self.check_lease_ownership(caller, request)?;
         let result = match request {
             Request::Write(write) => self.write(caller, write),

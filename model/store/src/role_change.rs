@@ -75,12 +75,12 @@ impl fmt::Display for RoleError {
     }
 }
 
-fn refuse_if(condition: bool, error: RoleError) -> Result<(), Error> {
+fn fail_with_role_error_if(condition: bool, error: RoleError) -> Result<(), Error> {
     if condition { Err(Error::Roles(error)) } else { Ok(()) }
 }
 
-fn check_name(name: &str, empty: RoleError) -> Result<(), Error> {
-    refuse_if(name.is_empty(), empty)?;
+fn check_user_or_role_name(name: &str, empty: RoleError) -> Result<(), Error> {
+    fail_with_role_error_if(name.is_empty(), empty)?;
     if name.len() > ROLE_NAME_BYTES_MAX || name.contains(char::is_control) { Err(Error::InvalidUser) } else { Ok(()) }
 }
 
@@ -107,7 +107,7 @@ impl Users {
 
     /// Returns the entry that holds the roles and the password of the user `name`, and creates the
     /// entry if the user has none. Fails if there is no such user.
-    fn role_holder_mut(&mut self, name: &Arc<str>) -> Result<&mut UserRolesAndPassword, Error> {
+    fn get_or_create_user_role_entry(&mut self, name: &Arc<str>) -> Result<&mut UserRolesAndPassword, Error> {
         self.find_user_by_name(name).ok_or(Error::NoSuchUser)?;
         let holders = &mut Arc::make_mut(&mut self.roles).holders;
         let at = holders.binary_search_by(|holder| holder.name.cmp(name)).unwrap_or_else(|at| {
@@ -119,7 +119,7 @@ impl Users {
 
     fn set_password(&mut self, name: &Arc<str>, password: Option<&PasswordHash>) -> Result<(), Error> {
         let serial = self.allocate_serial_number();
-        let holder = self.role_holder_mut(name)?;
+        let holder = self.get_or_create_user_role_entry(name)?;
         holder.password = password.filter(|_| !holder.has_no_password).cloned();
         holder.serial = serial;
         Ok(())
@@ -127,10 +127,10 @@ impl Users {
 
     fn add_user_with_role_entry(&mut self, account: Account, has_no_password: bool) -> Result<(), Error> {
         let name = account.name.clone();
-        check_name(&name, RoleError::EmptyUser)?;
-        refuse_if(self.find_user_by_name(&name).is_some(), RoleError::UserExists)?;
+        check_user_or_role_name(&name, RoleError::EmptyUser)?;
+        fail_with_role_error_if(self.find_user_by_name(&name).is_some(), RoleError::UserExists)?;
         self.insert(account)?;
-        self.role_holder_mut(&name).map(|holder| holder.has_no_password = has_no_password)
+        self.get_or_create_user_role_entry(&name).map(|holder| holder.has_no_password = has_no_password)
     }
 
     pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<(), Error> {
@@ -142,33 +142,33 @@ impl Users {
                 self.set_password(name, password.as_ref())?;
             }
             RoleChange::RemoveUser(name) => {
-                refuse_if(is_protected_root(name), RoleError::Invalid)?;
+                fail_with_role_error_if(is_protected_root(name), RoleError::Invalid)?;
                 self.remove(name)?;
             }
             RoleChange::SetPassword(name, password) => self.set_password(name, password.as_ref())?,
             RoleChange::GiveRole(user, role) => {
                 let exists = **role == *ROOT || self.roles.role(role).is_some();
-                let roles = &mut self.role_holder_mut(user)?.roles;
-                refuse_if(!exists, RoleError::NoSuchRole)?;
+                let roles = &mut self.get_or_create_user_role_entry(user)?.roles;
+                fail_with_role_error_if(!exists, RoleError::NoSuchRole)?;
                 if let Err(at) = roles.binary_search(role) {
                     roles.insert(at, role.clone());
                 }
             }
             RoleChange::TakeRole(user, role) => {
-                refuse_if(is_protected_root(user) && user == role, RoleError::Invalid)?;
-                let holder = self.role_holder_mut(user)?;
-                refuse_if(!holder.has_role(role), RoleError::RoleNotGranted)?;
+                fail_with_role_error_if(is_protected_root(user) && user == role, RoleError::Invalid)?;
+                let holder = self.get_or_create_user_role_entry(user)?;
+                fail_with_role_error_if(!holder.has_role(role), RoleError::RoleNotGranted)?;
                 holder.roles.retain(|own| own != role);
             }
             RoleChange::AddRole(name) => {
-                check_name(name, RoleError::EmptyRole)?;
+                check_user_or_role_name(name, RoleError::EmptyRole)?;
                 let roles = &mut Arc::make_mut(&mut self.roles).roles;
                 let at = roles.binary_search_by(|role| role.name.cmp(name)).err();
                 let at = at.ok_or(Error::Roles(RoleError::RoleExists))?;
                 roles.insert(at, Role { name: name.clone(), grants: Vec::new() });
             }
             RoleChange::RemoveRole(name) => {
-                refuse_if(is_protected_root(name), RoleError::Invalid)?;
+                fail_with_role_error_if(is_protected_root(name), RoleError::Invalid)?;
                 self.role_mut(name)?;
                 let Roles { roles, holders } = Arc::make_mut(&mut self.roles);
                 roles.retain(|role| role.name != *name);
@@ -176,7 +176,7 @@ impl Users {
             }
             RoleChange::Grant(name, grant) => {
                 let key = &grant.keys.key;
-                refuse_if(
+                fail_with_role_error_if(
                     key.is_empty() || key.len() > KEY_BYTES_MAX || !grant.keys.contains(key),
                     RoleError::Invalid,
                 )?;
@@ -188,13 +188,16 @@ impl Users {
             }
             RoleChange::Revoke(name, keys) => {
                 let grants = &mut self.role_mut(name)?.grants;
-                refuse_if(grants.iter().all(|own| own.keys != *keys), RoleError::PermissionNotGranted)?;
+                fail_with_role_error_if(grants.iter().all(|own| own.keys != *keys), RoleError::PermissionNotGranted)?;
                 grants.retain(|own| own.keys != *keys);
             }
             RoleChange::Enforce(enforced) => {
                 if *enforced && !self.are_enforced() {
-                    refuse_if(self.find_user_by_name(ROOT).is_none(), RoleError::NoRootUser)?;
-                    refuse_if(!self.roles.holder(ROOT).is_some_and(|root| root.has_role(ROOT)), RoleError::NoRootRole)?;
+                    fail_with_role_error_if(self.find_user_by_name(ROOT).is_none(), RoleError::NoRootUser)?;
+                    fail_with_role_error_if(
+                        !self.roles.holder(ROOT).is_some_and(|root| root.has_role(ROOT)),
+                        RoleError::NoRootRole,
+                    )?;
                 }
                 // Turning enforcement off gives each password a new serial number, which
                 // invalidates all login tokens.

@@ -106,7 +106,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<S> {
             }
         }
         let count = this.output.len().min(buffer.remaining());
-        buffer.put_slice(&take_front(&mut this.output, count));
+        buffer.put_slice(&take_first_bytes(&mut this.output, count));
         Poll::Ready(Ok(()))
     }
 }
@@ -139,7 +139,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AuthorityRewriter<S> {
 
 /// Removes and returns the first `count` bytes. If that is all of them, the allocation is taken
 /// too, so that an idle connection keeps no buffer.
-fn take_front(bytes: &mut BytesMut, count: usize) -> BytesMut {
+fn take_first_bytes(bytes: &mut BytesMut, count: usize) -> BytesMut {
     if count == bytes.len() { std::mem::take(bytes) } else { bytes.split_to(count) }
 }
 
@@ -172,12 +172,12 @@ impl HeaderTranscoder {
     fn next_output(&mut self) -> Result<BytesMut, NoOutputReason> {
         let passed = bytes_before_header_block(&self.input, &mut self.forward_bytes);
         if passed > 0 {
-            return Ok(take_front(&mut self.input, passed));
+            return Ok(take_first_bytes(&mut self.input, passed));
         }
         let block = HeaderBlock::parse(&self.input)?;
         let fields =
             self.transcode(&block.fields).filter(|_| self.has_replaced_authority).ok_or(NoOutputReason::PassThrough)?;
-        take_front(&mut self.input, block.wire_bytes);
+        take_first_bytes(&mut self.input, block.wire_bytes);
         Ok(block.encode_frames(&fields))
     }
 

@@ -38,7 +38,7 @@ fn consistency(is_serializable: bool) -> Consistency {
 
 /// Converts the protobuf enum value `number` to the element of `variants` at that index. Fails with
 /// the message `error_text` if the index is out of range.
-fn enum_variant<T: Clone>(variants: &[T], number: i32, error_text: &'static str) -> Result<T, Status> {
+fn decode_protobuf_enum<T: Clone>(variants: &[T], number: i32, error_text: &'static str) -> Result<T, Status> {
     usize::try_from(number)
         .ok()
         .and_then(|at| variants.get(at))
@@ -46,19 +46,19 @@ fn enum_variant<T: Clone>(variants: &[T], number: i32, error_text: &'static str)
         .ok_or(Code::InvalidArgument.with_text(error_text))
 }
 
-pub(super) fn to_range(request: &RangeRequest) -> Result<Range, Status> {
+pub(super) fn to_store_range(request: &RangeRequest) -> Result<Range, Status> {
     use SortTarget::{Create, Key, Mod, Value, Version};
     let error_text = "etcdserver: invalid sort option";
     Ok(Range {
         keys: key_range(&request.key, &request.range_end),
         limit: request.limit,
         revision: request.revision,
-        sort_order: enum_variant(
+        sort_order: decode_protobuf_enum(
             &[SortOrder::None, SortOrder::Ascend, SortOrder::Descend],
             request.sort_order,
             error_text,
         )?,
-        sort_target: enum_variant(&[Key, Version, Create, Mod, Value], request.sort_target, error_text)?,
+        sort_target: decode_protobuf_enum(&[Key, Version, Create, Mod, Value], request.sort_target, error_text)?,
         keys_only: request.keys_only,
         count_only: request.count_only,
         min_mod_revision: request.min_mod_revision,
@@ -68,17 +68,17 @@ pub(super) fn to_range(request: &RangeRequest) -> Result<Range, Status> {
     })
 }
 
-fn to_put(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }: PutRequest) -> Operation {
+fn to_put_operation(PutRequest { key, value, lease, prev_kv, ignore_value, ignore_lease }: PutRequest) -> Operation {
     let key = key[..].into();
     let value = value[..].into();
     Operation::Put(Put { key, value, lease, previous: prev_kv, ignore_value, ignore_lease })
 }
 
-fn to_delete(request: &DeleteRangeRequest) -> Operation {
+fn to_delete_operation(request: &DeleteRangeRequest) -> Operation {
     Operation::Delete(Delete { keys: key_range(&request.key, &request.range_end), previous: request.prev_kv })
 }
 
-fn to_compare(compare: &Compare) -> Result<mvcc::Compare, Status> {
+fn to_store_compare(compare: &Compare) -> Result<mvcc::Compare, Status> {
     let relations = [Relation::Equal, Relation::Greater, Relation::Less, Relation::NotEqual];
     let targets = [
         Target::Version(compare.version),
@@ -89,12 +89,12 @@ fn to_compare(compare: &Compare) -> Result<mvcc::Compare, Status> {
     ];
     Ok(mvcc::Compare {
         keys: key_range(&compare.key, &compare.range_end),
-        relation: enum_variant(
+        relation: decode_protobuf_enum(
             &relations,
             compare.result,
             "a comparison in the transaction has an unknown value in its `result` field",
         )?,
-        target: enum_variant(
+        target: decode_protobuf_enum(
             &targets,
             compare.target,
             "a comparison in the transaction has an unknown value in its `target` field",
@@ -109,17 +109,17 @@ fn to_compare(compare: &Compare) -> Result<mvcc::Compare, Status> {
 /// etcd rejects an empty operation, but only if validation finds no other error before it. To
 /// report the same error as etcd, the placeholder is a put whose key is too long. That error has no
 /// equivalent in etcd, so the caller takes it to mean that the empty operation came first.
-fn to_txn(request: TxnRequest, empty_placeholder: &mut Option<Operation>) -> Result<Txn, Status> {
+fn to_store_txn(request: TxnRequest, empty_placeholder: &mut Option<Operation>) -> Result<Txn, Status> {
     let too_long = || Operation::Put(Put { key: vec![0; KEY_BYTES_MAX + 1].into(), ..Put::default() });
     let mut operation = |operation| match operation {
-        RequestOp { request_txn: Some(txn), .. } => Ok(Operation::Txn(to_txn(*txn, empty_placeholder)?.into())),
-        RequestOp { request_delete_range: Some(delete), .. } => Ok(to_delete(&delete)),
-        RequestOp { request_put: Some(put), .. } => Ok(to_put(*put)),
-        RequestOp { request_range: Some(range), .. } => Ok(Operation::Range(to_range(&range)?.into())),
+        RequestOp { request_txn: Some(txn), .. } => Ok(Operation::Txn(to_store_txn(*txn, empty_placeholder)?.into())),
+        RequestOp { request_delete_range: Some(delete), .. } => Ok(to_delete_operation(&delete)),
+        RequestOp { request_put: Some(put), .. } => Ok(to_put_operation(*put)),
+        RequestOp { request_range: Some(range), .. } => Ok(Operation::Range(to_store_range(&range)?.into())),
         _ => Ok(empty_placeholder.get_or_insert_with(too_long).clone()),
     };
     Ok(Txn {
-        compares: request.compare.iter().map(to_compare).collect::<Result<_, _>>()?,
+        compares: request.compare.iter().map(to_store_compare).collect::<Result<_, _>>()?,
         success: request.success.into_iter().map(&mut operation).collect::<Result<_, Status>>()?,
         failure: request.failure.into_iter().map(&mut operation).collect::<Result<_, Status>>()?,
     })
@@ -141,8 +141,11 @@ pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<KvRespon
     if *request.key != *b"health" || !request.range_end.is_empty() {
         call.check_connection_limit()?;
     }
-    let found =
-        call.service().store.range(&call.context(), to_range(&request)?, consistency(request.serializable)).await?;
+    let found = call
+        .service()
+        .store
+        .range(&call.context(), to_store_range(&request)?, consistency(request.serializable))
+        .await?;
     Ok(to_kv_response(call, found, OperationResponse::Range))
 }
 
@@ -155,7 +158,7 @@ async fn execute_single_write(call: &Call, operation: Operation) -> Result<KvRes
 
 pub(super) async fn put(call: &Call, request: PutRequest) -> Result<KvResponse, Status> {
     let lease = request.lease;
-    match execute_single_write(call, to_put(request)).await {
+    match execute_single_write(call, to_put_operation(request)).await {
         // If both the key and the lease are missing, the store reports the missing key, as etcd
         // does in a transaction. In a plain put, however, etcd reports the missing lease.
         Err(error) if error == KEY_NOT_FOUND && lease != 0 => {
@@ -167,7 +170,7 @@ pub(super) async fn put(call: &Call, request: PutRequest) -> Result<KvResponse, 
 }
 
 pub(super) async fn delete_range(call: &Call, request: DeleteRangeRequest) -> Result<KvResponse, Status> {
-    execute_single_write(call, to_delete(&request)).await
+    execute_single_write(call, to_delete_operation(&request)).await
 }
 
 pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<KvResponse, Status> {
@@ -175,7 +178,7 @@ pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<KvResponse, 
     let is_serializable = |operation: &RequestOp| operation.request_range.as_ref().is_some_and(|it| it.serializable);
     let consistency = consistency(operations().next().is_some() && operations().all(is_serializable));
     let mut empty_placeholder = None;
-    let txn = to_txn(request, &mut empty_placeholder)?;
+    let txn = to_store_txn(request, &mut empty_placeholder)?;
     if empty_placeholder.is_some() {
         let other = mvcc::Request::Txn(txn)
             .validate_within(call.service().request_limits())

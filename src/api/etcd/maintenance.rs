@@ -86,7 +86,7 @@ async fn active_alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
 }
 
 pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Status> {
-    call.service().monitor.catch_up_on_alarms(&call.context()).await?;
+    call.service().monitor.wait_for_latest_alarm_changes(&call.context()).await?;
     let (revision, mut alarms) = active_alarms(call).await?;
     let kind = ALARM_KINDS.iter().find(|it| it.number == request.alarm).map(|it| it.kind);
     if request.action == ALARM_ACTION_GET {

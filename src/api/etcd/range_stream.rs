@@ -118,7 +118,7 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut RequestReceiver, outbo
     let request: RangeRequest = inbox.receive_single_request().await?;
     // Report an empty key or an unknown sort option first, with the same error as `Range`.
     if !request.key.is_empty() {
-        kv::to_range(&request)?;
+        kv::to_store_range(&request)?;
         refuse_unsupported_options(&request)?;
     }
     // Count this call towards the connection's limit on concurrent reads, since it needs as much

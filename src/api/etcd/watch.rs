@@ -46,7 +46,7 @@ const LARGE_MERGED_RESPONSE_BYTES: usize = 16 << 20;
 /// memory.
 const SMALL_MERGED_RESPONSE_BYTES: usize = 256 << 10;
 /// The approximate memory of an event, excluding its keys and values, in bytes.
-const EVENT_MEMORY_BYTES: usize = 2 * size_of::<Event>();
+const EVENT_MEMORY_OVERHEAD_BYTES: usize = 2 * size_of::<Event>();
 
 struct Watch {
     id: i64,
@@ -116,8 +116,9 @@ impl FilteredEvents {
     /// memory. Returns the memory reserved for the copy, or `None` if the connection cannot reserve
     /// that much.
     async fn copy_out_of_store(&mut self, call: &Call) -> Option<MemoryReservation> {
-        let reservation =
-            call.share.reserve(body::total_bytes(self, |event| EVENT_MEMORY_BYTES + event_len(event)).await)?;
+        let reservation = call
+            .share
+            .reserve(body::total_bytes(self, |event| EVENT_MEMORY_OVERHEAD_BYTES + event_len(event)).await)?;
         let mut all = Vec::new();
         while let Some(page) = self.next_page() {
             all.extend(page);
@@ -336,7 +337,7 @@ impl WatchStream<'_> {
             Ok(events) if numbers.iter().all(wants_all) && is_whole(&events) => events,
             events => {
                 for polled in numbers.iter().copied().zip(std::iter::repeat_n(events, numbers.len())) {
-                    self.deliver(polled).await?;
+                    self.send_polled_events(polled).await?;
                 }
                 return Ok(());
             }
@@ -363,7 +364,7 @@ impl WatchStream<'_> {
     /// If a watch starts at a past revision, etcd sends all its missed events in one response,
     /// which may exceed the client's size limit. `paxos-etcd` imitates that. The `node` binary
     /// sends such large responses only to watches that accept fragments.
-    async fn deliver(&mut self, polled: WatchPollResult) -> Result<(), Status> {
+    async fn send_polled_events(&mut self, polled: WatchPollResult) -> Result<(), Status> {
         let (number, events) = polled;
         if !self.watches.contains_key(&number) {
             return Ok(());
@@ -508,7 +509,7 @@ impl WatchStream<'_> {
                     self.watches.entry(number).and_modify(|watch| watch.reported_revision = revision);
                     self.outbox.send(self.empty_response(id, revision)).await?;
                 }
-                None => self.deliver((number, batch)).await?,
+                None => self.send_polled_events((number, batch)).await?,
             }
         }
         Ok(())
@@ -522,7 +523,7 @@ impl WatchStream<'_> {
             let (batches, progress) = self.group.poll_all();
             let has_moved = !batches.is_empty();
             for polled in batches {
-                self.deliver(polled).await?;
+                self.send_polled_events(polled).await?;
             }
             match progress {
                 Some(revision) => return self.outbox.send(self.empty_response(NO_WATCH_ID, revision)).await,

@@ -4,7 +4,7 @@ use super::errors::{ErrorCode, HttpError, StoreCode};
 use super::request::HttpRequest;
 use super::response::{self, HandlerResult, entry_response, json_response};
 use crate::service::backup_format::format2::{Key, Lease, RolesLine, User};
-use crate::service::{BackupFormat, BackupSource, Error, Rejection, RestoredBatch, Service};
+use crate::service::{BackupFormat, BackupSource, Error, Rejection, RestoreBatchResult, Service};
 use futures_util::stream;
 use paxos_model::kv::Entry;
 use paxos_model::mvcc::{Record, Revision};
@@ -125,12 +125,12 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
     Ok(json_response(200, &answer))
 }
 
-fn restored_batch_response(restored: RestoredBatch) -> HandlerResult {
+fn restored_batch_response(restored: RestoreBatchResult) -> HandlerResult {
     match restored {
-        RestoredBatch::Done { written, present } => {
+        RestoreBatchResult::Done { written, present } => {
             Ok(json_response(200, &json!({"restored": written, "present": present})))
         }
-        RestoredBatch::Conflict(Record { key, value, ver, .. }) => match key.as_text().zip(value.as_text()) {
+        RestoreBatchResult::Conflict(Record { key, value, ver, .. }) => match key.as_text().zip(value.as_text()) {
             Some((key, val)) => Ok(entry_response(409, &Entry { key: key.into(), val: val.into(), ver })),
             None => {
                 let why = "and the key or its value cannot be shown as text; nothing of this request was written";

@@ -120,7 +120,7 @@ pub(super) async fn serve(
         activity,
         idle_timeout,
         refusal: refusal
-            .or((!audience.has_grpc()).then(|| api_not_served_on_port_error(audience)))
+            .or((!audience.serves_grpc()).then(|| api_not_served_on_port_error(audience)))
             .map(|error| error.message),
         route: &route,
     };
@@ -226,7 +226,7 @@ pub(super) async fn serve(
 
 /// Returns the 404 error for a port that does not serve the requested API.
 fn api_not_served_on_port_error(audience: PortAudience) -> HttpError {
-    let message = match (audience.has_grpc(), audience.has_gateway()) {
+    let message = match (audience.serves_grpc(), audience.serves_keys_over_http()) {
         (true, _) => {
             "this port is for gRPC: to serve HTTP requests, see --enable-grpc-gateway and --listen-client-http-urls"
         }

@@ -117,7 +117,7 @@ impl RangeQuery {
 }
 
 /// Writes the result of a range as a JSON object.
-pub(super) fn write_range_result(encoding: Encoding, range: &RangeResponse, records: Records, to: &mut Body) {
+pub(super) fn write_range_result_as_json(encoding: Encoding, range: &RangeResponse, records: Records, to: &mut Body) {
     let RangeResponse { revision, count, more, .. } = range;
     to.push_str(&format!(r#"{{"revision":{revision},"count":{count},"more":{more},"records":"#));
     write_records(encoding, records, to);
@@ -135,7 +135,7 @@ pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> 
     let mut body = Body::default();
     let records = stored.next_deferred_or_inline(std::mem::take(&mut range.records));
     check_records_are_text(encoding, &records).await?;
-    write_range_result(encoding, range, records, &mut body);
+    write_range_result_as_json(encoding, range, records, &mut body);
     Ok(streamed_response_with_revision(&found, body))
 }
 

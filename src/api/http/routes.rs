@@ -124,14 +124,14 @@ pub(super) fn is_exempt_from_connection_limit(path: &str) -> bool {
 /// requests of `kv upgrade`. The reason is that peers and the `kv` tool know only a member's
 /// advertised address, which may be such a port.
 pub(super) fn is_served_on_port(audience: PortAudience, method: &Method, path: &str) -> bool {
-    audience.has_gateway()
+    audience.serves_keys_over_http()
         || match path.split('/').nth(1) {
             Some("health" | "healthz" | "livez" | "readyz") => true,
             Some("metrics") => !matches!(audience, PortAudience::Clients { metrics: false, .. }),
             Some("version") => audience != PortAudience::Probes,
             Some("users") => false,
-            Some("session" | "upgrade") => audience.has_grpc(),
-            _ => audience.has_grpc() && method.is_safe() && is_exempt_from_connection_limit(path),
+            Some("session" | "upgrade") => audience.serves_grpc(),
+            _ => audience.serves_grpc() && method.is_safe() && is_exempt_from_connection_limit(path),
         }
 }
 

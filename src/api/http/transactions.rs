@@ -3,7 +3,7 @@
 use super::encoding::Encoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
-use super::ranges::{RangeQuery, write_range_result};
+use super::ranges::{RangeQuery, write_range_result_as_json};
 use super::records::{check_records_are_text, key_range, streamed_response_with_revision, write_record, write_records};
 use super::request::HttpRequest;
 use super::response::HandlerResult;
@@ -178,7 +178,7 @@ fn parse_transaction(request: &HttpRequest, encoding: Encoding, limits: RequestL
 /// Some records are not copied into `txn`; these are read from the store through
 /// `deferred_records`. The records of each range read are also added to `range_records`, so that
 /// the caller can check that they are valid text.
-fn write_txn(
+fn write_txn_response_as_json(
     encoding: Encoding,
     txn: TxnResponse,
     deferred_records: &mut DeferredRecords,
@@ -193,7 +193,7 @@ fn write_txn(
                 let records = deferred_records.next_deferred_or_inline(std::mem::take(&mut range.records));
                 range_records.push(records.clone());
                 to.push_str(r#""get":"#);
-                write_range_result(encoding, &range, records, to);
+                write_range_result_as_json(encoding, &range, records, to);
             }
             OperationResponse::Put { previous: None, .. } => to.push_str(r#""put":{}"#),
             OperationResponse::Put { previous: Some(previous), .. } => {
@@ -212,7 +212,7 @@ fn write_txn(
             }
             OperationResponse::Txn(nested) => {
                 to.push_str(r#""txn":{"#);
-                write_txn(encoding, nested, deferred_records, range_records, to)?;
+                write_txn_response_as_json(encoding, nested, deferred_records, range_records, to)?;
             }
             _ => {
                 return Err(Error::Internal(
@@ -244,7 +244,7 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     let (txn, mut deferred_records) = std::mem::take(&mut done.value);
     let mut body = Body::from(format!(r#"{{"revision":{},"#, done.revision).into_bytes());
     let mut range_records = Vec::new();
-    write_txn(encoding, txn, &mut deferred_records, &mut range_records, &mut body)?;
+    write_txn_response_as_json(encoding, txn, &mut deferred_records, &mut range_records, &mut body)?;
     for records in range_records.iter().filter(|_| is_read) {
         check_records_are_text(encoding, records).await?;
     }

@@ -3,7 +3,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, decode};
 use super::response::{HandlerResult, json_response};
-use crate::service::{Required, Service, TokenAction, UpdatedUser, UserChangeOutcome};
+use crate::service::{Required, Service, TokenAction, UserChangeOutcome, UserUpdateResult};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use paxos_model::mvcc::{Access, Account, Grant, Permission};
@@ -116,7 +116,7 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
         RequestedTokenAction::DropOld => TokenAction::DropOld,
         RequestedTokenAction::None => TokenAction::None,
     };
-    let UpdatedUser { account, token, progress } =
+    let UserUpdateResult { account, token, progress } =
         service.users.set_user(&request.context(), &name, permissions, token).await?;
     let mut answer = account.as_ref().map_or_else(|| json!({"user": name}), account_to_json);
     let Some(token) = token else { return Ok(json_response(200, &answer)) };

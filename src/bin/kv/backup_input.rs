@@ -59,7 +59,7 @@ impl BackupInput {
     /// Opens a backup or an etcd snapshot, and verifies a snapshot's SHA-256. An error text has no
     /// subject, as in "is damaged": the caller puts the file's name before it.
     pub(crate) fn open(path: &Path) -> Result<BackupInput, String> {
-        let mut file = open_rereadable(path).map_err(read_error_message)?;
+        let mut file = open_or_copy_for_rereading(path).map_err(read_error_message)?;
         if read_first_block(&file)?.starts_with(GZIP_MAGIC) {
             file = copy_to_temporary_file(MultiGzDecoder::new(file))
                 .map_err(|error| format!("is compressed with gzip, and cannot be unpacked: {error}"))?;
@@ -139,7 +139,7 @@ fn read_error_message(error: io::Error) -> String {
 
 /// Opens `path` so that it can be read repeatedly. The standard input (`-`) and pipes are first
 /// copied to an anonymous temporary file.
-fn open_rereadable(path: &Path) -> io::Result<File> {
+fn open_or_copy_for_rereading(path: &Path) -> io::Result<File> {
     if path == Path::new("-") {
         return copy_to_temporary_file(io::stdin());
     }

@@ -2,7 +2,7 @@
 
 use super::connection::Connection;
 use super::import_options::ImportTask;
-use super::load::LoadTask;
+use super::load::LoadArgs;
 use super::save::SaveTask;
 use super::selection::KeySelectionArgs;
 use clap::builder::NonEmptyStringValueParser;
@@ -125,7 +125,7 @@ pub(crate) enum KvSubcommand {
     ///
     /// The whole file is checked first, and then written in several transactions. If the load is
     /// interrupted, the keys that it has written remain, and it is safe to run it again.
-    Load(LoadTask),
+    Load(LoadArgs),
     /// Runs a transaction: conditions, and operations for success and for failure.
     ///
     /// The transaction is JSON, as POST /txn takes it:

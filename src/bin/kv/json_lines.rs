@@ -41,7 +41,7 @@ pub(crate) fn format_line(entry: &Entry) -> String {
 }
 
 /// A key and its value, parsed from one line of the file.
-pub(crate) struct KeyLine {
+pub(crate) struct KeyValueLine {
     /// The number of the line, counted from 1.
     pub(crate) number: usize,
     pub(crate) key: Vec<u8>,
@@ -56,7 +56,7 @@ pub(crate) fn display_name(file: &Path) -> String {
 
 /// Parses all lines of `file` into memory, so that an error in any line is found before `kv load`
 /// writes the first key.
-pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyLine>, Failure> {
+pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyValueLine>, Failure> {
     let name = display_name(file);
     let unreadable = |error: io::Error| Failure::Refused(format!("{name} cannot be read: {error}"));
     let mut input: Box<dyn Read> =
@@ -99,7 +99,7 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyLine>, Failure> {
 }
 
 /// Parses one line. Returns `None` for a line without a key, such as an empty one.
-fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
+fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyValueLine>, String> {
     if bytes.len() as u64 > LINE_BYTES_MAX {
         return Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"));
     }
@@ -130,7 +130,7 @@ fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyLine>, String> {
     }
     let val = decode_bytes_field(&fields, "val")?;
     let lease = fields.get("lease").map_or(Some(0), Value::as_i64).ok_or("\"lease\" must be a whole number")?;
-    Ok(Some(KeyLine { number, key, val, has_lease: lease != 0 }))
+    Ok(Some(KeyValueLine { number, key, val, has_lease: lease != 0 }))
 }
 
 fn describe_json_error(error: &serde_json::Error) -> String {

@@ -4,7 +4,7 @@
 //! finds out which of its keys exist. So a key that another client has just written is never
 //! replaced without `--overwrite`.
 
-use super::json_lines::{self, KeyLine};
+use super::json_lines::{self, KeyValueLine};
 use super::output::{self, Exit};
 use super::process::InterruptMessageGuard;
 use super::refusals::Refusal;
@@ -26,11 +26,11 @@ const BATCH_KEYS_MAX: usize = OPERATIONS_MAX - 2;
 const BATCH_BYTES_MAX: usize = 512 << 10;
 /// The maximum number of attempts to send a batch. Together with the pauses between them, the
 /// attempts take longer than a leader election.
-const ATTEMPTS_MAX: u32 = 10;
-const RETRY_PAUSE: Duration = Duration::from_millis(500);
+const BATCH_SEND_ATTEMPTS_MAX: u32 = 10;
+const BATCH_RETRY_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Args)]
-pub(crate) struct LoadTask {
+pub(crate) struct LoadArgs {
     /// The file, with lines such as {"key": "a", "val": "1"}. `-` is the standard input.
     file: PathBuf,
     /// Replaces the values of keys that exist, and detaches them from their leases. By default,
@@ -54,7 +54,7 @@ struct LoadCounts {
     detached: u64,
 }
 
-pub(crate) fn run(client: &Client, task: &LoadTask) -> Result<(), Exit> {
+pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), Exit> {
     let mut lines = json_lines::read_key_lines(&task.file)?;
     let leased = lines.iter().filter(|line| line.has_lease).count() as u64;
     // Skip leased keys by default. Such a key is typically a lock or a service registration, and
@@ -108,20 +108,20 @@ struct Loader<'a> {
 
 /// Estimates how many bytes `line` adds to a request. The key counts twice, because the request
 /// both checks and writes it.
-fn request_bytes_of(line: &KeyLine) -> usize {
+fn estimate_request_bytes(line: &KeyValueLine) -> usize {
     2 * line.key.len() + line.val.len()
 }
 
-fn get_operation(line: &KeyLine) -> Value {
+fn get_operation(line: &KeyValueLine) -> Value {
     json!({"get": {"key": to_base64(&line.key), "keys_only": true}})
 }
 
-fn put_operation(line: &KeyLine) -> Value {
+fn put_operation(line: &KeyValueLine) -> Value {
     json!({"put": {"key": to_base64(&line.key), "val": to_base64(&line.val)}})
 }
 
 impl Loader<'_> {
-    fn load(&mut self, mut rest: &[KeyLine], file_name: &str) -> Result<(), Exit> {
+    fn load(&mut self, mut rest: &[KeyValueLine], file_name: &str) -> Result<(), Exit> {
         while !rest.is_empty() {
             let batch = self.next_batch(rest);
             match self.write(batch) {
@@ -130,7 +130,7 @@ impl Loader<'_> {
                 // request limits: they may differ between nodes, and not every user may read them.
                 // Halving finds a size that fits, and also isolates a single line that is invalid.
                 Err(Failure::Usage(why)) if batch.len() > 1 && Refusal::TooLarge.matches(&why) => {
-                    self.batch_byte_limit = batch.iter().map(request_bytes_of).sum::<usize>() / 2;
+                    self.batch_byte_limit = batch.iter().map(estimate_request_bytes).sum::<usize>() / 2;
                 }
                 Err(Failure::Usage(_)) if batch.len() > 1 => self.batch_key_limit = batch.len() / 2,
                 Err(failure) => return Err(self.interruption_error(failure, file_name, batch)),
@@ -139,17 +139,17 @@ impl Loader<'_> {
         Ok(())
     }
 
-    fn next_batch<'a>(&self, rest: &'a [KeyLine]) -> &'a [KeyLine] {
+    fn next_batch<'a>(&self, rest: &'a [KeyValueLine]) -> &'a [KeyValueLine] {
         let mut bytes = 0;
         let fitting = rest.iter().take(self.batch_key_limit).take_while(|line| {
-            bytes += request_bytes_of(line);
+            bytes += estimate_request_bytes(line);
             bytes <= self.batch_byte_limit
         });
         &rest[..fitting.count().max(1)]
     }
 
     /// Builds the error that says at which line the load stopped, and what was written before.
-    fn interruption_error(&self, failure: Failure, file_name: &str, batch: &[KeyLine]) -> Exit {
+    fn interruption_error(&self, failure: Failure, file_name: &str, batch: &[KeyValueLine]) -> Exit {
         let Exit { status, why } = failure.into();
         let place = match batch {
             [first, .., last] => format!("lines {} to {}", first.number, last.number),
@@ -162,7 +162,7 @@ impl Loader<'_> {
         Exit::new(status, format!("{file_name}, {place}: {why}. {progress}. It is safe to run the load again"))
     }
 
-    fn write(&mut self, batch: &[KeyLine]) -> Result<(), Failure> {
+    fn write(&mut self, batch: &[KeyValueLine]) -> Result<(), Failure> {
         let results = if let [line] = batch {
             vec![self.write_single_key(line)?]
         } else {
@@ -185,7 +185,7 @@ impl Loader<'_> {
     }
 
     /// Builds the transaction that loads one key.
-    fn build_key_txn(&self, line: &KeyLine) -> Value {
+    fn build_key_txn(&self, line: &KeyValueLine) -> Value {
         if self.overwrite {
             return json!({"success": [get_operation(line), put_operation(line)]});
         }
@@ -194,7 +194,7 @@ impl Loader<'_> {
 
     /// Loads one key with the smallest possible request, since the key and its value may only just
     /// fit the cluster's limit on the size of a request.
-    fn write_single_key(&mut self, line: &KeyLine) -> Result<Value, Failure> {
+    fn write_single_key(&mut self, line: &KeyValueLine) -> Result<Value, Failure> {
         if self.overwrite {
             let previous = self.client.read(self.request(&json!({"success": [get_operation(line)]})))?;
             self.send(&json!({"success": [put_operation(line)]}))?;
@@ -225,11 +225,11 @@ impl Loader<'_> {
         loop {
             match self.client.write_in(&self.session, self.sequence, self.request(txn)) {
                 Ok(answer) => return Ok(answer),
-                Err(Failure::Unknown(why)) if attempt < ATTEMPTS_MAX => unknown = Some(why),
-                Err(Failure::Refused(_)) if attempt < ATTEMPTS_MAX => {}
+                Err(Failure::Unknown(why)) if attempt < BATCH_SEND_ATTEMPTS_MAX => unknown = Some(why),
+                Err(Failure::Refused(_)) if attempt < BATCH_SEND_ATTEMPTS_MAX => {}
                 Err(failure) => return Err(failure.after_unknown(unknown.as_deref())),
             }
-            thread::park_timeout(RETRY_PAUSE);
+            thread::park_timeout(BATCH_RETRY_PAUSE);
             attempt += 1;
         }
     }

@@ -53,7 +53,7 @@ pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), Exit> {
         let status = if error.kind() == ErrorKind::NotFound { EXIT_COMMAND_NOT_FOUND } else { EXIT_CANNOT_RUN };
         Exit::new(status, format!("cannot run {}: {error}", task.command[0].display()))
     })?;
-    let status = match supervise(&mut process, &lock, &signals) {
+    let status = match supervise_command(&mut process, &lock, &signals) {
         Ok(Some(status)) => status,
         Ok(None) => {
             return Err(Exit::new(
@@ -108,7 +108,7 @@ fn acquire(store: &Store, task: &LockArguments, signals: &Receiver<c_int>) -> Re
 
 /// Forwards signals to the command until it exits, and returns its status. Returns `None` if the
 /// command had to be terminated because the lock may be lost.
-fn supervise(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<ExitStatus>> {
+fn supervise_command(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<ExitStatus>> {
     let grace = lock.ttl() / KILL_GRACE_PERIOD_TTL_DIVISOR;
     let forward_next_signal = |process: &mut Process| {
         if let Some(signal) = signals.recv_timeout(LOCK_CHECK_INTERVAL).ok().filter(|signal| *signal != SIGCHLD) {

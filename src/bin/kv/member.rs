@@ -50,12 +50,12 @@ pub(crate) fn run(client: &Client, task: MemberSubcommand) -> Result<(), Failure
 }
 
 /// The fields of a request body. Fields without a value are omitted.
-type BodyFields = Vec<(&'static str, Option<Value>)>;
+type RequestBodyFields = Vec<(&'static str, Option<Value>)>;
 
 fn update_member(
     client: &Client,
     node: u64,
-    fields: BodyFields,
+    fields: RequestBodyFields,
     options: &MembershipChangeOptions,
 ) -> Result<(), Failure> {
     request_membership_change(client, "PUT", &format!("/members/{node}"), fields, options)
@@ -67,7 +67,7 @@ fn request_membership_change(
     client: &Client,
     method: &'static str,
     path: &str,
-    fields: BodyFields,
+    fields: RequestBodyFields,
     options: &MembershipChangeOptions,
 ) -> Result<(), Failure> {
     let mut request = client.request(method, path, is_membership_change_response);

@@ -57,7 +57,7 @@ pub(crate) fn cluster_name_for_token(token: &str) -> String {
 /// Returns whether the member may bootstrap a new cluster on an empty data directory.
 /// `lacks_marker` says that the file named by `--bootstrap-once` does not exist.
 fn may_bootstrap(flags: &Flags, lacks_marker: bool) -> Result<bool, String> {
-    let state = flags.one_of("initial-cluster-state", &["new", "existing"])?;
+    let state = flags.parse_choice("initial-cluster-state", &["new", "existing"])?;
     Ok(if flags.given("bootstrap-once").is_some() { lacks_marker } else { state == "new" })
 }
 

@@ -32,7 +32,7 @@ pub(crate) fn open(flags: &Flags) -> Result<EtcdDirectory, String> {
 /// Fails if the directory contains the placeholder files that `paxos-etcd` puts in place of etcd's
 /// files, but not the real store. This happens when only etcd's usual files were backed up and
 /// restored. The member would otherwise start without data.
-pub(crate) fn refuse_placeholders_without_store(directory: &EtcdDirectory) -> Result<(), String> {
+pub(crate) fn fail_if_only_placeholder_files(directory: &EtcdDirectory) -> Result<(), String> {
     let store = directory.path.join(ETCD_SUBDIRECTORY);
     if store.exists() || !placeholders::is_placeholder(&directory.member.join("snap/db")) {
         return Ok(());

@@ -33,7 +33,7 @@ pub(crate) fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-fn is_same_value(flag: Flag, one: &str, other: &str) -> bool {
+fn are_flag_values_equal(flag: Flag, one: &str, other: &str) -> bool {
     one == other || flag.is_boolean() && parse_bool(one) == parse_bool(other)
 }
 
@@ -91,7 +91,7 @@ pub(crate) fn parse(
         let file_values = config_file::read(file, &mut warnings).map_err(|why| format!("{file}: {why}"))?;
         for flag in table::all() {
             let in_force = file_values.get(flag.name).map_or(flag.default, String::as_str);
-            match values.get(flag.name).filter(|value| !is_same_value(flag, value, in_force)) {
+            match values.get(flag.name).filter(|value| !are_flag_values_equal(flag, value, in_force)) {
                 Some(_) if flag.group.affects_security => {
                     return Err(format!(
                         "--{} would be ignored, since only {file} is read when --config-file is given: set the flag in that file",
@@ -140,7 +140,7 @@ impl Flags {
 
     /// Returns whether the flag was given with an empty value. For a few flags, such as
     /// `--host-whitelist`, etcd takes an empty value to mean "allow nothing".
-    pub(crate) fn is_given_empty(&self, name: &str) -> bool {
+    pub(crate) fn is_set_to_empty_value(&self, name: &str) -> bool {
         self.given(name).is_none() && self.values.contains_key(name)
     }
 
@@ -151,7 +151,7 @@ impl Flags {
 
     /// Returns whether the flag was given with a value other than its default.
     pub(crate) fn differs_from_default(&self, name: &str) -> bool {
-        table::find(name).is_some_and(|flag| !is_same_value(flag, self.text(name), flag.default))
+        table::find(name).is_some_and(|flag| !are_flag_values_equal(flag, self.text(name), flag.default))
     }
 
     /// Returns the error message for an invalid value. `wanted` describes the valid values.
@@ -177,7 +177,7 @@ impl Flags {
         duration(unit, 0..=u64::MAX)(self.text(name)).map_err(wanted)
     }
 
-    pub(crate) fn one_of(&self, name: &str, allowed: &[&'static str]) -> Result<&'static str, String> {
+    pub(crate) fn parse_choice(&self, name: &str, allowed: &[&'static str]) -> Result<&'static str, String> {
         let found = allowed.iter().find(|it| it.eq_ignore_ascii_case(self.text(name)));
         found.copied().ok_or_else(|| self.invalid_value(name, &format!("one of {allowed:?}")))
     }
@@ -192,7 +192,7 @@ impl Flags {
             .filter(|flag| flag.group.handling == FlagHandling::Refused && self.differs_from_default(flag.name))
         {
             let verdict = if self.is_from_file { "has no effect" } else { "is refused" };
-            self.refuse_unless_from_file(format!("--{} {verdict}: {}", flag.name, flag.group.why))?;
+            self.fail_or_warn_if_config_file(format!("--{} {verdict}: {}", flag.name, flag.group.why))?;
         }
         Ok(())
     }
@@ -200,7 +200,7 @@ impl Flags {
     /// Reports `problem`, which describes a flag that would not have its intended effect. Returns
     /// an error if the flags come from the command line or the environment. Only logs a warning if
     /// they come from a configuration file, since etcd starts with such a file, too.
-    pub(crate) fn refuse_unless_from_file(&self, problem: String) -> Result<(), String> {
+    pub(crate) fn fail_or_warn_if_config_file(&self, problem: String) -> Result<(), String> {
         if !self.is_from_file {
             return Err(problem);
         }

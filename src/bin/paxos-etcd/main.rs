@@ -101,9 +101,9 @@ fn start_log_writers(flags: &mut Flags) -> io::Result<()> {
 
 fn run(flags: &Flags) -> Result<(), String> {
     process_limits::ignore_size_signal();
-    let level = flags.one_of("log-level", &["debug", "info", "warn", "error", "dpanic", "panic", "fatal"])?;
+    let level = flags.parse_choice("log-level", &["debug", "info", "warn", "error", "dpanic", "panic", "fatal"])?;
     let level = if level.ends_with("panic") || level == "fatal" { "error" } else { level };
-    log::start(level, flags.one_of("log-format", &["json", "console"])? == "json")?;
+    log::start(level, flags.parse_choice("log-format", &["json", "console"])? == "json")?;
     if flags.is_true("require-checked") {
         checked_build::require(checked_build::CHECKED)?;
     }

@@ -35,7 +35,7 @@ fn parse_request_limit_flag(flags: &Flags, name: &str, max: usize) -> Result<Opt
 /// Reads how much history to keep from the `--auto-compaction-*` flags.
 fn parse_history_retention(flags: &Flags) -> Result<Option<HistoryRetention>, String> {
     const FLAG_NAME: &str = "auto-compaction-retention";
-    let retention = if flags.one_of("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
+    let retention = if flags.parse_choice("auto-compaction-mode", &["periodic", "revision"])? == "revision" {
         // As in etcd, a duration is converted to nanoseconds, and that number is taken as the count
         // of revisions.
         let of_time = |why| parse_go_duration(flags.text(FLAG_NAME)).map(|time| time.as_nanos() as u64).ok_or(why);
@@ -113,7 +113,7 @@ fn parse_password_login_mode(flags: &Flags) -> PasswordLogin {
     if has("pub-key=") || has("priv-key=") || has("sign-method=") {
         tracing::warn!("the keys and the sign-method of --auth-token have no effect: the cluster signs its own tokens");
     }
-    if flags.is_given_empty("auth-token") {
+    if flags.is_set_to_empty_value("auth-token") {
         tracing::warn!("--auth-token is empty, so this member accepts no login with a password");
         PasswordLogin::Off
     } else if flags.text("auth-token").starts_with("jwt") && has("pub-key=") && !has("priv-key=") {
@@ -130,7 +130,7 @@ fn read_root_password_hash(flags: &Flags, cost: Option<u32>) -> Result<Option<Pa
     const FLAG_NAME: &str = "initial-root-password-file";
     // An empty value probably comes from an unset shell variable. Reject it, since the cluster
     // would otherwise start without authentication.
-    if flags.is_given_empty(FLAG_NAME) {
+    if flags.is_set_to_empty_value(FLAG_NAME) {
         return Err(flags.invalid_value(FLAG_NAME, "the path of a file"));
     }
     let Some(file) = flags.given(FLAG_NAME).map(paxos::typed::path) else { return Ok(None) };

@@ -115,7 +115,7 @@ pub(crate) fn copy_self_signed_certificates_to_etcd_paths(directory: &EtcdDirect
 /// only the empty name.
 fn allowed_certificate_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
     let mut names = flags.list(flag);
-    if names.is_empty() && (flags.is_given_empty(flag) || flags.differs_from_default(flag)) && has_ca {
+    if names.is_empty() && (flags.is_set_to_empty_value(flag) || flags.differs_from_default(flag)) && has_ca {
         tracing::warn!("--{flag} is empty, so no certificate name is accepted: omit the flag to accept any name");
         names.push(String::new());
     }
@@ -177,7 +177,7 @@ fn read_tls_flags(
     let other_files = non_default_flags(flags, &[ca, names.outgoing_certificate, names.outgoing_key]);
     let have_no_effect = |unused: &[Vec<&str>], why: &str| {
         let mut problems = unused.iter().flatten().map(|name| format!("--{name} has no effect, since {why}"));
-        problems.try_for_each(|problem| flags.refuse_unless_from_file(problem))
+        problems.try_for_each(|problem| flags.fail_or_warn_if_config_file(problem))
     };
     if !has_https {
         let unused = [restrictions, non_default_flags(flags, &[certificate, key, auto_tls]), other_files];
@@ -203,7 +203,7 @@ fn read_tls_flags(
     };
     let mut options = TlsOptions { revoked: path(revoked), ..options };
     if let Some(name) = restrictions.first().filter(|_| options.ca.is_none()) {
-        flags.refuse_unless_from_file(format!(
+        flags.fail_or_warn_if_config_file(format!(
             "--{name} needs --{ca}: without that flag, every CA in the system's trust store would be accepted"
         ))?;
         options.ca = Some(system_ca_bundle_path(ca)?);
@@ -222,8 +222,8 @@ pub(crate) fn client_tls_settings(
     self_signed: SelfSignedCertificateOptions,
 ) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience != PortAudience::Peers && !port.is_plain);
-    let min_version = flags.one_of("tls-min-version", &["TLS1.2", "TLS1.3"])?;
-    let disables_tls13 = flags.one_of("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
+    let min_version = flags.parse_choice("tls-min-version", &["TLS1.2", "TLS1.3"])?;
+    let disables_tls13 = flags.parse_choice("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
     let suites = flags.list("cipher-suites");
     if suites.iter().any(|suite| !suite.starts_with("TLS_")) {
         return Err(flags.invalid_value("cipher-suites", "a list of cipher suite names that begin with TLS_"));

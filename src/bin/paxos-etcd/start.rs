@@ -75,7 +75,7 @@ pub(crate) async fn prepare(
         (Outcome::Unchanged, None) => {
             let bootstrap = Bootstrap::from_flags(flags, &options.config(), missing_marker.is_some()).await?;
             if !bootstrap.initial_members.is_empty() {
-                directory::refuse_placeholders_without_store(&directory)?;
+                directory::fail_if_only_placeholder_files(&directory)?;
             }
             bootstrap
         }

@@ -97,7 +97,7 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
     let mut ports = Vec::new();
     let is_shared = flags.given("listen-client-http-urls").is_none();
     let gateway = flags.is_true("enable-grpc-gateway");
-    let allows_no_host = flags.is_given_empty("host-whitelist");
+    let allows_no_host = flags.is_set_to_empty_value("host-whitelist");
     if allows_no_host {
         tracing::warn!(
             "--host-whitelist is empty, so client URLs with http:// serve keys only by gRPC, not by HTTP requests"

@@ -47,7 +47,7 @@ struct YamlReader<'a> {
 impl YamlReader<'_> {
     /// Returns the next value, or `None` at the end of the enclosing list, map or file.
     fn next_value(&mut self, depth: usize) -> Result<Option<Yaml>, String> {
-        self.count_against_limits(&Yaml::Null, depth)?;
+        self.count_values_and_check_limits(&Yaml::Null, depth)?;
         let (anchor, value) = match self.parser.parse().map_err(|error| error.to_string())?.data {
             EventData::StreamStart { .. } | EventData::DocumentStart { .. } => return self.next_value(depth),
             EventData::SequenceEnd | EventData::MappingEnd | EventData::DocumentEnd { .. } | EventData::StreamEnd => {
@@ -58,7 +58,7 @@ impl YamlReader<'_> {
                 let value = value.ok_or_else(|| {
                     format!("the alias *{anchor} refers to an anchor that is not completely defined before it")
                 })?;
-                self.count_against_limits(&value, depth)?;
+                self.count_values_and_check_limits(&value, depth)?;
                 (None, value)
             }
             EventData::Scalar { anchor, tag, value, style, .. } => {
@@ -68,7 +68,7 @@ impl YamlReader<'_> {
             EventData::MappingStart { anchor, .. } => (anchor, self.read_map_entries(depth + 1)?),
         };
         if let Some(anchor) = anchor {
-            self.count_against_limits(&value, depth)?;
+            self.count_values_and_check_limits(&value, depth)?;
             self.anchors.insert(anchor, value.clone());
         }
         Ok(Some(value))
@@ -90,7 +90,7 @@ impl YamlReader<'_> {
             };
             let value = self.next_value(depth)?.unwrap_or(Yaml::Null);
             if key == "<<" {
-                merge(value, &mut map)?;
+                apply_merge_key(value, &mut map)?;
             } else {
                 map.insert(key.to_lowercase(), value);
             }
@@ -100,7 +100,7 @@ impl YamlReader<'_> {
 
     /// Counts `value` and all values nested in it. Fails if the file exceeds `YAML_VALUES_MAX` or
     /// `YAML_DEPTH_MAX`.
-    fn count_against_limits(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
+    fn count_values_and_check_limits(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
         self.values += 1;
         if depth > YAML_DEPTH_MAX || self.values > YAML_VALUES_MAX {
             return Err(format!(
@@ -111,9 +111,11 @@ impl YamlReader<'_> {
         match value {
             Yaml::Null | Yaml::Scalar(_) => Ok(()),
             Yaml::List(elements) => {
-                elements.iter().try_for_each(|element| self.count_against_limits(element, depth + 1))
+                elements.iter().try_for_each(|element| self.count_values_and_check_limits(element, depth + 1))
             }
-            Yaml::Map(entries) => entries.values().try_for_each(|entry| self.count_against_limits(entry, depth + 1)),
+            Yaml::Map(entries) => {
+                entries.values().try_for_each(|entry| self.count_values_and_check_limits(entry, depth + 1))
+            }
         }
     }
 }
@@ -130,11 +132,11 @@ fn parse_scalar(text: String, style: ScalarStyle, tag: Option<&str>) -> Result<Y
 
 /// Implements YAML's merge key `<<`: adds the entries of `source`, a map or a list of maps, to
 /// `target`. If several maps in the list have the same key, the first map wins.
-fn merge(source: Yaml, target: &mut BTreeMap<String, Yaml>) -> Result<(), String> {
+fn apply_merge_key(source: Yaml, target: &mut BTreeMap<String, Yaml>) -> Result<(), String> {
     match source {
         Yaml::Null => {}
         Yaml::Map(entries) => target.extend(entries),
-        Yaml::List(maps) => maps.into_iter().rev().try_for_each(|map| merge(map, target))?,
+        Yaml::List(maps) => maps.into_iter().rev().try_for_each(|map| apply_merge_key(map, target))?,
         Yaml::Scalar(_) => return Err("the YAML merge key `<<` must be followed by a map, or by a list of maps".into()),
     }
     Ok(())

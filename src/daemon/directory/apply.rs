@@ -17,7 +17,7 @@ use paxos_model::mvcc::Mvcc;
 use paxos_model::storage::planner::{Plan, Precondition, Step};
 use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
 use paxos_runtime::options::Options;
-use paxos_runtime::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, STORE_FILE, free_bytes, required_free_bytes};
+use paxos_runtime::storage::{BOOTSTRAP_FILE, NEW_TOKEN_HASH_FILE, STORE_FILE, free_bytes, required_free_bytes};
 use paxos_runtime::transport::joining::find_initial_member;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
@@ -309,7 +309,7 @@ impl PlanExecution<'_> {
             // Delete everything but the file that `node token` wrote: the operator expects that
             // token to take effect at the next attempt.
             Some(_) => store_files_in_removal_order(new).and_then(|all| {
-                all.iter().filter(|file| !file.ends_with(NEW_TOKEN_FILE)).try_for_each(|file| files::remove(file))
+                all.iter().filter(|file| !file.ends_with(NEW_TOKEN_HASH_FILE)).try_for_each(|file| files::remove(file))
             }),
         };
         if let Err(error) = removed {

@@ -10,7 +10,7 @@
 
 use crate::daemon::{files, placeholders};
 use crate::etcd_snapshot::{RestoredCluster, wal_files};
-use paxos_model::storage::planner::EtcdFiles;
+use paxos_model::storage::planner::EtcdFilesState;
 use paxos_runtime::options::BootstrapSnapshot;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
@@ -141,7 +141,7 @@ impl EtcdDirectory {
     ///
     /// `has_store` says that `paxos-etcd` already has its own store in the directory. In that case
     /// etcd's files are only detected, not read.
-    pub(super) fn inspect(&self, has_store: bool) -> Result<(EtcdFiles, Option<EtcdData>), String> {
+    pub(super) fn inspect(&self, has_store: bool) -> Result<(EtcdFilesState, Option<EtcdData>), String> {
         let EtcdDirectory { path, member, wal } = self;
         let has_data = |folder: &Path| match data_files_in(folder) {
             Ok(files) => Ok(!files.is_empty()),
@@ -159,18 +159,18 @@ impl EtcdDirectory {
         let snap = member.join("snap");
         let db = member.join("snap/db");
         let is_blocked = snap.is_file() || placeholders::is_placeholder(&db);
-        let without_data = if is_blocked { EtcdFiles::Blocked } else { EtcdFiles::Absent };
+        let without_data = if is_blocked { EtcdFilesState::Blocked } else { EtcdFilesState::Absent };
         if has_store {
             // The WAL does not count as data if a placeholder file keeps etcd from starting,
             // because etcd cannot have written to the WAL since that file was created.
             let has_files = !is_blocked && (has_data(&snap)? || has_data(wal)?);
-            return Ok((if has_files { EtcdFiles::Data } else { without_data }, None));
+            return Ok((if has_files { EtcdFilesState::Data } else { without_data }, None));
         }
         if (is_blocked || !db.exists()) && self.seed().file.exists() {
             // An earlier start has already moved etcd's `db` to `member/restore`. If release 0.3.0
             // did that, it renamed `snap` and left behind the WAL of a restored snapshot. etcd has
             // never run on that WAL, so the WAL does not count as data.
-            return Ok((if restored_cluster(wal).is_some() { EtcdFiles::Blocked } else { without_data }, None));
+            return Ok((if restored_cluster(wal).is_some() { EtcdFilesState::Blocked } else { without_data }, None));
         }
         if !has_data(&snap)? && !has_data(wal)? && !has_data(&member.join("wal"))? {
             return Ok((without_data, None));
@@ -180,7 +180,7 @@ impl EtcdDirectory {
             Some(cluster) => (cluster, DbOrigin::Restore),
             None => (RestoredCluster::from_single_member_files(&db, wal).map_err(refuse)?, DbOrigin::OnlyMember),
         };
-        Ok((EtcdFiles::Data, Some(EtcdData { cluster, db, origin, _lock })))
+        Ok((EtcdFilesState::Data, Some(EtcdData { cluster, db, origin, _lock })))
     }
 }
 

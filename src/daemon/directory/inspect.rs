@@ -10,10 +10,10 @@ use crate::storage::disk::peek_locked;
 use crate::storage::identity::Identity;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::settings::Settings as ClusterSettings;
-use paxos_model::storage::planner::{HostState, NewStore, Request, Source};
+use paxos_model::storage::planner::{HostState, NewStoreContents, Request, Source};
 use paxos_runtime::cluster::recovery::{digest, retired_for};
 use paxos_runtime::storage::{
-    BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, STORE_FILE, can_create_store, is_in_use, lock_for_reading,
+    BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, STORE_FILE, has_no_earlier_store_files, is_in_use, lock_for_reading,
 };
 use paxos_runtime::transport::pins::was_ever_started;
 use paxos_runtime::transport::predecessors::PredecessorFile;
@@ -125,16 +125,16 @@ fn inspect_new_store(
     paths: &StorePaths,
     has_store: bool,
     settings: &Settings,
-) -> Result<(NewStore, Option<RecoveredStoreInfo>), String> {
+) -> Result<(NewStoreContents, Option<RecoveredStoreInfo>), String> {
     let new = &paths.new;
     let is_forced = paths.etcd.is_some();
-    if !new.exists() || !is_forced && can_create_store(new) {
-        return Ok((NewStore::Absent, None));
+    if !new.exists() || !is_forced && has_no_earlier_store_files(new) {
+        return Ok((NewStoreContents::Absent, None));
     }
     let disk = PredecessorFile::open(new).get().survivor_disk_ids().first().copied();
     let origin = Origin::read(new);
-    let used = Ok((NewStore::Used { from: disk }, None));
-    let unfinished = Ok((NewStore::Unfinished, None));
+    let used = Ok((NewStoreContents::Used { from: disk }, None));
+    let unfinished = Ok((NewStoreContents::Unfinished, None));
     // `--force-new-cluster` writes `bootstrap.json` last, so a new store without that file is
     // unfinished.
     if is_forced && !new.join(BOOTSTRAP_FILE).exists() {
@@ -160,7 +160,7 @@ fn inspect_new_store(
     let Some(stored) = stored else { return unfinished };
     let Some(disk) = disk.filter(|_| is_forced || new.join(ORIGIN_FILE).exists()) else { return used };
     let Origin { source, command, jump, .. } = origin.unwrap_or_default();
-    let facts = NewStore::Built {
+    let facts = NewStoreContents::Built {
         // Releases up to 0.4.0 did not record how far the old node's log went. But a store that
         // they built begins with the old node's decided slot and votes, so derive the position from
         // the new store.

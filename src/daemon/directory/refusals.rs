@@ -5,7 +5,7 @@ use super::inspect::DataDirectoryInspection;
 use super::origin::retirement_message;
 use crate::join_command::shell_quote;
 use crate::storage::OpenError;
-use paxos_model::storage::planner::{NewStore, Plan, Refusal, Request, plan};
+use paxos_model::storage::planner::{NewStoreContents, Plan, Refusal, Request, plan};
 use paxos_runtime::storage::STORE_FILE;
 
 impl DataDirectoryInspection {
@@ -43,11 +43,13 @@ impl DataDirectoryInspection {
             Refusal::NewStoreIsUnfinished => {
                 format!("{new} is left from an interrupted `node recover`: run that command again")
             }
-            Refusal::NewStoreIsOutdated if matches!(self.facts.new, NewStore::Built { has_run: true, .. }) => format!(
-                "nothing was changed: {new} was recovered from {store}, and both have been in use since, so each may \
+            Refusal::NewStoreIsOutdated if matches!(self.facts.new, NewStoreContents::Built { has_run: true, .. }) => {
+                format!(
+                    "nothing was changed: {new} was recovered from {store}, and both have been in use since, so each may \
                  have writes that the other lacks. `kv backup --data` shows their keys. To keep {new}, stop the old \
                  cluster, and move {store} aside. Otherwise run `node recover` again, into another directory"
-            ),
+                )
+            }
             Refusal::NewStoreIsOutdated if self.request == Request::StartRecovered => format!(
                 "nothing was changed: {new} was recovered from {store}, whose data has been in use since. Run `node recover` \
                  again. To start without the later writes, move {store} aside"

@@ -4,7 +4,7 @@ use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{LevelGate, require_replicated_settings};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Rejection, Unavailable, Unknown};
-use crate::service::store::{Store, settings_of};
+use crate::service::store::{Store, supported_store_settings};
 use paxos_model::mvcc::{Mvcc, Required};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
@@ -69,7 +69,7 @@ impl Cluster {
             node: self.node.about.node,
             level: in_force.level,
             in_force,
-            store_settings: settings_of(store),
+            store_settings: supported_store_settings(store),
             file,
         }
     }
@@ -100,7 +100,7 @@ impl Cluster {
             // names. Add the key-value store's settings to that list.
             let known = cluster_settings::fields(&current);
             let lists_settings = wanted.is_empty() || wanted.keys().any(|name| !known.contains_key(name));
-            let store_settings = Vec::from_iter(settings_of(&state.machine).into_keys()).join(", ");
+            let store_settings = Vec::from_iter(supported_store_settings(&state.machine).into_keys()).join(", ");
             Error::invalid(if lists_settings && !store_settings.is_empty() {
                 format!("{why}; the key-value store also has these settings: {store_settings}")
             } else {

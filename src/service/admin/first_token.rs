@@ -27,7 +27,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// The name of the file, in a node's data directory, that holds the hash of a new token.
-pub const FILE: &str = paxos_runtime::storage::NEW_TOKEN_FILE;
+pub const FILE: &str = paxos_runtime::storage::NEW_TOKEN_HASH_FILE;
 /// How often the node looks for the token file, and retries a failed commit.
 const TOKEN_FILE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 

@@ -15,4 +15,4 @@ pub(crate) use cluster::{Cluster, ClusterSettings};
 pub(crate) use member_changes::{MemberChangeReport, MembershipChangeOptions, NewMember, PreparedMembershipChange};
 pub(crate) use members::{ListedMember, MemberLabels, MemberState};
 pub(crate) use roles::LoginOutcome;
-pub(crate) use users::{TokenAction, UpdatedUser, UserAdmin};
+pub(crate) use users::{TokenAction, UserAdmin, UserUpdateResult};

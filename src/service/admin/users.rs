@@ -15,10 +15,10 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 /// How long [`UserAdmin::warn_if_access_control_is_off`] waits before it retries a failed read.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+const USERS_READ_RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The result of adding or changing a user.
-pub(crate) struct UpdatedUser {
+pub(crate) struct UserUpdateResult {
     /// The user's account after the change. `None` if it is unknown whether the change was applied.
     pub(crate) account: Option<Account>,
     /// The user's new token, if one was created. The cluster stores only its hash.
@@ -107,7 +107,7 @@ impl UserAdmin {
         name: &str,
         permissions: Option<Vec<Permission>>,
         token: TokenAction,
-    ) -> Result<UpdatedUser, Error> {
+    ) -> Result<UserUpdateResult, Error> {
         let exists = self.users(context).await?.all().iter().any(|user| *user.name == *name);
         check_name(name).map_err(Error::invalid)?;
         let generated_token = new_token();
@@ -122,9 +122,9 @@ impl UserAdmin {
         let change = UserChange::Set { name: name.into(), permissions, token };
         let UserChangeResult { account, progress } = self.change_users(context, change).await?;
         if account.as_ref().map_or(may_be_valid, |account| account.tokens.contains(&new_hash)) {
-            return Ok(UpdatedUser { account, token: Some(generated_token), progress });
+            return Ok(UserUpdateResult { account, token: Some(generated_token), progress });
         }
-        progress.into_result().map(|()| UpdatedUser { account, token: None, progress: UserChangeOutcome::Done })
+        progress.into_result().map(|()| UserUpdateResult { account, token: None, progress: UserChangeOutcome::Done })
     }
 
     /// Removes a user, which invalidates its tokens.
@@ -171,7 +171,7 @@ impl UserAdmin {
             if let Ok(state) = self.node.state_after_shared_barrier(deadline, Consistency::Linearizable).await {
                 break state;
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(USERS_READ_RETRY_PAUSE).await;
         };
         if !self.auth.user_table_from_record(&state.machine.permissions()).are_enforced() {
             tracing::warn!(

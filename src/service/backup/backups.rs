@@ -1,14 +1,14 @@
 //! Takes point-in-time backups of the cluster's state, in this store's formats or as etcd
 //! snapshots.
 
-use super::etcd_snapshot::Export;
+use super::etcd_snapshot::EtcdSnapshotExport;
 use super::format::{CHUNK_BYTES, Parts, check_keys_fit_format_1};
 use super::local::LocalBackups;
 use crate::service::auth::{Audit, Authorizer};
 use crate::service::level::{LevelGate, fits_backup_format_1, require_store_with_revisions};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, Rejection, Unavailable};
-use crate::service::store::{Store, settings_of};
+use crate::service::store::{Store, supported_store_settings};
 use paxos_model::identity::History;
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
 use paxos_model::replica::configuration::Configuration;
@@ -159,7 +159,7 @@ impl Backups {
         let settings = runtime_changeable_settings(&state);
         spawn_blocking(move || {
             let _permit = permit;
-            let export = Export::new(store, settings)?;
+            let export = EtcdSnapshotExport::new(store, settings)?;
             let _ = length_sender.send(export.file_bytes());
             // Writing fails only if the receiver was dropped.
             let mut output = BufWriter::with_capacity(CHUNK_BYTES, ChannelWriter(sender));
@@ -272,6 +272,6 @@ fn start_backup_of_state(
 /// Returns the settings that `PUT /config` can change.
 fn runtime_changeable_settings(state: &Executor<Mvcc>) -> BTreeMap<String, u64> {
     let in_log = state.settings.iter().flat_map(|settings| cluster_settings::fields(settings));
-    let of_store = settings_of(&state.machine).into_iter().map(|(name, value)| (name.to_owned(), value));
+    let of_store = supported_store_settings(&state.machine).into_iter().map(|(name, value)| (name.to_owned(), value));
     in_log.filter_map(|(name, value)| Some((name, value.as_u64()?))).chain(of_store).collect()
 }

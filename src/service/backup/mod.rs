@@ -10,4 +10,4 @@ pub(crate) mod revision_jump;
 
 pub use backups::backup_from_data_directory;
 pub(crate) use backups::{BackupFormat, BackupSource, Backups};
-pub(crate) use restore::{RestoredBatch, permissions_to_restore};
+pub(crate) use restore::{RestoreBatchResult, permissions_to_restore};

@@ -25,7 +25,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 24;
 const AUDIT_ACTION: &str = "restore";
 
 /// The result of restoring one batch of keys.
-pub(crate) enum RestoredBatch {
+pub(crate) enum RestoreBatchResult {
     /// The batch was restored: `written` keys were written, and `present` keys existed already.
     Done { written: usize, present: usize },
     /// The cluster has this conflicting record for one of the keys. Nothing was written.
@@ -34,8 +34,11 @@ pub(crate) enum RestoredBatch {
 
 /// Records the `result` of restoring a batch in the audit log, and returns it. A conflict is logged
 /// as a refused request.
-fn audit_batch_result(audited: AuditRecord, result: Result<RestoredBatch, Error>) -> Result<RestoredBatch, Error> {
-    if let Ok(RestoredBatch::Conflict(_)) = result {
+fn audit_batch_result(
+    audited: AuditRecord,
+    result: Result<RestoreBatchResult, Error>,
+) -> Result<RestoreBatchResult, Error> {
+    if let Ok(RestoreBatchResult::Conflict(_)) = result {
         audited.discard_as_refused();
         return result;
     }
@@ -82,7 +85,7 @@ impl Backups {
         &self,
         context: &Context<'_>,
         records: Vec<Record>,
-    ) -> Result<RestoredBatch, Error> {
+    ) -> Result<RestoreBatchResult, Error> {
         let state = self
             .auth
             .read_state_if_authorized(context, &Required::Write(KeyRange::all()), Consistency::Linearizable)
@@ -95,9 +98,9 @@ impl Backups {
         )?;
         require_store_with_revisions(&state.machine)?;
         let count = records.len();
-        if let Some(present) = first_overwritten_record(&state.machine, &records) {
+        if let Some(present) = first_conflicting_record(&state.machine, &records) {
             let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("{count} keys"));
-            return audit_batch_result(audited, Ok(RestoredBatch::Conflict(present)));
+            return audit_batch_result(audited, Ok(RestoreBatchResult::Conflict(present)));
         }
         drop(state);
         self.restore_keys(context, Restore::Records(records), count).await
@@ -109,14 +112,14 @@ impl Backups {
         &self,
         context: &Context<'_>,
         entries: &[Entry],
-    ) -> Result<RestoredBatch, Error> {
+    ) -> Result<RestoreBatchResult, Error> {
         let required = permissions_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
         self.gate.check_permissions_early(context, Consistency::Linearizable, || required.clone()).await?;
         self.gate.check_restore_entry_count(context, entries.len()).await?;
         if entries.len() > RESTORE_BATCH_MAX {
             return Err(Error::too_many_entries(RESTORE_BATCH_MAX));
         }
-        entries.iter().try_for_each(check_entry)?;
+        entries.iter().try_for_each(check_restore_entry_limits)?;
         if entries.iter().map(|entry| entry.key.len() + entry.val.len() + ENTRY_OVERHEAD_BYTES).sum::<usize>()
             > RESTORE_BATCH_BYTES_MAX
         {
@@ -187,26 +190,36 @@ impl Backups {
 
     /// Submits `part`, a batch of `count` keys to restore, and records the request in the audit
     /// log.
-    async fn restore_keys(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<RestoredBatch, Error> {
+    async fn restore_keys(
+        &self,
+        context: &Context<'_>,
+        part: Restore,
+        count: usize,
+    ) -> Result<RestoreBatchResult, Error> {
         let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("{count} keys"));
         audit_batch_result(audited, self.write_batch(context, part, count).await)
     }
 
-    async fn write_batch(&self, context: &Context<'_>, part: Restore, count: usize) -> Result<RestoredBatch, Error> {
+    async fn write_batch(
+        &self,
+        context: &Context<'_>,
+        part: Restore,
+        count: usize,
+    ) -> Result<RestoreBatchResult, Error> {
         let written = match &self.store.call(context, Request::Restore(part), None).await?.result {
             Ok(Response::Restored { written, .. }) => *written as usize,
-            Ok(Response::Conflict(present)) => return Ok(RestoredBatch::Conflict(present.clone())),
+            Ok(Response::Conflict(present)) => return Ok(RestoreBatchResult::Conflict(present.clone())),
             // The client has reused the sequence number of an ordinary write, so its session has
             // returned the cached reply to that write.
             Ok(Response::Written(_)) => 1,
             other => return Err(Error::unexpected(other)),
         };
-        Ok(RestoredBatch::Done { written, present: count.saturating_sub(written) })
+        Ok(RestoreBatchResult::Done { written, present: count.saturating_sub(written) })
     }
 }
 
 /// Returns the first key or tombstone in `store` that one of `records` would overwrite.
-fn first_overwritten_record(store: &Mvcc, records: &[Record]) -> Option<Record> {
+fn first_conflicting_record(store: &Mvcc, records: &[Record]) -> Option<Record> {
     records.iter().map(|record| (store.get(&record.key), record.ver)).find_map(|(present, ver)| {
         (present.ver < ver && (present.exists() || present.ver > store.floor())).then_some(present)
     })
@@ -222,7 +235,7 @@ pub(crate) fn permissions_to_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
 }
 
 /// Fails if the key, the value or the version of `entry` is out of range.
-fn check_entry(entry: &Entry) -> Result<(), Error> {
+fn check_restore_entry_limits(entry: &Entry) -> Result<(), Error> {
     let Entry { key, val, ver } = entry;
     if !(1..=KEY_MAX).contains(&key.len()) || val.len() > VALUE_MAX || !(1..=VERSION_MAX).contains(ver) {
         let message = format!(

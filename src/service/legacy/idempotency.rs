@@ -22,7 +22,7 @@ use super::deduplication::{
     self, AppendRowOperation, DEDUPLICATION_TABLE_COUNT, DeduplicationRow, DeduplicationTable, IdempotencyRecord,
 };
 use super::reads::to_write_result;
-use super::state::{Failure, HashesAtUserChange, Legacy, LegacyResult, fail_if_level_raised};
+use super::state::{Failure, IdempotencyHashesAtUserChange, Legacy, LegacyResult, fail_if_feature_level_raised};
 use crate::service::request::{
     Context, Error, IdempotencyKey, Rejection, Unavailable, WriteResult, hash_idempotency_key,
 };
@@ -57,7 +57,7 @@ pub(super) struct HashedIdempotencyKey {
 
 /// Hashes the idempotency key `text` together with `owner`, the ID of the user who sent it, so that
 /// equal keys of different users get different hashes.
-fn hash_with_owner(owner: Option<&str>, text: &str) -> u128 {
+fn hash_idempotency_key_and_owner(owner: Option<&str>, text: &str) -> u128 {
     owner.map_or_else(|| hash_idempotency_key(text), |owner| hash_idempotency_key(&format!("{owner}\n{text}")))
 }
 
@@ -84,13 +84,13 @@ impl Legacy {
         let caller = context.caller.to_store_caller();
         let owner = idempotency_key_owner(&users, &caller);
         let former_key_hash = match owner {
-            Some(_) => Some(hash_with_owner(None, key.text)),
+            Some(_) => Some(hash_idempotency_key_and_owner(None, key.text)),
             None => {
                 let former = users.user_of(&caller).or(users.former_user_of(&caller));
-                former.map(|user| hash_with_owner(Some(&user.owner), key.text))
+                former.map(|user| hash_idempotency_key_and_owner(Some(&user.owner), key.text))
             }
         };
-        let key_hash = hash_with_owner(owner.as_deref(), key.text);
+        let key_hash = hash_idempotency_key_and_owner(owner.as_deref(), key.text);
         Ok(HashedIdempotencyKey {
             key_hash,
             former_key_hash,
@@ -115,7 +115,7 @@ impl Legacy {
         }
         let hashed_key = self.authorize_and_hash_idempotency_key(context, key, write).await?;
         for key_hash in [hashed_key.key_hash].into_iter().chain(hashed_key.former_key_hash) {
-            let number = table_number_for_hash(key_hash);
+            let number = table_index_for_key_hash(key_hash);
             if self.is_table_gone[number].load(Ordering::Relaxed) {
                 continue;
             }
@@ -146,14 +146,14 @@ impl Legacy {
 }
 
 /// Returns the index of the deduplication table that stores the idempotency key with this hash.
-fn table_number_for_hash(key_hash: u128) -> usize {
+fn table_index_for_key_hash(key_hash: u128) -> usize {
     (key_hash % DEDUPLICATION_TABLE_COUNT as u128) as usize
 }
 
 impl HashedIdempotencyKey {
     /// Returns the index of the deduplication table that stores this idempotency key.
-    fn table_number(&self) -> usize {
-        table_number_for_hash(self.key_hash)
+    fn deduplication_table_index(&self) -> usize {
+        table_index_for_key_hash(self.key_hash)
     }
 
     /// Rebuilds the answer to a repeated `write` from its `record`. Fails if the record belongs to
@@ -170,7 +170,7 @@ impl HashedIdempotencyKey {
     }
 }
 
-fn busy_error() -> Error {
+fn table_lock_timeout_error() -> Error {
     Unavailable::Busy
         .because("timed out waiting for other writes with idempotency keys; the request was not carried out")
 }
@@ -199,8 +199,11 @@ impl Legacy {
     ) -> LegacyResult<Option<WriteResult>> {
         let Some(key_hash) = hashed_key.former_key_hash else { return Ok(None) };
         let former = HashedIdempotencyKey { key_hash, ..hashed_key.clone() };
-        let hashes_at_user_change =
-            || self.hashes_at_user_change[former.table_number()].lock().unwrap_or_else(PoisonError::into_inner);
+        let hashes_at_user_change = || {
+            self.hashes_at_user_change[former.deduplication_table_index()]
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
         let is_among_frozen = || {
             let guard = hashes_at_user_change();
             let frozen = guard.as_ref().filter(|frozen| frozen.users_version >= hashed_key.users_version)?;
@@ -209,18 +212,20 @@ impl Legacy {
         if is_among_frozen() == Some(false) {
             return Ok(None);
         }
-        let mut cached_table = self.lock_deduplication_table(context.deadline, former.table_number()).await?;
+        let mut cached_table =
+            self.lock_deduplication_table(context.deadline, former.deduplication_table_index()).await?;
         self.refresh_deduplication_table(context, &former, &mut cached_table, 0).await?;
         if is_among_frozen().is_none() {
             if let Some(AppendRowOperation { id, acknowledged_below, command }) =
                 cached_table.as_ref().map(DeduplicationTable::next_empty_row)
             {
                 let done = self.node.act(context.deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
-                fail_if_level_raised(done.map_err(as_definite_failure)?)?;
+                fail_if_feature_level_raised(done.map_err(as_definite_failure)?)?;
                 self.refresh_deduplication_table(context, &former, &mut cached_table, 0).await?;
             }
             let key_hashes = cached_table.as_ref().map(DeduplicationTable::key_hashes).unwrap_or_default();
-            *hashes_at_user_change() = Some(HashesAtUserChange { users_version: hashed_key.users_version, key_hashes });
+            *hashes_at_user_change() =
+                Some(IdempotencyHashesAtUserChange { users_version: hashed_key.users_version, key_hashes });
         }
         // Ignore a different request with the same key, since it may come from another client.
         let record = cached_table.as_ref().and_then(|table| table.find_idempotency_record(key_hash));
@@ -238,10 +243,10 @@ impl Legacy {
         put: Put,
     ) -> LegacyResult<WriteResult> {
         let deadline = context.deadline;
-        let mut cached_table = self.lock_deduplication_table(deadline, hashed_key.table_number()).await?;
+        let mut cached_table = self.lock_deduplication_table(deadline, hashed_key.deduplication_table_index()).await?;
         loop {
             if Instant::now() >= deadline {
-                return Err(busy_error().into());
+                return Err(table_lock_timeout_error().into());
             }
             self.refresh_deduplication_table(context, hashed_key, &mut cached_table, 0).await?;
             let Some(table) = &*cached_table else {
@@ -265,7 +270,7 @@ impl Legacy {
             // The table's session applies only the first write that is submitted with a given
             // sequence number, and returns that write's result. If that write belongs to another
             // request, perhaps from another node, try again with the next sequence number.
-            if let Done::Applied(reply) = &fail_if_level_raised(done)?
+            if let Done::Applied(reply) = &fail_if_feature_level_raised(done)?
                 && let Some(row) = DeduplicationRow::parse(reply)
                 && row.matches_request(hashed_key.key_hash, hashed_key.request_checksum)
             {
@@ -275,13 +280,14 @@ impl Legacy {
     }
 
     /// Returns the answer to a completed request with the same idempotency key, if there is one.
-    pub(super) async fn earlier_answer(
+    pub(super) async fn answer_to_earlier_attempt(
         &self,
         context: &Context<'_>,
         hashed_key: &HashedIdempotencyKey,
         write: &mvcc::Write,
     ) -> LegacyResult<Option<WriteResult>> {
-        let mut cached_table = self.lock_deduplication_table(context.deadline, hashed_key.table_number()).await?;
+        let mut cached_table =
+            self.lock_deduplication_table(context.deadline, hashed_key.deduplication_table_index()).await?;
         let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await?;
         self.refresh_deduplication_table(context, hashed_key, &mut cached_table, confirmed).await?;
         let record = cached_table.as_ref().and_then(|table| table.find_idempotency_record(hashed_key.key_hash));
@@ -293,7 +299,7 @@ impl Legacy {
         deadline: Instant,
         number: usize,
     ) -> Result<MutexGuard<'_, Option<DeduplicationTable>>, Error> {
-        timeout_at(deadline, self.tables[number].lock()).await.map_err(|_| busy_error())
+        timeout_at(deadline, self.tables[number].lock()).await.map_err(|_| table_lock_timeout_error())
     }
 
     /// Updates `cached_table`, this node's copy of a deduplication table, from an applied state
@@ -320,7 +326,7 @@ impl Legacy {
                 .into());
         }
         if !cached_table.as_mut().is_some_and(|table| table.catch_up(&executor)) {
-            *cached_table = DeduplicationTable::find(&executor, hashed_key.table_number());
+            *cached_table = DeduplicationTable::find(&executor, hashed_key.deduplication_table_index());
         }
         Ok(())
     }
@@ -332,10 +338,12 @@ impl Legacy {
             Done::Opened(session) => session,
             other => return Err(Error::unexpected(&other).into()),
         };
-        let marker = Act::Apply(deduplication::mark_session_as_table_command(hashed_key.table_number()));
+        let marker = Act::Apply(deduplication::mark_session_as_table_command(hashed_key.deduplication_table_index()));
         for (sequence, act) in [(1, marker), (2, Act::OpenSession)] {
             let id = OperationId { session, sequence };
-            fail_if_level_raised(self.node.act(deadline, Some((id, 1)), act).await.map_err(as_definite_failure)?)?;
+            fail_if_feature_level_raised(
+                self.node.act(deadline, Some((id, 1)), act).await.map_err(as_definite_failure)?,
+            )?;
         }
         Ok(())
     }

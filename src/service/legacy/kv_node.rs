@@ -6,7 +6,7 @@
 //! conversions of requests, answers and states between the two are in this module.
 
 use crate::service::node::{
-    Link, MachineHandle, QueuedAnswer, State, applied_state_stream, cast_operation_command_type,
+    Link, MachineHandle, QueuedAnswerFuture, State, applied_state_stream, cast_operation_command_type,
 };
 use futures_util::future::{BoxFuture, Either};
 use futures_util::stream::BoxStream;
@@ -49,7 +49,7 @@ impl MachineHandle for KvNode {
         is_alone: bool,
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
-    ) -> Result<QueuedAnswer, Overloaded> {
+    ) -> Result<QueuedAnswerFuture, Overloaded> {
         let answer = self.handle.queue_request_for_waiter(
             waiter,
             is_alone,

@@ -2,7 +2,7 @@
 //! feature level 2, where the state machine has no restore command.
 
 use super::reads::record_from_entry;
-use super::state::{Failure, Legacy, LegacyResult, fail_if_level_raised};
+use super::state::{Failure, Legacy, LegacyResult, fail_if_feature_level_raised};
 use crate::service::request::{Context, Error, Rejection};
 use paxos_model::kv::{Command, Entry, Kv, Put, Reply, Written};
 use paxos_model::machine::StateMachine;
@@ -72,7 +72,7 @@ impl Legacy {
             // Send the command even if no entry is missing. The request may be a retry in a
             // client's session, and the session then answers with the result of the first attempt.
             let act = Act::Apply(mvcc::Command::Write { puts: missing, atomic: true });
-            let written = match fail_if_level_raised(self.node.act(context.deadline, session, act).await?)? {
+            let written = match fail_if_feature_level_raised(self.node.act(context.deadline, session, act).await?)? {
                 Done::Applied(mvcc::Reply::Written(written)) => written,
                 other => return Err(Error::unexpected(&other).into()),
             };

@@ -51,7 +51,7 @@ pub(crate) struct Legacy {
     /// user accounts last changed. Such a change can alter a key's hash, so a write also has to
     /// look for its old hash, usually in another table. The cache lets most writes skip locking
     /// that table.
-    pub(super) hashes_at_user_change: [Mutex<Option<HashesAtUserChange>>; DEDUPLICATION_TABLE_COUNT],
+    pub(super) hashes_at_user_change: [Mutex<Option<IdempotencyHashesAtUserChange>>; DEDUPLICATION_TABLE_COUNT],
     /// For each deduplication table, whether a lookup at feature level 2 found the table missing.
     /// Tables are no longer created at that level, so later requests skip the lookup.
     pub(super) is_table_gone: [AtomicBool; DEDUPLICATION_TABLE_COUNT],
@@ -60,7 +60,7 @@ pub(crate) struct Legacy {
 /// The sorted hashes of the idempotency keys that one deduplication table held after a change of
 /// the user accounts. `users_version` identifies the change. The hashes are copied only once no
 /// write that was prepared before the change can still be applied.
-pub(super) struct HashesAtUserChange {
+pub(super) struct IdempotencyHashesAtUserChange {
     pub(super) users_version: u64,
     pub(super) key_hashes: Vec<u128>,
 }
@@ -82,7 +82,7 @@ impl Legacy {
 
 /// Returns the result of a command for feature level 0 or 1. Fails with [`Failure::Raised`] if the
 /// cluster had already moved to feature level 2 when the command was applied.
-pub(super) fn fail_if_level_raised(done: Done<Reply>) -> LegacyResult<Done<Reply>> {
+pub(super) fn fail_if_feature_level_raised(done: Done<Reply>) -> LegacyResult<Done<Reply>> {
     if matches!(done, Done::Applied(Reply::Outdated)) { Err(Failure::Raised) } else { Ok(done) }
 }
 

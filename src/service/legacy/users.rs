@@ -5,7 +5,7 @@
 //! the deadline. A change that revokes access is refused if there is not enough time for that wait.
 
 use super::auth_cache::USER_CHANGE_PROPAGATION_TIME;
-use super::state::{Legacy, LegacyResult, fail_if_level_raised};
+use super::state::{Legacy, LegacyResult, fail_if_feature_level_raised};
 use crate::service::request::{Context, Error, Rejection, UserChangeOutcome, UserChangeResult};
 use paxos_model::kv::{Entry, Put, Written};
 use paxos_model::mvcc::{self, Account, Command, FirstToken, Permission, Reply, Required, TokenChange, UserChange};
@@ -122,7 +122,7 @@ impl Legacy {
                     )
                     .into());
                 }
-                Ok(other) => return Err(Error::unexpected(&fail_if_level_raised(other)?).into()),
+                Ok(other) => return Err(Error::unexpected(&fail_if_feature_level_raised(other)?).into()),
                 Err(error @ Error::Unknown(..)) => {
                     return Ok(UserChangeResult { account, progress: UserChangeOutcome::Unknown(error) });
                 }
@@ -150,7 +150,7 @@ impl Legacy {
             permissions.push(Permission::Admin);
         }
         users.set(&token.name, User { permissions, token: Some(token.hash.to_string()) }).map_err(Error::invalid)?;
-        if !is_successful_write(&fail_if_level_raised(
+        if !is_successful_write(&fail_if_feature_level_raised(
             self.node.submit_in_temporary_session(deadline, conditional_users_write(&users, &entry)).await?,
         )?) {
             return Err(

@@ -12,7 +12,7 @@ use super::idempotency::HashedIdempotencyKey;
 use super::reads::to_write_result;
 use super::state::{Failure, Legacy, LegacyResult};
 use crate::service::request::{
-    Context, Error, IdempotencyKey, Identity, WriteResult, condition_holds, has_condition, refuse_version_gap,
+    Context, Error, IdempotencyKey, Identity, WriteResult, condition_holds, fail_if_write_skips_version, has_condition,
 };
 use paxos_model::kv::{Put, VERSION_MAX};
 use paxos_model::mvcc::{Command, KeyRange, Reply, Required, WithLease, Write};
@@ -139,7 +139,7 @@ impl Legacy {
                 // This request may be a retry whose first attempt has changed the record. If so,
                 // return the answer to that attempt instead of a failure.
                 if let Some(hashed_key) = hashed_key
-                    && let Some(earlier) = self.earlier_answer(context, hashed_key, write).await?
+                    && let Some(earlier) = self.answer_to_earlier_attempt(context, hashed_key, write).await?
                 {
                     return Ok(earlier);
                 }
@@ -149,7 +149,7 @@ impl Legacy {
                     Err(Error::condition_failed(&current).into())
                 };
             }
-            refuse_version_gap(write, &current)?;
+            fail_if_write_skips_version(write, &current)?;
             let answered = self.put(context, hashed_key, write, Put { ver: Some(next_version), ..put.clone() }).await?;
             if !answered.is_conflict {
                 return Ok(answered);

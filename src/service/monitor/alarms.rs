@@ -36,7 +36,7 @@ impl Monitor {
     /// Waits briefly until this node has applied all alarm changes that other nodes have
     /// acknowledged to clients. Even the leader may not have applied them yet. Also succeeds if no
     /// quorum responds, since that is when an operator needs the alarms most.
-    pub(crate) async fn catch_up_on_alarms(&self, context: &Context<'_>) -> Result<(), Error> {
+    pub(crate) async fn wait_for_latest_alarm_changes(&self, context: &Context<'_>) -> Result<(), Error> {
         // Authorize first, so that an unauthorized caller cannot make the node contact a quorum.
         self.alarms(context).await?;
         let halfway = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;

@@ -1,6 +1,6 @@
 //! Collects the health samples of this node: disk, peers, certificate and traffic.
 
-use super::diagnosis::status::{CertificateExpiry, Replacement, ReportedHealth, Traffic};
+use super::diagnosis::status::{CertificateExpiry, MemberReplacement, ReportedHealth, RequestTotals};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use paxos_model::replica::registration::Promotion;
@@ -72,13 +72,13 @@ impl HealthSampler {
         }
     }
 
-    fn replacements(&self) -> Vec<Replacement> {
+    fn replacements(&self) -> Vec<MemberReplacement> {
         let settings = self.node.common().borrow().settings.clone();
         let number = |node| usize::from(node) as u64;
         let learners =
             settings.iter().flat_map(|all| all.registered.iter().filter(|(it, _)| !all.latest().is_voter(*it)));
         let replacements = learners.filter_map(|(new, known)| match known.promotion {
-            Promotion::Replaces(old) => Some(Replacement { old: number(old), new: number(*new) }),
+            Promotion::Replaces(old) => Some(MemberReplacement { old: number(old), new: number(*new) }),
             Promotion::Never | Promotion::Votes => None,
         });
         replacements.collect()
@@ -110,7 +110,7 @@ impl HealthSampler {
             keys: deployment.refused_stores.other_clusters.own_data_summary().map(|extent| extent.keys),
             setup: deployment.refused_stores.setup.get().cloned(),
             can_unfence: deployment.transport.as_ref().map(|(_, pins)| pins.can_unfence()),
-            traffic: Traffic {
+            traffic: RequestTotals {
                 uptime_ms: self.node.about.started.elapsed().as_millis() as u64,
                 requests: self.requests.load(Relaxed),
                 failed: self.failed.load(Relaxed),

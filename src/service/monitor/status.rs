@@ -2,7 +2,7 @@
 
 use super::database_size::{DatabaseSize, RecordSizeCache};
 use super::diagnosis::Diagnosis;
-use super::diagnosis::status::{Memory, ReportedHealth};
+use super::diagnosis::status::{MemoryUsage, ReportedHealth};
 use super::sampler::HealthSampler;
 use crate::service::auth::Authorizer;
 use crate::service::level::LevelGate;
@@ -83,7 +83,7 @@ pub(crate) struct NodeStatus {
     pub(crate) is_too_full_to_vote: bool,
     /// The file system of the data directory. `None` if it did not respond in time.
     pub(crate) file_system: Option<FileSystemInfo>,
-    pub(crate) memory: Memory,
+    pub(crate) memory: MemoryUsage,
     /// Whether clients can authenticate as users with certificates.
     pub(crate) takes_certificates: bool,
     /// The store's statistics. `None` below feature level 2, or if the node's event loop did not
@@ -264,7 +264,7 @@ impl Monitor {
                 store_limit_bytes: self.node.health_samples().space().0.limit,
                 is_too_full_to_vote: self.node.health_samples().is_too_full_to_vote(),
                 file_system,
-                memory: Memory {
+                memory: MemoryUsage {
                     full: self.node.lacks_memory(),
                     outgrown: revisions.is_some_and(|it| it.is_outgrown),
                     stays_out: self.node.is_fenced_for_memory(),

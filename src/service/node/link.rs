@@ -35,11 +35,11 @@ pub(crate) type State = Arc<Executor<Mvcc>>;
 
 /// A future that yields the answer to a queued request. The answer comes either directly from the
 /// node loop, or through a conversion if the loop runs a state machine other than [`Mvcc`].
-pub(crate) type QueuedAnswer =
+pub(crate) type QueuedAnswerFuture =
     Either<oneshot::Receiver<ClientAnswer<Mvcc>>, BoxFuture<'static, Result<ClientAnswer<Mvcc>, RecvError>>>;
 
 /// A future for a queued read barrier. It yields the log position that a read has to wait for.
-type Barrier = BoxFuture<'static, Result<Slot, BarrierError>>;
+type ReadBarrierFuture = BoxFuture<'static, Result<Slot, BarrierError>>;
 
 /// The methods of [`NodeHandle`] whose signatures depend on the state machine's type.
 pub(crate) trait MachineHandle: Send + Sync {
@@ -52,7 +52,7 @@ pub(crate) trait MachineHandle: Send + Sync {
         is_alone: bool,
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
-    ) -> Result<QueuedAnswer, Overloaded>;
+    ) -> Result<QueuedAnswerFuture, Overloaded>;
     /// Streams the current applied state, and then the latest state after each change, until the
     /// node loop ends.
     fn states(&self) -> BoxStream<'static, State>;
@@ -71,7 +71,7 @@ pub(crate) trait MachineHandle: Send + Sync {
 pub(super) trait LoopHandle: Send + Sync {
     /// Wakes the node loop, so that it handles the queued requests.
     fn wake(&self);
-    fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<Barrier, Overloaded>;
+    fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<ReadBarrierFuture, Overloaded>;
     fn queue_lengths(&self) -> [(&'static str, usize); 2];
     fn members(&self, file: &[Member]) -> Members;
     fn is_behind_leader(&self) -> bool;
@@ -129,7 +129,7 @@ impl MachineHandle for NodeHandle<Mvcc> {
         is_alone: bool,
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
-    ) -> Result<QueuedAnswer, Overloaded> {
+    ) -> Result<QueuedAnswerFuture, Overloaded> {
         self.queue_request_for_waiter(waiter, is_alone, request, timeout_ms).map(Either::Left)
     }
 
@@ -168,7 +168,7 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
         NodeHandle::ring(self);
     }
 
-    fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<Barrier, Overloaded> {
+    fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<ReadBarrierFuture, Overloaded> {
         Ok(NodeHandle::queue_barrier(self, consistency, timeout_ms)?.boxed())
     }
 

@@ -12,7 +12,9 @@ mod reads;
 mod submit;
 
 pub(crate) use admission::queue_deadline;
-pub(crate) use link::{Link, MachineHandle, QueuedAnswer, State, applied_state_stream, cast_operation_command_type};
+pub(crate) use link::{
+    Link, MachineHandle, QueuedAnswerFuture, State, applied_state_stream, cast_operation_command_type,
+};
 pub use local::About;
 pub(crate) use local::{Deployment, Node};
 pub(crate) use submit::INTERNAL_OPERATION_TIMEOUT;

@@ -201,7 +201,10 @@ impl Identity {
     /// Fails unless this user has opened `session`. Pass `None` if the client sent a session name
     /// that could not be parsed; the check then always fails.
     pub(crate) fn check_session(&self, session: Option<&SessionName>) -> Result<(), Error> {
-        if session.zip(self.users.user_of(&self.caller)).is_some_and(|(it, user)| it.was_opened_by(&self.users, user)) {
+        if session
+            .zip(self.users.user_of(&self.caller))
+            .is_some_and(|(it, user)| it.was_opened_by_user(&self.users, user))
+        {
             return Ok(());
         }
         // The caller may have opened the session before access control was turned on. Report a lost

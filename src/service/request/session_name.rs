@@ -36,13 +36,13 @@ impl SessionName {
     }
 
     /// Whether `user` has opened the session.
-    pub(super) fn was_opened_by(&self, users: &Users, user: &User) -> bool {
+    pub(super) fn was_opened_by_user(&self, users: &Users, user: &User) -> bool {
         self.signature == Some(sign_session_id(self.id, users.secret(), &user.owner))
     }
 
     /// Whether the cluster with this ID and these `users` may have issued this name.
-    pub(crate) fn may_be_issued_by(&self, cluster_id: Option<u64>, users: &Users, caller: &Caller) -> bool {
-        let is_owner = |user| self.was_opened_by(users, user);
+    pub(crate) fn may_be_issued_by_cluster(&self, cluster_id: Option<u64>, users: &Users, caller: &Caller) -> bool {
+        let is_owner = |user| self.was_opened_by_user(users, user);
         self.signature.is_none()
             || users.user_of(caller).or(users.former_user_of(caller)).is_some_and(is_owner)
             || self.signature == sign_with_cluster_id(self.id, cluster_id)

@@ -53,7 +53,7 @@ pub(crate) fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
 /// Rejects a conditional write that would skip a version: its new version (`write.ver`) is more
 /// than 1 above that of the `current` record. If the write's condition does not hold, returns `Ok`,
 /// because the write will fail on its condition instead.
-pub(crate) fn refuse_version_gap(write: &mvcc::Write, current: &Record) -> Result<(), Error> {
+pub(crate) fn fail_if_write_skips_version(write: &mvcc::Write, current: &Record) -> Result<(), Error> {
     if condition_holds(write, current) && write.ver.is_some_and(|ver| ver > current.ver + 1) {
         let why = "in a conditional write, `ver` must be omitted or be the key's current version plus 1";
         return Err(Rejection::UnsupportedCondition.because(why));

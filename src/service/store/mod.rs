@@ -17,4 +17,4 @@ mod writes;
 pub(crate) use answers::{DeferredRecords, InMemoryPages, KEYS_PER_PAGE, MemoryHeldByResponse, Paged, Records};
 pub(crate) use calls::Store;
 pub(crate) use reads::KeyState;
-pub(crate) use settings::settings_of;
+pub(crate) use settings::supported_store_settings;

@@ -53,7 +53,7 @@ pub(crate) struct RenewalDelay<'a> {
 impl BatcherState {
     /// Releases the renewals in the open batch if its time is up, or if no renewal has joined it
     /// for a while. Otherwise returns the time at which the batch will be due for release.
-    fn release_if_due(&mut self, now: Instant) -> Option<Instant> {
+    fn release_batch_if_due(&mut self, now: Instant) -> Option<Instant> {
         let &RenewalBatch { begin, last_joined, end, .. } = self.batch.as_ref()?;
         let idle_timeout = (end - begin) / 2;
         let due = end.min(last_joined + idle_timeout);
@@ -81,7 +81,7 @@ impl RenewalBatcher {
     /// once.
     pub(super) fn join(&self, id: LeaseId, wait_max: Duration, now: Instant) -> Option<RenewalDelay<'_>> {
         let mut arrivals = self.lock();
-        arrivals.release_if_due(now);
+        arrivals.release_batch_if_due(now);
         let (before, _) = arrivals.last.replace((now, id)).filter(|(_, other)| *other != id)?;
         arrivals.streak = if now < before + wait_max / 2 { arrivals.streak.saturating_add(1) } else { 0 };
         let is_frequent =
@@ -102,7 +102,7 @@ impl RenewalDelay<'_> {
     /// Waits until the batch is released. Cancel safe: the future may be dropped and created again.
     pub(crate) async fn wait(&mut self) {
         while self.release.has_changed().is_ok() {
-            let Some(due) = self.renewals.lock().release_if_due(Instant::now()) else { return };
+            let Some(due) = self.renewals.lock().release_batch_if_due(Instant::now()) else { return };
             let _ = timeout_at(due, self.release.changed()).await;
         }
     }
@@ -132,7 +132,7 @@ mod tests {
         let mut longest = 0;
         for ms in 0..10_000 {
             let now = start + Duration::from_millis(ms);
-            renewals.lock().release_if_due(now);
+            renewals.lock().release_batch_if_due(now);
             if ms % gap_ms == 0 && waiting.len() < clients {
                 waiting.push((ms, renewals.join(count % leases, Duration::from_millis(WAIT_MS), now)));
                 count += 1;

@@ -15,7 +15,7 @@ const MAX_TXN_OPS_SETTING: &str = "max_txn_ops";
 const MAX_REQUEST_BYTES_SETTING: &str = "max_request_bytes";
 
 /// Returns the settings that `store` supports at its feature level, with their values.
-pub(crate) fn settings_of(store: &Mvcc) -> BTreeMap<&'static str, u64> {
+pub(crate) fn supported_store_settings(store: &Mvcc) -> BTreeMap<&'static str, u64> {
     let mib = if store.history_bytes_max() == RETAIN_BY_AGE { 0 } else { store.history_bytes_max() >> 20 };
     let history = store_revision_if_supported(store).and(Some((HISTORY_MIB_SETTING, mib)));
     let limits = store

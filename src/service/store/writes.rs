@@ -3,7 +3,7 @@
 use super::calls::Store;
 use crate::service::level::revision_in_reply;
 use crate::service::request::{
-    Condition, Context, Error, Rejection, Write, WriteResult, has_condition, refuse_version_gap,
+    Condition, Context, Error, Rejection, Write, WriteResult, fail_if_write_skips_version, has_condition,
 };
 use paxos_model::kv::VERSION_MAX;
 use paxos_model::mvcc::{self, Request, Required, Response};
@@ -36,7 +36,7 @@ impl Store {
             // `Box::pin` keeps this function's future small for the writes that do not take this
             // branch.
             let current = Box::pin(self.get_authorized(context, &key, Consistency::Linearizable)).await?;
-            refuse_version_gap(&write, &current.record)?;
+            fail_if_write_skips_version(&write, &current.record)?;
         }
         let returned = self.gate.submit(context, Request::Write(write), idempotency_key.as_ref()).await?;
         let (record, is_conflict) = match &returned.result {

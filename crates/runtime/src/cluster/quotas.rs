@@ -19,7 +19,7 @@ use tokio::time::sleep;
 
 /// The pause between two attempts to hand over the leadership, or to record this node's limits in
 /// the log.
-const RETRY_INTERVAL: Duration = Duration::from_millis(100);
+const QUOTA_TASK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval at which the node estimates how much memory it needs to delete the keys of the
 /// largest lease.
 const LEASE_MEMORY_ESTIMATE_INTERVAL: Duration = Duration::from_secs(1);
@@ -53,7 +53,7 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
     let mut pause = HAND_OVER_PAUSE_MIN;
     let mut attempts = 0;
     loop {
-        sleep(RETRY_INTERVAL).await;
+        sleep(QUOTA_TASK_RETRY_INTERVAL).await;
         node.memory.wait_for_pressure(|pressure| pressure == Pressure::Exhausted).await;
         if node.status().borrow().role != "leader" {
             continue;
@@ -97,6 +97,6 @@ async fn record_node_limits_in_log(node: &NodeHandle<Mvcc>, number: u64, limits:
         if let Some(declaration) = declaration.filter(|_| !is_declared) {
             submit(node, Act::Apply(Maintenance::Declare(number, declaration).into())).await;
         }
-        sleep(if is_declared { LEASE_MEMORY_ESTIMATE_INTERVAL } else { RETRY_INTERVAL }).await;
+        sleep(if is_declared { LEASE_MEMORY_ESTIMATE_INTERVAL } else { QUOTA_TASK_RETRY_INTERVAL }).await;
     }
 }

@@ -122,7 +122,7 @@ impl<M: Hosted> OutputRouter<M> {
     /// Creates a router for node `id` that reaches other nodes through `peers`. If `trace` is
     /// given, the node's actions are recorded in it.
     pub fn new(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>) -> Self {
-        OutputRouter::with_memory(id, peers, trace, Gauge::default())
+        OutputRouter::with_memory_gauge(id, peers, trace, Gauge::default())
     }
 }
 

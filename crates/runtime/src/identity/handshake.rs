@@ -6,9 +6,9 @@
 //! | part | since |
 //! |---|---|
 //! | [`Hello`] | the first release |
-//! | [`Versions`], [`Advertisement`] | protocol 4 |
+//! | [`Versions`], [`HandshakeAdvertisement`] | protocol 4 |
 //! | [`IdentityPart`] | the rules of [`paxos_model::identity`] |
-//! | [`Hosts`] | certificates that name only hosts |
+//! | [`HostsByNodeId`] | certificates that name only hosts |
 //! | the draft of the highest feature level, the request for a repair | feature level 3 |
 //! | whether the sender reads space reports, its cluster's [`Predecessors`] | feature level 3 |
 //! | the digest of its initial members | feature level 3 |
@@ -22,7 +22,7 @@
 //! recovered cluster, or by another cluster of the same name.
 
 use crate::identity::pins::id;
-use crate::identity::roster::{Advertisement, Hosts};
+use crate::identity::roster::{HandshakeAdvertisement, HostsByNodeId};
 use crate::machine::DataSummary;
 use crate::wire::codec::Hello;
 use crate::wire::rejection::Rejection;
@@ -55,10 +55,10 @@ pub(crate) struct IdentityPart {
 pub(crate) struct Handshake {
     pub(crate) hello: Hello,
     pub(crate) versions: Versions,
-    pub(crate) advertised: Advertisement,
+    pub(crate) advertised: HandshakeAdvertisement,
     pub(crate) identity_part: Option<IdentityPart>,
     /// The hosts of the members, as far as the sender knows them. Only nodes with TLS send any.
-    pub(crate) hosts: Hosts,
+    pub(crate) hosts: HostsByNodeId,
     /// If the sender's highest feature level is still in development, the number of the development
     /// version (draft) of that level which the sender implements. 0 if that level is released.
     pub(crate) draft: u32,
@@ -103,7 +103,8 @@ impl Handshake {
         let rest = &mut &*bytes;
         let hello = decode_next(rest)?;
         let versions = if rest.is_empty() { Versions::RELEASED } else { decode_next(rest)? };
-        let advertised = decode_next::<Advertisement>(rest).filter(|advertised| advertised.address.len() <= TEXT_MAX);
+        let advertised =
+            decode_next::<HandshakeAdvertisement>(rest).filter(|advertised| advertised.address.len() <= TEXT_MAX);
         let rest = if advertised.is_some() { rest } else { &mut &[][..] };
         Some(Handshake {
             hello,
@@ -202,7 +203,7 @@ mod tests {
         assert_eq!(Handshake::read(&bytes).as_ref(), Some(&own), "a later version may append more");
         let of_0_4 = Handshake::read(&bytes[..bytes.len() - 4]);
         assert_eq!(of_0_4, Some(Handshake { reads_delegations: false, ..own.clone() }));
-        let (released, _) = postcard::take_from_bytes::<(Hello, Versions, Advertisement)>(&bytes).unwrap();
+        let (released, _) = postcard::take_from_bytes::<(Hello, Versions, HandshakeAdvertisement)>(&bytes).unwrap();
         assert_eq!(released, (me.clone(), Versions::OWN, own.advertised.clone()));
         assert_eq!(
             Handshake::read(&append_serialized(Vec::new(), &released)),

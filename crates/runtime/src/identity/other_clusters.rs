@@ -59,7 +59,7 @@ pub struct OtherClusters {
 }
 
 impl OtherClusters {
-    fn recent(&self) -> MutexGuard<'_, RecentClusterSummaries> {
+    fn lock_unexpired_summaries(&self) -> MutexGuard<'_, RecentClusterSummaries> {
         let mut summaries = self.summaries.lock();
         summaries.others.retain(|(at, _)| at.elapsed() < DISK_REFUSAL_RECORD_TTL);
         summaries
@@ -72,7 +72,8 @@ impl OtherClusters {
             self.summary_wanted.notified().await;
             let Ok(state) = node.applied().await else { return };
             let data_summary = spawn_blocking(move || state.machine.data_summary()).await.ok().flatten();
-            self.recent().data_summary = data_summary.map(|data_summary| (Instant::now(), data_summary));
+            self.lock_unexpired_summaries().data_summary =
+                data_summary.map(|data_summary| (Instant::now(), data_summary));
             sleep(DISK_REFUSAL_RECORD_TTL / 2).await;
         }
     }
@@ -80,7 +81,7 @@ impl OtherClusters {
     /// Returns the summary of this node's data, if it is recent. An outdated summary could make the
     /// cluster that has the data look empty.
     pub fn own_data_summary(&self) -> Option<DataSummary> {
-        self.recent()
+        self.lock_unexpired_summaries()
             .data_summary
             .filter(|(at, _)| at.elapsed() < DISK_REFUSAL_RECORD_TTL)
             .map(|(_, data_summary)| data_summary)
@@ -95,7 +96,7 @@ impl OtherClusters {
     /// Records a handshake with `other`, a node of another cluster. Warns when that node is first
     /// seen, and again when it first reports its data.
     pub(crate) fn record_handshake(&self, setup: Option<&NodeSetup>, own: ClusterSummary, other: ClusterSummary) {
-        let summaries = &mut *self.recent();
+        let summaries = &mut *self.lock_unexpired_summaries();
         let before = summaries.others.extract_if(.., |(_, known)| known.address == other.address).last();
         if summaries.others.len() < FOREIGN_NODES_MAX {
             if before.is_none_or(|(_, known)| known.data_summary.is_none() && other.data_summary.is_some()) {
@@ -114,17 +115,17 @@ impl OtherClusters {
     /// Removes the node at `address` from the list of other clusters' nodes. Call this when this
     /// node has admitted it as a peer.
     pub(crate) fn forget(&self, address: &str) {
-        self.recent().others.retain(|(_, known)| known.address != address);
+        self.lock_unexpired_summaries().others.retain(|(_, known)| known.address != address);
     }
 
     pub fn nodes(&self) -> Vec<ClusterSummary> {
-        self.recent().others.iter().map(|(_, other)| other.clone()).collect()
+        self.lock_unexpired_summaries().others.iter().map(|(_, other)| other.clone()).collect()
     }
 
     /// Returns `message`. If a node of another cluster was seen recently, appends the summaries of
     /// this node and of that node.
     pub fn append_cluster_summaries(&self, message: &str) -> String {
-        let RecentClusterSummaries { own, others, .. } = &*self.recent();
+        let RecentClusterSummaries { own, others, .. } = &*self.lock_unexpired_summaries();
         match own.as_ref().zip(others.first()) {
             Some((own, (_, other))) => format!("{message}. This node is {own}; the other is {other}"),
             None => message.into(),

@@ -402,7 +402,7 @@ impl Pins {
         let IdentityState { identity, handshakes, node, .. } = state;
         let mut has_changed = false;
         for (greeting, verdict) in handshakes.values_mut().filter(|_| self.is_replica_running()) {
-            let again = identity.admit_again(greeting, view);
+            let again = identity.recheck_admitted_peer(greeting, view);
             has_changed |= std::mem::replace(verdict, again) != again;
         }
         let admission = Admission {

@@ -26,7 +26,7 @@ use tokio::sync::watch;
 const UNLISTED_PEERS_MAX: usize = 64;
 
 /// Maps each node's number to its host name or IP address.
-pub(crate) type Hosts = BTreeMap<u64, String>;
+pub(crate) type HostsByNodeId = BTreeMap<u64, String>;
 
 /// The information from which this node finds its peers' addresses: the replicated log, the peers'
 /// handshakes and the configuration.
@@ -36,7 +36,7 @@ pub(crate) struct PeerAddressSources {
     /// The addresses that peers advertised in their handshakes.
     advertised: BTreeMap<u64, AdvertisedAddress>,
     /// The hosts of the members, as reported by the peer that has the newest cluster settings.
-    reported_hosts: Hosts,
+    reported_hosts: HostsByNodeId,
     /// How recent `reported_hosts` is: the slot at which the reporting peer's cluster settings took
     /// effect.
     reported_since: Slot,
@@ -64,14 +64,14 @@ struct AdvertisedAddress {
 #[derive(Debug, Default)]
 pub struct Roster {
     pub(crate) known: watch::Sender<PeerAddressSources>,
-    own: OwnNode,
+    own: OwnNodeProperties,
     /// Whether the log has this node's address.
     is_registered: AtomicBool,
 }
 
 /// The properties of this node that are fixed at startup.
 #[derive(Debug, Default)]
-pub(crate) struct OwnNode {
+pub(crate) struct OwnNodeProperties {
     /// Whether the node joins a running cluster, and so takes its members only from the log.
     pub(crate) joins: bool,
     /// Whether this node updates its list of peers and their addresses as it applies the log.
@@ -95,7 +95,7 @@ pub(crate) struct OwnNode {
 
 /// What a node advertises about itself in its handshake, besides its versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Advertisement {
+pub(crate) struct HandshakeAdvertisement {
     /// The address at which peers reach the node.
     pub(crate) address: String,
     /// Whether `address` is not registered in the log yet, as far as the node knows.
@@ -109,7 +109,7 @@ pub(crate) struct Advertisement {
 }
 
 impl Roster {
-    pub(crate) fn new(own: OwnNode) -> Roster {
+    pub(crate) fn new(own: OwnNodeProperties) -> Roster {
         Roster { known: watch::Sender::default(), own, is_registered: AtomicBool::new(false) }
     }
 
@@ -135,7 +135,7 @@ impl Roster {
     /// Makes this node wait to be dialed before it dials any peer, if its address has changed. Such
     /// a node may run on a copy of another node's data directory. This applies only if address
     /// changes are left to the operator, as in etcd.
-    pub(crate) fn wait_for_dial_if_moved(&self, dialing: &mut Calling, stored: &Common) {
+    pub(crate) fn defer_dialing_if_address_moved(&self, dialing: &mut Calling, stored: &Common) {
         if let Some(log) = stored.settings.as_ref().filter(|_| self.own.leaves_address_to_operator) {
             dialing.require_dial_after_move(id(self.own.number), log);
         }
@@ -155,7 +155,7 @@ impl Roster {
         known.registered_address(own).is_none_or(|address| known.dialing.calls(own, &address))
     }
 
-    pub(crate) fn own_number(&self) -> u64 {
+    pub(crate) fn own_node_id(&self) -> u64 {
         self.own.number
     }
 
@@ -169,9 +169,9 @@ impl Roster {
     }
 
     /// Returns what this node advertises about itself. `cluster_id` is 0 if it is not known.
-    pub(crate) fn advertisement(&self, cluster_id: u64) -> Advertisement {
+    pub(crate) fn advertisement(&self, cluster_id: u64) -> HandshakeAdvertisement {
         let is_new = !self.is_registered.load(Ordering::Relaxed);
-        let OwnNode { number, address, snapshot_every_max, .. } = &self.own;
+        let OwnNodeProperties { number, address, snapshot_every_max, .. } = &self.own;
         let known = self.known.borrow();
         // Prefer the address in the log, because the operator may have registered one at which
         // others reach this node. The exception is an old address that this node no longer dials.
@@ -179,7 +179,7 @@ impl Roster {
         // send its peers to the node that it was copied from.
         let in_log =
             known.registered_address(*number).filter(|address| !is_new && known.dialing.calls(*number, address));
-        Advertisement {
+        HandshakeAdvertisement {
             address: in_log.unwrap_or_else(|| address.clone()),
             is_new,
             snapshot_every_max: *snapshot_every_max,
@@ -195,7 +195,7 @@ impl Roster {
 
     /// Whether `address` is that of `node` in the log or, if the log has none, in the
     /// configuration.
-    pub(crate) fn is_address_of(&self, node: u64, address: &str, book: &AddressBook) -> bool {
+    pub(crate) fn is_known_address_of_node(&self, node: u64, address: &str, book: &AddressBook) -> bool {
         let known = self.known.borrow().registered_address(node).or_else(|| book.addresses.get(&node).cloned());
         known.is_some_and(|known| known == address)
     }
@@ -220,7 +220,7 @@ impl Roster {
     }
 
     /// Returns the hosts of the members, for a peer whose log may not have them yet.
-    pub(crate) fn hosts(&self, book: &AddressBook) -> Hosts {
+    pub(crate) fn hosts(&self, book: &AddressBook) -> HostsByNodeId {
         let known = self.known.borrow();
         known.peers().filter_map(|node| Some((node, known.host(node, book)?))).collect()
     }
@@ -228,7 +228,7 @@ impl Roster {
     /// Records the members' `hosts`, as reported by a peer whose handshake was accepted. `since` is
     /// the slot at which that peer's cluster settings took effect. The report is ignored if a peer
     /// with newer settings has already reported.
-    pub(crate) fn record_hosts(&self, since: Slot, hosts: &Hosts) {
+    pub(crate) fn record_hosts(&self, since: Slot, hosts: &HostsByNodeId) {
         self.known.send_if_modified(|known| {
             if !hosts.is_empty() && since >= known.reported_since {
                 known.reported_since = since;
@@ -240,7 +240,7 @@ impl Roster {
     }
 
     /// Records the address that the peer `node` has advertised in an accepted handshake.
-    pub(crate) fn record_advertised_address(&self, node: u64, advertised: &Advertisement, book: &AddressBook) {
+    pub(crate) fn record_advertised_address(&self, node: u64, advertised: &HandshakeAdvertisement, book: &AddressBook) {
         if advertised.address.is_empty() {
             return;
         }
@@ -253,7 +253,7 @@ impl Roster {
                 && (is_named || known.advertised.len() < UNLISTED_PEERS_MAX || known.advertised.contains_key(&node));
             let before = known.addresses(book).remove(&node);
             if should_record {
-                let Advertisement { address, is_new, since, .. } = advertised.clone();
+                let HandshakeAdvertisement { address, is_new, since, .. } = advertised.clone();
                 let in_log = known.registered_address(node);
                 known.advertised.insert(node, AdvertisedAddress { address, is_new, since, before: in_log });
             }
@@ -385,7 +385,11 @@ mod tests {
         let advertise = |node, is_new| {
             roster.record_advertised_address(
                 node,
-                &Advertisement { address: format!("advertised:{node}"), is_new, ..Advertisement::default() },
+                &HandshakeAdvertisement {
+                    address: format!("advertised:{node}"),
+                    is_new,
+                    ..HandshakeAdvertisement::default()
+                },
                 &book,
             )
         };
@@ -400,7 +404,7 @@ mod tests {
         // yet.
         roster.record_advertised_address(
             2,
-            &Advertisement { address: "later:2".into(), since: 9, ..Advertisement::default() },
+            &HandshakeAdvertisement { address: "later:2".into(), since: 9, ..HandshakeAdvertisement::default() },
             &book,
         );
         assert_eq!(addresses(), ["file:1", "later:2", "advertised:3"]);
@@ -420,12 +424,16 @@ mod tests {
 
     #[test]
     fn the_host_of_a_peer_comes_from_the_newest_source_and_never_from_its_own_claim() {
-        let hosts = |node, host: &str| Hosts::from([(node, host.to_owned())]);
-        let roster = Roster::new(OwnNode { joins: true, peer_hosts: hosts(2, "command"), ..OwnNode::default() });
+        let hosts = |node, host: &str| HostsByNodeId::from([(node, host.to_owned())]);
+        let roster = Roster::new(OwnNodeProperties {
+            joins: true,
+            peer_hosts: hosts(2, "command"),
+            ..OwnNodeProperties::default()
+        });
         let host = |node| roster.host(node, &book(0));
         roster.record_advertised_address(
             3,
-            &Advertisement { address: "claimed:1".into(), ..Advertisement::default() },
+            &HandshakeAdvertisement { address: "claimed:1".into(), ..HandshakeAdvertisement::default() },
             &book(0),
         );
         assert_eq!((host(2).as_deref(), host(3)), (Some("command"), None));
@@ -440,13 +448,13 @@ mod tests {
 
     #[test]
     fn a_joining_node_accepts_advertised_addresses_up_to_a_limit() {
-        let roster = Roster::new(OwnNode { joins: true, ..OwnNode::default() });
+        let roster = Roster::new(OwnNodeProperties { joins: true, ..OwnNodeProperties::default() });
         let book = AddressBook { addresses: BTreeMap::new(), ..book(0) };
         assert!(roster.has_members_from_log());
         for node in 1..100 {
             roster.record_advertised_address(
                 node,
-                &Advertisement { address: "advertised:1".into(), ..Advertisement::default() },
+                &HandshakeAdvertisement { address: "advertised:1".into(), ..HandshakeAdvertisement::default() },
                 &book,
             );
         }

@@ -184,7 +184,7 @@ impl AddressBook {
             if let Err(refused) = self.would_admit(&greeting, pins) {
                 return refused;
             }
-            if let Err(rejection) = pins.versions.check_level(peer.versions) {
+            if let Err(rejection) = pins.versions.check_feature_level_support(peer.versions) {
                 return Refused::Outright(rejection);
             }
             // This cannot fail, because `pins` owns the sender.
@@ -318,7 +318,7 @@ fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pi
         );
     }
     if known.send_if_modified(|known| known.dialing.end_wait_for_dial()) {
-        let number = pins.roster.own_number();
+        let number = pins.roster.own_node_id();
         let address = pins.roster.own_address();
         warn_if_not_saved(pins.edit_and_save_files(|content| drop(content.addresses.insert(number, address))));
     }

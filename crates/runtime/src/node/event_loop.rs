@@ -436,7 +436,7 @@ impl<M: Hosted> EventLoop<M> {
                 tracing::info!(level = settings.level, "the cluster has this feature level");
             }
             if let Some(before) = &self.publish.common.borrow().settings {
-                member_events::describe_changes(before, settings)
+                member_events::describe_role_changes(before, settings)
                     .into_iter()
                     .for_each(|text| self.router.health_samples.note_event(EventKind::Other, text));
             }

@@ -58,7 +58,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     store.allow_compaction(Configurations::new(settings.configuration.clone()));
     let stored = stored.or_else(|| Some(store.identity().initial_durable_state()));
     let usage = store.usage();
-    let router = Arc::new(OutputRouter::with_memory(settings.id, peers, trace, memory));
+    let router = Arc::new(OutputRouter::with_memory_gauge(settings.id, peers, trace, memory));
     router.start_granting(&mut *store, stored.as_ref());
     let (handle, inbox, publish) = NodeHandle::new(&router, settings.inputs_max, admission);
     let [store_router, disk_router, keepalive_router] = [(); 3].map(|()| router.clone());

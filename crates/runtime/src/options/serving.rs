@@ -78,7 +78,7 @@ impl ServingOptions {
     pub fn has_gateway_certificate_login(&self) -> bool {
         self.tls.requires_client_certificate
             && self.tls.login == CertificateLogin::On
-            && self.ports.iter().any(|port| !port.is_plain && port.audience.has_gateway())
+            && self.ports.iter().any(|port| !port.is_plain && port.audience.serves_keys_over_http())
     }
 }
 
@@ -158,12 +158,12 @@ impl PortAudience {
     pub const ALL: PortAudience = PortAudience::Clients { grpc: true, gateway: true, metrics: true };
 
     /// Whether the port serves gRPC.
-    pub fn has_grpc(self) -> bool {
+    pub fn serves_grpc(self) -> bool {
         matches!(self, PortAudience::Clients { grpc: true, .. })
     }
 
     /// Whether the port serves keys over HTTP.
-    pub fn has_gateway(self) -> bool {
+    pub fn serves_keys_over_http(self) -> bool {
         matches!(self, PortAudience::Clients { gateway: true, .. })
     }
 }
@@ -172,7 +172,7 @@ impl Port {
     /// Whether a client can read or write keys through this port without TLS.
     pub fn serves_keys_without_tls(&self) -> bool {
         let audience = if self.is_plain { Some(self.audience) } else { self.plain_audience };
-        audience.is_some_and(|audience| audience.has_grpc() || audience.has_gateway())
+        audience.is_some_and(|audience| audience.serves_grpc() || audience.serves_keys_over_http())
     }
 }
 

@@ -15,7 +15,7 @@ use std::time::Duration;
 /// The name of the lock file.
 pub(super) const LOCK_FILE: &str = "lock";
 /// The name of the file in which the command `node token` saves the hash of a new access token.
-pub const NEW_TOKEN_FILE: &str = "new-token.json";
+pub const NEW_TOKEN_HASH_FILE: &str = "new-token.json";
 /// The file in which `paxos-etcd` records a node's identity before the node has a store.
 #[doc(hidden)]
 pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
@@ -50,7 +50,7 @@ const DATA_DIRECTORY_FILES: [&str; 11] = [
     file_names::READER_TABLE_FILE,
     journal::FILE,
     reserve::FILE,
-    NEW_TOKEN_FILE,
+    NEW_TOKEN_HASH_FILE,
     BOOTSTRAP_FILE,
     SPARE_BOOTSTRAP_FILE,
     "started_with.json",
@@ -127,19 +127,19 @@ pub fn lock_for_reading(path: &Path) -> Option<Lock> {
 }
 
 /// Whether a new store can be created in `path`: no file there belongs to an earlier store.
-pub fn can_create_store(path: &Path) -> bool {
+pub fn has_no_earlier_store_files(path: &Path) -> bool {
     !path.exists() || super::lmdb::create::check_no_leftover_files(path).is_ok()
 }
 
 /// Locks the directory `path` for this process.
 pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
-    const ATTEMPTS_MAX: usize = 1000;
-    const RETRY_DELAY: Duration = Duration::from_millis(1);
+    const LOCK_ATTEMPTS_MAX: usize = 1000;
+    const LOCK_RETRY_DELAY: Duration = Duration::from_millis(1);
     let unusable = |error| OpenError::from_io(path, &error);
     let mut options = fs::File::options();
     options.create(true).write(true).truncate(false);
     let file = private_files::open(&mut options, &path.join(LOCK_FILE)).map_err(unusable)?;
-    for _ in 0..ATTEMPTS_MAX {
+    for _ in 0..LOCK_ATTEMPTS_MAX {
         match file.try_lock() {
             Ok(()) => return Ok(Lock(file)),
             Err(fs::TryLockError::Error(error)) => return Err(unusable(error)),
@@ -147,7 +147,7 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
             // process is not a writer, so wait and retry.
             Err(fs::TryLockError::WouldBlock) if file.try_lock_shared().is_ok() => {
                 file.unlock().map_err(unusable)?;
-                pause(RETRY_DELAY);
+                pause(LOCK_RETRY_DELAY);
             }
             Err(fs::TryLockError::WouldBlock) => break,
         }

@@ -132,7 +132,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn usage(&self) -> Usage {
-        self.files.usage(self.storage.records_and_bytes())
+        self.files.usage(self.storage.journal_records_and_bytes())
     }
 
     fn has_room(&mut self) -> bool {
@@ -148,18 +148,18 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         if !is_usable {
             return has_room;
         }
-        let (class, compacted) = self.storage.smallest_commit(&self.files, value);
+        let (class, compacted) = self.storage.space_class_and_smallest_state(&self.files, value);
         // Report that there is no space while a snapshot from a peer is only partly received. Its
         // remaining keys need further space, which the trial transaction would not measure.
         value.arriving.is_none() && self.files.lmdb.has_room_for(class, &compacted)
     }
 
     fn room(&self) -> Option<Room> {
-        Some(self.files.room(self.storage.records_and_bytes()))
+        Some(self.files.room(self.storage.journal_records_and_bytes()))
     }
 
     fn compacts(&self) -> bool {
-        self.files.lmdb.budget.compacts(self.files.usage(self.storage.records_and_bytes()))
+        self.files.lmdb.budget.compacts(self.files.usage(self.storage.journal_records_and_bytes()))
     }
 
     fn owe(&mut self, credit: Credit) {

@@ -52,7 +52,7 @@ pub enum OpenError {
     #[error("there is no space for a store (the node's database) in {0}: {1}. Nothing was changed")]
     NoRoom(PathBuf, String),
     /// The content of the store cannot be trusted.
-    #[error("{}", damaged(_0, _1))]
+    #[error("{}", damaged_store_failure(_0, _1))]
     Damaged(PathBuf, String),
 }
 
@@ -139,13 +139,17 @@ fn describe_unsupported_format(found: u32) -> String {
     }
 }
 
-fn damaged(path: &Path, why: &str) -> Failure {
+fn damaged_store_failure(path: &Path, why: &str) -> Failure {
     Failure::Damaged(format!("{} is damaged: {why}", path.display()))
 }
 
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Failure {
-        if let OpenError::Damaged(path, why) = &error { damaged(path, why) } else { Failure::Other(error.to_string()) }
+        if let OpenError::Damaged(path, why) = &error {
+            damaged_store_failure(path, why)
+        } else {
+            Failure::Other(error.to_string())
+        }
     }
 }
 
@@ -166,7 +170,7 @@ impl SaveError {
     pub(super) fn from_fault(path: &Path, fault: Fault) -> SaveError {
         match fault {
             Fault::Full(why) | Fault::Unsettled(why) => SaveError::Full(why),
-            Fault::Damaged(why) => SaveError::Fatal(damaged(path, &why)),
+            Fault::Damaged(why) => SaveError::Fatal(damaged_store_failure(path, &why)),
             Fault::Failed(why) => SaveError::Fatal(why.into()),
         }
     }

@@ -39,8 +39,8 @@ pub use crate::compat::storage::CommitError;
 use crate::machine::Hosted;
 #[doc(hidden)]
 pub use directory::{
-    BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, Lock, NEW_TOKEN_FILE, SPARE_BOOTSTRAP_FILE, STORE_FILE, can_create_store,
-    data_directory, is_in_use, lock_for_reading,
+    BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, Lock, NEW_TOKEN_HASH_FILE, SPARE_BOOTSTRAP_FILE, STORE_FILE, data_directory,
+    has_no_earlier_store_files, is_in_use, lock_for_reading,
 };
 pub use errors::OpenError;
 pub(crate) use errors::SaveError;

@@ -29,7 +29,7 @@ pub use crate::identity::address_book::AddressBook;
 pub use crate::identity::pins;
 #[doc(hidden)]
 pub use crate::identity::predecessors;
-pub(crate) use crate::identity::roster::OwnNode;
+pub(crate) use crate::identity::roster::OwnNodeProperties;
 pub use crate::options::Kind;
 pub use crate::wire::codec;
 pub use crate::wire::rejection::Rejection;

@@ -10,7 +10,7 @@ use crate::node::AddressedMessages;
 use crate::node::{Links, Peers};
 use crate::options::Kind;
 use crate::telemetry::log_throttle::dropped;
-use crate::wire::codec::{self, Encoded, MESSAGE_MAX};
+use crate::wire::codec::{self, EncodedMessage, MESSAGE_MAX};
 use crate::wire::versions::PeerVersions;
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
@@ -55,11 +55,11 @@ impl<M: Hosted> Peers<M> for Network<M> {
         self.queue(messages, None);
     }
 
-    fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
+    fn send_with_free_space_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
         self.queue(messages, Some(report));
     }
 
-    fn send_addressed(&self, messages: AddressedMessages<M>, report: Report) {
+    fn send_to_destinations(&self, messages: AddressedMessages<M>, report: Report) {
         self.queue(messages, Some(report));
     }
 
@@ -82,7 +82,7 @@ impl<M: Hosted> Network<M> {
         messages: impl IntoIterator<Item = (impl IntoIterator<Item = Id>, MessageOf<M>)>,
         report: Option<Report>,
     ) {
-        let mut by_tcp = SmallVec::<[(Id, Encoded); 8]>::new();
+        let mut by_tcp = SmallVec::<[(Id, EncodedMessage); 8]>::new();
         for (to, message) in messages {
             let Some(encoded) = codec::encode_for::<M>(&message) else {
                 dropped(
@@ -99,8 +99,9 @@ impl<M: Hosted> Network<M> {
             let is_promise = matches!(message, Message::Promise { .. });
             let length = encoded.len();
             let report = report.filter(|_| Report::goes_with::<M>(&message));
-            let with_report = Encoded::from(report.iter().fold(encoded, |bytes, report| append_encoded(report, bytes)));
-            for dst in to.into_iter().filter(|dst| self.versions.can_read(*dst, &message)) {
+            let with_report =
+                EncodedMessage::from(report.iter().fold(encoded, |bytes, report| append_encoded(report, bytes)));
+            for dst in to.into_iter().filter(|dst| self.versions.can_peer_read_message(*dst, &message)) {
                 let has_report = self.versions.capabilities(usize::from(dst) as u64).reads_reports
                     && with_report.len() <= MESSAGE_MAX;
                 let encoded = with_report.slice(..if has_report { with_report.len() } else { length });

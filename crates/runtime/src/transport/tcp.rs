@@ -25,7 +25,7 @@ use crate::telemetry::log_throttle::{self, DisconnectReasons, dropped};
 use crate::tls::{self, Credentials, MaybeTlsStream, PresentedChain};
 use crate::transport::probe::rival_answers;
 use crate::util::mutex::Mutex;
-use crate::wire::codec::{self, Encoded, Hello, MESSAGE_MAX, Seal};
+use crate::wire::codec::{self, EncodedMessage, Hello, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read, read_with_progress, write};
 use crate::wire::versions::has_incomparable_digests;
@@ -212,7 +212,7 @@ async fn write_queued_messages(
         let received = tokio::select! {
             Some(frame) = urgent.recv() => {
                 first_urgent = Some(frame);
-                Ok(Some(Encoded::default()))
+                Ok(Some(EncodedMessage::default()))
             }
             received = timeout(KEEP_ALIVE_INTERVAL, queue.receiver.recv()) => received,
             // The peer sends nothing on this connection. Reading from it shows at once when the
@@ -228,7 +228,7 @@ async fn write_queued_messages(
             codec::frame(&mut buffer, seal, &frame);
         }
         // Do not copy a large message into the buffer, which would keep that capacity for good.
-        let mut large = Encoded::default();
+        let mut large = EncodedMessage::default();
         match received {
             Ok(None) => return Ok(()),
             Ok(Some(message)) => {
@@ -594,7 +594,8 @@ async fn accept_handshake(
             identity.handle_misdirected_dial(&peer.greeting(), is_proven, view)
         });
     }
-    let mut contact = Contact::new(pins.roster.is_address_of(hello.from, &peer.advertised.address, book), false);
+    let mut contact =
+        Contact::new(pins.roster.is_known_address_of_node(hello.from, &peer.advertised.address, book), false);
     let checked = match name_check {
         Err(_) if is_removed => Err(Refused::Store(Refusal::Removed)),
         Err(rejection) => Err(Refused::Outright(rejection)),

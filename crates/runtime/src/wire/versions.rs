@@ -36,7 +36,7 @@ pub const NEWEST: u16 = 4;
 const PROTOCOL_WITH_FEATURE_LEVELS: u16 = 4;
 /// Indexed by feature level: the first protocol version that has all messages of that level. Levels
 /// beyond the end of this array change only the state machine, and add no kind of message.
-const PROTOCOL_BY_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, PROTOCOL_WITH_FEATURE_LEVELS];
+const PROTOCOL_BY_FEATURE_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, PROTOCOL_WITH_FEATURE_LEVELS];
 
 /// The versions that a node advertises in its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -90,7 +90,7 @@ pub(crate) struct PeerCapabilities {
     pub(crate) snapshot_every_max: Option<u64>,
 }
 
-pub(crate) fn digest_kind<M: Hosted>() -> DigestKind {
+pub(crate) fn state_digest_kind<M: Hosted>() -> DigestKind {
     DigestKind { form: M::ENCODING_FORMAT, version: M::VERSION }
 }
 
@@ -100,13 +100,14 @@ pub(crate) fn has_incomparable_digests<M: Hosted>(
     message: &MessageOf<M>,
     peer_digest_kind: impl FnOnce() -> DigestKind,
 ) -> bool {
-    matches!(message, Message::Compare { .. } | Message::Compared { .. }) && peer_digest_kind() != digest_kind::<M>()
+    matches!(message, Message::Compare { .. } | Message::Compared { .. })
+        && peer_digest_kind() != state_digest_kind::<M>()
 }
 
 /// A guard that counts one connection of a peer until it is dropped.
-pub(crate) struct ConnectionGuard<'a>(&'a PeerVersions, u64);
+pub(crate) struct PeerConnectionCountGuard<'a>(&'a PeerVersions, u64);
 
-impl Drop for ConnectionGuard<'_> {
+impl Drop for PeerConnectionCountGuard<'_> {
     fn drop(&mut self) {
         self.0.update_capabilities(self.1, |it| it.connections -= 1);
     }
@@ -171,11 +172,11 @@ impl PeerVersions {
             return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
         }
         self.check_feature_level_draft(peer, versions.level)?;
-        self.check_level(versions)
+        self.check_feature_level_support(versions)
     }
 
     /// Refuses a peer with these `versions` if it does not support the cluster's feature level.
-    pub(crate) fn check_level(&self, versions: Versions) -> Result<(), Rejection> {
+    pub(crate) fn check_feature_level_support(&self, versions: Versions) -> Result<(), Rejection> {
         let level = self.level.load(Ordering::Relaxed);
         if versions.level < level {
             return Err(Rejection::Level(level, env!("CARGO_PKG_VERSION").into()));
@@ -190,12 +191,12 @@ impl PeerVersions {
     }
 
     /// Whether `peer` can read `message`.
-    pub(crate) fn can_read<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
+    pub(crate) fn can_peer_read_message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
         &self,
         peer: Id,
         message: &Message<C, R, Q, A, P, I>,
     ) -> bool {
-        let needed = PROTOCOL_BY_LEVEL[message.level() as usize];
+        let needed = PROTOCOL_BY_FEATURE_LEVEL[message.level() as usize];
         let spoken = |versions: Versions| versions.common_version().is_some_and(|version| version >= needed);
         needed == PROTOCOL || self.capabilities(usize::from(peer) as u64).versions.is_some_and(spoken)
     }
@@ -208,9 +209,9 @@ impl PeerVersions {
     }
 
     /// Counts one more connection from `peer` to this node, until the returned guard is dropped.
-    pub(crate) fn track_connection(&self, peer: u64) -> ConnectionGuard<'_> {
+    pub(crate) fn track_connection(&self, peer: u64) -> PeerConnectionCountGuard<'_> {
         self.update_capabilities(peer, |it| it.connections += 1);
-        ConnectionGuard(self, peer)
+        PeerConnectionCountGuard(self, peer)
     }
 
     /// Whether `peer` has a connection to this node.
@@ -235,7 +236,7 @@ mod tests {
     fn states_are_compared_only_with_a_peer_of_the_same_kind_of_digest() {
         use paxos_model::encoding::EncodingFormat;
         use paxos_model::mvcc::Mvcc;
-        let own = digest_kind::<Mvcc>();
+        let own = state_digest_kind::<Mvcc>();
         let kinds = [
             own,
             DigestKind::default(),
@@ -285,7 +286,7 @@ mod tests {
         let ballot = Ballot::default();
         let old: crate::Msg = Message::Prepare { ballot };
         let new: crate::Msg = Message::TakeOver { ballot, decided: 0 };
-        let reads = |peer: usize| [&old, &new].map(|message| versions.can_read(peer.into(), message));
+        let reads = |peer: usize| [&old, &new].map(|message| versions.can_peer_read_message(peer.into(), message));
         assert_eq!(reads(1), [true, false], "the peer has not advertised its versions yet");
         versions.admit(1, Versions::RELEASED).expect("the first release speaks protocol 3");
         versions.admit(2, Versions::OWN).expect("the peer has the same versions as this node");

@@ -157,21 +157,21 @@ impl Identity {
         if peer.successor.is_some() {
             return Err(Refusal::PeerExcluded);
         }
-        if self.may_have_foreign_log(peer) {
+        if self.peer_may_have_foreign_log(peer) {
             return Err(Refusal::OtherCluster);
         }
         self.accept_replacement_disk(peer, view);
         if let Some(pin) = self.record.pins.get(&peer.node) {
             pin.check_peer_disk(peer, contact, view)?;
         }
-        self.check_exclusion_and_floor(peer)?;
+        self.check_exclusion_and_log_length(peer)?;
         // Record the disk IDs of known members only. The log may later assign an unknown node
         // number to a different disk.
         if standing == Standing::Member {
             self.record.pins.entry(peer.node).or_insert_with(|| Pin::new(Holder::Met(peer.store)));
         }
         if let (Some(pin), Some(evidence)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.record_evidence(evidence);
+            pin.record_peer_disk_report(evidence);
         }
         Ok(())
     }
@@ -182,17 +182,17 @@ impl Identity {
     /// peer's recent starts (runs) then. It records them here, once the log has supplied the peer's
     /// disk ID. Without them it could mistake a copy of that disk for the original.
     #[doc(hidden)]
-    pub fn admit_again(&mut self, peer: &Greeting, view: &View) -> Result<(), Refusal> {
+    pub fn recheck_admitted_peer(&mut self, peer: &Greeting, view: &View) -> Result<(), Refusal> {
         self.clone().admit(peer, Contact::default(), view)?;
         if let (Some(pin), Some(evidence)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.record_evidence(evidence);
+            pin.record_peer_disk_report(evidence);
         }
         Ok(())
     }
 
     /// Whether `peer` would be the replacement for a lost disk, but already holds a log that may
     /// come from another cluster.
-    fn may_have_foreign_log(&self, peer: &Greeting) -> bool {
+    fn peer_may_have_foreign_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
         let has_log = |evidence: &Testimony| {
@@ -206,7 +206,7 @@ impl Identity {
     /// Whether the `evidence` in a peer's handshake says that this disk may not use its node
     /// number: the peer has recorded another disk for the number, or the disk was declared lost, or
     /// the node was removed.
-    pub(super) fn is_refused_by(&self, evidence: &Testimony) -> bool {
+    pub(super) fn is_own_disk_refused_by_peer(&self, evidence: &Testimony) -> bool {
         match evidence.of_receiver {
             Known::Nothing => false,
             Known::Pinned { holder, .. } => holder.store() != Some(self.record.store),
@@ -218,13 +218,13 @@ impl Identity {
     ///
     /// If this node's disk replaced a lost one, also refuses a peer whose stored log ends below
     /// [`super::Record::floor`], because the lost disk's votes may matter in the slots up to there.
-    fn check_exclusion_and_floor(&self, peer: &Greeting) -> Result<(), Refusal> {
+    fn check_exclusion_and_log_length(&self, peer: &Greeting) -> Result<(), Refusal> {
         let evidence = peer.testimony.as_ref();
         // A peer that the operator has admitted without a quorum may lack slots in which this
         // node's lost disk voted. Accept that peer anyway, because no other node is left from which
         // it could catch up.
         let is_forced = self.record.pins.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
-        if self.is_excluded() || evidence.is_some_and(|evidence| self.is_refused_by(evidence)) {
+        if self.is_excluded() || evidence.is_some_and(|evidence| self.is_own_disk_refused_by_peer(evidence)) {
             Err(Refusal::Excluded)
         } else if evidence.is_some_and(|evidence| evidence.is_excluded) {
             Err(Refusal::PeerExcluded)
@@ -245,7 +245,7 @@ impl Identity {
 
     /// Handles a registration in the log: the settings change in `slot` registers the disk ID
     /// `store` for the peer `node`. Records that ID, unless the ID recorded so far is newer.
-    pub(super) fn follow_registration(&mut self, node: Id, store: StoreNumber, slot: Slot) {
+    pub(super) fn apply_disk_id_registration(&mut self, node: Id, store: StoreNumber, slot: Slot) {
         let registered = Holder::Registered(store, slot);
         let pin = self.record.pins.entry(node).or_insert_with(|| Pin::new(registered));
         if pin.holder.store() == Some(store) {
@@ -274,7 +274,7 @@ impl Identity {
 impl Pin {
     /// Records what an accepted peer has reported about its disk: the IDs of the latest process
     /// starts on it, and its creation time.
-    fn record_evidence(&mut self, evidence: &Testimony) {
+    fn record_peer_disk_report(&mut self, evidence: &Testimony) {
         self.runs.clone_from(&evidence.runs);
         self.created = evidence.created;
     }

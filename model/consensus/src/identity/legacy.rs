@@ -85,7 +85,7 @@ impl Identity {
     /// disk, because that peer may belong to a second cluster. The disk ID that this node has
     /// recorded for the peer must then be kept, since only that ID reveals the second cluster.
     pub(super) fn trusts_reported_registration(&self, evidence: &Testimony) -> bool {
-        evidence.is_replacement && !self.is_refused_by(evidence)
+        evidence.is_replacement && !self.is_own_disk_refused_by_peer(evidence)
     }
 
     /// Whether a peer without a cluster ID claims that its disk was admitted to this cluster. A

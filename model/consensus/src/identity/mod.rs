@@ -293,9 +293,9 @@ impl Identity {
             if node == self.node {
                 self.apply_own_registration(store, settings.since);
             } else {
-                self.follow_registration(node, store, settings.since);
+                self.apply_disk_id_registration(node, store, settings.since);
             }
         }
-        self.record.is_repairable = self.record.registered > 0 && repair::allows_repair(settings);
+        self.record.is_repairable = self.record.registered > 0 && repair::settings_allow_auto_repair(settings);
     }
 }

@@ -148,7 +148,7 @@ impl Identity {
             // Ignore the request if the settings have changed since it was made. Otherwise an old
             // request could replace a disk that the peer has created in a later repair.
             && request.dialed_at == settings.since
-            && allows_repair(settings)
+            && settings_allow_auto_repair(settings)
             && (learners_awaiting_promotion.is_empty() || learners_awaiting_promotion.contains(&peer.node));
         match next_disk_replacement_step(settings, peer.node, successor, view.is_member_change_complete()) {
             Step::Submit(act) if agrees => Some(act),
@@ -175,7 +175,7 @@ fn learners_awaiting_promotion(settings: &Settings) -> Vec<Id> {
 
 /// Whether a cluster with these settings supports automatic repairs: it needs a high enough feature
 /// level and enough voters. A node that is being repaired still counts as a voter.
-pub(super) fn allows_repair(settings: &Settings) -> bool {
+pub(super) fn settings_allow_auto_repair(settings: &Settings) -> bool {
     settings.level >= REPAIR_FEATURE_LEVEL_MIN
         && settings.latest().voters().count() + learners_awaiting_promotion(settings).len() >= REPAIR_VOTERS_MIN
 }

@@ -109,7 +109,7 @@ impl Identity {
             && (self.record.cluster.is_some() || self.trusts_reported_registration(evidence))
             && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
         {
-            self.follow_registration(peer.node, peer.store, evidence.registered);
+            self.apply_disk_id_registration(peer.node, peer.store, evidence.registered);
         }
         if let Some(pin) = self.record.pins.get_mut(&peer.node).filter(|pin| pin.holder == Holder::Any) {
             let runs = evidence.map(|evidence| evidence.runs.clone()).unwrap_or_default();

@@ -351,8 +351,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             }
             Role::Leading(_) => self.resend_heartbeats_and_proposals(),
         }
-        self.hand_over_if_due();
-        self.fetch_from_voters();
+        self.hand_over_leadership_if_due();
+        self.fetch_log_if_leaderless_learner();
         self.compare_states();
         self.resend_requests();
         self.snapshot_early_if_requested();
@@ -385,7 +385,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Message::Part { slot, .. } if *slot >= NUMBER_MAX => false,
             _ if !self.may_be_member(src) => {
                 CoveragePoint::NotAMember.hit();
-                joining::may_bring_settings::<S>(message)
+                joining::may_carry_cluster_settings::<S>(message)
             }
             Message::PreVote { ballot, promised } => {
                 self.may_be_voter(src) && is_owned_by_sender(ballot) && is_in_range(promised)
@@ -409,7 +409,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     fn on_message(&mut self, src: Id, message: MessageOf<S>) {
         if !self.is_message_acceptable(src, &message) {
-            self.fetch_from_unlisted_voter(src, &message);
+            self.fetch_log_from_unlisted_voter(src, &message);
             return;
         }
         match message {

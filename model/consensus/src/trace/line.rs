@@ -213,7 +213,7 @@ impl Outputs {
                 Command::Send(dst, message) => {
                     summary.sends.push((*dst, kind(message).to_owned(), Digest::of(message)));
                 }
-                Command::Save(value) => summary.saved = Some(digest_of_change(saved, value)),
+                Command::Save(value) => summary.saved = Some(digest_of_saved_state_change(saved, value)),
                 Command::SetTimer(timer, range) => {
                     (timer, range.start, range.end).hash(&mut timers);
                     summary.timers = Some(Digest(timers.finish()));
@@ -249,23 +249,23 @@ where
 /// The digest leaves out the contents of snapshots; the replay compares those at the start of a
 /// trace file instead. The digest does include the slot of the replica's own snapshot, and the slot
 /// and last received key of an incoming one.
-fn digest_of_change<S: StateMachine>(before: Option<&Durable<S>>, after: &Durable<S>) -> Digest {
+fn digest_of_saved_state_change<S: StateMachine>(before: Option<&Durable<S>>, after: &Durable<S>) -> Digest {
     let empty = Durable::default();
     let before = before.unwrap_or(&empty);
     let mut hasher = DefaultHasher::new();
     (after.promised, after.promised_at, after.decided, after.incarnation, after.snapshot.applied).hash(&mut hasher);
     after.arriving.as_ref().map(|arriving| (arriving.executor.applied, &arriving.after)).hash(&mut hasher);
     for item in before.accepted.diff(&after.accepted) {
-        changed_entry(item).hash(&mut hasher);
+        changed_map_entry(item).hash(&mut hasher);
     }
     for item in before.log.diff(&after.log) {
-        changed_entry(item).hash(&mut hasher);
+        changed_map_entry(item).hash(&mut hasher);
     }
     Digest(hasher.finish())
 }
 
 /// The key of a changed map entry, and its new value; `None` if the entry was removed.
-fn changed_entry<'a, K, V>(item: DiffItem<'a, 'a, K, V>) -> (&'a K, Option<&'a V>) {
+fn changed_map_entry<'a, K, V>(item: DiffItem<'a, 'a, K, V>) -> (&'a K, Option<&'a V>) {
     match item {
         DiffItem::Add(key, value) | DiffItem::Update { new: (key, value), .. } => (key, Some(value)),
         DiffItem::Remove(key, _) => (key, None),

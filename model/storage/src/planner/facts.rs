@@ -40,12 +40,12 @@ pub struct HostState {
     pub survivor: Option<Survivor>,
     /// The contents of the directory in which a recovery builds the new store: the one given with
     /// `--into`, or `member/paxos.new`.
-    pub new: NewStore,
+    pub new: NewStoreContents,
     /// The stores that `--force-new-cluster` has replaced and moved aside. They matter only if the
     /// data directory has no store.
     pub set_aside: Vec<Source>,
     /// The state of etcd's `db` and WAL.
-    pub etcd: EtcdFiles,
+    pub etcd: EtcdFilesState,
     /// Whether `member/restore` contains a copy of etcd's database file, whose data is imported
     /// through the replicated log.
     pub has_seed: bool,
@@ -97,7 +97,7 @@ impl Source {
 
 /// The contents of a new store's directory.
 #[derive(Clone, Debug, Default)]
-pub enum NewStore {
+pub enum NewStoreContents {
     /// The directory has no files of a store.
     #[default]
     Absent,
@@ -126,7 +126,7 @@ pub enum NewStore {
 
 /// The state of etcd's files in the data directory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub enum EtcdFiles {
+pub enum EtcdFilesState {
     /// The data directory has no files of etcd.
     #[default]
     Absent,

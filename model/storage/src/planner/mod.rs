@@ -17,7 +17,7 @@
 mod facts;
 mod steps;
 
-pub use facts::{EtcdFiles, HostState, NewStore, Request, Source, Survivor};
+pub use facts::{EtcdFilesState, HostState, NewStoreContents, Request, Source, Survivor};
 pub use steps::{Outcome, Plan, Precondition, Refusal, Step};
 
 use Step::{
@@ -56,13 +56,15 @@ fn plan_recovery(accepts_loss: bool, facts: &HostState) -> Result<Plan, Refusal>
     let survivor = facts.survivor.as_ref().filter(|it| it.has_data).ok_or(Refusal::NoData)?;
     let mut steps = vec![Check(Precondition::Permission), Check(Precondition::Space)];
     match &facts.new {
-        NewStore::Built { has_run: true, .. } | NewStore::Used { .. } => return Err(Refusal::NewStoreIsUsed),
+        NewStoreContents::Built { has_run: true, .. } | NewStoreContents::Used { .. } => {
+            return Err(Refusal::NewStoreIsUsed);
+        }
         _ if !accepts_loss => return Err(Refusal::LossNotAccepted),
-        NewStore::Built { from, has_same_options: true, .. } if *from == survivor.source => {
+        NewStoreContents::Built { from, has_same_options: true, .. } if *from == survivor.source => {
             return Ok(Plan { result: Outcome::Resumed, steps: Vec::new() });
         }
-        NewStore::Built { .. } | NewStore::Unfinished => steps.push(MoveNewStoreAside),
-        NewStore::Absent => {}
+        NewStoreContents::Built { .. } | NewStoreContents::Unfinished => steps.push(MoveNewStoreAside),
+        NewStoreContents::Absent => {}
     }
     steps.extend([CreateNewStore, FillNewStore]);
     Ok(Plan { result: Outcome::Recovered, steps })
@@ -73,15 +75,15 @@ fn plan_recovery(accepts_loss: bool, facts: &HostState) -> Result<Plan, Refusal>
 /// may have become outdated.
 fn plan_first_start_after_recovery(facts: &HostState) -> Result<Plan, Refusal> {
     let disk = match &facts.new {
-        NewStore::Absent | NewStore::Unfinished => return Err(Refusal::NewStoreIsUnfinished),
-        NewStore::Built { from, command, .. } => {
+        NewStoreContents::Absent | NewStoreContents::Unfinished => return Err(Refusal::NewStoreIsUnfinished),
+        NewStoreContents::Built { from, command, .. } => {
             if recovered_store_may_lack_writes(facts, from, *command) {
                 LaterPoint::AttemptOutdated.hit();
                 return Err(Refusal::NewStoreIsOutdated);
             }
             Some(from.disk)
         }
-        NewStore::Used { from } => *from,
+        NewStoreContents::Used { from } => *from,
     };
     // Since the recovery, the surviving node's data directory may have been emptied, or reused for
     // another node.
@@ -125,9 +127,9 @@ fn plan_start(force_new_cluster: bool, facts: &HostState) -> Result<Plan, Refusa
     };
     match facts.new {
         _ if result == Outcome::Resumed => {}
-        NewStore::Absent => {}
-        NewStore::Unfinished => changes.insert(0, DeleteNewStore),
-        NewStore::Built { .. } | NewStore::Used { .. } => changes.insert(0, MoveNewStoreAside),
+        NewStoreContents::Absent => {}
+        NewStoreContents::Unfinished => changes.insert(0, DeleteNewStore),
+        NewStoreContents::Built { .. } | NewStoreContents::Used { .. } => changes.insert(0, MoveNewStoreAside),
     }
     let needs_seed = matches!(result, Outcome::Seeded { .. }) || result == Outcome::Unchanged && facts.uses_seed;
     if facts.has_seed && !needs_seed {
@@ -152,7 +154,7 @@ fn plan_start(force_new_cluster: bool, facts: &HostState) -> Result<Plan, Refusa
 
 /// Plans a start of `paxos-etcd` on a data directory that has a store.
 fn plan_start_with_store(facts: &HostState) -> Result<(Outcome, Vec<Step>), Refusal> {
-    if facts.etcd == EtcdFiles::Data {
+    if facts.etcd == EtcdFilesState::Data {
         return Err(Refusal::StoreAndEtcdData);
     }
     let Some(survivor) = &facts.survivor else { return Ok((Outcome::Unchanged, Vec::new())) };
@@ -171,20 +173,20 @@ fn plan_start_with_store(facts: &HostState) -> Result<(Outcome, Vec<Step>), Refu
 fn plan_start_without_store(force_new_cluster: bool, facts: &HostState) -> Result<(Outcome, Vec<Step>), Refusal> {
     let seeded = Outcome::Seeded { is_alone: force_new_cluster };
     let is_committed = match &facts.new {
-        NewStore::Built { from, .. } => Some(facts.set_aside.contains(from)),
-        NewStore::Used { from } => Some(facts.set_aside.iter().any(|old| Some(old.disk) == *from)),
-        NewStore::Absent | NewStore::Unfinished => None,
+        NewStoreContents::Built { from, .. } => Some(facts.set_aside.contains(from)),
+        NewStoreContents::Used { from } => Some(facts.set_aside.iter().any(|old| Some(old.disk) == *from)),
+        NewStoreContents::Absent | NewStoreContents::Unfinished => None,
     };
     match (facts.etcd, is_committed) {
-        (EtcdFiles::Data, Some(true)) => Err(Refusal::StoreAndEtcdData),
-        (EtcdFiles::Data, _) => Ok((seeded, vec![LinkSeed, BlockEtcd, ClearEtcd])),
+        (EtcdFilesState::Data, Some(true)) => Err(Refusal::StoreAndEtcdData),
+        (EtcdFilesState::Data, _) => Ok((seeded, vec![LinkSeed, BlockEtcd, ClearEtcd])),
         (_, Some(true)) => {
             LaterPoint::OperationFinished.hit();
             Ok((Outcome::Resumed, vec![ActivateNewStore]))
         }
         (_, Some(false)) => Err(Refusal::NewStoreIsOutdated),
         (_, None) if !facts.has_seed => Ok((Outcome::Unchanged, Vec::new())),
-        (EtcdFiles::Blocked, None) => Ok((seeded, vec![BlockEtcd, ClearEtcd])),
-        (EtcdFiles::Absent, None) => Err(Refusal::SeedIsOutdated),
+        (EtcdFilesState::Blocked, None) => Ok((seeded, vec![BlockEtcd, ClearEtcd])),
+        (EtcdFilesState::Absent, None) => Err(Refusal::SeedIsOutdated),
     }
 }

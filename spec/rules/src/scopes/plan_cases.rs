@@ -6,7 +6,7 @@ use super::probe::{Broken, Tally};
 use super::standalone::Alone;
 use paxos_model::identity::StoreNumber;
 use paxos_model::storage::planner::{
-    HostState, NewStore, Outcome, Plan, Refusal, Request, Source, Step, Survivor, plan,
+    HostState, NewStoreContents, Outcome, Plan, Refusal, Request, Source, Step, Survivor, plan,
 };
 use std::fmt::Debug;
 
@@ -52,7 +52,7 @@ fn outcome(
 /// Checks that a recovered store counts as outdated only because of changes to the disk that it was
 /// built from.
 fn successors(tally: &Tally) -> Result<(), Broken> {
-    let new = NewStore::Built { from: source(OLD), command: 1, has_same_options: true, has_run: false };
+    let new = NewStoreContents::Built { from: source(OLD), command: 1, has_same_options: true, has_run: false };
     let starts = Ok(Outcome::Resumed);
     let is_outdated = Err(Refusal::NewStoreIsOutdated);
     for (survivor, set_aside, expected) in [
@@ -87,7 +87,7 @@ fn starts(tally: &Tally) -> Result<(), Broken> {
     // A forced start is finished only if it has set aside the source of the new store.
     for (disks, expected) in [([OTHER, OLD], Ok(Outcome::Resumed)), ([OTHER, OTHER], Err(Refusal::NewStoreIsOutdated))]
     {
-        let new = NewStore::Used { from: Some(OLD) };
+        let new = NewStoreContents::Used { from: Some(OLD) };
         let set_aside = disks.map(source).into();
         outcome(tally, plain, &HostState { new, set_aside, ..HostState::default() }, expected)?;
     }

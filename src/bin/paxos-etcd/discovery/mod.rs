@@ -27,7 +27,7 @@ pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
     let has_token = flags.given("discovery-token").is_some();
     if has_token != flags.given("discovery-endpoints").is_some() {
         let problem = "--discovery-token and --discovery-endpoints have no effect unless they are given together";
-        flags.refuse_unless_from_file(problem.into())?;
+        flags.fail_or_warn_if_config_file(problem.into())?;
     }
     // Sample configuration files contain etcd's default for `--initial-cluster` next to the
     // discovery keys, so treat that value as absent.

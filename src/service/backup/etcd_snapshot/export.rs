@@ -1,7 +1,7 @@
 //! Exports the store's state, including its history, as an etcd snapshot.
 
 use super::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
-use super::{COMPACTION_REVISION_KEYS, ChangeCounters, EXTRA_STATE_BUCKET, ExtraState};
+use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, StateBeyondEtcdFormat};
 use crate::service::backup::bbolt::{Layout, Writer};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{self, Access, Account, Item, ItemKey, KeyRange, Mvcc, ROOT, Revision, TableItem};
@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
 
 /// A state that is ready to be written as an etcd snapshot.
-pub(crate) struct Export {
+pub(crate) struct EtcdSnapshotExport {
     store: Mvcc,
     settings: BTreeMap<String, u64>,
     layout: Layout,
@@ -45,11 +45,11 @@ fn to_etcd_record(item: (ItemKey, Item)) -> Option<KeyValue> {
     }
 }
 
-impl Export {
+impl EtcdSnapshotExport {
     /// Computes the layout of the snapshot, which scans the whole state.
-    pub(crate) fn new(store: Mvcc, settings: BTreeMap<String, u64>) -> io::Result<Export> {
-        let export = Export { store, settings, layout: Layout::default() };
-        Ok(Export { layout: export.write(io::sink())?, ..export })
+    pub(crate) fn new(store: Mvcc, settings: BTreeMap<String, u64>) -> io::Result<EtcdSnapshotExport> {
+        let export = EtcdSnapshotExport { store, settings, layout: Layout::default() };
+        Ok(EtcdSnapshotExport { layout: export.write(io::sink())?, ..export })
     }
 
     /// Returns the length of the file in bytes, without the trailing SHA-256.
@@ -72,15 +72,18 @@ impl Export {
         }
         file.end_bucket("lease")?;
         let users = store.users();
-        let changes =
-            ChangeCounters { last_write, auth_revision: users.version().max(1), is_enforced: users.are_enforced() };
+        let changes = EtcdModificationCounters {
+            last_write,
+            auth_revision: users.version().max(1),
+            is_enforced: users.are_enforced(),
+        };
         file.put("authEnabled", [changes.is_enforced.into()])?;
         file.put("authRevision", changes.auth_revision.to_be_bytes())?;
         file.end_bucket("auth")?;
         self.write_users(&mut file)?;
         let accounts = users.all().iter().map(|user| user.account.clone().into());
         let roles = (&**users.roles()).into();
-        let extra_state = ExtraState {
+        let extra_state = StateBeyondEtcdFormat {
             changes,
             floor: store.floor(),
             settings: self.settings.clone(),

@@ -7,7 +7,7 @@
 
 use super::messages::{self, KeyValue, KeyWithoutValue, decode};
 use super::users::{check_users_are_restorable, read_users_and_roles};
-use super::{COMPACTION_REVISION_KEYS, ChangeCounters, EXTRA_STATE_BUCKET, ExtraState};
+use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, StateBeyondEtcdFormat};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{Preamble, Writer};
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
@@ -33,7 +33,7 @@ pub struct Snapshot {
     pub(crate) leases: BTreeMap<LeaseId, i64>,
     /// The index of the last entry of etcd's WAL that the snapshot includes.
     pub applied: u64,
-    /// Whether the snapshot carries valid data that only this store uses ([`ExtraState`]). That is
+    /// Whether the snapshot carries valid data that only this store uses ([`StateBeyondEtcdFormat`]). That is
     /// the case if this store exported the snapshot, and etcd has not modified it since.
     has_extra_state: bool,
     sort_memory_bytes_max: usize,
@@ -113,7 +113,7 @@ impl Snapshot {
         }
         let mut revision = 1;
         let mut applied = 0;
-        let mut changes = ChangeCounters::default();
+        let mut changes = EtcdModificationCounters::default();
         file.for_each_entry("key", &mut |key, value, _| {
             revision = revision.max(read_big_endian_u64(key)? as Revision);
             // Do not count an empty record as a write: `etcdutl snapshot restore --bump-revision`
@@ -156,7 +156,7 @@ impl Snapshot {
         file.for_each_entry(EXTRA_STATE_BUCKET, &mut |key, value, _| {
             if key == b"state" {
                 extra_state = Some(
-                    serde_json::from_slice::<ExtraState>(value)
+                    serde_json::from_slice::<StateBeyondEtcdFormat>(value)
                         .map_err(|_| "is damaged: the store settings recorded in the snapshot cannot be read")?,
                 );
             }
@@ -165,7 +165,7 @@ impl Snapshot {
         let extra_state = extra_state.filter(|extra_state| extra_state.changes == changes);
         let has_extra_state = extra_state.is_some();
         let mut preamble = Preamble { revision, enforced: changes.is_enforced, ..Preamble::default() };
-        if let Some(ExtraState { floor, settings, users, roles, .. }) = extra_state {
+        if let Some(StateBeyondEtcdFormat { floor, settings, users, roles, .. }) = extra_state {
             let accounts = users.into_iter().map(Account::from).collect();
             let roles = roles.try_into()?;
             preamble = Preamble { floor, settings, accounts, roles, ..preamble };
@@ -301,7 +301,7 @@ impl Write for HashingWriter {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::service::backup::etcd_snapshot::Export;
+    use crate::service::backup::etcd_snapshot::EtcdSnapshotExport;
     use paxos_model::machine::StateMachine;
     use paxos_model::mvcc::{Call, Caller, Delete, KeyRange, Mvcc, Operation, Put, Txn};
 
@@ -323,7 +323,7 @@ mod tests {
                 ),
             }
         }
-        let export = Export::new(store.clone(), BTreeMap::new()).unwrap();
+        let export = EtcdSnapshotExport::new(store.clone(), BTreeMap::new()).unwrap();
         let file = tempfile::tempfile().unwrap();
         export.write(&file).unwrap();
         let mut snapshot = Snapshot::open(file, export.file_bytes()).unwrap();

@@ -7,7 +7,7 @@
 //! | `lease` | the ID | the lease |
 //! | `auth` | whether authentication is enabled, and its revision | a number |
 //! | `authUsers`, `authRoles` | the name | the user or the role |
-//! | `paxos` | `state` | `ExtraState`, in JSON |
+//! | `paxos` | `state` | `StateBeyondEtcdFormat`, in JSON |
 //! | `paxos` | `v` and a counter | a `ver` that differs from its key's version, then that key |
 //!
 //! The `paxos` bucket holds state that etcd's format cannot represent. etcd preserves this bucket
@@ -22,7 +22,7 @@ mod users;
 mod wal;
 
 pub use crate::service::backup::bbolt::MAGIC;
-pub(crate) use export::Export;
+pub(crate) use export::EtcdSnapshotExport;
 pub use import::{Snapshot, SnapshotDigestAndSizes};
 pub use users::check_users_are_restorable;
 pub use wal::{RestoredCluster, RestoredMember, wal_files};
@@ -38,8 +38,8 @@ const COMPACTION_REVISION_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCom
 /// The part of this store's state that etcd's snapshot format cannot represent. An export saves it
 /// in an additional bbolt bucket named `paxos`.
 #[derive(Serialize, Deserialize)]
-struct ExtraState {
-    changes: ChangeCounters,
+struct StateBeyondEtcdFormat {
+    changes: EtcdModificationCounters,
     floor: u64,
     settings: BTreeMap<String, u64>,
     users: Vec<User>,
@@ -49,7 +49,7 @@ struct ExtraState {
 /// Values that show whether etcd has modified the data since this store exported the snapshot. Each
 /// write of a key, a user or a role changes one of these fields.
 #[derive(Default, PartialEq, Eq, Serialize, Deserialize)]
-struct ChangeCounters {
+struct EtcdModificationCounters {
     last_write: Revision,
     auth_revision: u64,
     is_enforced: bool,

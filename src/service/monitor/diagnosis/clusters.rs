@@ -20,7 +20,9 @@ pub(super) struct Cluster<'a> {
 }
 
 pub(super) fn are_refusing_each_other(one: &Status, other: &Status) -> bool {
-    let refuses = |by: &Status, peer: &Status| by.is_active() && by.refuses.iter().any(|it| it.node == peer.node);
+    let refuses = |by: &Status, peer: &Status| {
+        by.is_neither_removed_nor_fenced() && by.refuses.iter().any(|it| it.node == peer.node)
+    };
     refuses(one, other) && refuses(other, one)
 }
 
@@ -42,7 +44,8 @@ fn are_in_different_clusters(one: &Status, other: &Status) -> bool {
 /// smaller ones.
 pub(super) fn group_nodes_by_cluster(overview: &ClusterOverview) -> Vec<Cluster<'_>> {
     let all = overview.answered.iter().map(|(_, status)| status);
-    let mut statuses: Vec<&Status> = all.filter(|it| it.is_active() || !it.removed && it.applied > 0).collect();
+    let mut statuses: Vec<&Status> =
+        all.filter(|it| it.is_neither_removed_nor_fenced() || !it.removed && it.applied > 0).collect();
     statuses.sort_by_key(|it| Reverse(it.applied));
     let mut clusters = Vec::<Cluster<'_>>::new();
     for status in &statuses {

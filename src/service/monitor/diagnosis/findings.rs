@@ -2,7 +2,7 @@
 //! remedy.
 
 use super::clusters::{self, Cluster, are_refusing_each_other};
-use super::status::{CertificateExpiry, Memory, ReportedHealth, Status};
+use super::status::{CertificateExpiry, MemoryUsage, ReportedHealth, Status};
 use super::{ClusterOverview, Member};
 use crate::service::level::highest_non_draft_level;
 use Severity::{Critical, Note, Warning};
@@ -316,7 +316,11 @@ impl FindingCollector<'_> {
     /// Advises a recovery from the most up-to-date node. If there are several clusters, asks the
     /// operator to choose one first, since their slots cannot be compared.
     fn advise_recovery(&mut self) {
-        let best = self.overview.statuses().filter(|it| it.applied > 0).max_by_key(|it| (it.applied, it.is_active()));
+        let best = self
+            .overview
+            .statuses()
+            .filter(|it| it.applied > 0)
+            .max_by_key(|it| (it.applied, it.is_neither_removed_nor_fenced()));
         if self.clusters.len() > 1 {
             self.append_to_remedy("But first decide which cluster has your data: see the finding `two_clusters`.");
         } else if let Some(best) = best {
@@ -431,7 +435,10 @@ impl FindingCollector<'_> {
     fn check_quorum(&mut self) {
         let overview = self.overview;
         if overview.leader.is_none() {
-            let up = overview.voters().filter(|voter| voter.status.as_ref().is_some_and(Status::is_active)).count();
+            let up = overview
+                .voters()
+                .filter(|voter| voter.status.as_ref().is_some_and(Status::is_neither_removed_nor_fenced))
+                .count();
             let all = overview.voters().count();
             let needed = overview.quorum_size();
             let detail = format!(
@@ -534,7 +541,7 @@ impl FindingCollector<'_> {
             self.add(NO_MEMORY, &[small.node], format!("node {} is out of memory", small.node), why);
         } else if status.memory.full {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
-            let Memory { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
+            let MemoryUsage { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
             let [used, quota, data, limit] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);
             let mut why =
                 format!("the node rejects puts, but serves reads and deletes. It uses {used} of {quota} MiB of memory");
@@ -547,9 +554,10 @@ impl FindingCollector<'_> {
         // Ignore this node's list of rejected peers if the node has stopped serving (is fenced), or
         // if another cluster's node runs at its address. That list then comes from the wrong data
         // directory.
-        let is_credible = status.is_active() && !self.is_address_taken_by_other_cluster(node);
+        let is_credible = status.is_neither_removed_nor_fenced() && !self.is_address_taken_by_other_cluster(node);
         for peer in status.refuses.iter().filter(|_| is_credible) {
-            let has_other_finding = |it: &Status| !it.is_active() || are_refusing_each_other(status, it);
+            let has_other_finding =
+                |it: &Status| !it.is_neither_removed_nor_fenced() || are_refusing_each_other(status, it);
             let member = self.overview.members.iter().find(|it| it.node == peer.node);
             if !self.is_address_taken_by_other_cluster(peer.node)
                 && member.is_some_and(|it| !it.status.as_ref().is_some_and(has_other_finding))
@@ -625,7 +633,7 @@ impl FindingCollector<'_> {
                 false => self.add(silent, &[node], format!("node {node} is silent"), detail),
             };
         };
-        let Some(leader) = self.overview.leader.filter(|_| status.is_active()) else { return };
+        let Some(leader) = self.overview.leader.filter(|_| status.is_neither_removed_nor_fenced()) else { return };
         if !member.in_contact {
             let way = if status.leader == Some(leader) { "is not heard by" } else { "does not hear" };
             let detail = format!("the node answers clients, but {way} node {leader}{heard}");
@@ -812,7 +820,10 @@ impl FindingCollector<'_> {
         let exposed_without = |has: fn(&ReportedHealth) -> bool| {
             // Skip nodes that have stopped serving (are fenced): they expose no keys, and one with
             // an empty disk would wrongly report that there are no users.
-            move |it: &Status| it.is_active() && it.health_samples.as_ref().is_some_and(|it| it.exposed && !has(it))
+            move |it: &Status| {
+                it.is_neither_removed_nor_fenced()
+                    && it.health_samples.as_ref().is_some_and(|it| it.exposed && !has(it))
+            }
         };
         self.add_for_matching_nodes(
             NO_TLS,
@@ -831,7 +842,7 @@ impl FindingCollector<'_> {
             CLIENT_CERTIFICATE_NOT_REQUIRED,
             "clients need no certificate at",
             "a CA for clients is configured, but a client without a certificate can read and change everything",
-            |it| it.is_active() && it.health_samples.as_ref().is_some_and(is_open),
+            |it| it.is_neither_removed_nor_fenced() && it.health_samples.as_ref().is_some_and(is_open),
         );
         self.add_for_matching_nodes(
             CLIENT_AT_PEER_PORT,

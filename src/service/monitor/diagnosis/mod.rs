@@ -127,7 +127,7 @@ impl ClusterOverview {
         // leader.
         let best = all().max_by_key(|it| {
             (
-                it.is_active(),
+                it.is_neither_removed_nor_fenced(),
                 !it.members.is_empty(),
                 cluster_serves(it),
                 it.cluster_id.is_some(),
@@ -136,9 +136,12 @@ impl ClusterOverview {
             )
         });
         let same_cluster = || all().filter(|it| best.is_some_and(|best| best.may_share_cluster_with(it)));
-        let status_of = |node| same_cluster().filter(|it| it.node == node).max_by_key(|it| it.is_active());
-        let with_leader = same_cluster()
-            .filter(|it| it.is_active() && it.leader.is_some_and(|node| status_of(node).is_none_or(Status::leads)));
+        let status_of =
+            |node| same_cluster().filter(|it| it.node == node).max_by_key(|it| it.is_neither_removed_nor_fenced());
+        let with_leader = same_cluster().filter(|it| {
+            it.is_neither_removed_nor_fenced()
+                && it.leader.is_some_and(|node| status_of(node).is_none_or(Status::leads))
+        });
         let leader = with_leader.max_by_key(|it| it.promised_ballot()).and_then(|it| it.leader);
         let leader_status = leader.and_then(status_of);
         let expected_applied = leader_status.map_or(0, |it| {
@@ -178,7 +181,8 @@ impl ClusterOverview {
                 }
                 _ => status.is_some(),
             };
-            let follows = leader.is_some() && status.is_none_or(|it| it.is_active() && it.leader == leader);
+            let follows =
+                leader.is_some() && status.is_none_or(|it| it.is_neither_removed_nor_fenced() && it.leader == leader);
             let why = errors.iter().find(|(failed_node, ..)| *failed_node == Some(node)).map(|(.., why)| why.clone());
             Member {
                 node,
@@ -212,7 +216,7 @@ impl ClusterOverview {
     /// Returns whether any responding node still takes part in the cluster: it has been neither
     /// removed nor fenced (barred from voting and serving).
     fn has_active_node(&self) -> bool {
-        self.answered.iter().any(|(_, status)| status.is_active())
+        self.answered.iter().any(|(_, status)| status.is_neither_removed_nor_fenced())
     }
 
     fn leader_status(&self) -> Option<&Status> {
@@ -297,7 +301,7 @@ impl Diagnosis {
             Some(false) => "Not all nodes run",
             None => "All nodes that answer run",
         };
-        let summary = match overview.statuses().find(|status| status.is_active()) {
+        let summary = match overview.statuses().find(|status| status.is_neither_removed_nor_fenced()) {
             Some(_) => format!("{health}. {fault_tolerance}. {protocol} the checked protocol."),
             None => format!("{health}."),
         };

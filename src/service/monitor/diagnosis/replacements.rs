@@ -3,14 +3,16 @@
 
 use super::ClusterOverview;
 use super::findings::Finding;
-use super::status::Replacement;
+use super::status::MemberReplacement;
 
 /// The codes of the diagnosed problems for which the advice may be to replace a member.
 const REPLACEMENT_FINDING_CODES: [&str; 4] = ["silent", "fenced", "store_refused", "slow_disk"];
 
 pub(super) fn adapt_remedies_to_replacements(overview: &ClusterOverview, findings: &mut [Finding]) {
-    let latest = overview.statuses().filter(|it| it.is_active()).max_by_key(|it| it.applied);
-    for &Replacement { old, new } in latest.iter().flat_map(|it| &it.health_samples).flat_map(|it| &it.replacements) {
+    let latest = overview.statuses().filter(|it| it.is_neither_removed_nor_fenced()).max_by_key(|it| it.applied);
+    for &MemberReplacement { old, new } in
+        latest.iter().flat_map(|it| &it.health_samples).flat_map(|it| &it.replacements)
+    {
         let has_started = overview.members.iter().any(|it| it.node == new && (it.in_contact || it.status.is_some()));
         let next = if has_started {
             "Wait until the new node has caught up: `kv member list` shows its progress.".into()

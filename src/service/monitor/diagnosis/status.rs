@@ -19,11 +19,11 @@ pub(super) struct Status {
     pub(super) revision: Option<i64>,
     pub(super) other_clusters: Vec<NodeSummary>,
     pub(super) version: String,
-    pub(super) level: Level,
-    pub(super) protocol: Protocol,
+    pub(super) level: FeatureLevels,
+    pub(super) protocol: ProtocolCheckStatus,
     #[serde(skip_serializing)]
     pub(super) members: Vec<Member>,
-    pub(super) refuses: Vec<Refusal>,
+    pub(super) refuses: Vec<PeerRefusal>,
     pub(super) uptime_seconds: u64,
     pub(super) allowance_ms: u64,
     pub(super) removed: bool,
@@ -31,19 +31,19 @@ pub(super) struct Status {
     pub(super) full: bool,
     pub(super) restoring: bool,
     pub(super) too_full_to_vote: bool,
-    pub(super) memory: Memory,
+    pub(super) memory: MemoryUsage,
     #[serde(rename = "vitals")]
     pub(super) health_samples: Option<ReportedHealth>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Level {
+pub(super) struct FeatureLevels {
     pub(super) present: u32,
     pub(super) supported: u32,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(super) struct Protocol {
+pub(super) struct ProtocolCheckStatus {
     pub(super) digest: String,
     pub(super) checked: bool,
 }
@@ -58,7 +58,7 @@ pub(super) struct Member {
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(super) struct Refusal {
+pub(super) struct PeerRefusal {
     pub(super) node: u64,
     pub(super) why: String,
 }
@@ -93,7 +93,7 @@ pub(crate) struct ReportedHealth {
     pub(crate) connected: Vec<u64>,
     pub(crate) certificate: Option<CertificateExpiry>,
     pub(crate) certificate_error: Option<String>,
-    pub(crate) replacements: Vec<Replacement>,
+    pub(crate) replacements: Vec<MemberReplacement>,
     pub(crate) exposed: bool,
     pub(crate) tls: bool,
     pub(crate) takes_certificates: bool,
@@ -107,7 +107,7 @@ pub(crate) struct ReportedHealth {
     pub(crate) keys: Option<u64>,
     pub(crate) setup: Option<NodeSetup>,
     pub(crate) can_unfence: Option<bool>,
-    pub(crate) traffic: Traffic,
+    pub(crate) traffic: RequestTotals,
 }
 
 /// The number of days until the first of the node's certificates expires, and the file that holds
@@ -121,14 +121,14 @@ pub(crate) struct CertificateExpiry {
 /// A learner that `kv member replace` has added (`new`), and the member that it will replace
 /// (`old`).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Replacement {
+pub(crate) struct MemberReplacement {
     pub(crate) old: u64,
     pub(crate) new: u64,
 }
 
 /// Totals over the requests that a node has answered since it started, `uptime_ms` ago.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Traffic {
+pub(crate) struct RequestTotals {
     pub(crate) uptime_ms: u64,
     pub(crate) requests: u64,
     pub(crate) failed: u64,
@@ -137,19 +137,19 @@ pub(crate) struct Traffic {
 
 impl Status {
     pub(super) fn leads(&self) -> bool {
-        self.role == "leader" && self.is_active()
+        self.role == "leader" && self.is_neither_removed_nor_fenced()
     }
 
     /// Returns whether the node still takes part in its cluster: it has been neither removed nor
     /// fenced (barred from voting and from serving clients).
-    pub(super) fn is_active(&self) -> bool {
+    pub(super) fn is_neither_removed_nor_fenced(&self) -> bool {
         !self.removed && self.fenced.is_none()
     }
 
     /// Returns whether the node can serve clients: it knows a leader, and has been neither removed
     /// from the cluster nor barred from taking part (fenced).
     pub(super) fn can_serve_clients(&self) -> bool {
-        self.is_active() && self.leader.is_some()
+        self.is_neither_removed_nor_fenced() && self.leader.is_some()
     }
 
     fn own_member_entry(&self) -> Option<&Member> {
@@ -204,7 +204,7 @@ impl Status {
 /// The memory usage of a node. `docs/reference/diagnosis.md` describes the fields.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Memory {
+pub(crate) struct MemoryUsage {
     pub(crate) full: bool,
     pub(crate) outgrown: bool,
     pub(crate) stays_out: bool,

@@ -73,7 +73,7 @@ impl<M: Hosted> Job<M> {
             Job::Probe(unsaved) => {
                 let has_room = if let Some(value) = &unsaved { store.has_room_for(value) } else { store.has_room() };
                 router.health_samples.set_too_full_to_vote(unsaved.is_some() && !has_room);
-                router.space_credit().refresh(store, None);
+                router.space_credit().refresh_from_free_space(store, None);
                 (Outcome::Probed { has_room }, clock())
             }
         };
@@ -102,13 +102,13 @@ fn commit<M: Hosted, S: Store<M> + ?Sized>(
         Ok(()) => {
             router.trace().into_iter().for_each(|trace| trace.record_commit());
             let change = DurableStateChange::<M> { before: batch.replaces.as_ref().unwrap_or(&value), after: &value };
-            router.space_credit().refresh(store, Some(change));
+            router.space_credit().refresh_from_free_space(store, Some(change));
             Outcome::Committed(router.release(&mut batch.after_save, end), value)
         }
         Err(SaveError::Full(why)) => match store.load() {
             Ok(stored) => {
                 let unchanged = stored.as_deref().map(|stored| DurableStateChange { before: stored, after: stored });
-                router.space_credit().refresh(store, unchanged);
+                router.space_credit().refresh_from_free_space(store, unchanged);
                 Outcome::Full { why, failed: value, stored }
             }
             Err(error) => Outcome::Failed(error.into()),

@@ -45,15 +45,18 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     /// Like [`Peers::send_all`], and attaches the free-space `report` to the messages that carry
     /// one.
     #[doc(hidden)]
-    fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, _report: Report) {
+    fn send_with_free_space_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, _report: Report) {
         self.send_all(messages);
     }
 
-    /// Like [`Peers::send_with_report`], but takes the messages and their destinations in small
+    /// Like [`Peers::send_with_free_space_report`], but takes the messages and their destinations in small
     /// vectors, which avoid heap allocation.
     #[doc(hidden)]
-    fn send_addressed(&self, messages: AddressedMessages<M>, report: Report) {
-        self.send_with_report(messages.into_iter().map(|(to, message)| (to.into_vec(), message)).collect(), report);
+    fn send_to_destinations(&self, messages: AddressedMessages<M>, report: Report) {
+        self.send_with_free_space_report(
+            messages.into_iter().map(|(to, message)| (to.into_vec(), message)).collect(),
+            report,
+        );
     }
 
     /// Returns the transport's measurements of the links to the peers, which flow control needs. If
@@ -95,7 +98,7 @@ pub struct OutputRouter<M: Hosted = Kv> {
 }
 
 impl<M: Hosted> OutputRouter<M> {
-    pub(crate) fn with_memory(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>, memory: Gauge) -> Self {
+    pub(crate) fn with_memory_gauge(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>, memory: Gauge) -> Self {
         let health_samples = Arc::<HealthSamples>::default();
         let clients = Arc::new(PendingRequests::new(memory));
         let round_trips = RoundTripTracker::new(id, health_samples.clone());
@@ -119,7 +122,7 @@ impl<M: Hosted> OutputRouter<M> {
     fn send(&self, messages: AddressedMessages<M>) {
         if !messages.is_empty() {
             let report = self.space_credit().report(self.memory);
-            self.peers.send_addressed(messages, report);
+            self.peers.send_to_destinations(messages, report);
         }
     }
 

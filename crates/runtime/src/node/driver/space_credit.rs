@@ -51,13 +51,13 @@ impl SpaceCredit {
         if let Some(room) = store.room() {
             self.grant = CreditGrant::assumed_after_restart(stored, room);
         }
-        self.refresh(store, None);
+        self.refresh_from_free_space(store, None);
     }
 
     /// Reads the free space of `store`, updates how many bytes of entries this node promises the
     /// leader to store, and tells the store to keep that space reserved. Pass `change` after a
     /// commit.
-    pub(crate) fn refresh<M: Hosted, S: Store<M> + ?Sized>(
+    pub(crate) fn refresh_from_free_space<M: Hosted, S: Store<M> + ?Sized>(
         &mut self,
         store: &mut S,
         change: Option<DurableStateChange<'_, M>>,

@@ -21,8 +21,8 @@ const CHUNK_QUEUE_TIME_MAX: Duration = Duration::from_millis(100);
 /// on bytes in flight) is sized. With a larger window, the data would only wait in the lagging
 /// member's memory.
 const CATCH_UP_BANDWIDTH_MAX: u64 = 32 << 20;
-const WINDOW_BYTES_MIN: usize = 64 << 10;
-const WINDOW_BYTES_MAX: usize = 16 << 20;
+const CATCH_UP_WINDOW_BYTES_MIN: usize = 64 << 10;
+const CATCH_UP_WINDOW_BYTES_MAX: usize = 16 << 20;
 /// The catch-up window (the limit on bytes in flight) is split into at least this many messages, so
 /// that the link stays busy while one of them is being acknowledged.
 const CHUNKS_PER_WINDOW_MIN: usize = 4;
@@ -32,7 +32,7 @@ const CHUNKS_PER_WINDOW_MIN: usize = 4;
 const ARRIVALS_PER_WINDOW_INCREASE: usize = 16;
 
 /// A message with log entries or snapshot items that is in flight to a lagging member.
-struct Chunk<M: Hosted> {
+struct InFlightChunk<M: Hosted> {
     /// The slot after the chunk's last log entry, or the slot of its snapshot. A member that has
     /// decided all earlier slots no longer needs the chunk.
     end: Slot,
@@ -46,7 +46,7 @@ struct Chunk<M: Hosted> {
 /// member.
 #[derive(Default)]
 pub(super) struct CatchUpTransfer<M: Hosted> {
-    in_flight: VecDeque<Chunk<M>>,
+    in_flight: VecDeque<InFlightChunk<M>>,
     /// The timer that decides when the oldest chunk in flight counts as lost.
     retry: Option<ResendTimer>,
     /// Whether more data remains to be sent after the last chunk.
@@ -102,7 +102,9 @@ impl<M: Hosted> CatchUpTransfer<M> {
         let bytes = link
             .reported_bandwidth_to_peer()
             .map_or(bytes_max, |bandwidth| bytes_transferred(bandwidth.min(CATCH_UP_BANDWIDTH_MAX), window_time));
-        let bytes = bytes.min(conditions.memory.share(shares::CATCH_UP, WINDOW_BYTES_MAX)).max(WINDOW_BYTES_MIN);
+        let bytes = bytes
+            .min(conditions.memory.share(shares::CATCH_UP, CATCH_UP_WINDOW_BYTES_MAX))
+            .max(CATCH_UP_WINDOW_BYTES_MIN);
         let chunk_bytes = bytes_max.min(bytes / CHUNKS_PER_WINDOW_MIN);
         let mut window = Window {
             chunks: bytes.saturating_sub(self.bytes_in_flight()) / chunk_bytes,
@@ -148,7 +150,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
             self.retry.get_or_insert_with(|| ResendTimer::new(member, conditions)).restart(conditions);
         }
         self.has_more = items.is_some() || end < decided;
-        self.in_flight.push_back(Chunk { end, items, bytes: sizes::message_memory_bytes::<M>(message) });
+        self.in_flight.push_back(InFlightChunk { end, items, bytes: sizes::message_memory_bytes::<M>(message) });
     }
 
     /// Treats all chunks in flight as lost if the member's acknowledgement is overdue. They are

@@ -24,11 +24,11 @@ const RESENDS_PER_PATH_MAX: usize = 2;
 const ALTERNATIVE_PATH_DURATION: Duration = Duration::from_secs(10);
 /// How long a leader may take from a request's arrival to announcing its decision, as a multiple of
 /// the time for one consensus round (`Timeouts::round`).
-const ANSWER_TIMEOUT_ROUNDS: u32 = 5;
+const DECISION_TIMEOUT_ROUNDS: u32 = 5;
 /// A node waits longer before it resends a request if large values are queued ahead of that
 /// request. The extra wait is at most the time to transfer this many bytes, because a request
 /// rarely waits behind more.
-const BACKLOG_BYTES_MAX: usize = 32 << 20;
+const RESEND_DELAY_BACKLOG_BYTES_MAX: usize = 32 << 20;
 
 /// One way to reach the leader: directly, or through a peer that relays.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -153,9 +153,12 @@ impl Route {
         let backlog_max = conditions
             .link(peer)
             .reported_bandwidth_to_peer()
-            .map_or(Duration::MAX, |rate| transfer_time(BACKLOG_BYTES_MAX, rate));
-        if !retry.is_due(conditions, bytes, ANSWER_TIMEOUT_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max))
-        {
+            .map_or(Duration::MAX, |rate| transfer_time(RESEND_DELAY_BACKLOG_BYTES_MAX, rate));
+        if !retry.is_due(
+            conditions,
+            bytes,
+            DECISION_TIMEOUT_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max),
+        ) {
             return 0;
         }
         self.unanswered_repeats += 1;

@@ -5,7 +5,7 @@ use paxos_model::replica::settings::Settings;
 
 /// Returns a sentence for each member whose role has changed. The sentence includes the slot, to
 /// distinguish repeated changes.
-pub(crate) fn describe_changes(before: &Settings, after: &Settings) -> Vec<String> {
+pub(crate) fn describe_role_changes(before: &Settings, after: &Settings) -> Vec<String> {
     let old = &before.latest().members;
     let (slot, new) = after.configurations.latest();
     let gone = old.keys().filter(|node| !new.members.contains_key(*node)).map(|node| (node, "is removed"));

@@ -219,7 +219,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn gradual_step(&self, stored: &Durable<M>, value: &Durable<M>) -> Option<u64> {
-        gradual::log_bytes_per_part(stored, value, self.snapshot_in_parts_bytes_min)
+        gradual::log_bytes_per_snapshot_part(stored, value, self.snapshot_in_parts_bytes_min)
     }
 
     fn note(&mut self, event: Event) {

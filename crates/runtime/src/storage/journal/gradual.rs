@@ -22,7 +22,11 @@ const AVERAGE_OPERATION_BYTES_MIN_DIVISOR: u64 = 1024;
 /// `stored`. Returns how many bytes of log entries each part applies, or `None` to write the
 /// snapshot at once. See [`paxos_model::storage::Disk::gradual_step`]. Outside tests, `bytes_min`
 /// is [`SNAPSHOT_IN_PARTS_BYTES_MIN`].
-pub(crate) fn log_bytes_per_part<M: Hosted>(stored: &Durable<M>, value: &Durable<M>, bytes_min: u64) -> Option<u64> {
+pub(crate) fn log_bytes_per_snapshot_part<M: Hosted>(
+    stored: &Durable<M>,
+    value: &Durable<M>,
+    bytes_min: u64,
+) -> Option<u64> {
     let stored_slot = stored.snapshot.applied;
     let new_slot = value.snapshot.applied;
     let mut operations = 0;

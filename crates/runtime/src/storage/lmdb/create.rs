@@ -12,7 +12,7 @@ use super::schema::Tables;
 use crate::storage::directory::{LOCK_FILE, sync};
 use crate::storage::identity::Identity;
 use crate::storage::space::reserve::SMALL_COMMIT_BYTES;
-use crate::storage::{BOOTSTRAP_FILE, NEW_TOKEN_FILE, OpenError, journal};
+use crate::storage::{BOOTSTRAP_FILE, NEW_TOKEN_HASH_FILE, OpenError, journal};
 use crate::util::private_files::{self, is_temporary_file_name};
 use std::fs;
 use std::io::{ErrorKind, Write};
@@ -75,7 +75,7 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
         // An empty journal may be left from an interrupted creation of a store, because the journal
         // is created before the data file.
         let is_expected = name == LOCK_FILE
-            || name == NEW_TOKEN_FILE
+            || name == NEW_TOKEN_HASH_FILE
             || name == BOOTSTRAP_FILE
             || is_temporary_file_name(&name)
             || name == journal::FILE && journal::is_unused(path).map_err(unusable)?;

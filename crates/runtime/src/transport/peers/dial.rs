@@ -195,7 +195,7 @@ async fn perform_handshake(
         }
         None => MaybeTlsStream::plain(stream),
     };
-    let contact = Contact::new(pins.roster.is_address_of(node, address, book), false);
+    let contact = Contact::new(pins.roster.is_known_address_of_node(node, address, book), false);
     let mut own = book.handshake(node, contact, pins);
     own.identity_part.iter_mut().for_each(|identity_part| identity_part.is_probe = is_probe);
     write(&mut stream, &own.write(Vec::new())).await?;

@@ -7,7 +7,7 @@
 
 use crate::tls::WritingHalf;
 use crate::util::mutex::Mutex;
-use crate::wire::codec::{self, Encoded, Seal};
+use crate::wire::codec::{self, EncodedMessage, Seal};
 
 /// The maximum number of bytes that a sending thread writes to the connection itself. Longer
 /// messages are queued, so that they do not hold up that thread.
@@ -32,7 +32,7 @@ pub(crate) enum StreamOwner {
 pub(crate) type DirectWriter = Mutex<StreamOwner>;
 
 /// How much of its messages a sending thread has written directly to the connection.
-pub(crate) enum Written {
+pub(crate) enum DirectWriteProgress {
     /// All messages are written.
     All,
     /// Some bytes are written, and the queue task must write the rest.
@@ -58,20 +58,20 @@ impl StreamOwner {
     /// connection back to that task.
     pub(crate) fn write<'a>(
         &mut self,
-        messages: impl Iterator<Item = &'a Encoded> + Clone,
+        messages: impl Iterator<Item = &'a EncodedMessage> + Clone,
         sent_bytes: &metrics::Counter,
-    ) -> Written {
+    ) -> DirectWriteProgress {
         let (mut stream, seal, mut bytes) = match std::mem::take(self) {
             StreamOwner::Senders(stream, seal, buffer) => (stream, seal, buffer),
             other => {
                 *self = other;
-                return Written::Nothing;
+                return DirectWriteProgress::Nothing;
             }
         };
         let length: usize = messages.clone().map(|message| message.len()).sum();
         if length > DIRECT_WRITE_BYTES_MAX {
             *self = StreamOwner::Returned(stream, Vec::new());
-            return Written::Nothing;
+            return DirectWriteProgress::Nothing;
         }
         bytes.clear();
         messages.for_each(|message| codec::frame(&mut bytes, seal, message));
@@ -80,10 +80,10 @@ impl StreamOwner {
         sent_bytes.increment(count as u64);
         if is_flushed && count == bytes.len() {
             *self = StreamOwner::Senders(stream, seal, bytes);
-            return Written::All;
+            return DirectWriteProgress::All;
         }
         *self = StreamOwner::Returned(stream, bytes.split_off(count));
-        Written::Part
+        DirectWriteProgress::Part
     }
 }
 
@@ -102,18 +102,18 @@ mod tests {
         let (_from_peer, to_peer) = stream.into_split();
         to_peer.writable().await.unwrap();
         let writer = DirectWriter::default();
-        let message: Encoded = vec![7; 10_000].into();
+        let message: EncodedMessage = vec![7; 10_000].into();
         assert!(
-            matches!(writer.lock().write([&message].into_iter(), &Counter::noop()), Written::Nothing),
+            matches!(writer.lock().write([&message].into_iter(), &Counter::noop()), DirectWriteProgress::Nothing),
             "there is no connection"
         );
         *writer.lock() = StreamOwner::Senders(to_peer.into(), Seal::NONE, Vec::new());
         let mut count = 1;
-        while let Written::All = writer.lock().write([&message].into_iter(), &Counter::noop()) {
+        while let DirectWriteProgress::All = writer.lock().write([&message].into_iter(), &Counter::noop()) {
             count += 1;
         }
         assert!(
-            matches!(writer.lock().write([&message].into_iter(), &Counter::noop()), Written::Nothing),
+            matches!(writer.lock().write([&message].into_iter(), &Counter::noop()), DirectWriteProgress::Nothing),
             "it is the task's turn"
         );
         let (mut to_peer, rest) = writer.lock().take_back_connection().expect("it was lent");

@@ -98,7 +98,7 @@ fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, pins: &Pi
     let saved = pins.edit_and_save_files(|content| {
         let saved = (&mut content.addresses, &mut content.abandoned);
         let (mut dialing, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
-        pins.roster.wait_for_dial_if_moved(&mut dialing, stored);
+        pins.roster.defer_dialing_if_address_moved(&mut dialing, stored);
         if have_all_moved {
             let is_embedded = pins.refused.node_setup_for_error_advice(book.me.from).is_embedded;
             let joined = if is_embedded {

@@ -5,7 +5,7 @@
 //! sends them. While the queue is empty, the node loop may write to the connection itself
 //! (`direct_writer.rs`).
 
-use super::direct_writer::{DirectWriter, StreamOwner, Written};
+use super::direct_writer::{DirectWriteProgress, DirectWriter, StreamOwner};
 use crate::identity::address_book::AddressBook;
 use crate::memory::Gauge;
 use crate::memory::shares;
@@ -14,7 +14,7 @@ use crate::telemetry::group;
 use crate::telemetry::log_throttle::{count_dropped, dropped};
 use crate::tls::WritingHalf;
 use crate::util::mutex::Mutex;
-use crate::wire::codec::{Encoded, MESSAGE_MAX, Seal};
+use crate::wire::codec::{EncodedMessage, MESSAGE_MAX, Seal};
 use crossbeam_utils::atomic::AtomicCell;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ impl QueuedBytes {
     ///
     /// The limit `bytes_max` applies to the total without the new message. So even a node with
     /// little memory, and thus a low limit, can queue one large message.
-    fn add(&self, message: &Encoded, bytes_max: usize) -> bool {
+    fn add(&self, message: &EncodedMessage, bytes_max: usize) -> bool {
         let before = self.bytes.load(Relaxed);
         let fits = before + message.len() <= QUEUED_BYTES_MAX && before <= bytes_max;
         if fits {
@@ -48,7 +48,7 @@ impl QueuedBytes {
         fits || message.is_empty()
     }
 
-    fn subtract(&self, message: &Encoded) {
+    fn subtract(&self, message: &EncodedMessage) {
         self.bytes.fetch_sub(message.len(), Relaxed);
         self.gauge.decrement(message.len() as f64);
     }
@@ -65,7 +65,7 @@ impl Drop for QueuedBytes {
 struct PeerQueue {
     sent_bytes: metrics::Counter,
     memory: Gauge,
-    sender: mpsc::Sender<Encoded>,
+    sender: mpsc::Sender<EncodedMessage>,
     queued: Arc<QueuedBytes>,
     writer: Arc<DirectWriter>,
     connected_address: ConnectedAddress,
@@ -75,7 +75,7 @@ struct PeerQueue {
 /// The queue for urgent frames, which are sent ahead of ordinary messages. They carry lease
 /// renewals that are forwarded to the leader, and their outcomes (`node/requests/delegation.rs`).
 /// The queue is `Some` only while this node is connected to a peer that supports such frames.
-type UrgentQueue = Arc<Mutex<Option<mpsc::Sender<Encoded>>>>;
+type UrgentQueue = Arc<Mutex<Option<mpsc::Sender<EncodedMessage>>>>;
 
 /// The address at which the peer is connected over TCP. UDP datagrams go to the same address,
 /// because UDP itself does not reveal which of the peer's addresses works.
@@ -137,7 +137,7 @@ impl PeerQueues {
         }
     }
 
-    pub(crate) fn push<'a>(&self, dst: Id, encoded: impl Iterator<Item = &'a Encoded> + Clone) {
+    pub(crate) fn push<'a>(&self, dst: Id, encoded: impl Iterator<Item = &'a EncodedMessage> + Clone) {
         match self.read_lock_queues().get(&dst) {
             Some((_, queue)) => queue.push(dst, encoded),
             None => {
@@ -148,7 +148,7 @@ impl PeerQueues {
     }
 
     /// Queues a frame that overtakes the queued messages. Returns false if it is dropped.
-    pub(crate) fn push_urgent(&self, dst: Id, frame: Encoded) -> bool {
+    pub(crate) fn push_urgent(&self, dst: Id, frame: EncodedMessage) -> bool {
         self.read_lock_queues().get(&dst).is_some_and(|(_, queue)| {
             let urgent = queue.urgent.lock();
             urgent.as_ref().is_some_and(|it| {
@@ -177,7 +177,7 @@ impl PeerQueues {
 /// The receiving end of the queue to one peer. It belongs to the task that sends the queued
 /// messages.
 pub(crate) struct PeerQueueReceiver {
-    pub(crate) receiver: mpsc::Receiver<Encoded>,
+    pub(crate) receiver: mpsc::Receiver<EncodedMessage>,
     writer: Arc<DirectWriter>,
     queued: Arc<QueuedBytes>,
     pub(crate) connected_address: ConnectedAddress,
@@ -214,20 +214,20 @@ impl PeerQueue {
 
     /// Writes encoded messages directly to the connection if possible, and queues them otherwise.
     /// Drops those that do not fit in the queue.
-    fn push<'a>(&self, dst: Id, encoded: impl Iterator<Item = &'a Encoded> + Clone) {
+    fn push<'a>(&self, dst: Id, encoded: impl Iterator<Item = &'a EncodedMessage> + Clone) {
         // Locked until all messages are written or queued, so that messages of several threads keep
         // their order.
         let mut owner = self.writer.lock();
         match owner.write(encoded.clone(), &self.sent_bytes) {
-            Written::All => {}
+            DirectWriteProgress::All => {}
             // The connection took only part of the bytes. Queue an empty message to wake the
             // sending task, which then writes the remainder.
-            Written::Part => self.enqueue_or_drop(dst, Encoded::new()),
-            Written::Nothing => encoded.for_each(|message| self.enqueue_or_drop(dst, message.clone())),
+            DirectWriteProgress::Part => self.enqueue_or_drop(dst, EncodedMessage::new()),
+            DirectWriteProgress::Nothing => encoded.for_each(|message| self.enqueue_or_drop(dst, message.clone())),
         }
     }
 
-    fn enqueue_or_drop(&self, dst: Id, encoded: Encoded) {
+    fn enqueue_or_drop(&self, dst: Id, encoded: EncodedMessage) {
         let bytes_max = self.memory.share(shares::PEER_QUEUE, QUEUED_BYTES_MAX);
         if !self.queued.add(&encoded, bytes_max) {
             log_queue_full(dst, bytes_max);
@@ -246,7 +246,7 @@ fn log_queue_full(dst: Id, bytes: usize) {
 impl PeerQueueReceiver {
     /// Opens, for a new connection, the queue of frames that overtake ordinary messages. The queue
     /// stays empty unless the peer supports such frames (`is_supported`).
-    pub(crate) fn open_urgent_queue(&self, is_supported: bool) -> mpsc::Receiver<Encoded> {
+    pub(crate) fn open_urgent_queue(&self, is_supported: bool) -> mpsc::Receiver<EncodedMessage> {
         let (sender, receiver) = mpsc::channel(URGENT_FRAMES_MAX);
         *self.urgent.lock() = is_supported.then_some(sender);
         receiver
@@ -273,7 +273,7 @@ impl PeerQueueReceiver {
 
     /// Subtracts the size of `message`, which was taken from the queue, from the total of queued
     /// bytes.
-    pub(crate) fn mark_dequeued(&self, message: &Encoded) {
+    pub(crate) fn mark_dequeued(&self, message: &EncodedMessage) {
         self.queued.subtract(message);
     }
 
@@ -299,7 +299,7 @@ mod tests {
     fn queued_bytes_are_bounded_and_leave_the_gauge_with_their_queue() {
         let gauge = Arc::new(AtomicU64::new(0));
         let queued = QueuedBytes { bytes: 0.into(), gauge: metrics::Gauge::from_arc(gauge.clone()) };
-        let messages = [QUEUED_BYTES_MAX - 3, 3, 1, 0].map(|bytes| Encoded::from(vec![0; bytes]));
+        let messages = [QUEUED_BYTES_MAX - 3, 3, 1, 0].map(|bytes| EncodedMessage::from(vec![0; bytes]));
         assert_eq!(messages.each_ref().map(|message| queued.add(message, QUEUED_BYTES_MAX)), [true, true, false, true]);
         queued.subtract(&messages[0]);
         assert_eq!(f64::from_bits(gauge.load(Relaxed)), 3.0);

@@ -1,5 +1,5 @@
 use super::*;
-use crate::identity::roster::{Advertisement, OwnNode};
+use crate::identity::roster::{HandshakeAdvertisement, OwnNodeProperties};
 use crate::storage::identity::StoreId;
 use crate::transport::Roster;
 use crate::wire::codec::PROTOCOL;
@@ -24,10 +24,10 @@ async fn a_peer_is_dialed_first_at_the_address_that_worked_last() {
     let [in_file, advertised] = [&old, &new].map(|listener| listener.local_addr().unwrap());
     let book = Arc::new(AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, in_file.to_string())]) });
     let mut pins = Pins::open(None, 2, false).unwrap();
-    pins.roster = Roster::new(OwnNode { joins: true, ..OwnNode::default() });
+    pins.roster = Roster::new(OwnNodeProperties { joins: true, ..OwnNodeProperties::default() });
     pins.roster.record_advertised_address(
         1,
-        &Advertisement { address: advertised.to_string(), ..Advertisement::default() },
+        &HandshakeAdvertisement { address: advertised.to_string(), ..HandshakeAdvertisement::default() },
         &book,
     );
     drop(old);

@@ -50,7 +50,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// set, for example because disk space is low.
     pub(crate) fn save_decisions(&mut self) {
         let Measurements { saves_decisions, is_full, .. } = self.replica.measured;
-        let casts_no_vote = self.state.durable.decided > 0 && !self.knows_as_voter(self.id);
+        let casts_no_vote = self.state.durable.decided > 0 && !self.is_voter_in_any_undecided_slot(self.id);
         if (casts_no_vote || saves_decisions) && !is_full {
             self.save();
         }

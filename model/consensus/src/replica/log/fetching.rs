@@ -50,7 +50,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// to mean that *its own* proposal was decided in that slot.
     pub(crate) fn on_decided(&mut self, src: Id, from: Slot, entries: Vec<Entry<S::Command>>) {
         let before = self.state.durable.decided;
-        let candidacy = self.candidacy();
+        let candidate_ballot_and_slot = self.candidate_ballot_and_slot();
         if entries.len() > 1 {
             CoveragePoint::DecidedOfSeveral.hit();
         }
@@ -74,7 +74,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         if self.state.durable.decided > before {
             self.fetch_more_entries(src);
-            self.restart_candidacy_if_members_changed(candidacy);
+            self.restart_candidacy_if_members_changed(candidate_ballot_and_slot);
             self.lead_if_quorum_promised();
             if self.decide_entries_with_quorum() {
                 self.send_heartbeats();

@@ -469,7 +469,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if arriving.is_some() && !same {
             CoveragePoint::PartOfAnother.hit();
         }
-        let before = self.candidacy();
+        let before = self.candidate_ballot_and_slot();
         let state = self.state.to_mut();
         state.stalled = 0;
         state.source = Some(src);

@@ -26,7 +26,7 @@ use stateright::actor::Id;
 /// Whether `message` may deliver the cluster-wide settings, which a replica needs to move from
 /// feature level 0 to level 1. A snapshot carries the settings at its very end, so every earlier
 /// chunk of a snapshot counts too.
-pub(crate) fn may_bring_settings<S: StateMachine>(message: &MessageOf<S>) -> bool {
+pub(crate) fn may_carry_cluster_settings<S: StateMachine>(message: &MessageOf<S>) -> bool {
     match message {
         Message::Decided { entries, .. } => entries.iter().any(|entry| raises_level_beyond_supported(0, entry)),
         Message::Part { pieces, last, .. } => !last || pieces.iter().any(|(key, _)| *key == SnapshotKey::Settings),
@@ -64,7 +64,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// The fetch is not recorded in `fetching`, so that a node which never answers cannot block
     /// fetches from other nodes.
-    pub(crate) fn fetch_from_unlisted_voter(&mut self, src: Id, message: &MessageOf<S>) {
+    pub(crate) fn fetch_log_from_unlisted_voter(&mut self, src: Id, message: &MessageOf<S>) {
         let is_from_leader_or_candidate =
             matches!(message, Message::PreVote { .. } | Message::Prepare { .. } | Message::Heartbeat { .. });
         if is_from_leader_or_candidate && !self.may_be_voter(src) && self.state.following.is_none() {

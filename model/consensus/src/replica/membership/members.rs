@@ -112,12 +112,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether this replica is a voter, and so may lead. The replica also counts as a voter if a
     /// decided membership change makes it one, but has not taken effect yet.
     pub(crate) fn is_voter(&self) -> bool {
-        self.knows_as_voter(self.id)
+        self.is_voter_in_any_undecided_slot(self.id)
     }
 
     /// Whether `node` is a voter in the configuration of any undecided slot, according to the
     /// entries that this replica has applied.
-    pub(crate) fn knows_as_voter(&self, node: Id) -> bool {
+    pub(crate) fn is_voter_in_any_undecided_slot(&self, node: Id) -> bool {
         let slots = self.undecided_slots();
         self.all_configurations().over(slots).any(|configuration| configuration.is_voter(node))
     }
@@ -201,17 +201,17 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// If this replica is a candidate, returns its ballot and the slot at which the latest
     /// configuration takes effect. Every membership change raises that slot, even one that restores
     /// earlier members.
-    pub(crate) fn candidacy(&self) -> Option<(Ballot, Slot)> {
+    pub(crate) fn candidate_ballot_and_slot(&self) -> Option<(Ballot, Slot)> {
         let Role::Preparing(proposer) = &self.state.role else { return None };
         Some((proposer.ballot, self.all_configurations().latest().0))
     }
 
     /// Restarts phase 1 if the membership changed while this replica was a candidate. Call this
-    /// after applying entries or a snapshot; `before` is what `candidacy` returned before they were
+    /// after applying entries or a snapshot; `before` is what `candidate_ballot_and_slot` returned before they were
     /// applied. A membership change voids the promises collected so far. The replica then begins a
     /// new ballot if it is still a voter, and otherwise gives up.
     pub(crate) fn restart_candidacy_if_members_changed(&mut self, before: Option<(Ballot, Slot)>) {
-        if before.is_none() || before == self.candidacy() {
+        if before.is_none() || before == self.candidate_ballot_and_slot() {
             return;
         }
         if self.is_voter() {
@@ -246,16 +246,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Asks another voter to take over the leadership, if the runtime has chosen a successor or
     /// this leader is being removed or demoted. Runs when the resend timer fires.
-    pub(crate) fn hand_over_if_due(&mut self) {
+    pub(crate) fn hand_over_leadership_if_due(&mut self) {
         match self.replica.measured.flow.unwrap_or_default().successor {
-            Successor::Unmeasured => self.hand_over_if_removed(),
+            Successor::Unmeasured => self.hand_over_leadership_if_removed(),
             Successor::Nobody => {}
             Successor::Voter(voter) => self.on_hand_over(Some(voter)),
         }
     }
 
     /// Hands over the leadership if this leader is not a voter in the latest configuration.
-    fn hand_over_if_removed(&mut self) {
+    fn hand_over_leadership_if_removed(&mut self) {
         let leads = matches!(self.state.role, Role::Leading(_));
         if leads && self.state.executor.level() > 0 && !self.all_configurations().latest().1.is_voter(self.id) {
             CoveragePoint::LeaderLeaves.hit();
@@ -266,7 +266,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Runs on each resend tick. If this replica is a non-voter and hears no leader, it sends each
     /// voter its first undecided slot and asks for the decided entries from that slot on. Does
     /// nothing at feature level 0, or once this replica has left the cluster.
-    pub(crate) fn fetch_from_voters(&mut self) {
+    pub(crate) fn fetch_log_if_leaderless_learner(&mut self) {
         let hears_leader = self.state.following.is_some() || matches!(self.state.role, Role::Leading(_));
         if hears_leader || self.state.executor.level() == 0 || self.state.has_left(self.id) || self.is_voter() {
             return;

@@ -123,7 +123,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// replica may never send such a request, although log entries that it lacks may have made both
     /// nodes voters.
     fn report_promise(&mut self, candidate: Id) {
-        if !(self.is_voter() && self.knows_as_voter(candidate)) {
+        if !(self.is_voter() && self.is_voter_in_any_undecided_slot(candidate)) {
             CoveragePoint::PromiseTold.hit();
             self.out.send(candidate, self.promise_as_pre_vote());
         }

@@ -98,7 +98,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn on_heartbeat(&mut self, src: Id, ballot: Ballot, decided: Slot, round: u64) {
         if ballot < self.state.durable.promised {
             CoveragePoint::HeartbeatBelowPromise.hit();
-            if decided > self.state.durable.decided && !self.knows_as_voter(src) {
+            if decided > self.state.durable.decided && !self.is_voter_in_any_undecided_slot(src) {
                 self.send_fetch(src);
             }
             return;

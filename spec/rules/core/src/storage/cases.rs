@@ -378,7 +378,7 @@ fn caught_up() -> Result<Check, Fault> {
         let log = (0..end).map(|slot| (slot, paxos_model::replica::message::Entry::Noop)).collect();
         let accepted = (decided..end).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())).collect();
         let value = Durable { decided, log, accepted, ..Durable::default() }.into();
-        let (_, lean) = storage.smallest_commit(&run, &value);
+        let (_, lean) = storage.space_class_and_smallest_state(&run, &value);
         results.push((lean.log.len(), storage.commit(&mut run, &value).is_ok() && storage.committed() == Some(&lean)));
     }
     let is_right = results == [(1, true), (1, true), (3, false)];

@@ -117,7 +117,7 @@ fn recorded_disks(tables: &Tables<'_>) {
 
     let t = tables.table("the recorded disk of a peer that stays connected", |c| {
         let mut identity = c.identity();
-        let verdict = identity.admit_again(&c.handshake(), &c.view);
+        let verdict = identity.recheck_admitted_peer(&c.handshake(), &c.view);
         (verdict, peer_disk(identity.record()).map(|peer_disk| (peer_disk.runs.latest(), peer_disk.created)))
     });
     t.is("the log has registered the disk since the handshake", (Ok(()), Some((Some(1), 40))));

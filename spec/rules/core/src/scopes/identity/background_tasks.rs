@@ -65,7 +65,7 @@ impl Transport<'_> {
             Step::Save => self.submit(host, SAVE),
             Step::Submit(act) => self.submit(host, act) || self.world.view(host).settings != view.settings,
             _ if *process.identity.record() != before => {
-                self.admit_again(host);
+                self.recheck_admitted_peer(host);
                 true
             }
             _ => {

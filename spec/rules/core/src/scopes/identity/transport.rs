@@ -212,8 +212,8 @@ impl<'a> Transport<'a> {
         if own.is_ok() && verdict.is_ok() {
             self.links.push(Connection { caller: answer, callee: hello });
         }
-        self.admit_again(caller);
-        self.admit_again(callee);
+        self.recheck_admitted_peer(caller);
+        self.recheck_admitted_peer(callee);
     }
 
     /// The handshake message and contact details that `host` receives from `peer`.
@@ -300,10 +300,11 @@ impl<'a> Transport<'a> {
     }
 
     /// Closes the connections that `host` does not admit any more.
-    pub(super) fn admit_again(&mut self, host: usize) {
+    pub(super) fn recheck_admitted_peer(&mut self, host: usize) {
         let view = self.world.view(host);
         let identity = &mut self.world.hosts[host].process_mut().identity;
-        let mut admits = |end: &ConnectionEnd| end.host != host || identity.admit_again(&end.handshake, &view).is_ok();
+        let mut admits =
+            |end: &ConnectionEnd| end.host != host || identity.recheck_admitted_peer(&end.handshake, &view).is_ok();
         self.links.retain(|link| admits(&link.caller) && admits(&link.callee));
         for peer in self.peers(host).collect::<Vec<_>>() {
             self.world.note_connection(host, peer);
@@ -353,7 +354,7 @@ impl<'a> Transport<'a> {
         if view != before {
             self.world.check_decisions(host, before.applied);
             self.world.hosts[host].process_mut().identity.observe(&view);
-            self.admit_again(host);
+            self.recheck_admitted_peer(host);
         }
     }
 

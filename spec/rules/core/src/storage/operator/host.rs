@@ -4,7 +4,9 @@
 use super::actions::{Command, Fault};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
-use paxos_model::storage::planner::{EtcdFiles, HostState, NewStore, Outcome, Request, Source, Step, Survivor};
+use paxos_model::storage::planner::{
+    EtcdFilesState, HostState, NewStoreContents, Outcome, Request, Source, Step, Survivor,
+};
 
 /// A set of writes, one bit for each.
 pub(super) type Writes = u8;
@@ -81,17 +83,17 @@ impl Host {
             is_seeded: disk.data != 0,
         });
         let new = match self.attempts[command.attempt()] {
-            None => NewStore::Absent,
-            Some(Attempt { disk: None, .. }) => NewStore::Unfinished,
-            Some(attempt) if !attempt.names_survivor => NewStore::Used { from: Some(attempt.from.id.into()) },
-            Some(Attempt { disk: Some(disk), from, has_floor, has_run, .. }) => NewStore::Built {
+            None => NewStoreContents::Absent,
+            Some(Attempt { disk: None, .. }) => NewStoreContents::Unfinished,
+            Some(attempt) if !attempt.names_survivor => NewStoreContents::Used { from: Some(attempt.from.id.into()) },
+            Some(Attempt { disk: Some(disk), from, has_floor, has_run, .. }) => NewStoreContents::Built {
                 from: from.source(),
                 command: disk.id.into(),
                 has_same_options: has_floor == command.has_floor(),
                 has_run,
             },
         };
-        let without_data = if self.is_blocked { EtcdFiles::Blocked } else { EtcdFiles::Absent };
+        let without_data = if self.is_blocked { EtcdFilesState::Blocked } else { EtcdFilesState::Absent };
         HostState {
             has_store: self.store.is_some(),
             is_in_use: fault == Fault::StillRuns,
@@ -99,7 +101,7 @@ impl Host {
             survivor,
             new,
             set_aside: self.set_aside.iter().flatten().map(Disk::source).collect(),
-            etcd: if self.etcd.is_some() { EtcdFiles::Data } else { without_data },
+            etcd: if self.etcd.is_some() { EtcdFilesState::Data } else { without_data },
             has_seed: self.seed.is_some(),
             uses_seed: self.store.is_some_and(|disk| disk.uses_seed),
             had_force_flag: self.has_marker,
