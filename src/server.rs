@@ -91,7 +91,7 @@ impl<M: Hosted> RunningNode for Running<M> {
 }
 
 /// Returns the identity of the node at `index` among the `nodes` of a configuration file.
-pub(crate) fn identity_in_config(nodes: &[NodeConfig], index: usize) -> NodeIdentity {
+pub(crate) fn node_identity_from_config(nodes: &[NodeConfig], index: usize) -> NodeIdentity {
     let member = |node: &NodeConfig| Member { rpc: node.rpc.clone(), store: node.store.clone() };
     NodeIdentity { number: index as u64, file: nodes.iter().map(member).collect(), cluster_id: 0 }
 }
@@ -116,7 +116,7 @@ impl Server {
         Ok(Server::run(
             &config.into(),
             index,
-            identity_in_config(&config.nodes, index),
+            node_identity_from_config(&config.nodes, index),
             NodeStorage { store, pins },
             sockets,
             metrics,
@@ -161,7 +161,7 @@ impl Server {
         Ok(Server::run(
             &config.into(),
             index,
-            identity_in_config(&config.nodes, index),
+            node_identity_from_config(&config.nodes, index),
             NodeStorage { store: Box::new(store), pins },
             sockets.into(),
             metrics,

@@ -43,7 +43,7 @@ async fn announce_readiness(
         create_etcd_placeholder_files(data).await;
     }
     if phase.wait_for(serves).await.is_ok() {
-        service_manager::notify(service_manager::READY);
+        service_manager::notify(service_manager::READY_NOTIFICATION);
     }
     if !has_level_at_start && status.wait_for(has_level).await.is_ok() {
         create_etcd_placeholder_files(data).await;

@@ -196,7 +196,7 @@ pub async fn run_node_with_signals(
                 pins.require_init();
             }
             let server = start(&config, local_node, store, pins, sockets, metrics.clone(), opened_trace)?;
-            if service_manager::is_present() {
+            if service_manager::expects_notifications() {
                 tokio::spawn(report_leader(local_node.number(), server.status()));
             }
             Ok(vec![(local_node.number(), server)])
@@ -380,7 +380,7 @@ pub(super) fn start(
     trace: Option<Trace<Mvcc>>,
 ) -> Result<Server, Failure> {
     let identity = match local_node {
-        LocalNode::InFile(index) => server::identity_in_config(&config.nodes, index),
+        LocalNode::InFile(index) => server::node_identity_from_config(&config.nodes, index),
         LocalNode::Joining { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
     };
     let storage = NodeStorage::<Mvcc> { store: Box::new(store), pins };
@@ -441,7 +441,7 @@ pub(super) async fn run_until_stopped<T>(
     // Only `paxos-etcd` members have a `phase`. They report their readiness later, once they serve
     // clients: see `etcd_member.rs`.
     if servers.iter().all(|(_, server)| server.phase.is_none()) {
-        service_manager::notify(service_manager::READY);
+        service_manager::notify(service_manager::READY_NOTIFICATION);
     }
     let numbers: Vec<u64> = servers.iter().map(|(number, _)| *number).collect();
     let failed = futures_util::future::select_all(servers.iter_mut().map(|(_, server)| server.failure()));

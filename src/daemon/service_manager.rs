@@ -14,12 +14,12 @@ use std::time::Duration;
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The notification that the node is ready to serve clients.
-pub(crate) const READY: &str = "READY=1";
+pub(crate) const READY_NOTIFICATION: &str = "READY=1";
 /// The notification that the node is shutting down.
-pub(crate) const STOPPING: &str = "STOPPING=1";
+pub(crate) const STOPPING_NOTIFICATION: &str = "STOPPING=1";
 
 /// Returns whether a service manager expects notifications.
-pub(crate) fn is_present() -> bool {
+pub(crate) fn expects_notifications() -> bool {
     env::var_os("NOTIFY_SOCKET").is_some()
 }
 

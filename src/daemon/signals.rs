@@ -68,7 +68,7 @@ impl SignalHandler {
                     flush_and_exit(0);
                 } else if let Some(stop_sender) = stop_sender.take() {
                     tracing::info!(signal = name, "stopping");
-                    service_manager::notify(service_manager::STOPPING);
+                    service_manager::notify(service_manager::STOPPING_NOTIFICATION);
                     let _ = stop_sender.send(());
                 } else if first.elapsed() > DUPLICATE_SIGNAL_WINDOW {
                     output::log_exit_reason(&format!(

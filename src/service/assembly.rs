@@ -194,9 +194,9 @@ impl Service {
     }
 
     /// Records a use of the caller's login token, which can extend the token's lifetime. See
-    /// [`Authorizer::extend_login`].
-    pub(crate) fn extend_login(&self, caller: &Caller) {
-        self.auth.extend_login(caller);
+    /// [`Authorizer::postpone_token_expiry`].
+    pub(crate) fn postpone_token_expiry(&self, caller: &Caller) {
+        self.auth.postpone_token_expiry(caller);
     }
 
     /// Returns the revisions and the size of the store, or `None` if the node loop does not answer

@@ -76,5 +76,5 @@ pub(crate) use request::{
 };
 #[cfg(test)]
 pub(crate) use store::KEYS_PER_PAGE;
-pub(crate) use store::{DeferredRecords, InMemoryPages, KeyState, MemoryHeldByResponse, Paged, Records};
+pub(crate) use store::{DeferredRecords, InMemoryPages, KeyReadResult, MemoryHeldByResponse, Paged, Records};
 pub(crate) use watch::{Events, ReadBarrierPosition, WatchGroup, WatchPollResult, Watcher};

@@ -2,7 +2,7 @@
 //! another node.
 
 use crate::pem;
-pub use paxos_certificates::{check_pair, load_key, provider, root_store};
+pub use paxos_certificates::{check_key_matches_certificate, load_key, provider, root_store};
 use rustls::pki_types::CertificateDer;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::Path;
@@ -74,7 +74,7 @@ pub fn of_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsCon
     let chain = certificates(certificate)?;
     let parsed = pem::key(&texts[key]).map_err(|why| file_error(key, why))?;
     // Check that the key matches the certificate, because `ureq` would panic on a mismatch.
-    check_pair(&chain, certificate, parsed)
+    check_key_matches_certificate(&chain, certificate, parsed)
         .map_err(|(which, why)| file_error(if which == "key" { key } else { certificate }, why))?;
     config(&roots, Some(ClientIdentity { chain: &chain, key: &texts[key] }))
 }

@@ -13,7 +13,7 @@ use rustls::sign::{CertifiedKey, SigningKey};
 use rustls::{Error, RootCertStore};
 use std::path::Path;
 use std::sync::Arc;
-use tls_errors::{SUPPORTED_KEY_TYPES, describe_rejection};
+use tls_errors::{SUPPORTED_KEY_TYPES, describe_certificate_rejection};
 
 /// Returns the crypto provider, `ring`. The alternative, `aws-lc-rs`, adds post-quantum algorithms
 /// but takes minutes to build.
@@ -34,7 +34,9 @@ pub fn system_ca_file() -> Option<&'static Path> {
 pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {
     let mut store = RootCertStore::empty();
     for (number, root) in (1..).zip(roots) {
-        store.add(root.clone()).map_err(|error| format!("certificate {number}: {}", describe_rejection(&error)))?;
+        store
+            .add(root.clone())
+            .map_err(|error| format!("certificate {number}: {}", describe_certificate_rejection(&error)))?;
     }
     Ok(store.into())
 }
@@ -52,7 +54,7 @@ pub fn load_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Stri
 /// Checks that `key` belongs to the first certificate of `chain`, which was read from `chain_path`.
 /// An error is a pair: which file is at fault ("certificate" or "key"), and the reason.
 #[doc(hidden)]
-pub fn check_pair(
+pub fn check_key_matches_certificate(
     chain: &[CertificateDer<'static>],
     chain_path: &Path,
     key: PrivateKeyDer<'static>,
@@ -78,6 +80,6 @@ pub fn check_pair(
                 chain_path.display()
             ),
         ),
-        other => ("certificate", describe_rejection(&other)),
+        other => ("certificate", describe_certificate_rejection(&other)),
     })
 }

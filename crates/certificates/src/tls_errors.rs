@@ -13,7 +13,7 @@ pub(crate) const SUPPORTED_KEY_TYPES: &str = "P-256, P-384, Ed25519, or RSA of 2
 pub const REVOKED: &str = "it was revoked";
 
 /// Converts the name of an error's variant to lowercase words: `BadDer` becomes "bad der".
-fn variant_in_words(error: &dyn Debug) -> String {
+fn variant_name_in_words(error: &dyn Debug) -> String {
     let mut words = String::new();
     let mut in_word = false;
     for char in format!("{error:?}").chars().take_while(char::is_ascii_alphanumeric) {
@@ -73,8 +73,8 @@ fn describe_certificate_error(error: &CertificateError) -> String {
              `extendedKeyUsage=serverAuth,clientAuth`, and a user `clientAuth`"
                 .into()
         }
-        CertificateError::Other(other) => describe_webpki_error(&variant_in_words(&other.0)),
-        other => describe_webpki_error(&variant_in_words(other)),
+        CertificateError::Other(other) => describe_webpki_error(&variant_name_in_words(&other.0)),
+        other => describe_webpki_error(&variant_name_in_words(other)),
     }
 }
 
@@ -109,7 +109,7 @@ fn describe_webpki_error(name: &str) -> String {
 
 /// Explains why this side rejected a certificate. The message does not say which certificate, so
 /// the caller must name the certificate first.
-pub fn describe_rejection(error: &Error) -> String {
+pub fn describe_certificate_rejection(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(error) => describe_certificate_error(error),
         other => describe_tls_error(other),
@@ -138,7 +138,9 @@ fn describe_alert(alert: AlertDescription) -> String {
         AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
             "the certificate may be self-signed, or lack a name or an extension: see the other side's log"
         }
-        other => return format!("the other side ended the TLS handshake ({}): see its log", variant_in_words(&other)),
+        other => {
+            return format!("the other side ended the TLS handshake ({}): see its log", variant_name_in_words(&other));
+        }
     };
     format!("the other side refused this side's certificate: {why}")
 }
@@ -146,7 +148,7 @@ fn describe_alert(alert: AlertDescription) -> String {
 /// Explains why a TLS connection failed.
 pub fn describe_tls_error(error: &Error) -> String {
     let protocol_violation =
-        |how: &dyn Debug| format!("the other side does not follow the TLS protocol ({})", variant_in_words(how));
+        |how: &dyn Debug| format!("the other side does not follow the TLS protocol ({})", variant_name_in_words(how));
     match error {
         Error::InvalidCertificate(error) => {
             format!("the certificate of the other side: {}", describe_certificate_error(error))
@@ -161,10 +163,10 @@ pub fn describe_tls_error(error: &Error) -> String {
         Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => protocol_violation(error),
         Error::PeerIncompatible(how) => format!(
             "the two sides have no TLS version or algorithm in common ({}): use TLS 1.3, and keys that are {SUPPORTED_KEY_TYPES}",
-            variant_in_words(how)
+            variant_name_in_words(how)
         ),
         Error::General(why) => why.clone(),
-        other => format!("TLS failed ({})", variant_in_words(other)),
+        other => format!("TLS failed ({})", variant_name_in_words(other)),
     }
 }
 

@@ -6,7 +6,7 @@
 //! interruption never leaves two directories that can both start. If the survivor's disk is
 //! read-only, its directory cannot be retired, and a warning is logged.
 
-use crate::node::{inspection_error, listen, open_error, refuse_retired_directory};
+use crate::node::{listen, refuse_retired_directory, start_error_from_inspection, start_error_from_open_error};
 use crate::shared::SharedMachine;
 use crate::ticket::replace_file_with_line;
 use crate::{Backup, Config, Node, StartError, Ticket};
@@ -82,12 +82,12 @@ impl<M: Hosted> Node<M> {
         refuse_retired_directory(survivor)?;
         let initial_members = if joined_existing_cluster(survivor) == Ok(true) { 0 } else { config.addresses.len() };
         let read = || OldStore::<SharedMachine<M>>::read(survivor, initial_members, &Options::from(&config.options));
-        let old = (!is_in_use).then(read).transpose().map_err(inspection_error)?;
+        let old = (!is_in_use).then(read).transpose().map_err(start_error_from_inspection)?;
         let facts =
             HostState { is_in_use, survivor: old.as_ref().map(|old| old.facts.clone()), ..HostState::default() };
         let old = match (plan(Request::Recover { accepts_loss: true }, &facts), old) {
             (Ok(_), Some(old)) => old,
-            (Err(Refusal::InUse), _) => return Err(open_error(OpenError::InUse(survivor.into()))),
+            (Err(Refusal::InUse), _) => return Err(start_error_from_open_error(OpenError::InUse(survivor.into()))),
             _ => {
                 return Err(StartError::Storage(format!(
                     "{} has no data: use the directory of a member that has served requests",

@@ -86,9 +86,9 @@ impl<M: Hosted> Node<M> {
         }
         match Ticket::read(&directory).map_err(StartError::Storage)? {
             Some(ticket) => Node::join(config, ticket, directory).await,
-            None if is_in_use(&directory) => Err(open_error(OpenError::InUse(directory))),
+            None if is_in_use(&directory) => Err(start_error_from_open_error(OpenError::InUse(directory))),
             None => {
-                let owner = identity_in(&directory).map_err(open_error)?;
+                let owner = identity_in(&directory).map_err(start_error_from_open_error)?;
                 let is_initial_member =
                     owner.cluster == config.full_cluster_name::<M>() && owner.node < config.addresses.len() as u64;
                 if is_initial_member {
@@ -215,15 +215,15 @@ pub(crate) async fn listen(config: &Config, options: &Options, index: usize) -> 
     Ok(sockets)
 }
 
-pub(crate) fn open_error(error: OpenError) -> StartError {
+pub(crate) fn start_error_from_open_error(error: OpenError) -> StartError {
     StartError::Storage(describe_failure(error.into()))
 }
 
 /// Converts an error from a read-only inspection of a data directory. An inspection accepts the
 /// data of any node, so [`OpenError::Foreign`] can only mean that the data was written by a state
 /// machine with a different encoding.
-pub(crate) fn inspection_error(error: OpenError) -> StartError {
-    let OpenError::Foreign { path, why } = error else { return open_error(error) };
+pub(crate) fn start_error_from_inspection(error: OpenError) -> StartError {
+    let OpenError::Foreign { path, why } = error else { return start_error_from_open_error(error) };
     let remedy = "Nothing was changed. Run the version of your program that wrote the data, or a version whose \
                   types have the same encoding";
     StartError::Storage(format!("{}: {why}. {remedy}", path.display()))
@@ -235,7 +235,7 @@ pub(crate) fn inspection_error(error: OpenError) -> StartError {
 fn refuse_undecodable_data<M: Hosted>(directory: &Path) -> Result<(), StartError> {
     let lock = lock_for_reading(directory).filter(|_| !M::IS_BUILT_IN);
     match lock.map(|lock| peek_locked::<SharedMachine<M>>(directory, Some(&lock))) {
-        Some(Err(error @ OpenError::Foreign { .. })) => Err(inspection_error(error)),
+        Some(Err(error @ OpenError::Foreign { .. })) => Err(start_error_from_inspection(error)),
         _ => Ok(()),
     }
 }

@@ -10,7 +10,7 @@ use paxos_model::encoding::{EncodingFormat, encoded_bytes};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Done;
-use paxos_runtime::machine::readable::{check_item, check_reply};
+use paxos_runtime::machine::readable::{check_item_is_decodable, check_reply};
 use paxos_runtime::machine::{Hosted, RequestConstraints};
 use paxos_runtime::node::kept_log::BYTES_COUNTED_AS_ONE_SLOT;
 use serde::{Deserialize, Serialize};
@@ -186,7 +186,7 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         let mut deleted = BTreeSet::new();
         for (place, item) in state.machine.changes(&before.machine) {
             match item {
-                Some(item) => check_item::<M>(&place, &item)?,
+                Some(item) => check_item_is_decodable::<M>(&place, &item)?,
                 None if initial.contains(&place) => _ = deleted.insert(place),
                 None => {}
             }

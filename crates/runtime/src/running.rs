@@ -16,7 +16,7 @@ use crate::errors::Failure;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::health::differing_state;
-use crate::node::health_samples::HealthReading;
+use crate::node::health_samples::HealthMeasurements;
 use crate::node::{self, Admission, Ended, NodeHandle, Peers, Settings, Status};
 use crate::options::{Options, TlsMode};
 use crate::storage::disk::DiskStore;
@@ -357,7 +357,7 @@ impl<M: Hosted> Running<M> {
             // Allow time for a second attempt: if the nearest voter does not take over, the replica
             // asks a more distant voter when its resend timer fires.
             let health_samples = self.node.health_samples();
-            let HealthReading { peers, resend_ms, .. } = health_samples.read();
+            let HealthMeasurements { peers, resend_ms, .. } = health_samples.read();
             let round_trips = peers.iter().filter(|peer| !peer.silent).filter_map(|peer| match peer.link {
                 Some(link) => Some(Duration::from_millis(link.round_trip_ms as u64)),
                 None => health_samples.last_round_trip((peer.node as usize).into()),

@@ -34,7 +34,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, String> {
 
 /// The text encoding of a file.
 #[derive(Clone, Copy, Debug)]
-enum Encoding {
+enum TextEncoding {
     /// UTF-8, or anything else that is not UTF-16. The bytes are passed on unchanged.
     Utf8,
     /// UTF-16, with the function that decodes one code unit in the file's byte order.
@@ -50,7 +50,7 @@ enum Encoding {
 pub struct Utf8Reader<R> {
     input: BufReader<R>,
     /// `None` until the first bytes have been read.
-    encoding: Option<Encoding>,
+    encoding: Option<TextEncoding>,
     /// Converted text that has not been returned yet. It is consumed before more input is read.
     converted: Cursor<Vec<u8>>,
 }
@@ -62,20 +62,20 @@ impl<R: Read> Utf8Reader<R> {
     }
 
     /// Detects the encoding from the first bytes, and skips the byte order mark.
-    fn detect_encoding(&mut self) -> io::Result<Encoding> {
+    fn detect_encoding(&mut self) -> io::Result<TextEncoding> {
         let mut first = Vec::new();
         self.input.by_ref().take(3).read_to_end(&mut first)?;
         let (encoding, mark_length) = match *first {
-            [0xef, 0xbb, 0xbf] => (Encoding::Utf8, 3),
-            [0xff, 0xfe, ..] => (Encoding::Utf16(u16::from_le_bytes), 2),
-            [0xfe, 0xff, ..] => (Encoding::Utf16(u16::from_be_bytes), 2),
-            [1..=255, 0, ..] => (Encoding::Utf16(u16::from_le_bytes), 0),
-            [0, 1..=255, ..] => (Encoding::Utf16(u16::from_be_bytes), 0),
-            _ => (Encoding::Utf8, 0),
+            [0xef, 0xbb, 0xbf] => (TextEncoding::Utf8, 3),
+            [0xff, 0xfe, ..] => (TextEncoding::Utf16(u16::from_le_bytes), 2),
+            [0xfe, 0xff, ..] => (TextEncoding::Utf16(u16::from_be_bytes), 2),
+            [1..=255, 0, ..] => (TextEncoding::Utf16(u16::from_le_bytes), 0),
+            [0, 1..=255, ..] => (TextEncoding::Utf16(u16::from_be_bytes), 0),
+            _ => (TextEncoding::Utf8, 0),
         };
         // The bytes that were read after the byte order mark are already part of the text.
         let mut rest = first.split_off(mark_length);
-        if let Encoding::Utf16(decode_unit) = encoding {
+        if let TextEncoding::Utf16(decode_unit) = encoding {
             if rest.len() % 2 == 1 {
                 self.input.by_ref().take(1).read_to_end(&mut rest)?;
             }
@@ -119,8 +119,8 @@ impl<R: Read> Read for Utf8Reader<R> {
             return Ok(count);
         }
         match encoding {
-            Encoding::Utf8 => self.input.read(buffer),
-            Encoding::Utf16(decode_unit) => {
+            TextEncoding::Utf8 => self.input.read(buffer),
+            TextEncoding::Utf16(decode_unit) => {
                 let mut bytes = Vec::new();
                 // Read an even number of bytes, so that no code unit is split.
                 self.input.by_ref().take(8192).read_to_end(&mut bytes)?;

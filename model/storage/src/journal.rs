@@ -14,7 +14,7 @@
 //! - No sector is overwritten that the database's last synced transaction still needs.
 //! - The sectors after the last record are erased, or hold only records from before the start.
 
-use crate::recovery::{Scan, SectorContent};
+use crate::recovery::{JournalScan, SectorContent};
 use crate::sector::{ERASED_HEADER, Header, SectorCodec};
 use crate::{Disk, Event, Fault};
 use paxos_consensus::machine::StateMachine;
@@ -85,7 +85,7 @@ impl Journal {
     ) -> Result<(Journal, Vec<Vec<u8>>), Fault> {
         let start = disk.start();
         let mut file = disk.read()?;
-        let scan = Scan::from_file(&file, sectors, start, disk.format()).map_err(journal_damage_fault)?;
+        let scan = JournalScan::from_file(&file, sectors, start, disk.format()).map_err(journal_damage_fault)?;
         scan.check_remaining_sectors().map_err(journal_damage_fault)?;
         let end = scan.end;
         let next_record = scan.next_record_number();

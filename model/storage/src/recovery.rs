@@ -35,7 +35,7 @@ pub(crate) enum SectorContent<'a> {
 }
 
 /// What a scan of the journal file has found: the complete records, and the content of each sector.
-pub struct Scan<'a> {
+pub struct JournalScan<'a> {
     start: Start,
     /// The content of each sector, in ring order from the start.
     pub(crate) contents: Vec<SectorContent<'a>>,
@@ -45,11 +45,16 @@ pub struct Scan<'a> {
     pub(crate) end: usize,
 }
 
-impl<'a> Scan<'a> {
+impl<'a> JournalScan<'a> {
     /// Finds the completely written records in `file`, and checks the first sector after them. This
-    /// is safe while another process is appending, unlike [`Scan::check_remaining_sectors`]. An
+    /// is safe while another process is appending, unlike [`JournalScan::check_remaining_sectors`]. An
     /// error describes the damage.
-    pub fn from_file(file: &'a [u8], sectors: SectorCodec, start: Start, format: Format) -> Result<Scan<'a>, String> {
+    pub fn from_file(
+        file: &'a [u8],
+        sectors: SectorCodec,
+        start: Start,
+        format: Format,
+    ) -> Result<JournalScan<'a>, String> {
         let length = start.sectors.saturating_mul(sectors.bytes);
         // The file of a ring buffer may be longer than expected, if the node stopped while it was
         // growing the journal.
@@ -65,7 +70,7 @@ impl<'a> Scan<'a> {
                 start.sector
             ));
         }
-        let mut scan = Scan { start, contents: Vec::new(), records: Vec::new(), end: 0 };
+        let mut scan = JournalScan { start, contents: Vec::new(), records: Vec::new(), end: 0 };
         for at in (0..start.sectors).map(|offset| start.index(offset)) {
             let sector = &file[at * sectors.bytes..][..sectors.bytes];
             scan.contents.push(match sectors.read(at, sector) {

@@ -39,7 +39,7 @@ pub(super) struct RecordVersion {
 /// A record that is shared between the history and the index of each key's latest record. Unlike
 /// `std::sync::Arc`, `triomphe::Arc` has no weak count, which keeps the allocation at 96 bytes. The
 /// allocator would round anything larger up to 112 bytes.
-pub(super) type SharedVersion = triomphe::Arc<RecordVersion>;
+pub(super) type SharedRecordVersion = triomphe::Arc<RecordVersion>;
 
 impl RecordVersion {
     pub(super) fn position(&self) -> Position {
@@ -60,16 +60,16 @@ impl PartialEq for RecordVersion {
     }
 }
 
-type Page = Arc<Vec<SharedVersion>>;
+type HistoryPage = Arc<Vec<SharedRecordVersion>>;
 
 /// An ordered map from positions to records. Clones share their memory.
 #[derive(Clone, Default, Eq)]
 pub(super) struct History {
-    pages: OrdMap<Position, Page>,
+    pages: OrdMap<Position, HistoryPage>,
     len: usize,
 }
 
-fn search_page(page: &[SharedVersion], position: Position) -> Result<usize, usize> {
+fn search_page_for_position(page: &[SharedRecordVersion], position: Position) -> Result<usize, usize> {
     // Most searches are for the end of the history.
     if page.last().is_none_or(|last| last.position() < position) {
         return Err(page.len());
@@ -83,26 +83,28 @@ impl History {
     }
 
     /// Returns the key of the page that contains or would contain `position`, and that page.
-    fn page(&self, position: Position) -> Option<(Position, &Page)> {
+    fn page(&self, position: Position) -> Option<(Position, &HistoryPage)> {
         let last = self.pages.get_max().filter(|(key, _)| *key <= position).map(|(key, page)| (key, page));
         last.or_else(|| self.pages.get_prev(&position)).map(|(key, page)| (*key, page))
     }
 
-    pub(super) fn get(&self, position: Position) -> Option<&SharedVersion> {
+    pub(super) fn get(&self, position: Position) -> Option<&SharedRecordVersion> {
         let (_, page) = self.page(position)?;
-        page.get(search_page(page, position).ok()?)
+        page.get(search_page_for_position(page, position).ok()?)
     }
 
     /// Returns the records at and after position `first`, in order.
-    pub(super) fn since(&self, first: Position) -> impl Iterator<Item = &SharedVersion> {
-        let in_page = self.page(first).map(|(_, page)| &page[search_page(page, first).unwrap_or_else(|index| index)..]);
+    pub(super) fn since(&self, first: Position) -> impl Iterator<Item = &SharedRecordVersion> {
+        let in_page = self
+            .page(first)
+            .map(|(_, page)| &page[search_page_for_position(page, first).unwrap_or_else(|index| index)..]);
         // Search for the later pages lazily, because most callers stop within the first page.
         let later = std::iter::once_with(move || self.pages.range((Excluded(first), Unbounded))).flatten();
         in_page.unwrap_or_default().iter().chain(later.flat_map(|(_, page)| page.iter()))
     }
 
     /// Returns the last record at or before position `last`.
-    pub(super) fn last_at_or_before(&self, last: Position) -> Option<&SharedVersion> {
+    pub(super) fn last_record_up_to_position(&self, last: Position) -> Option<&SharedRecordVersion> {
         self.pages
             .range(..=last)
             .rev()
@@ -111,7 +113,7 @@ impl History {
     }
 
     /// Inserts `version`, replacing any record at the same position.
-    pub(super) fn insert(&mut self, version: SharedVersion) {
+    pub(super) fn insert(&mut self, version: SharedRecordVersion) {
         let position = version.position();
         let key = self.page(position).map(|(key, _)| key);
         let is_last = key == self.pages.get_max().map(|(last, _)| *last);
@@ -120,7 +122,7 @@ impl History {
             self.len += 1;
             return;
         };
-        let index = match search_page(page, position) {
+        let index = match search_page_for_position(page, position) {
             Ok(index) => return page[index] = version,
             Err(index) => index,
         };
@@ -146,9 +148,9 @@ impl History {
         &mut self,
         position: Position,
         predicate: impl FnOnce(&RecordVersion) -> bool,
-    ) -> Option<SharedVersion> {
+    ) -> Option<SharedRecordVersion> {
         let (key, page) = self.page(position)?;
-        let index = search_page(page, position).ok().filter(|index| predicate(&page[*index]))?;
+        let index = search_page_for_position(page, position).ok().filter(|index| predicate(&page[*index]))?;
         let page = Arc::make_mut(self.pages.get_mut(&key)?);
         let removed = page.remove(index);
         let left = page.len();
@@ -168,7 +170,8 @@ impl History {
     /// small. Without merging, a record that remains after compaction has freed its neighbors would
     /// occupy a whole page.
     fn merge_with_neighbor(&mut self, key: Position, len: usize) {
-        let fits = |(other, page): (&Position, &Page)| (page.len() + len <= RECORDS_PER_PAGE_MAX / 2).then_some(*other);
+        let fits =
+            |(other, page): (&Position, &HistoryPage)| (page.len() + len <= RECORDS_PER_PAGE_MAX / 2).then_some(*other);
         let before = self.pages.range(..key).next_back().and_then(fits);
         let Some(other) = before.or_else(|| self.pages.range(key..).nth(1).and_then(fits)) else { return };
         if let Some((second, first)) = self.pages.remove(&key.max(other)).zip(self.pages.get_mut(&key.min(other))) {
@@ -181,7 +184,7 @@ impl History {
     pub(super) fn changes<'a>(
         &'a self,
         before: &'a History,
-    ) -> impl Iterator<Item = (Position, Option<&'a SharedVersion>)> {
+    ) -> impl Iterator<Item = (Position, Option<&'a SharedRecordVersion>)> {
         let pages = || {
             before.pages.diff(&self.pages).map(|change| match change {
                 DiffItem::Add(_, new) => (None, Some(new)),
@@ -194,7 +197,7 @@ impl History {
         std::iter::from_fn(move || {
             loop {
                 let order = match (old.peek(), new.peek()) {
-                    (Some(old), Some(new)) if SharedVersion::ptr_eq(old, new) => Ordering::Equal,
+                    (Some(old), Some(new)) if SharedRecordVersion::ptr_eq(old, new) => Ordering::Equal,
                     (Some(old), Some(new)) => old.position().cmp(&new.position()),
                     (Some(_), None) => Ordering::Less,
                     (None, _) => Ordering::Greater,
@@ -210,7 +213,7 @@ impl History {
         })
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &SharedVersion> {
+    pub(super) fn all(&self) -> impl Iterator<Item = &SharedRecordVersion> {
         self.pages.values().flat_map(|page| page.iter())
     }
 }
@@ -244,12 +247,12 @@ mod tests {
         Position { revision: (number / 3) as i64, index: (number % 3) as u32 }
     }
 
-    fn version(position: Position, ver: u64) -> SharedVersion {
+    fn version(position: Position, ver: u64) -> SharedRecordVersion {
         let record = Record { ver, mod_revision: position.revision, ..Record::default() };
-        SharedVersion::new(RecordVersion { record, index: position.index, previous: Position::LOWEST })
+        SharedRecordVersion::new(RecordVersion { record, index: position.index, previous: Position::LOWEST })
     }
 
-    fn history_of(versions: impl Iterator<Item = SharedVersion>) -> History {
+    fn history_of(versions: impl Iterator<Item = SharedRecordVersion>) -> History {
         let mut history = History::default();
         versions.for_each(|version| history.insert(version));
         history
@@ -283,7 +286,10 @@ mod tests {
                 }
                 let position = nth_position(random_below(end + 2));
                 assert_eq!(history.get(position), map.get(&position));
-                assert_eq!(history.last_at_or_before(position), map.range(..=position).next_back().map(|it| it.1));
+                assert_eq!(
+                    history.last_record_up_to_position(position),
+                    map.range(..=position).next_back().map(|it| it.1)
+                );
                 assert!(history.since(position).take(40).eq(map.range(position..).take(40).map(|it| it.1)));
             }
             assert!(history.all().eq(map.values()) && history_before.all().eq(map_before.values()));

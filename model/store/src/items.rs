@@ -5,7 +5,7 @@
 //! new snapshot therefore appends to the data on disk, and the keys on disk are short.
 
 use super::alarms::Alarm;
-use super::history::SharedVersion;
+use super::history::SharedRecordVersion;
 use super::idempotency::Remembered;
 use super::keyspace::{HistoryCounters, HistoryLimitExemption};
 use super::labels::{self, Label};
@@ -261,7 +261,7 @@ fn changed_table_items<'a, K: Ord + Clone, V: Clone + PartialEq>(
     })
 }
 
-fn record_to_snapshot_item(version: &SharedVersion) -> Item {
+fn record_to_snapshot_item(version: &SharedRecordVersion) -> Item {
     Item::Table(TableItem::Record(version.record.clone().into()))
 }
 

@@ -12,7 +12,7 @@
 //! freed afterwards, in bounded steps: see [`Keyspace::sweep`].
 
 use super::footprint::long_key_deletion_bytes;
-use super::history::{History, RecordVersion, SharedVersion};
+use super::history::{History, RecordVersion, SharedRecordVersion};
 use super::record::{KeyRange, LeaseId, Position, Record, Revision};
 use super::{Bytes, limits};
 use crate::coverage::StorePoint;
@@ -73,7 +73,7 @@ pub struct HistoryLimitExemption {
 /// An entry of the index from each key to its newest record in the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct LatestRecord {
-    version: SharedVersion,
+    version: SharedRecordVersion,
     /// The record's revision, or `None` if the record is a deletion. The revision is duplicated
     /// here so that [`Keyspace::count`] need not load the record itself.
     exists_since: Option<NonZero<Revision>>,
@@ -197,7 +197,7 @@ impl Keyspace {
 
     /// Returns the older records of the key whose record is at `position`, newest first. Each
     /// record links to the one that it replaced.
-    fn older_records(&self, position: Position) -> impl Iterator<Item = &SharedVersion> {
+    fn older_records(&self, position: Position) -> impl Iterator<Item = &SharedRecordVersion> {
         let versions = std::iter::successors(self.history.get(position), |version| {
             self.history.get(version.previous).filter(|older| version.is_successor_of(older))
         });
@@ -206,7 +206,7 @@ impl Keyspace {
 
     /// Returns the records of `key` at and after position `first`, oldest first. Returns `None` if
     /// there are more than [`LINKED_RECORDS_MAX`].
-    pub(super) fn records_of_key_since(&self, key: &Bytes, first: Position) -> Option<Vec<&SharedVersion>> {
+    pub(super) fn records_of_key_since(&self, key: &Bytes, first: Position) -> Option<Vec<&SharedRecordVersion>> {
         let latest = self.latest.get(key).map(|latest| &latest.version).into_iter();
         let all = latest.flat_map(|latest| std::iter::once(latest).chain(self.older_records(latest.position())));
         let mut found =
@@ -358,7 +358,7 @@ impl Keyspace {
     /// Adds `record` to the history and the indexes. Records may arrive in any order, but
     /// `position.revision` must equal `record.mod_revision`. If `record` becomes the latest record
     /// of its key, returns the record that was the latest before.
-    pub(super) fn insert(&mut self, position: Position, record: Record) -> Option<SharedVersion> {
+    pub(super) fn insert(&mut self, position: Position, record: Record) -> Option<SharedRecordVersion> {
         let key = record.key.clone();
         let lease = record.lease;
         let exists_since = NonZero::new(position.revision).filter(|_| record.exists());
@@ -369,7 +369,7 @@ impl Keyspace {
             return None;
         }
         let latest = LatestRecord {
-            version: SharedVersion::new(RecordVersion { record, index: position.index, previous }),
+            version: SharedRecordVersion::new(RecordVersion { record, index: position.index, previous }),
             exists_since,
         };
         self.history.insert(latest.version.clone());
@@ -394,10 +394,10 @@ impl Keyspace {
             self.older_records(latest).map(|older| older.position()).take_while(|older| *older > position).last();
         let mut previous = Position::default();
         if let Some(mut next) = self.history.get(next.unwrap_or(latest)).cloned() {
-            previous = std::mem::replace(&mut SharedVersion::make_mut(&mut next).previous, position);
+            previous = std::mem::replace(&mut SharedRecordVersion::make_mut(&mut next).previous, position);
             self.history.insert(next);
         }
-        self.history.insert(SharedVersion::new(RecordVersion { record, index: position.index, previous }));
+        self.history.insert(SharedRecordVersion::new(RecordVersion { record, index: position.index, previous }));
     }
 
     /// Moves `key` from one lease to another in the index of leased keys.
@@ -471,7 +471,7 @@ impl Keyspace {
     /// Returns the next record that [`Keyspace::sweep`] should process to free old history, if any.
     /// Normally only records below the compacted revision qualify. While the history exceeds its
     /// size limit, every record below the current revision qualifies.
-    pub(super) fn next_record_to_sweep(&self) -> Option<SharedVersion> {
+    pub(super) fn next_record_to_sweep(&self) -> Option<SharedRecordVersion> {
         let HistoryCounters { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.counters;
         let exempt_bytes = self.exempt_write.filter(|write| write.revision >= compacted).map_or(0, |write| write.bytes);
         let end = if history_bytes.saturating_sub(exempt_bytes) > history_bytes_max { revision } else { compacted };
@@ -514,7 +514,7 @@ impl Keyspace {
 
     /// Returns the number of bytes that [`Keyspace::sweep`] frees when it visits the record
     /// `version`.
-    fn bytes_freed_by_sweeping(&self, version: &SharedVersion) -> u64 {
+    fn bytes_freed_by_sweeping(&self, version: &SharedRecordVersion) -> u64 {
         let record = &version.record;
         let older = self.older_records(version.position()).next().map(|older| older.record.clone());
         let replaced = older.or_else(|| self.legacy_record(&record.key)).filter(Record::exists);
@@ -533,7 +533,7 @@ impl Keyspace {
     /// The caller must take `version` from `history`, because the copy in the index `latest` may
     /// have an outdated link to its predecessor. Each record is looked up only once, because this
     /// function runs for every write once the history is at its size limit.
-    fn free_older_records(&mut self, mut version: SharedVersion) {
+    fn free_older_records(&mut self, mut version: SharedRecordVersion) {
         while let Some(older) = self.free_record_if_matching(version.previous, |older| version.is_successor_of(older)) {
             version = older;
         }
@@ -550,7 +550,7 @@ impl Keyspace {
         &mut self,
         position: Position,
         predicate: impl FnOnce(&RecordVersion) -> bool,
-    ) -> Option<SharedVersion> {
+    ) -> Option<SharedRecordVersion> {
         let freed = self.history.remove_if(position, predicate)?;
         self.counters.history_bytes = self.counters.history_bytes.saturating_sub(record_memory_bytes(&freed.record));
         Some(freed)
@@ -588,7 +588,7 @@ impl Keyspace {
         if record.exists() {
             let last = self
                 .history
-                .last_at_or_before(Position::last_in_revision(record.mod_revision))
+                .last_record_up_to_position(Position::last_in_revision(record.mod_revision))
                 .map(|last| last.position());
             let last = last.filter(|last| last.revision == record.mod_revision);
             let index = last.map_or(0, |last| last.index.saturating_add(1));

@@ -30,14 +30,14 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 /// The pause before an operation is retried, after it failed because the node was busy or had no
 /// quorum.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const TRANSIENT_ERROR_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The etcd member ID of node 0. It cannot be 0, which means "no member" in etcd. With this offset,
 /// an ID in hexadecimal ends with the node's number.
 const FIRST_MEMBER_ID: u64 = 0x1000;
-const NODE_STARTING: Status = Code::Unavailable.with_text("this node is starting: try another node");
-const NODE_TOO_SLOW: Status =
+const NODE_STARTING_ERROR: Status = Code::Unavailable.with_text("this node is starting: try another node");
+const NODE_TOO_SLOW_ERROR: Status =
     Code::Unavailable.with_text("the request timed out and was not carried out: this node is lagging or overloaded");
-const CERTIFICATE_NO_LONGER_VALID: Status =
+const STALE_CERTIFICATE_ERROR: Status =
     Code::Unavailable.with_text("the client's certificate has expired or was revoked");
 
 // These metrics are looked up once rather than for each call.
@@ -79,7 +79,7 @@ pub(super) struct Call {
     caller: Caller,
     /// The deadline that the client has set with `grpc-timeout`.
     deadline: Option<Instant>,
-    deadline_inputs: Arc<DeadlineInputs>,
+    deadline_inputs: Arc<DefaultDeadlineInputs>,
     needs_leader: bool,
     /// Whether the call occupies a whole connection for an unbounded time, as a watch or a lock
     /// request does when it arrives through the JSON gateway.
@@ -90,7 +90,7 @@ pub(super) struct Call {
 
 /// Marks a call as long-lived (a watch, a lock or a lease stream) until this guard is dropped. See
 /// [`Call::mark_long_lived`].
-pub(super) struct LongLivedGuard {
+pub(super) struct LongLivedCallGuard {
     _marker: LongLivedMarker,
     /// A permit from the limited number of connections that long-lived calls may hold. Only calls
     /// through the JSON gateway take one, because there such a call occupies a whole connection.
@@ -99,7 +99,7 @@ pub(super) struct LongLivedGuard {
 
 /// The inputs from which the default deadline of a call is computed.
 #[derive(Default)]
-struct DeadlineInputs {
+struct DefaultDeadlineInputs {
     is_admin: AtomicBool,
     request_bytes: AtomicUsize,
     waited_ms: AtomicU64,
@@ -202,15 +202,15 @@ impl Call {
 
     /// Postpones the expiry of the caller's auth token. Call this when a request arrives on a
     /// stream.
-    pub(super) fn extend_login(&self) {
-        self.service.extend_login(&self.caller);
+    pub(super) fn postpone_token_expiry(&self) {
+        self.service.postpone_token_expiry(&self.caller);
     }
 
     /// Marks the call as long-lived (a watch, a lock or a lease stream) until the returned guard is
     /// dropped. This protects its connection from being evicted as idle.
-    pub(super) fn mark_long_lived(&self) -> Result<LongLivedGuard, Status> {
+    pub(super) fn mark_long_lived(&self) -> Result<LongLivedCallGuard, Status> {
         let permit = self.occupies_connection.then(|| self.service.watches.acquire_connection_permit()).transpose()?;
-        Ok(LongLivedGuard { _marker: self.activity.stalls.mark_long_lived(), _connection_permit: permit })
+        Ok(LongLivedCallGuard { _marker: self.activity.stalls.mark_long_lived(), _connection_permit: permit })
     }
 
     /// Resolves when the node, being short of memory, selects this idle streaming call for
@@ -227,7 +227,7 @@ impl Call {
 
     /// Retries `attempt` while the node lacks a quorum or is busy, as long as `should_retry`
     /// returns true.
-    pub(super) async fn retry_transient<T, E: Into<Status>, F: Future<Output = Result<T, E>>>(
+    pub(super) async fn retry_on_transient_errors<T, E: Into<Status>, F: Future<Output = Result<T, E>>>(
         &self,
         mut should_retry: impl FnMut() -> bool,
         attempt: impl Fn() -> F,
@@ -241,20 +241,20 @@ impl Call {
             if !is_transient || self.service.monitor.is_excluded() || *self.service.stop().borrow() || !should_retry() {
                 return Err(error);
             }
-            sleep(RETRY_PAUSE).await;
+            sleep(TRANSIENT_ERROR_RETRY_PAUSE).await;
         }
     }
 
     /// Records the calling user in the connection's load statistics.
-    fn note_user(&self) {
-        self.activity.load.note_user(self.caller.user_of_token(), || self.caller.user_of_certificate());
+    fn record_user_in_load_stats(&self) {
+        self.activity.load.record_user_in_load_stats(self.caller.user_of_token(), || self.caller.user_of_certificate());
     }
 
     /// Builds the header of a response at `revision`.
     pub(super) fn header(&self, revision: Revision) -> Option<Header> {
         // Record the user now rather than at the end of the call, because a stream may last for
         // days.
-        self.note_user();
+        self.record_user_in_load_stats();
         // A response has a non-zero revision only if the store has authorized the caller.
         if revision > 0 {
             self.note_authorized();
@@ -280,7 +280,7 @@ impl Call {
     /// Replaces the error "invalid auth token" with "permission denied" if the caller sent no
     /// token. Clients react to "invalid auth token" by logging in and retrying, so a client that
     /// has only a certificate would retry for ever.
-    pub(super) fn adjust_error_for_caller(&self, error: Status) -> Status {
+    pub(super) fn adjust_invalid_token_error(&self, error: Status) -> Status {
         if error == INVALID_TOKEN && !self.caller.has_token() { PERMISSION_DENIED } else { error }
     }
 
@@ -299,17 +299,17 @@ impl Call {
         self.activity.load.count_request();
         let result = tokio::select! {
             biased;
-            result = self.admit_and_run_handler(method, inbox, &outbox) => result.map_err(|error| self.adjust_error_for_caller(error)),
+            result = self.admit_and_run_handler(method, inbox, &outbox) => result.map_err(|error| self.adjust_invalid_token_error(error)),
             () = outbox.closed() => Err(CLIENT_GONE),
         };
         if let Err(error) = &result {
-            self.note_user();
+            self.record_user_in_load_stats();
             self.audit_if_denied(method.path, error);
         }
         // If the call failed because the client's certificate is no longer valid, make the client
         // reconnect. It can present a renewed certificate only on a new connection.
         let must_reconnect = result == Err(NO_CREDENTIALS) && self.has_invalid_certificate();
-        let result = if must_reconnect { Err(CERTIFICATE_NO_LONGER_VALID) } else { result };
+        let result = if must_reconnect { Err(STALE_CERTIFICATE_ERROR) } else { result };
         let time = started_at.elapsed();
         calls.record_result(&result, time);
         if result != Err(CLIENT_GONE) {
@@ -360,14 +360,14 @@ impl Call {
             // on that to survive a restart of the server.
             Box::pin(timeout_at(self.context().deadline, self.service().leader.wait_until_leader_known()))
                 .await
-                .map_err(|_| NODE_STARTING)?;
+                .map_err(|_| NODE_STARTING_ERROR)?;
         }
         let answered = (method.handler)(self, inbox, outbox);
         if method.shape == ResponseShape::Unary {
             // Add no timeout here. The service enforces the deadline, since only the service knows
             // whether a timed-out write may have been executed.
             let has_leader = |error: &Status| *error == NO_LEADER && self.service.leader.knows_leader();
-            return answered.await.map_err(|error| if has_leader(&error) { NODE_TOO_SLOW } else { error });
+            return answered.await.map_err(|error| if has_leader(&error) { NODE_TOO_SLOW_ERROR } else { error });
         }
         // Boxed, so that the future of a unary call stays small.
         Box::pin(self.run_long_lived(answered)).await

@@ -89,13 +89,14 @@ type LockAcquisitionResult = Result<LockAcquisition, Status>;
 /// `answer`. Deletes the client's key from the queue if the wait fails, or if the client has gone
 /// away (the receiver of `answer` is dropped).
 async fn compete_for_lock(call: Call, request: CampaignRequest, mut answer: oneshot::Sender<LockAcquisitionResult>) {
-    let own = match call.retry_transient(|| !answer.is_closed(), || create_contender_key(&call, &request)).await {
-        Ok(own) => own,
-        Err(error) => return drop(answer.send(Err(error))),
-    };
+    let own =
+        match call.retry_on_transient_errors(|| !answer.is_closed(), || create_contender_key(&call, &request)).await {
+            Ok(own) => own,
+            Err(error) => return drop(answer.send(Err(error))),
+        };
     call.note_authorized();
     let won = tokio::select! {
-        won = call.retry_transient(|| true, || wait_until_first_in_queue(&call, &request.name, &own)) => Some(won),
+        won = call.retry_on_transient_errors(|| true, || wait_until_first_in_queue(&call, &request.name, &own)) => Some(won),
         () = answer.closed() => None,
     };
     if let Some(Ok(revision)) = won {
@@ -133,7 +134,7 @@ async fn leave_queue(call: &Call, name: &[u8], own: &Record) {
             .await
     };
     let mut attempts = 1..LEAVE_QUEUE_ATTEMPTS_MAX;
-    let _ = call.retry_transient(|| attempts.next().is_some(), attempt).await;
+    let _ = call.retry_on_transient_errors(|| attempts.next().is_some(), attempt).await;
 }
 
 async fn acquire_lock_or_leadership(call: &Call, request: CampaignRequest) -> LockAcquisitionResult {
@@ -225,7 +226,8 @@ async fn stream_election_leaders(
     let mut group = call.service().watches.group();
     let confirmed = wait_for_read_barrier(call).await?;
     let mut revision = group.add(&call.context(), confirmed, lock::contender_keys(name), 0, false).await?.revision;
-    let mut leader = call.retry_transient(|| true, || election_leader_at_revision(call, name, revision)).await?.0;
+    let mut leader =
+        call.retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision)).await?.0;
     call.note_authorized();
     let _long_lived = call.mark_long_lived()?;
     outbox.open()?;
@@ -245,7 +247,8 @@ async fn stream_election_leaders(
         };
         if leader.as_ref().is_none_or(|leader| leader.key == record.key) && record.mod_revision > revision {
             revision = record.mod_revision;
-            leader = call.retry_transient(|| true, || election_leader_at_revision(call, name, revision)).await?.0;
+            leader =
+                call.retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision)).await?.0;
         }
     }
 }

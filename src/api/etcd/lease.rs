@@ -43,7 +43,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox:
         // have already arrived, and then end the stream.
         let next = if refusal.is_some() { inbox.receive().now_or_never() } else { Some(inbox.receive().await) };
         let Some(LeaseId { id }) = next.transpose()?.flatten() else { break };
-        call.extend_login();
+        call.postpone_token_expiry();
         // A client sends the renewals of all its leases together. Batch them, so that they share
         // one log slot.
         let mut ids = vec![id];
@@ -76,7 +76,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox:
         let should_retry = || ended.is_none() && !inbox.has_ended();
         // Boxed, so that the future of an idle stream stays small.
         let (answers, denial) =
-            Box::pin(call.retry_transient(should_retry, || renew(call, &ids, outbox.format()))).await?;
+            Box::pin(call.retry_on_transient_errors(should_retry, || renew(call, &ids, outbox.format()))).await?;
         refusal = denial.or(refusal);
         if long_lived.is_none() {
             long_lived = Some(call.mark_long_lived()?);

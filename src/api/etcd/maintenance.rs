@@ -9,7 +9,7 @@ use super::messages::{
     RevisionRequest, SnapshotResponse, StatusResponse,
 };
 use super::outbox::Outbox;
-use super::slow_reader::{READ_TIMEOUT, wait_for_large_compaction};
+use super::slow_reader::{CLIENT_READ_STALL_TIMEOUT, wait_for_large_compaction};
 use super::status::{Code, SERVER_STOPPED, Status};
 use super::{MINOR_VERSION, VERSION};
 use crate::service::{BackupFormat, Consistency, MemberState};
@@ -151,7 +151,7 @@ fn snapshot_stream_message(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotRespo
 /// Sends one message of a snapshot stream.
 ///
 /// A snapshot in progress keeps a whole version of the store in memory, and only a few may be in
-/// progress at a time. So if the client reads nothing for [`READ_TIMEOUT`], the snapshot is aborted
+/// progress at a time. So if the client reads nothing for [`CLIENT_READ_STALL_TIMEOUT`], the snapshot is aborted
 /// in either of two cases:
 ///
 /// - the store has been compacted meanwhile;
@@ -161,7 +161,7 @@ async fn send_snapshot_part(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaini
     let wait_until_upload_too_slow = || async {
         let _pending = call.share.count_pending_message(call.share.pools.reservable_bytes());
         tokio::join!(
-            sleep(READ_TIMEOUT),
+            sleep(CLIENT_READ_STALL_TIMEOUT),
             wait_for_large_compaction(call.service(), || call.service().backups.is_at_concurrency_limit())
         );
     };

@@ -3,7 +3,7 @@
 //! A large response is generated from one version of the store as the client reads it. This costs
 //! no extra memory until a compaction discards data that this version still references. At that
 //! point, the rest of the response is copied into the connection's memory share, and the version is
-//! released. If the rest does not fit, and the client reads nothing for [`READ_TIMEOUT`], the
+//! released. If the rest does not fit, and the client reads nothing for [`CLIENT_READ_STALL_TIMEOUT`], the
 //! response is aborted.
 
 use crate::api::body::{Body, CHUNK_BYTES, ChunkSource};
@@ -22,13 +22,13 @@ use tokio::time::{Instant, sleep};
 const SLOW_READER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A response that keeps compacted data in memory may be aborted once its client has read nothing
 /// for this long.
-pub(super) const READ_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const CLIENT_READ_STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// While memory is plentiful, a response may keep this many bytes of compacted data in memory.
 const RETAINED_COMPACTED_BYTES_MAX: u64 = 16 << 20;
 
 /// The unsent remainder of a response. The connection takes chunks from it, while the task that
-/// runs [`release_memory_when_needed`] may copy or discard it.
-struct SharedResponse(Mutex<UnreadResponse>);
+/// runs [`free_response_memory_if_needed`] may copy or discard it.
+struct SharedUnreadResponse(Mutex<UnreadResponse>);
 
 struct UnreadResponse {
     copied_chunks: VecDeque<Bytes>,
@@ -40,7 +40,7 @@ struct UnreadResponse {
     last_read_at: Instant,
 }
 
-impl SharedResponse {
+impl SharedUnreadResponse {
     fn lock(&self) -> MutexGuard<'_, UnreadResponse> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -55,7 +55,7 @@ impl SharedResponse {
     }
 }
 
-impl ChunkSource for SharedResponse {
+impl ChunkSource for SharedUnreadResponse {
     fn next_chunk(&self, wanted: usize) -> (Bytes, bool) {
         let UnreadResponse { copied_chunks, rest: Some(rest), bytes, last_read_at, .. } = &mut *self.lock() else {
             return (Bytes::new(), true);
@@ -114,8 +114,8 @@ pub(super) fn guard_against_slow_reader(
             reservation: None,
             last_read_at: Instant::now(),
         };
-        let response = Arc::new(SharedResponse(Mutex::new(unread)));
-        tokio::spawn(release_memory_when_needed(
+        let response = Arc::new(SharedUnreadResponse(Mutex::new(unread)));
+        tokio::spawn(free_response_memory_if_needed(
             Arc::downgrade(&response),
             pinned_resource,
             service.clone(),
@@ -131,8 +131,8 @@ pub(super) fn guard_against_slow_reader(
 /// Waits until `response` keeps too much compacted data in memory, or holds memory for sorting that
 /// another request needs. Then releases that memory, either by copying the rest of the response or
 /// by aborting the response.
-async fn release_memory_when_needed(
-    response: Weak<SharedResponse>,
+async fn free_response_memory_if_needed(
+    response: Weak<SharedUnreadResponse>,
     pinned_resource: MemoryHeldByResponse,
     service: Arc<Service>,
     share: Arc<ConnectionMemoryShare>,
@@ -147,7 +147,7 @@ async fn release_memory_when_needed(
             let response = response.upgrade()?;
             let mut unread = response.lock();
             let idle_time = unread.last_read_at.elapsed();
-            if idle_time >= SLOW_READER_CHECK_INTERVAL || started_at.elapsed() >= READ_TIMEOUT {
+            if idle_time >= SLOW_READER_CHECK_INTERVAL || started_at.elapsed() >= CLIENT_READ_STALL_TIMEOUT {
                 unread.reservation = share.reserve(unread.bytes);
             }
             if unread.reservation.is_some() {
@@ -156,7 +156,7 @@ async fn release_memory_when_needed(
             let timeout = if pinned_resource.is_needed_by_other_request(service.memory()) {
                 SLOW_READER_CHECK_INTERVAL
             } else {
-                READ_TIMEOUT
+                CLIENT_READ_STALL_TIMEOUT
             };
             if idle_time >= timeout {
                 return unread.rest.take().map(drop);

@@ -6,13 +6,13 @@
 //! their watch carries the store's current revision.
 
 use super::answers::{DELETE, Events, PUT, event_len, event_type};
-use super::call::{Call, LongLivedGuard};
+use super::call::{Call, LongLivedCallGuard};
 use super::encoding::WireFormat;
 use super::inbox::RequestReceiver;
 use super::kv::key_range;
 use super::messages::{WatchCreateRequest, WatchResponse};
 use super::outbox::Outbox;
-use super::slow_reader::{READ_TIMEOUT, wait_for_large_compaction};
+use super::slow_reader::{CLIENT_READ_STALL_TIMEOUT, wait_for_large_compaction};
 use super::status::{CLIENT_STALLED, REVISION_COMPACTED, Status};
 use super::watch_requests::{Request, RequestQueue};
 use crate::api::body;
@@ -142,7 +142,7 @@ struct WatchStream<'a> {
     numbers: BTreeMap<i64, u64>,
     next_id: i64,
     /// Marks the call as long-lived while the stream has watches.
-    long_lived: Option<LongLivedGuard>,
+    long_lived: Option<LongLivedCallGuard>,
 }
 
 pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
@@ -210,7 +210,7 @@ async fn next_changed_revision(values: &mut Option<Receiver<Revision>>) -> Optio
 /// error must end the whole stream instead.
 fn to_cancel_reason(call: &Call, error: Error) -> Result<String, Status> {
     let cancels = matches!(error, Error::Rejected(..) | Error::Store(_)) && !call.has_invalid_certificate();
-    let status = call.adjust_error_for_caller(error.into());
+    let status = call.adjust_invalid_token_error(error.into());
     if !cancels {
         return Err(status);
     }
@@ -465,7 +465,7 @@ impl WatchStream<'_> {
                                 _copied = wanted.copy_out_of_store(self.call).await;
                                 outdated = None;
                             }
-                            () = sleep(READ_TIMEOUT), if keeps_old_version => return Err(self.outbox.abort()),
+                            () = sleep(CLIENT_READ_STALL_TIMEOUT), if keeps_old_version => return Err(self.outbox.abort()),
                         }
                     }
                     bytes = event_len(&event);

@@ -53,7 +53,8 @@ pub(super) struct RequestQueue<'a> {
 
 /// Waits for a read barrier, retrying for as long as the node lacks a quorum or lags behind.
 pub(super) async fn wait_for_read_barrier(call: &Call) -> Result<ReadBarrierPosition, Status> {
-    call.retry_transient(|| true, || async { call.service().watches.read_barrier(&call.context()).await }).await
+    call.retry_on_transient_errors(|| true, || async { call.service().watches.read_barrier(&call.context()).await })
+        .await
 }
 
 impl<'a> RequestQueue<'a> {
@@ -138,7 +139,7 @@ impl<'a> RequestQueue<'a> {
             self.waiting.push_back(QueueEntry::Request(request, reservation));
         }
         if self.waiting.len() > before {
-            self.call.extend_login();
+            self.call.postpone_token_expiry();
         }
         if let Some(index) = first_creation {
             let mut task = JoinSet::new();

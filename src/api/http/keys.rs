@@ -7,7 +7,7 @@ use super::records::{check_encoding_fits_data, saturating_i64, write_field, writ
 use super::request::HttpRequest;
 use super::response::{self, HandlerResult, HttpResponse};
 use crate::api::body::Body;
-use crate::service::{Error, IdempotencyKey, Key, KeyState, Service, Write, WriteResult};
+use crate::service::{Error, IdempotencyKey, Key, KeyReadResult, Service, Write, WriteResult};
 use crate::typed::{SECONDS, duration, lease_id};
 use paxos_model::mvcc::{Bytes, Record, Revision, WithLease};
 use warp::http::HeaderValue;
@@ -66,7 +66,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     let context = request.context();
     let above = request.number_parameter("wait_ver_gt")?;
     let consistency = request.consistency()?;
-    let KeyState { record, revision, .. } = match above {
+    let KeyReadResult { record, revision, .. } = match above {
         None => service.store.get(&context, &key, consistency).await?,
         // Boxed, so that the future of a plain read stays small.
         Some(above) => Box::pin(service.watches.wait_for_change(&context, &key, above, consistency)).await?,

@@ -155,7 +155,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let deadline = received + client_timeout.unwrap_or_else(|| default_timeout(bytes));
             let query = timeout.and(query);
             metrics::counter!("paxos_http_received_bytes_total").increment(bytes as u64);
-            let has_special_headers = headers.keys().any(is_special_header);
+            let has_special_headers = headers.keys().any(is_semantic_or_browser_header);
             let (credentials, credentials_error) = match credentials(&headers, certificate) {
                 Ok(credentials) => (credentials, None),
                 Err(error) => (Credentials::None, Some(error)),
@@ -202,7 +202,7 @@ fn credentials(headers: &HeaderMap, certificate: Option<ClientCertificate>) -> R
 }
 
 /// Whether a header changes the meaning of a request, or shows that a browser sent it.
-fn is_special_header(name: &HeaderName) -> bool {
+fn is_semantic_or_browser_header(name: &HeaderName) -> bool {
     let name = name.as_str();
     name.starts_with("if-")
         || matches!(name, "idempotency-key" | "x-idempotency-key" | "origin" | "sec-fetch-site")
@@ -356,9 +356,11 @@ impl HttpRequest {
 
     /// Records the name of the request's user in the connection's load statistics, which `GET
     /// /clients` reports.
-    pub(super) fn note_user(&self) {
+    pub(super) fn record_user_in_load_stats(&self) {
         if let Some(connection) = &self.connection {
-            connection.load.note_user(self.caller.user_of_token(), || self.caller.user_of_certificate());
+            connection
+                .load
+                .record_user_in_load_stats(self.caller.user_of_token(), || self.caller.user_of_certificate());
         }
     }
 

@@ -287,7 +287,7 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
                 }
                 Err(RoutingError { error, kind }) => (kind, Err(error)),
             };
-            request.note_user();
+            request.record_user_in_load_stats();
             let is_denied = access_denied_error_code(&answer).is_some();
             let mut response = answer.unwrap_or_else(HttpError::into_response);
             super::response::add_content_length(&mut response, service.memory()).await;

@@ -68,7 +68,7 @@ impl LoadCounters {
 
     /// Records the user of a request, taken from its token or else from the certificate. The
     /// certificate cannot change, so it is not read again once the connection has a user.
-    pub(in crate::api) fn note_user(
+    pub(in crate::api) fn record_user_in_load_stats(
         &self,
         token_user: Option<&Arc<str>>,
         certificate_user: impl FnOnce() -> Option<Arc<str>>,

@@ -216,7 +216,7 @@ fn extract_token(text: &str) -> String {
 }
 
 /// Adds a hint on how to pass a token, if the error `why` says that the node requires one.
-pub(crate) fn with_token_hint(why: String) -> String {
+pub(crate) fn append_missing_token_hint(why: String) -> String {
     match std::env::var(TOKEN_VARIABLE) {
         _ if !Refusal::NoToken.matches(&why) => why,
         Ok(token) if token.trim().is_empty() => format!("{why}. {TOKEN_VARIABLE} is set, but empty"),

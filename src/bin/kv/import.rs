@@ -13,7 +13,7 @@ use super::import_options::ImportTask;
 use super::output::{self, Exit};
 use super::restore;
 use super::resume::RestoreSource;
-use paxos::backup::format2::{Preamble, Writer};
+use paxos::backup::format2::{BackupPreamble, Writer};
 use paxos::etcd_snapshot::check_users_are_restorable;
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
 use paxos::model::mvcc::{Account, LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles, UserRolesAndPassword};
@@ -127,8 +127,12 @@ fn read_into_backup(
         permissions: Vec::new(),
         tokens: Vec::new(),
     };
-    let beginning =
-        Preamble { revision, accounts: roles.holders.iter().map(account).collect(), roles, ..Preamble::default() };
+    let beginning = BackupPreamble {
+        revision,
+        accounts: roles.holders.iter().map(account).collect(),
+        roles,
+        ..BackupPreamble::default()
+    };
     check_users_are_restorable(&beginning.accounts, &beginning.roles, false)
         .map_err(|why| Exit::new(2, format!("etcd {why}")))?;
     let writer = Writer::with_preamble(BufWriter::new(&file), "etcd", &beginning).map_err(temporary_file_error)?;

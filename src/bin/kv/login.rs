@@ -14,12 +14,12 @@ const USER_VARIABLE: &str = "PAXOS_USER";
 const PASSWORD_VARIABLE: &str = "PAXOS_PASSWORD";
 /// How long to wait for one endpoint's answer before also trying the next endpoint. The wait is
 /// long because a node checks a password slowly.
-const NEXT_ENDPOINT_DELAY: Duration = Duration::from_secs(1);
+const LOGIN_NEXT_ENDPOINT_DELAY: Duration = Duration::from_secs(1);
 const LOGIN_RESPONSE_BYTES_MAX: u64 = 64 << 10;
 /// The gRPC status code with which a login fails if the password is wrong.
-const INVALID_ARGUMENT: u64 = 3;
+const GRPC_INVALID_ARGUMENT: u64 = 3;
 /// The gRPC status code with which a login fails if authentication is disabled.
-const FAILED_PRECONDITION: u64 = 9;
+const GRPC_FAILED_PRECONDITION: u64 = 9;
 
 pub(crate) struct Login {
     user: String,
@@ -68,7 +68,7 @@ impl Login {
                 // the last attempt ends.
                 sender = None;
             }
-            match answers.recv_timeout(NEXT_ENDPOINT_DELAY) {
+            match answers.recv_timeout(LOGIN_NEXT_ENDPOINT_DELAY) {
                 Ok(LoginOutcome::Accepted(token)) => return Ok(token),
                 Ok(LoginOutcome::WrongPassword) => return Err(Failure::Usage(self.wrong_password_message())),
                 Ok(LoginOutcome::Undecided(why)) => causes.push(why),
@@ -112,8 +112,10 @@ fn authenticate(endpoint: &Endpoint, request: &Request) -> LoginOutcome {
         return LoginOutcome::Accepted(Some(token.to_owned()));
     }
     match (answer["code"].as_u64(), answer["error"].as_str()) {
-        (Some(INVALID_ARGUMENT), Some(why)) if why.contains("authentication failed") => LoginOutcome::WrongPassword,
-        (Some(FAILED_PRECONDITION), Some(why)) if why.contains("not enabled") => LoginOutcome::Accepted(None),
+        (Some(GRPC_INVALID_ARGUMENT), Some(why)) if why.contains("authentication failed") => {
+            LoginOutcome::WrongPassword
+        }
+        (Some(GRPC_FAILED_PRECONDITION), Some(why)) if why.contains("not enabled") => LoginOutcome::Accepted(None),
         _ if status == 404 => undecided("this port has no JSON gateway, which a login needs (--enable-grpc-gateway)"),
         (_, Some(why)) => undecided(why),
         (_, None) => undecided(&format!(

@@ -72,7 +72,7 @@ pub(crate) fn main() -> ExitCode {
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Exit { status, why }) => Exit { status, why: why.map(connection::with_token_hint) }.report(),
+        Err(Exit { status, why }) => Exit { status, why: why.map(connection::append_missing_token_hint) }.report(),
     }
 }
 

@@ -380,7 +380,7 @@ fn run(cli: Cli) -> Result<(), String> {
                 cli.overrides,
             );
             serve::block_on(memory, serving)
-                .map_err(|why| certs::with_certificate_hint(why, &config, local_node, &certs))
+                .map_err(|why| certs::append_certificate_hint(why, &config, local_node, &certs))
         }
         Some(NodeCommand::Dev { nodes, data, listen, tls, initial_feature_level }) => {
             let options =
@@ -399,7 +399,7 @@ fn run(cli: Cli) -> Result<(), String> {
                 let serving =
                     serve::run_node(config.clone(), Some(&*file), local_node, policy, &cli.trace, cli.overrides);
                 serve::block_on(memory, serving).map_err(|why| {
-                    certs::with_certificate_hint(
+                    certs::append_certificate_hint(
                         why,
                         &config,
                         local_node,

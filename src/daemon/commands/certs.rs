@@ -61,7 +61,7 @@ fn host(address: &str) -> String {
 
 /// Appends to the startup error `why` a hint to run `command`, which creates the node's
 /// certificate. Returns `why` unchanged if the node's TLS files are usable.
-pub fn with_certificate_hint(why: String, config: &Options, local_node: LocalNode, command: &str) -> String {
+pub fn append_certificate_hint(why: String, config: &Options, local_node: LocalNode, command: &str) -> String {
     let own = config.nodes.get(local_node.index());
     if own.is_none_or(|own| crate::tls::check_tls_files(config, local_node.number(), &own.rpc).is_ok()) {
         return why;

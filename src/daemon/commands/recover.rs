@@ -14,7 +14,7 @@ use crate::daemon::output::print_line;
 use crate::daemon::started_with::{LastStartOptions, absolute};
 use crate::join_command::{option, shell_quote};
 use crate::transport::pins::{fence_in, joined_existing_cluster, last_configured_peer_address};
-use commands::StartCommands;
+use commands::RecoveredNodeCommands;
 use futures_util::FutureExt;
 use paxos_model::mvcc::RevisionJump;
 use paxos_model::storage::planner::{Outcome, Refusal, Request, plan};
@@ -152,7 +152,7 @@ impl RecoverArguments {
                 "{into} already holds a recovered cluster that lacks the nodes given with --add. Start that cluster, and run `kv member add`"
             ));
         }
-        let commands = StartCommands { name, cluster_id, node, own, others, config, started, target };
+        let commands = RecoveredNodeCommands { name, cluster_id, node, own, others, config, started, target };
         if let Some(new) = &mut new {
             new.origin.addresses = previous;
             new.origin.command = commands.survivor_command();

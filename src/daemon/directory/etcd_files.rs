@@ -77,12 +77,12 @@ fn data_files_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
 
 /// Lists etcd's files in its WAL directory. The directory may be a volume that has other files,
 /// too.
-fn files_of_wal(folder: &Path) -> io::Result<Vec<PathBuf>> {
+fn list_etcd_wal_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let preallocated = ["0.tmp", "1.tmp"].map(|name| folder.join(name));
     Ok(data_files_in(folder)?.into_iter().chain(preallocated).filter(|path| path.is_file()).collect())
 }
 
-fn restored_cluster(wal: &Path) -> Option<RestoredCluster> {
+fn read_cluster_from_restored_wal(wal: &Path) -> Option<RestoredCluster> {
     let [segment] = <[PathBuf; 1]>::try_from(wal_files(wal)).ok()?;
     RestoredCluster::from_restored_wal(BufReader::new(File::open(segment).ok()?))
 }
@@ -120,7 +120,7 @@ impl EtcdDirectory {
     pub fn open_moved_etcd_db(&self) -> Result<EtcdData, String> {
         let recorded =
             fs::read(self.member.join(INITIAL_MEMBERS_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        let cluster = recorded.or_else(|| restored_cluster(&self.wal));
+        let cluster = recorded.or_else(|| read_cluster_from_restored_wal(&self.wal));
         let cluster = cluster.ok_or_else(|| self.refusal(&format!("member/{INITIAL_MEMBERS_FILE} cannot be read")))?;
         let db = self.seed().file;
         let _lock = lock_etcd_db(&db, &self.wal).map_err(|why| self.refusal(&why))?;
@@ -170,13 +170,16 @@ impl EtcdDirectory {
             // An earlier start has already moved etcd's `db` to `member/restore`. If release 0.3.0
             // did that, it renamed `snap` and left behind the WAL of a restored snapshot. etcd has
             // never run on that WAL, so the WAL does not count as data.
-            return Ok((if restored_cluster(wal).is_some() { EtcdFilesState::Blocked } else { without_data }, None));
+            return Ok((
+                if read_cluster_from_restored_wal(wal).is_some() { EtcdFilesState::Blocked } else { without_data },
+                None,
+            ));
         }
         if !has_data(&snap)? && !has_data(wal)? && !has_data(&member.join("wal"))? {
             return Ok((without_data, None));
         }
         let _lock = lock_etcd_db(&db, wal).map_err(refuse)?;
-        let (cluster, origin) = match restored_cluster(wal) {
+        let (cluster, origin) = match read_cluster_from_restored_wal(wal) {
             Some(cluster) => (cluster, DbOrigin::Restore),
             None => (RestoredCluster::from_single_member_files(&db, wal).map_err(refuse)?, DbOrigin::OnlyMember),
         };
@@ -216,7 +219,7 @@ impl EtcdData {
         if self.origin == DbOrigin::OnlyMember {
             files::link(&snap, &aside.join("member/snap"))?;
             files::create_folder(&aside.join("member/wal"))?;
-            for file in files_of_wal(wal)? {
+            for file in list_etcd_wal_files(wal)? {
                 files::link(&file, &aside.join("member/wal").join(file.file_name().unwrap_or_default()))?;
             }
             if path.join("fixtures").exists() {
@@ -238,7 +241,10 @@ impl EtcdData {
             files::rename(&aside, &kept)?;
             tracing::info!(path = %kept.display(), "etcd's original files are preserved in this directory");
         }
-        data_files_in(&member.join("snap"))?.iter().chain(&files_of_wal(wal)?).try_for_each(|file| files::remove(file))
+        data_files_in(&member.join("snap"))?
+            .iter()
+            .chain(&list_etcd_wal_files(wal)?)
+            .try_for_each(|file| files::remove(file))
     }
 }
 

@@ -150,7 +150,7 @@ impl Cluster {
             // The state machine refuses to raise the level if a member was added since the check
             // above. The next iteration of the loop then checks the new member's version, too.
             let audited = self.audit.begin(context.caller, "raise level", format!("to {}", level + 1));
-            let settings = match self.raise_level(context, settings).await {
+            let settings = match self.propose_next_feature_level(context, settings).await {
                 Ok(unchanged) if unchanged.level == level => {
                     audited.discard_as_refused();
                     unchanged
@@ -165,7 +165,11 @@ impl Cluster {
 
     /// Proposes `settings`, which have the next feature level. Returns the settings that are in
     /// effect afterwards, whether or not the level was raised.
-    async fn raise_level(&self, context: &Context<'_>, settings: Arc<Settings>) -> Result<Arc<Settings>, Error> {
+    async fn propose_next_feature_level(
+        &self,
+        context: &Context<'_>,
+        settings: Arc<Settings>,
+    ) -> Result<Arc<Settings>, Error> {
         match self.node.submit_in_temporary_session(context.deadline, Act::RaiseLevel(settings)).await {
             // A concurrent request may have raised the level first.
             Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings),

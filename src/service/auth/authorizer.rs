@@ -71,7 +71,7 @@ impl Authorizer {
 
     /// Counts a request on a stream as a use of the caller's login token, which can extend the
     /// token's lifetime.
-    pub(crate) fn extend_login(&self, caller: &request::Caller) {
+    pub(crate) fn postpone_token_expiry(&self, caller: &request::Caller) {
         if let Some(users) = caller.token().filter(|token| is_login_token(token)).and_then(|_| self.local_users()) {
             self.logins.verify_and_record_token_use(&self.node, caller, &users);
         }

@@ -15,7 +15,7 @@ struct CachedUsers {
 
 impl UsersCache {
     /// Locks the cache, and updates it if `record` is newer than the cached users.
-    fn lock_and_update(&self, record: &PermissionsRecord) -> MutexGuard<'_, CachedUsers> {
+    fn lock_and_refresh_if_stale(&self, record: &PermissionsRecord) -> MutexGuard<'_, CachedUsers> {
         let (version, text) = record;
         let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cached.version < *version {
@@ -27,12 +27,12 @@ impl UsersCache {
 
     /// Returns the users in `record`, or newer ones if the cache has any.
     pub(super) fn newest_user_table(&self, record: &PermissionsRecord) -> Arc<Users> {
-        self.lock_and_update(record).users.clone()
+        self.lock_and_refresh_if_stale(record).users.clone()
     }
 
     /// Returns the users in `record`, even if the cache has newer ones.
     pub(super) fn users_in_record(&self, record: &PermissionsRecord) -> Arc<Users> {
-        let cached = self.lock_and_update(record);
+        let cached = self.lock_and_refresh_if_stale(record);
         if cached.version == record.0 {
             return cached.users.clone();
         }

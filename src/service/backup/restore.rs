@@ -2,7 +2,7 @@
 //! defines the rules.
 
 use super::backups::Backups;
-use super::format::format2::Preamble;
+use super::format::format2::BackupPreamble;
 use super::revision_jump;
 use crate::service::auth::AuditRecord;
 use crate::service::level::{require_request_limits, require_store_with_revisions};
@@ -169,7 +169,8 @@ impl Backups {
         };
         let names: Vec<String> = accounts.iter().map(describe).collect();
         let what = format!("end, with the users [{}], enforced: {enforced}", names.join(", "));
-        self.submit_restore_request(context, &what, Preamble::final_restore_request(accounts, roles, enforced)).await?;
+        self.submit_restore_request(context, &what, BackupPreamble::final_restore_request(accounts, roles, enforced))
+            .await?;
         Ok(kept)
     }
 

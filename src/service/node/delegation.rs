@@ -27,7 +27,7 @@ impl Node {
     /// Waits until a request that was just submitted counts as late, which suggests that this node
     /// has a backlog. Returns at once if this node is known to lag. Never returns if this node is
     /// the leader or knows no leader, since there is then no other node to ask.
-    pub(crate) async fn until_reply_is_late(&self) {
+    pub(crate) async fn wait_until_reply_is_late(&self) {
         if !self.link.handle.is_behind_leader() {
             sleep(self.late_reply_threshold()).await;
         }

@@ -16,5 +16,5 @@ mod writes;
 
 pub(crate) use answers::{DeferredRecords, InMemoryPages, KEYS_PER_PAGE, MemoryHeldByResponse, Paged, Records};
 pub(crate) use calls::Store;
-pub(crate) use reads::KeyState;
+pub(crate) use reads::KeyReadResult;
 pub(crate) use settings::supported_store_settings;

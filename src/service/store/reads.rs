@@ -44,7 +44,7 @@ impl Paged for KeyListing {
 /// The result of reading one key: its record, and the position in the store's history at which it
 /// was read.
 #[derive(Clone)]
-pub(crate) struct KeyState {
+pub(crate) struct KeyReadResult {
     pub(crate) record: Record,
     /// The store's revision when the record was read, or `None` below feature level 2, which has no
     /// revisions.
@@ -53,9 +53,9 @@ pub(crate) struct KeyState {
     pub(crate) applied: Slot,
 }
 
-impl KeyState {
-    pub(crate) fn read(machine: &Mvcc, applied: Slot, key: &Bytes) -> KeyState {
-        KeyState { record: machine.get(key), revision: store_revision_if_supported(machine), applied }
+impl KeyReadResult {
+    pub(crate) fn read(machine: &Mvcc, applied: Slot, key: &Bytes) -> KeyReadResult {
+        KeyReadResult { record: machine.get(key), revision: store_revision_if_supported(machine), applied }
     }
 }
 
@@ -66,7 +66,7 @@ impl Store {
         context: &Context<'_>,
         key: &Key,
         consistency: Consistency,
-    ) -> Result<KeyState, Error> {
+    ) -> Result<KeyReadResult, Error> {
         self.gate.authorize(context, &Required::Read(key.range()), consistency).await?;
         self.get_authorized(context, key, consistency).await
     }
@@ -77,13 +77,13 @@ impl Store {
         context: &Context<'_>,
         key: &Key,
         consistency: Consistency,
-    ) -> Result<KeyState, Error> {
+    ) -> Result<KeyReadResult, Error> {
         let read = Read::Get(key.bytes().clone());
         self.node.health_samples().operations.add_read(&read);
         let (returned, applied) = self.gate.query(context, read, consistency).await?;
         match &returned.result {
             Ok(Response::Record(record)) => {
-                Ok(KeyState { record: record.clone(), revision: revision_in_reply(&returned), applied })
+                Ok(KeyReadResult { record: record.clone(), revision: revision_in_reply(&returned), applied })
             }
             other => Err(Error::unexpected(other)),
         }

@@ -51,7 +51,7 @@ impl Watches {
         // The question is sent as a lease renewal with an empty list of leases, because the leader
         // answers renewals at once, and the answer includes its revision.
         let ask_leader = async {
-            self.node.until_reply_is_late().await;
+            self.node.wait_until_reply_is_late().await;
             let renewed = Box::pin(self.store.renew_leases(context, Vec::new(), None)).await;
             revision = renewed.map_or(revision, |renewed| renewed.revision);
             std::future::pending().await

@@ -5,7 +5,7 @@
 //! changes. Without watchers the diff is skipped.
 
 use crate::service::node::{Node, State};
-use crate::service::store::KeyState;
+use crate::service::store::KeyReadResult;
 use futures_util::StreamExt;
 use paxos_model::mvcc::{Bytes, Item, ItemKey, Mvcc, TableItem};
 use paxos_model::replica::ballot::Slot;
@@ -23,7 +23,7 @@ const DIFFED_KEYS_MAX: usize = 10_000;
 /// A notification that a key may have changed. It holds the key's record in the new applied state.
 #[derive(Clone)]
 pub(super) struct KeyChange {
-    pub(super) found: KeyState,
+    pub(super) found: KeyReadResult,
     /// The users and permissions in the new applied state. Each waiting caller is authorized
     /// against them before it sees the record.
     pub(super) permissions: PermissionsRecord,
@@ -149,7 +149,7 @@ impl KeyWatches {
         for key in changed {
             if let Some(sender) = registry.keys.get(&key) {
                 sender.send_replace(Some(KeyChange {
-                    found: KeyState::read(machine, applied, &key),
+                    found: KeyReadResult::read(machine, applied, &key),
                     permissions: machine.permissions(),
                 }));
             }

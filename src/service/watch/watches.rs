@@ -9,7 +9,7 @@ use crate::service::auth::Authorizer;
 use crate::service::level::LevelGate;
 use crate::service::node::{Node, State};
 use crate::service::request::{Context, Error, Key, Rejection, Unavailable, WithRevision};
-use crate::service::store::{KeyState, Store};
+use crate::service::store::{KeyReadResult, Store};
 use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::node::Consistency;
@@ -95,7 +95,7 @@ impl Watches {
         key: &Key,
         above: u64,
         consistency: Consistency,
-    ) -> Result<KeyState, Error> {
+    ) -> Result<KeyReadResult, Error> {
         let required = Required::Read(key.range());
         self.gate.authorize(context, &required, consistency).await?;
         // The watch begins before the first read, so that no change is missed in between.

@@ -7,7 +7,7 @@
 
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
-use crate::node::health::health_samples::{Contact, EventKind, SLOW_SYNC_THRESHOLD, in_ms};
+use crate::node::health::health_samples::{Contact, EventKind, SLOW_SYNC_THRESHOLD, duration_as_ms};
 use paxos_model::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -16,20 +16,20 @@ use tokio::time::{Instant, sleep};
 const DISK_SPEED_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The disk counts as slow after this many consecutive periodic checks have seen a slow sync. A
 /// check is skipped if the disk has not synced since the previous check.
-const CHECKS_UNTIL_SLOW: u32 = 3;
+const SLOW_SYNCS_UNTIL_DISK_IS_SLOW: u32 = 3;
 /// The number of consecutive checks with a fast sync after which the disk counts as fast again.
-const CHECKS_UNTIL_FAST: u32 = 10;
+const FAST_SYNCS_UNTIL_DISK_IS_FAST: u32 = 10;
 /// The leader hands the leadership over after this many consecutive periodic checks have found that
 /// a majority of the voters have much faster disks.
-const CHECKS_UNTIL_HAND_OVER: u32 = 10;
+const DISK_CHECKS_BEFORE_HANDOVER: u32 = 10;
 /// A peer's disk counts as much faster than the leader's if the round trip to that peer takes at
 /// most this fraction of the leader's sync time.
 const FAST_PEER_ROUND_TRIP_RATIO_MAX: f64 = 0.25;
 /// The initial minimum time between two leadership handovers by one node. The time doubles after
 /// each handover: a disk may be slow only under the extra load of leading, and then changing the
 /// leader does not help.
-const HAND_OVER_PAUSE_MIN: Duration = Duration::from_secs(60);
-const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(3600);
+const TIME_BETWEEN_HANDOVERS_MIN: Duration = Duration::from_secs(60);
+const TIME_BETWEEN_HANDOVERS_MAX: Duration = Duration::from_secs(3600);
 
 /// Returns the voter that should take over the leadership: the one with the shortest round trip.
 /// Returns `None` unless this node's disk is slow, and the much faster peers form a quorum without
@@ -38,8 +38,8 @@ fn successor_with_faster_disk(sync_ms: f64, peers: &[Contact], members: &Configu
     let responsive = peers.iter().filter(|peer| !peer.silent);
     let timed = responsive.filter_map(|peer| Some((Id::from(peer.node as usize), peer.round_trip_ms?)));
     let faster = timed.filter(|(peer, ms)| members.is_voter(*peer) && *ms <= FAST_PEER_ROUND_TRIP_RATIO_MAX * sync_ms);
-    let is_due =
-        sync_ms >= in_ms(SLOW_SYNC_THRESHOLD) && members.is_quorum(&faster.clone().map(|(peer, _)| peer).collect());
+    let is_due = sync_ms >= duration_as_ms(SLOW_SYNC_THRESHOLD)
+        && members.is_quorum(&faster.clone().map(|(peer, _)| peer).collect());
     faster.min_by(|a, b| a.1.total_cmp(&b.1)).map(|(peer, _)| peer).filter(|_| is_due)
 }
 
@@ -53,9 +53,10 @@ struct DiskSpeed {
 impl DiskSpeed {
     /// Records one sync time, and returns whether `is_slow` has changed.
     fn record_sync_time(&mut self, sync_ms: f64) -> bool {
-        let is_contrary = (sync_ms >= in_ms(SLOW_SYNC_THRESHOLD)) != self.is_slow;
+        let is_contrary = (sync_ms >= duration_as_ms(SLOW_SYNC_THRESHOLD)) != self.is_slow;
         self.contrary_checks = if is_contrary { self.contrary_checks + 1 } else { 0 };
-        let changes = self.contrary_checks == if self.is_slow { CHECKS_UNTIL_FAST } else { CHECKS_UNTIL_SLOW };
+        let changes = self.contrary_checks
+            == if self.is_slow { FAST_SYNCS_UNTIL_DISK_IS_FAST } else { SLOW_SYNCS_UNTIL_DISK_IS_SLOW };
         if changes {
             *self = DiskSpeed { is_slow: !self.is_slow, contrary_checks: 0 };
         }
@@ -77,11 +78,11 @@ impl HandoverRateLimiter {
     /// whether this node should hand the leadership over now.
     fn record_check_and_decide(&mut self, has_successor: bool, now: Instant) -> bool {
         self.checks = if has_successor { self.checks + 1 } else { 0 };
-        if self.checks < CHECKS_UNTIL_HAND_OVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
+        if self.checks < DISK_CHECKS_BEFORE_HANDOVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
             return false;
         }
-        let recent = self.last.filter(|(at, _)| now < *at + 2 * HAND_OVER_PAUSE_MAX);
-        let pause = recent.map_or(HAND_OVER_PAUSE_MIN, |(_, pause)| HAND_OVER_PAUSE_MAX.min(2 * pause));
+        let recent = self.last.filter(|(at, _)| now < *at + 2 * TIME_BETWEEN_HANDOVERS_MAX);
+        let pause = recent.map_or(TIME_BETWEEN_HANDOVERS_MIN, |(_, pause)| TIME_BETWEEN_HANDOVERS_MAX.min(2 * pause));
         *self = HandoverRateLimiter { checks: 0, last: Some((now, pause)) };
         true
     }

@@ -40,7 +40,7 @@ impl Pins {
         let verdict = self.apply_identity_rule_with_node_count(node.saturating_add(1), |identity, view| {
             identity.admit(&greeting, Contact::default(), view)
         });
-        self.apply_verdict(&greeting, verdict).is_ok()
+        self.apply_admission_decision(&greeting, verdict).is_ok()
     }
 
     /// Records `store` as the new disk ID of a replaced peer, so that it is admitted from now on.

@@ -137,7 +137,7 @@ impl AddressBook {
         if let Some(record) = pins.lock().identity.successor(&greeting, now_ms()) {
             pins.successor.send_replace(Some(record));
         }
-        pins.apply_verdict(&greeting, checked)?;
+        pins.apply_admission_decision(&greeting, checked)?;
         pins.refused.other_clusters.forget(&advertised.address);
         pins.versions.update_capabilities(hello.from, |it| {
             it.draft = peer.draft;
@@ -169,7 +169,7 @@ impl AddressBook {
     }
 
     /// Checks whether this node would admit `peer` now, without recording anything about it.
-    pub(crate) fn would_admit(&self, peer: &Greeting, pins: &Pins) -> Result<(), Refused> {
+    pub(crate) fn check_peer_without_recording(&self, peer: &Greeting, pins: &Pins) -> Result<(), Refused> {
         let checked = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
             identity.clone().admit(peer, Contact::default(), view)
         });
@@ -181,7 +181,7 @@ impl AddressBook {
         let mut changes = pins.admission.subscribe();
         let greeting = peer.greeting();
         loop {
-            if let Err(refused) = self.would_admit(&greeting, pins) {
+            if let Err(refused) = self.check_peer_without_recording(&greeting, pins) {
                 return refused;
             }
             if let Err(rejection) = pins.versions.check_feature_level_support(peer.versions) {
@@ -209,7 +209,7 @@ impl AddressBook {
                 let verdict = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
                     identity.admit(&greeting, contact, view)
                 });
-                pins.apply_verdict(&greeting, verdict)
+                pins.apply_admission_decision(&greeting, verdict)
             }
         };
         checked.map(|()| id(hello.from)).map_err(|refused| refused.rejection(hello))
@@ -240,7 +240,7 @@ impl Pins {
     }
 
     /// Reports the refused `peer` to the operator, if it has the data of another cluster.
-    pub(crate) fn record_if_other_cluster(&self, peer: &Handshake) {
+    pub(crate) fn record_peer_of_other_cluster(&self, peer: &Handshake) {
         let greeting = peer.greeting();
         let record = self.lock().identity.record().clone();
         let has_data = greeting.testimony.as_ref().is_some_and(|evidence| evidence.history != History::Blank);
@@ -279,7 +279,11 @@ impl Pins {
     /// Acts on this node's decision whether to admit `peer`, and returns the final result. A
     /// refusal is recorded for the operator. If the peer has a new disk, wakes the task that admits
     /// replacement disks. An accepted peer is still refused if its disk ID could not be saved.
-    pub(crate) fn apply_verdict(&self, peer: &Greeting, verdict: Result<(), Refusal>) -> Result<(), Refused> {
+    pub(crate) fn apply_admission_decision(
+        &self,
+        peer: &Greeting,
+        verdict: Result<(), Refusal>,
+    ) -> Result<(), Refused> {
         let node = usize::from(peer.node) as u64;
         if peer.testimony.as_ref().is_some_and(|evidence| evidence.floor > 0) {
             self.wake_replacement_task.notify_one();
@@ -313,19 +317,21 @@ impl Pins {
 fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pins: &Pins) {
     let known = &pins.roster.known;
     if known.send_if_modified(|known| known.dialing.follow(abandoned) | known.dialing.met_at(node, address)) {
-        warn_if_not_saved(
+        warn_if_peer_records_unsaved(
             pins.edit_and_save_files(|content| content.abandoned.clone_from(known.borrow().dialing.abandoned())),
         );
     }
     if known.send_if_modified(|known| known.dialing.end_wait_for_dial()) {
         let number = pins.roster.own_node_id();
         let address = pins.roster.own_address();
-        warn_if_not_saved(pins.edit_and_save_files(|content| drop(content.addresses.insert(number, address))));
+        warn_if_peer_records_unsaved(
+            pins.edit_and_save_files(|content| drop(content.addresses.insert(number, address))),
+        );
     }
 }
 
 /// Logs a warning if saving the identity files has failed.
-pub(crate) fn warn_if_not_saved(saved: std::io::Result<()>) {
+pub(crate) fn warn_if_peer_records_unsaved(saved: std::io::Result<()>) {
     if let Err(error) = saved {
         tracing::warn!(%error, "{RECORD_FILE} cannot be written, so a change to this node's records of its peers \
             is not saved");

@@ -2,11 +2,11 @@
 //! document, and on which the storage layer relies.
 
 use super::Hosted;
-use super::readable::{LMDB_KEY_BYTES_MAX, check_command, check_item, check_reply};
+use super::readable::{LMDB_KEY_BYTES_MAX, check_command, check_item_is_decodable, check_reply};
 use std::collections::BTreeMap;
 
 /// The number of steps for which [`broken_law`] cycles through the given commands.
-const COMMANDS_TO_APPLY: usize = 200;
+const LAW_CHECK_COMMAND_COUNT: usize = 200;
 
 /// Applies `commands` to a machine of type `M`, and checks that its methods of [`Hosted`] meet
 /// their documented requirements (laws). Returns a description of the first violation, if any.
@@ -25,13 +25,14 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
     let mut machine = M::default();
     // Cycle through the commands, but skip one in every second cycle, so that each command is
     // applied after varying predecessors.
-    let steps = (0..COMMANDS_TO_APPLY).filter(|step| commands.len() < 2 || step % (2 * commands.len() + 1) != 0);
+    let steps = (0..LAW_CHECK_COMMAND_COUNT).filter(|step| commands.len() < 2 || step % (2 * commands.len() + 1) != 0);
     for command in steps.filter_map(|step| commands.get(step % commands.len().max(1))) {
         let before = machine.clone();
         let reply = machine.apply(command);
-        let violation = check_changes(&before, &machine).or_else(|| check_disk_round_trip(&machine));
+        let violation = find_misreported_changes(&before, &machine).or_else(|| check_disk_round_trip(&machine));
         let violation = violation.or_else(|| {
-            let items = || machine.items(None).try_for_each(|(place, item)| check_item::<M>(&place, &item));
+            let items =
+                || machine.items(None).try_for_each(|(place, item)| check_item_is_decodable::<M>(&place, &item));
             // A command that `is_allowed` rejects never enters the log, so it need not survive
             // encoding.
             let command_check = if M::is_allowed(command) { check_command::<M>(command) } else { Ok(()) };
@@ -46,7 +47,7 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
 
 /// Checks that `after.changes(before)` reports exactly the entries in which the two machines
 /// differ. Returns a description of the mismatch, or `None` if there is none.
-fn check_changes<M: Hosted>(before: &M, after: &M) -> Option<String> {
+fn find_misreported_changes<M: Hosted>(before: &M, after: &M) -> Option<String> {
     let old: BTreeMap<_, _> = before.items(None).collect();
     let new: BTreeMap<_, _> = after.items(None).collect();
     let mut expected: BTreeMap<_, _> = old.keys().map(|place| (place.clone(), new.get(place).cloned())).collect();

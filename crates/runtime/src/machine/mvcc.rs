@@ -25,12 +25,12 @@ const COMMAND_OVERHEAD_BYTES: usize = REQUEST_OVERHEAD_BYTES_MAX + (16 << 10);
 pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + COMMAND_OVERHEAD_BYTES;
 /// An upper bound on the size of any snapshot item, in bytes. An item may be one revision of a key,
 /// or the whole user table.
-const ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
+const SNAPSHOT_ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 /// The approximate memory use, in bytes, of a tombstone: a deleted key whose version is remembered.
 const TOMBSTONE_BYTES: u64 = 128;
 /// The first byte of the disk keys that feature level 2 adds. No legacy key contains it, because it
 /// never occurs in UTF-8.
-const LEVEL_2_KEY_PREFIX: u8 = 0xfe;
+const FEATURE_LEVEL_2_DISK_KEY_PREFIX: u8 = 0xfe;
 
 impl Hosted for Mvcc {
     const NAME: &'static str = Kv::NAME;
@@ -145,7 +145,7 @@ impl Hosted for Mvcc {
             (Some(key), Some(Item::Released(item))) => Kv::is_allowed_at(&key, Some(item)),
             (Some(key), None) => Kv::is_allowed_at(&key, None),
             (Some(_), Some(_)) | (None, Some(Item::Released(_))) => false,
-            (None, Some(item)) => Mvcc::item_size(place, item) <= ITEM_BYTES_MAX,
+            (None, Some(item)) => Mvcc::item_size(place, item) <= SNAPSHOT_ITEM_BYTES_MAX,
             (None, None) => !matches!(place, ItemKey::Deleted(key) if key.len() > KEY_BYTES_MAX),
         }
     }
@@ -199,10 +199,12 @@ impl Hosted for Mvcc {
             ItemKey::Floor => return None,
             ItemKey::Key(key) => return Some(super::kv::key_on_disk(key).into()),
             &ItemKey::Record(Position { revision, index }) => {
-                [&[LEVEL_2_KEY_PREFIX, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
+                [&[FEATURE_LEVEL_2_DISK_KEY_PREFIX, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
             }
-            ItemKey::Remembered(serial) => [&[LEVEL_2_KEY_PREFIX, b'i'][..], &serial.to_be_bytes()].concat(),
-            _ => shorten_key(append_encoded(place, vec![LEVEL_2_KEY_PREFIX, b'a'])),
+            ItemKey::Remembered(serial) => {
+                [&[FEATURE_LEVEL_2_DISK_KEY_PREFIX, b'i'][..], &serial.to_be_bytes()].concat()
+            }
+            _ => shorten_key(append_encoded(place, vec![FEATURE_LEVEL_2_DISK_KEY_PREFIX, b'a'])),
         };
         Some(key.into())
     }
@@ -215,7 +217,7 @@ impl Hosted for Mvcc {
     }
 
     fn read_item(key: &[u8], record: &[u8]) -> Result<(ItemKey, Item), String> {
-        if key.first() == Some(&LEVEL_2_KEY_PREFIX) {
+        if key.first() == Some(&FEATURE_LEVEL_2_DISK_KEY_PREFIX) {
             return decode_exact(record);
         }
         Kv::read_item(key, record).map(|(key, item)| (key.into(), Item::Released(item)))

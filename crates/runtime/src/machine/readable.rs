@@ -24,15 +24,16 @@ pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
 /// Fails unless every node can decode `reply`. Replies must be decodable because sessions cache
 /// them, and snapshots contain the sessions.
 pub fn check_reply<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
-    check_round_trip(reply, ITEM_MAX, M::NESTING_MAX).map_err(|why| format!("the reply {} {why}", debug_prefix(reply)))
+    check_round_trip(reply, ITEM_MAX, M::NESTING_MAX)
+        .map_err(|why| format!("the reply {} {why}", truncated_debug_text(reply)))
 }
 
 /// Checks that the snapshot item `item` and its key `place` can be decoded again after they are
 /// sent in a message or written to disk.
-pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), String> {
+pub fn check_item_is_decodable<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), String> {
     check_round_trip(place, ITEM_MAX, M::NESTING_MAX)
-        .map_err(|why| format!("the key {} {why}", debug_prefix(place)))?;
-    let fault = |why: &str| format!("the item at {} {why}", debug_prefix(place));
+        .map_err(|why| format!("the key {} {why}", truncated_debug_text(place)))?;
+    let fault = |why: &str| format!("the item at {} {why}", truncated_debug_text(place));
     check_round_trip(item, ITEM_MAX - encoded_bytes(place), M::NESTING_MAX).map_err(|why| fault(&why))?;
     if !M::is_allowed_at(place, None) || !M::is_allowed_at(place, Some(item)) {
         return Err(fault(&format!("is larger than {ITEM_MAX} bytes, or not allowed by `Hosted::is_allowed_at`")));
@@ -48,6 +49,6 @@ pub fn check_item<M: Hosted>(place: &M::Place, item: &M::Item) -> Result<(), Str
 }
 
 /// Returns the first 100 characters of the `Debug` output of `value`.
-fn debug_prefix(value: &impl Debug) -> String {
+fn truncated_debug_text(value: &impl Debug) -> String {
     format!("{:.100}", format!("{value:?}"))
 }

@@ -12,7 +12,7 @@ use super::driver::quick::{is_quick_message, is_quick_request};
 use super::driver::timers::now;
 use super::health::health_samples::HealthSamples;
 use super::requests::applied_state::{AppliedStates, StateChannel, StatePublisher};
-use super::requests::delegation::Delegator;
+use super::requests::delegation::LeaseRenewalForwarder;
 use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_urgent};
 use super::requests::waiter::Waiter;
 use super::shared_loop::SharedLoop;
@@ -59,7 +59,7 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) admission: watch::Receiver<Admission>,
     pub(super) health_samples: Arc<HealthSamples>,
     pub(crate) links: Arc<super::Links>,
-    pub(super) delegator: Arc<Delegator<M>>,
+    pub(super) delegator: Arc<LeaseRenewalForwarder<M>>,
 }
 
 impl<M: Hosted> NodeHandle<M> {
@@ -102,7 +102,7 @@ impl<M: Hosted> NodeHandle<M> {
             admission: admission.clone(),
             health_samples: router.health_samples.clone(),
             links: router.peers.links().unwrap_or_default(),
-            delegator: Arc::new(Delegator::new(Arc::downgrade(&router.peers))),
+            delegator: Arc::new(LeaseRenewalForwarder::new(Arc::downgrade(&router.peers))),
         };
         (handle, NodeLoopInbox { peers, requests, urgent, handover_requests, stop, admission }, publish)
     }

@@ -132,7 +132,7 @@ fn run_disk_thread<M: Hosted>(
             !previous.ptr_eq(&last_saved)
         });
         let run = || job.run(store, router, &now);
-        let mut completion = if syncs { router.health_samples.time_commit(run) } else { run() };
+        let mut completion = if syncs { router.health_samples.run_and_time_commit(run) } else { run() };
         idle_at = now() + STORE_IDLE_DELAY;
         if let Outcome::Full { stored, .. } = &mut completion.outcome {
             stored.get_or_insert_with(|| store.identity().initial_durable_state());

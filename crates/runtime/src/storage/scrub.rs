@@ -8,7 +8,7 @@
 //! during which nothing is committed.
 
 use super::lmdb::codec::verify_and_strip_checksum;
-use super::lmdb::direct_file::DirectFile;
+use super::lmdb::direct_file::DirectIoFile;
 use super::lmdb::file_names;
 use super::lmdb::layout::{DataFileCheckResult, FileReader};
 use super::lmdb::open_check::{verify_commit_headers, verify_file};
@@ -19,7 +19,7 @@ use super::lmdb::verify::{verify_free_lists, visit_records_from_key};
 use super::{OpenError, journal};
 use crate::memory::Gauge;
 use paxos_model::storage::Format;
-use paxos_model::storage::recovery::Scan;
+use paxos_model::storage::recovery::JournalScan;
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;
@@ -65,7 +65,7 @@ pub struct Scrub {
 
 /// A file that counts the bytes read from it, in order to limit the read rate.
 struct ThrottledFile<'a> {
-    file: DirectFile,
+    file: DirectIoFile,
     bytes: Cell<usize>,
     pause: PauseCallback<'a>,
 }
@@ -145,7 +145,9 @@ impl Scrub {
         };
         let check_record_sequence = || {
             let bytes = self.read_journal(start.sectors, pause, &is_valid_sector)?;
-            Ok(Scan::from_file(&bytes, sectors, start, format).and_then(|scan| scan.check_remaining_sectors()).err())
+            Ok(JournalScan::from_file(&bytes, sectors, start, format)
+                .and_then(|scan| scan.check_remaining_sectors())
+                .err())
         };
         // Two races can make an intact journal look damaged. First, a read that overlaps with
         // appends may miss one record, yet see the next. So report an error only if a second read
@@ -178,7 +180,7 @@ impl Scrub {
     /// on the disk, instead of an intact cached copy. The store must be closed. The journal needs
     /// no eviction, because it is rewritten at each start.
     pub(crate) fn evict_from_page_cache(&self) -> io::Result<()> {
-        DirectFile::open(&self.path.join(file_names::FILE))?.evict()
+        DirectIoFile::open(&self.path.join(file_names::FILE))?.evict()
     }
 
     /// Whether the data directory still has the subdirectory `damaged`, into which a repair moves
@@ -189,13 +191,13 @@ impl Scrub {
 
     /// Reads a small file of the data directory, bypassing the page cache.
     pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
-        let file = DirectFile::open(&self.path.join(name))?;
+        let file = DirectIoFile::open(&self.path.join(name))?;
         let mut bytes = vec![0; (file.length()? as usize).min(16 << 20)];
         file.read_bytes(&mut bytes, 0).map(|()| bytes)
     }
 
     fn open<'a>(&self, name: &str, pause: PauseCallback<'a>) -> Result<ThrottledFile<'a>, ScrubError> {
-        match DirectFile::open(&self.path.join(name)) {
+        match DirectIoFile::open(&self.path.join(name)) {
             Ok(file) => Ok(ThrottledFile { file, bytes: Cell::new(0), pause }),
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 Err(ScrubError::Damaged(format!("{name}: it is missing from the data directory")))

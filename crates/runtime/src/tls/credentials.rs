@@ -7,7 +7,7 @@ use super::revocation::{RevocationCheckingVerifier, RevocationLists};
 use super::rules;
 use super::server_cert_as_client::ServerCertAsClientVerifier;
 use crate::options::{TlsMode, TlsOptions, TlsRules};
-use paxos_certificates::tls_errors::describe_rejection;
+use paxos_certificates::tls_errors::describe_certificate_rejection;
 use paxos_certificates::{provider, root_store};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -136,9 +136,9 @@ impl Credentials {
                 certificates.push(MonitoredCertificate { option, path: texts.path(option).to_owned(), content });
             }
         }
-        texts.check_pair(&incoming, INCOMING_CERTIFICATE_OPTIONS)?;
+        texts.check_key_matches_certificate(&incoming, INCOMING_CERTIFICATE_OPTIONS)?;
         if outgoing_chain.is_some() {
-            texts.check_pair(&outgoing, OUTGOING_CERTIFICATE_OPTIONS)?;
+            texts.check_key_matches_certificate(&outgoing, OUTGOING_CERTIFICATE_OPTIONS)?;
         }
         let ChainAndKey { chain, key } = incoming;
         let revoked =
@@ -152,7 +152,7 @@ impl Credentials {
         }
         let users_verifier = client_certificate_verifier(&client_roots, &revoked, true)
             .map_err(|why| texts.option_error("client_ca", why))?;
-        let wrong_key = |error: Error| texts.option_error("certificate", describe_rejection(&error));
+        let wrong_key = |error: Error| texts.option_error("certificate", describe_certificate_rejection(&error));
         let TlsRules { skips_verification, requires_client_certificate, .. } = node.rules;
         let peer_server_config = match &peers_verifier {
             None => None,
@@ -194,8 +194,9 @@ impl Credentials {
             let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
             let config = config.map_err(|error| error.to_string())?.with_webpki_verifier(verifier.clone());
             let config = config.with_client_auth_cert(outgoing.chain.clone(), outgoing.key.clone_key());
-            let mut config =
-                config.map_err(|error| texts.option_error(outgoing_options.certificate, describe_rejection(&error)))?;
+            let mut config = config.map_err(|error| {
+                texts.option_error(outgoing_options.certificate, describe_certificate_rejection(&error))
+            })?;
             config.resumption = Resumption::disabled();
             Some(PeerDialConfig { config, verifier })
         };
@@ -248,7 +249,7 @@ impl Credentials {
             return Ok(());
         }
         let error = if now < own.not_before { CertificateError::NotValidYet } else { CertificateError::Expired };
-        Err(format!("{option}: {}: {}", path.display(), describe_rejection(&error.into())))
+        Err(format!("{option}: {}: {}", path.display(), describe_certificate_rejection(&error.into())))
     }
 
     /// Verifies a peer's server certificate, which must match one of `names`.
@@ -304,7 +305,7 @@ pub(super) fn verify_client_chain(verifier: Option<&Arc<dyn ClientCertVerifier>>
 }
 
 fn describe_if_rejected<T>(checked: Result<T, Error>) -> Result<(), String> {
-    checked.map(drop).map_err(|error| describe_rejection(&error))
+    checked.map(drop).map_err(|error| describe_certificate_rejection(&error))
 }
 
 /// Returns whether `certificate` is valid for one of `names`. The caller must have verified its

@@ -2,7 +2,7 @@
 
 use super::revocation::RevocationList;
 use crate::options::{TlsOptions, TlsRules};
-use paxos_certificates::check_pair;
+use paxos_certificates::check_key_matches_certificate;
 use paxos_certificates::pem::{self, PemBlock, certificates, key, read_pem};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
@@ -139,10 +139,14 @@ impl TlsFiles {
 
     /// Fails unless the key of `pair` belongs to its certificate. `options` supplies the names for
     /// the error message.
-    pub(super) fn check_pair(&self, pair: &ChainAndKey, options: KeyPairOptionNames) -> Result<(), String> {
-        check_pair(&pair.chain, self.path(options.certificate), pair.key.clone_key()).map_err(|(part, why)| {
-            self.option_error(if part == "key" { options.key } else { options.certificate }, why)
-        })
+    pub(super) fn check_key_matches_certificate(
+        &self,
+        pair: &ChainAndKey,
+        options: KeyPairOptionNames,
+    ) -> Result<(), String> {
+        check_key_matches_certificate(&pair.chain, self.path(options.certificate), pair.key.clone_key()).map_err(
+            |(part, why)| self.option_error(if part == "key" { options.key } else { options.certificate }, why),
+        )
     }
 
     /// Returns the text of the file with the private key.

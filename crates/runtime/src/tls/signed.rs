@@ -10,13 +10,13 @@ use x509_cert::name::Name;
 
 /// The index of the issuer among the fields of type `SEQUENCE`, in both certificates and revocation
 /// lists.
-const ISSUER_INDEX: usize = 1;
+const ISSUER_FIELD_INDEX: usize = 1;
 /// The index of the revoked entries among a revocation list's fields of type `SEQUENCE`.
-const REVOKED_ENTRIES_INDEX: usize = 2;
+const REVOKED_ENTRIES_FIELD_INDEX: usize = 2;
 /// The index of the subject among a certificate's fields of type `SEQUENCE`.
-const SUBJECT_INDEX: usize = 3;
+const SUBJECT_FIELD_INDEX: usize = 3;
 /// The index of the public key among a certificate's fields of type `SEQUENCE`.
-const PUBLIC_KEY_INDEX: usize = 4;
+const PUBLIC_KEY_FIELD_INDEX: usize = 4;
 
 /// A certificate or a revocation list, split into its signed fields (as raw DER), the signature
 /// algorithm and the signature.
@@ -60,12 +60,12 @@ impl SignedDer {
     }
 
     pub(super) fn issuer(&self) -> Result<Name> {
-        Name::from_der(&self.nth_sequence_field(ISSUER_INDEX)?.to_der()?)
+        Name::from_der(&self.nth_sequence_field(ISSUER_FIELD_INDEX)?.to_der()?)
     }
 
     /// Returns the subject of a certificate.
     pub(super) fn subject(&self) -> Result<Name> {
-        Name::from_der(&self.nth_sequence_field(SUBJECT_INDEX)?.to_der()?)
+        Name::from_der(&self.nth_sequence_field(SUBJECT_FIELD_INDEX)?.to_der()?)
     }
 
     /// Returns the serial number of a certificate.
@@ -75,7 +75,7 @@ impl SignedDer {
 
     /// Returns the serial numbers in a revocation list, each with the extensions of its entry.
     pub(super) fn revoked_entries(&self) -> Result<Vec<(Vec<u8>, Option<Any>)>> {
-        let entries = self.nth_sequence_field(REVOKED_ENTRIES_INDEX).map_or(Ok(Vec::new()), sequence_elements)?;
+        let entries = self.nth_sequence_field(REVOKED_ENTRIES_FIELD_INDEX).map_or(Ok(Vec::new()), sequence_elements)?;
         entries
             .iter()
             .map(|entry| {
@@ -88,7 +88,7 @@ impl SignedDer {
     pub(super) fn is_signed_by(&self, ca: &SignedDer) -> bool {
         let check = || -> Result<bool> {
             let [key_algorithm, key] =
-                <[Any; 2]>::try_from(sequence_elements(ca.nth_sequence_field(PUBLIC_KEY_INDEX)?)?)
+                <[Any; 2]>::try_from(sequence_elements(ca.nth_sequence_field(PUBLIC_KEY_FIELD_INDEX)?)?)
                     .map_err(|_| missing_field_error())?;
             let key = BitString::from_der(&key.to_der()?)?;
             let message = self.fields.to_der()?;
@@ -104,9 +104,13 @@ impl SignedDer {
     /// Copies the subject of `ca` into the issuer field, byte for byte, and signs the result.
     /// Returns the new DER encoding.
     #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the CA needs it"))]
-    pub(super) fn reissue(mut self, ca: &SignedDer, sign: impl Fn(&[u8]) -> Option<Vec<u8>>) -> Result<Vec<u8>> {
-        let issuer = self.fields.iter_mut().filter(|field| field.tag() == Tag::Sequence).nth(ISSUER_INDEX);
-        *issuer.ok_or_else(missing_field_error)? = ca.nth_sequence_field(SUBJECT_INDEX)?.clone();
+    pub(super) fn set_issuer_and_sign(
+        mut self,
+        ca: &SignedDer,
+        sign: impl Fn(&[u8]) -> Option<Vec<u8>>,
+    ) -> Result<Vec<u8>> {
+        let issuer = self.fields.iter_mut().filter(|field| field.tag() == Tag::Sequence).nth(ISSUER_FIELD_INDEX);
+        *issuer.ok_or_else(missing_field_error)? = ca.nth_sequence_field(SUBJECT_FIELD_INDEX)?.clone();
         let message = self.fields.to_der()?;
         let signature = BitString::from_bytes(&sign(&message).ok_or_else(missing_field_error)?)?;
         vec![Any::from_der(&message)?, self.algorithm, Any::from_der(&signature.to_der()?)?].to_der()

@@ -7,7 +7,7 @@
 //! reason why it rejects the node. After that come frames, each with one message.
 
 use super::joining;
-use super::peers::dial::{DialFailure, DialTarget, PeerConnection, adjust_stall_timeout, dial};
+use super::peers::dial::{DialFailure, DialTarget, PeerConnection, adjust_tcp_user_timeout, dial};
 use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::{HostName, Listeners};
 pub use crate::compat::start::connect_tcp as connect;
@@ -18,7 +18,7 @@ use crate::identity::verification::Refused;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::NodeHandle;
-use crate::node::side_frame::SideFrame;
+use crate::node::side_frame::RuntimePeerMessage;
 use crate::options::split;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, DisconnectReasons, dropped};
@@ -134,7 +134,7 @@ async fn run_peer_sender(
                     }
                 };
                 links.connected(id(node), peer.reads_probes);
-                let stalls = adjust_stall_timeout(stream.socket(), id(node), links.clone());
+                let stalls = adjust_tcp_user_timeout(stream.socket(), id(node), links.clone());
                 // Watch here for the peer's certificate or identity becoming invalid.
                 // `write_queued_messages` cannot check that for each message, because other threads
                 // write to the connection while it sleeps.
@@ -456,7 +456,7 @@ async fn receive_frames<M: Hosted>(
         // it applied the new settings, so it must be checked against them.
         if log.has_changed().unwrap_or(false) {
             log.mark_unchanged();
-            if let Err(refused) = book.would_admit(&handshake.greeting(), &pins) {
+            if let Err(refused) = book.check_peer_without_recording(&handshake.greeting(), &pins) {
                 return Some(Err(refused));
             }
         }
@@ -469,10 +469,12 @@ async fn receive_frames<M: Hosted>(
             continue;
         }
         received_bytes.increment(body.len() as u64);
-        if let Some(frame) = SideFrame::<M>::decode(&body) {
+        if let Some(frame) = RuntimePeerMessage::<M>::decode(&body) {
             match frame {
-                SideFrame::Probe(probe) => links.record_probe(id(peer), probe, Instant::now().into_std()),
-                SideFrame::Delegation(delegation) => to.upgrade()?.node.handle_delegation_message(id(peer), delegation),
+                RuntimePeerMessage::Probe(probe) => links.record_probe(id(peer), probe, Instant::now().into_std()),
+                RuntimePeerMessage::Delegation(delegation) => {
+                    to.upgrade()?.node.handle_delegation_message(id(peer), delegation)
+                }
             }
             continue;
         }
@@ -560,7 +562,7 @@ async fn accept_handshake(
     let is_removed = !is_certified
         && name_check.is_ok()
         && certifies_host(&stream, &peer.advertised.address)
-        && matches!(book.would_admit(&peer.greeting(), pins), Err(Refused::Store(Refusal::Removed)));
+        && matches!(book.check_peer_without_recording(&peer.greeting(), pins), Err(Refused::Store(Refusal::Removed)));
     if !is_certified {
         if name_check.is_ok() && !peer.is_probe() {
             pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
@@ -599,7 +601,7 @@ async fn accept_handshake(
     let checked = match name_check {
         Err(_) if is_removed => Err(Refused::Store(Refusal::Removed)),
         Err(rejection) => Err(Refused::Outright(rejection)),
-        Ok(()) if peer.is_probe() => book.would_admit(&peer.greeting(), pins),
+        Ok(()) if peer.is_probe() => book.check_peer_without_recording(&peer.greeting(), pins),
         Ok(()) => {
             contact.rival_answers = rival_answers(&peer, book, pins).await;
             let checked = book.check_handshake(&peer, None, contact, pins);
@@ -620,7 +622,7 @@ async fn accept_handshake(
     let is_relative = have_common_ancestor_cluster(&hello.cluster, &book.me.cluster)
         && (is_certified || certifies_host(&stream, &peer.advertised.address));
     if is_relative && checked.is_err() {
-        pins.record_if_other_cluster(&peer);
+        pins.record_peer_of_other_cluster(&peer);
     }
     let own = match &checked {
         Ok(()) => Some(book.handshake(hello.from, contact, pins)),

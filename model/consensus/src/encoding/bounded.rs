@@ -5,7 +5,7 @@
 //! message. Likewise, each level of a recursive type takes only a few bytes of the frame, but uses
 //! the stack.
 //!
-//! [`BoundsChecked`] wraps each of serde's deserializers, visitors and accessors, and forwards
+//! [`BoundsCheckingWrapper`] wraps each of serde's deserializers, visitors and accessors, and forwards
 //! every call to the wrapped object. So it sees all sequences and maps, however deeply they are
 //! nested, and counts their elements.
 
@@ -30,16 +30,16 @@ pub struct Bounds {
 /// Decodes a value with the deserializer `from`. Fails if the value has more elements or deeper
 /// nesting than `bounds` allows.
 pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D, bounds: Bounds) -> Result<T, D::Error> {
-    deserialize_within(from, &Cell::new(bounds))
+    deserialize_with_shared_bounds(from, &Cell::new(bounds))
 }
 
 /// Like [`deserialize`], but reads the limits from `remaining`, and subtracts what the value has
 /// used. If the value is nested too deeply, sets the `nesting` field of `remaining` to 0.
-pub(super) fn deserialize_within<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
+pub(super) fn deserialize_with_shared_bounds<'de, T: Deserialize<'de>, D: Deserializer<'de>>(
     from: D,
     remaining: &Cell<Bounds>,
 ) -> Result<T, D::Error> {
-    T::deserialize(BoundsChecked {
+    T::deserialize(BoundsCheckingWrapper {
         inner: from,
         remaining,
         nesting_left: remaining.get().nesting,
@@ -48,7 +48,7 @@ pub(super) fn deserialize_within<'de, T: Deserialize<'de>, D: Deserializer<'de>>
 }
 
 /// Wraps a deserializer, visitor or accessor of serde, and tracks how much of the bounds remains.
-struct BoundsChecked<'a, T> {
+struct BoundsCheckingWrapper<'a, T> {
     inner: T,
     remaining: &'a Cell<Bounds>,
     nesting_left: usize,
@@ -57,9 +57,14 @@ struct BoundsChecked<'a, T> {
     counts_elements: bool,
 }
 
-impl<'a, T> BoundsChecked<'a, T> {
-    fn wrap<U>(&self, inner: U) -> BoundsChecked<'a, U> {
-        BoundsChecked { inner, remaining: self.remaining, nesting_left: self.nesting_left, counts_elements: false }
+impl<'a, T> BoundsCheckingWrapper<'a, T> {
+    fn wrap<U>(&self, inner: U) -> BoundsCheckingWrapper<'a, U> {
+        BoundsCheckingWrapper {
+            inner,
+            remaining: self.remaining,
+            nesting_left: self.nesting_left,
+            counts_elements: false,
+        }
     }
 
     fn count_element<Element, E: Error>(&self) -> Result<(), E> {
@@ -72,12 +77,12 @@ impl<'a, T> BoundsChecked<'a, T> {
 
     /// Wraps the deserializer of a field, an element, or the content of a variant, which is one
     /// nesting level deeper. Fails if that exceeds the maximum depth.
-    fn wrap_nested<'de, D: Deserializer<'de>>(&self, from: D) -> Result<BoundsChecked<'a, D>, D::Error> {
+    fn wrap_nested<'de, D: Deserializer<'de>>(&self, from: D) -> Result<BoundsCheckingWrapper<'a, D>, D::Error> {
         let Some(nesting_left) = self.nesting_left.checked_sub(1) else {
             self.remaining.set(Bounds { nesting: 0, ..self.remaining.get() });
             return Err(D::Error::custom("nested too deeply"));
         };
-        Ok(BoundsChecked { nesting_left, ..self.wrap(from) })
+        Ok(BoundsCheckingWrapper { nesting_left, ..self.wrap(from) })
     }
 }
 
@@ -92,7 +97,7 @@ macro_rules! forward_deserialize {
     )*};
 }
 
-impl<'de, D: Deserializer<'de>> Deserializer<'de> for BoundsChecked<'_, D> {
+impl<'de, D: Deserializer<'de>> Deserializer<'de> for BoundsCheckingWrapper<'_, D> {
     type Error = D::Error;
 
     forward_deserialize! {
@@ -129,7 +134,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for BoundsChecked<'_, D> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Self::Error> {
-        let visitor = BoundsChecked { counts_elements: true, ..self.wrap(visitor) };
+        let visitor = BoundsCheckingWrapper { counts_elements: true, ..self.wrap(visitor) };
         self.inner.deserialize_seq(visitor)
     }
 
@@ -147,7 +152,7 @@ macro_rules! forward_visit {
     )*};
 }
 
-impl<'de, V: Visitor<'de>> Visitor<'de> for BoundsChecked<'_, V> {
+impl<'de, V: Visitor<'de>> Visitor<'de> for BoundsCheckingWrapper<'_, V> {
     type Value = V::Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -196,7 +201,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for BoundsChecked<'_, V> {
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, elements: A) -> Result<Self::Value, A::Error> {
-        let elements = BoundsChecked { counts_elements: self.counts_elements, ..self.wrap(elements) };
+        let elements = BoundsCheckingWrapper { counts_elements: self.counts_elements, ..self.wrap(elements) };
         self.inner.visit_seq(elements)
     }
 
@@ -211,7 +216,7 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for BoundsChecked<'_, V> {
     }
 }
 
-impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for BoundsChecked<'_, A> {
+impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for BoundsCheckingWrapper<'_, A> {
     type Error = A::Error;
 
     fn next_element_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
@@ -228,7 +233,7 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for BoundsChecked<'_, A> {
     }
 }
 
-impl<'de, A: MapAccess<'de>> MapAccess<'de> for BoundsChecked<'_, A> {
+impl<'de, A: MapAccess<'de>> MapAccess<'de> for BoundsCheckingWrapper<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, A::Error> {
@@ -247,7 +252,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for BoundsChecked<'_, A> {
     }
 }
 
-impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for BoundsChecked<'_, T> {
+impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for BoundsCheckingWrapper<'_, T> {
     type Value = T::Value;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<T::Value, D::Error> {
@@ -256,9 +261,9 @@ impl<'de, T: DeserializeSeed<'de>> DeserializeSeed<'de> for BoundsChecked<'_, T>
     }
 }
 
-impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for BoundsChecked<'a, A> {
+impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for BoundsCheckingWrapper<'a, A> {
     type Error = A::Error;
-    type Variant = BoundsChecked<'a, A::Variant>;
+    type Variant = BoundsCheckingWrapper<'a, A::Variant>;
 
     fn variant_seed<T: DeserializeSeed<'de>>(self, seed: T) -> Result<(T::Value, Self::Variant), A::Error> {
         let limits = self.wrap(());
@@ -267,7 +272,7 @@ impl<'a, 'de, A: EnumAccess<'de>> EnumAccess<'de> for BoundsChecked<'a, A> {
     }
 }
 
-impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for BoundsChecked<'_, A> {
+impl<'de, A: VariantAccess<'de>> VariantAccess<'de> for BoundsCheckingWrapper<'_, A> {
     type Error = A::Error;
 
     fn unit_variant(self) -> Result<(), A::Error> {

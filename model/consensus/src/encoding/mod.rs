@@ -86,7 +86,7 @@ pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
         nesting_max.saturating_sub(MESSAGE_NESTING_LEVELS),
     ));
     let mut decoder = postcard::Deserializer::from_bytes(&bytes);
-    let decoded = bounded::deserialize_within::<T, _>(&mut decoder, &remaining);
+    let decoded = bounded::deserialize_with_shared_bounds::<T, _>(&mut decoder, &remaining);
     match decoded.ok().filter(|_| decoder.finalize().is_ok_and(<[u8]>::is_empty)) {
         Some(decoded) if decoded == *value => Ok(()),
         Some(_) => {

@@ -109,7 +109,7 @@ impl Identity {
     /// Handles the handshake of a peer that has dialed this node, and returns whether to accept the
     /// connection.
     pub fn meet(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
-        self.handle_evidence(peer, contact, view);
+        self.handle_peer_report_on_own_disk(peer, contact, view);
         self.admit(peer, contact, view)
     }
 
@@ -307,7 +307,7 @@ impl Pin {
         match self.holder.store() {
             None => Err(Refusal::NotAdmittedYet),
             Some(store) if store != peer.store => Err(Refusal::OtherStore),
-            Some(_) if self.delays_legacy_peer(peer, view) => Err(Refusal::NotAdmittedYet),
+            Some(_) if self.must_refuse_legacy_peer_for_now(peer, view) => Err(Refusal::NotAdmittedYet),
             Some(_) => Ok(()),
         }
     }

@@ -104,7 +104,7 @@ impl Identity {
     ///
     /// - Its own ID was registered in `slot` or later.
     /// - It was admitted as a replacement, and has not registered its ID yet.
-    fn is_disk_superseded_at(&self, slot: Slot) -> bool {
+    fn is_disk_replaced_in_slot(&self, slot: Slot) -> bool {
         let record = &self.record;
         let is_about_to_register = record.registered == 0 && (record.is_replacement || record.is_admitted_by_release);
         slot > record.registered && !is_about_to_register
@@ -118,7 +118,7 @@ impl Identity {
     /// removed, this node believes the report and does not bootstrap a cluster.
     pub fn overhear(&mut self, peer: &Greeting, view: &View) {
         if self.may_have_lost_disk(view) && self.record.origin == Origin::Implicit {
-            self.handle_witness(peer, DialKind::Matching(Contact::default()), view);
+            self.fence_if_peer_disputes_disk(peer, DialKind::Matching(Contact::default()), view);
         }
     }
 
@@ -136,14 +136,14 @@ impl Identity {
             && peer.testimony.as_ref().is_some_and(claims_address)
             && !self.is_of_same_cluster(peer)
         {
-            self.handle_witness(peer, DialKind::Misdirected { is_address_proven }, view);
+            self.fence_if_peer_disputes_disk(peer, DialKind::Misdirected { is_address_proven }, view);
         }
     }
 
     /// Whether `peer` is known to run on a copy of its disk. What such a peer reports must be
     /// ignored: copies of a quorum's disks can decide things that the real cluster never did, such
     /// as a removal.
-    fn is_known_copy(&self, peer: &Greeting) -> bool {
+    fn is_peer_known_as_disk_copy(&self, peer: &Greeting) -> bool {
         self.record.pins.get(&peer.node).is_some_and(|pin| pin.is_peer_on_copied_disk(peer))
     }
 
@@ -151,15 +151,15 @@ impl Identity {
     /// if `peer` runs on a copied disk, or is not known to belong to this node's cluster. But if
     /// this node may have lost its own disk, it takes every refusal seriously.
     #[doc(hidden)]
-    pub fn ignores_refusal_by(&self, peer: &Greeting, view: &View) -> bool {
+    pub fn should_ignore_peer_refusal(&self, peer: &Greeting, view: &View) -> bool {
         let is_stranger = self.record.cluster.is_some() && !self.is_of_same_cluster(peer);
-        (is_stranger || self.is_known_copy(peer)) && !self.may_have_lost_disk(view)
+        (is_stranger || self.is_peer_known_as_disk_copy(peer)) && !self.may_have_lost_disk(view)
     }
 
     /// Handles the part of the handshake in which `peer` reports which disk it has recorded for
     /// this node's number. That report may bar this node from voting and serving, or confirm that
     /// this node's disk is admitted as the replacement of a lost one.
-    pub(super) fn handle_evidence(&mut self, peer: &Greeting, contact: Contact, view: &View) {
+    pub(super) fn handle_peer_report_on_own_disk(&mut self, peer: &Greeting, contact: Contact, view: &View) {
         let Some(evidence) = peer.testimony.as_ref().filter(|evidence| !evidence.is_excluded) else { return };
         match evidence.of_receiver {
             // A peer with an empty disk must not allow this node to vote again. The peer may have
@@ -173,20 +173,20 @@ impl Identity {
                     self.on_own_disk_id_confirmed(peer, evidence, holder, floor, view);
                 }
             }
-            _ => self.handle_witness(peer, DialKind::Matching(contact), view),
+            _ => self.fence_if_peer_disputes_disk(peer, DialKind::Matching(contact), view),
         }
     }
 
     /// Stops this node from voting and serving if `peer` reports that this node's number belongs to
     /// another disk, or was removed. The report is believed only if `peer` has voted or decided,
     /// and may itself still vote. The module documentation lists the further conditions.
-    fn handle_witness(&mut self, peer: &Greeting, dial: DialKind, view: &View) {
+    fn fence_if_peer_disputes_disk(&mut self, peer: &Greeting, dial: DialKind, view: &View) {
         let is_witness = |evidence: &&Testimony| !evidence.is_excluded && evidence.history != History::Blank;
         let Some(evidence) = peer.testimony.as_ref().filter(is_witness) else { return };
         let (fence, is_later) = match evidence.of_receiver {
             Known::Pinned { holder, .. } if holder.store() != Some(self.record.store) => (
                 Fence::OtherStore { witness: peer.node, holder: Some(holder) },
-                self.is_disk_superseded_at(holder.registration_slot()),
+                self.is_disk_replaced_in_slot(holder.registration_slot()),
             ),
             Known::Removed => (Fence::Removed, true),
             Known::Pinned { .. } | Known::Nothing => return,
@@ -194,13 +194,13 @@ impl Identity {
         if self.may_have_lost_disk(view) {
             return if view.is_restored { self.pause_restored_disk(peer.node) } else { self.set_fence(Some(fence)) };
         }
-        if self.is_known_copy(peer) {
+        if self.is_peer_known_as_disk_copy(peer) {
             return;
         }
         if self.is_of_same_cluster(peer) {
             self.set_fence(is_later.then_some(fence));
         } else if self.record.is_at_level_0() {
-            self.apply_legacy_rule(LegacyEvidence::Witness(peer, evidence, dial), view);
+            self.handle_legacy_evidence(LegacyEvidence::Witness(peer, evidence, dial), view);
         } else {
             LaterPoint::OtherClusterOnlyRefused.hit();
             self.pause_if_likely_wiped_member(peer, evidence, dial, view);
@@ -220,7 +220,7 @@ impl Identity {
     /// release, which refuses a connection without sending a handshake message.
     pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
         if peer.testimony.is_none() {
-            return self.apply_legacy_rule(LegacyEvidence::Verdict(peer.node, verdict), view);
+            return self.handle_legacy_evidence(LegacyEvidence::Verdict(peer.node, verdict), view);
         }
         // If a whole cluster was copied, its nodes regard the original nodes as copies. So believe
         // the verdict `Copy` only if it comes from a peer that this node would admit.
@@ -238,7 +238,7 @@ impl Identity {
             if self.record.registered == 0 {
                 self.record.registered = slot;
             }
-        } else if self.is_disk_superseded_at(slot) {
+        } else if self.is_disk_replaced_in_slot(slot) {
             let fence = Fence::OtherStore { witness: self.node, holder: Some(Holder::Registered(store, slot)) };
             self.set_fence(Some(fence));
         }
@@ -251,6 +251,6 @@ impl Identity {
         // overwrite another ID if this disk was admitted as the replacement and has not registered
         // yet.
         let is_free = view.registered_disk_id(self.node).is_none_or(|store| store == self.record.store);
-        !self.is_excluded() && (is_free || !self.is_disk_superseded_at(Slot::MAX))
+        !self.is_excluded() && (is_free || !self.is_disk_replaced_in_slot(Slot::MAX))
     }
 }

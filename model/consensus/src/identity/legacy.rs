@@ -1,5 +1,5 @@
 //! The rules for clusters at feature level 0, and for peers of the first two releases. A new
-//! cluster needs none of them. [`Identity::apply_legacy_rule`] is the only entry point through
+//! cluster needs none of them. [`Identity::handle_legacy_evidence`] is the only entry point through
 //! which they change a [`Record`].
 //!
 //! At level 0 a cluster has no ID, so a node cannot tell its own cluster from another. A node that
@@ -50,13 +50,13 @@ impl Pin {
     /// release on a replacement disk, and this node has not yet applied all slots in which the lost
     /// disk's votes may matter (those below [`Pin::floor`]). A peer of a current release would
     /// itself refuse such a lagging node, but an earlier release does not know that rule.
-    pub(super) fn delays_legacy_peer(&self, peer: &Greeting, view: &View) -> bool {
+    pub(super) fn must_refuse_legacy_peer_for_now(&self, peer: &Greeting, view: &View) -> bool {
         peer.testimony.is_none() && view.applied < self.floor
     }
 }
 
 impl Identity {
-    pub(super) fn apply_legacy_rule(&mut self, legacy: LegacyEvidence<'_>, view: &View) {
+    pub(super) fn handle_legacy_evidence(&mut self, legacy: LegacyEvidence<'_>, view: &View) {
         match legacy {
             LegacyEvidence::Witness(peer, evidence, dial) => {
                 self.handle_identity_dispute_at_level_0(peer, evidence, dial, view)

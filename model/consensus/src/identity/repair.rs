@@ -117,7 +117,7 @@ impl Identity {
         };
         let record = Record::new(self.requested_replacement_id()?, Origin::Awaiting, false, now);
         let mut successor = Identity::start(self.node, record, None);
-        successor.handle_evidence(peer, Contact::default(), &View::default());
+        successor.handle_peer_report_on_own_disk(peer, Contact::default(), &View::default());
         (self.is_of_same_cluster(peer) && !successor.is_excluded()).then_some(successor.record)
     }
 

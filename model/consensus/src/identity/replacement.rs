@@ -116,7 +116,7 @@ impl Identity {
             let holder = Holder::Forced(peer.store, runs.latest());
             *pin = Pin { holder, floor: view.stored, lost: pin.lost, runs, created: 0 };
         } else if let Some(evidence) = evidence.filter(|_| view.settings.is_none()) {
-            self.apply_legacy_rule(LegacyEvidence::ReplacementClaim(peer, evidence), view);
+            self.handle_legacy_evidence(LegacyEvidence::ReplacementClaim(peer, evidence), view);
         }
     }
 
@@ -180,7 +180,7 @@ impl Identity {
             return Step::Done;
         };
         let Some(settings) = &view.settings else {
-            self.apply_legacy_rule(LegacyEvidence::ReadBarrier(peer, store, barrier), view);
+            self.handle_legacy_evidence(LegacyEvidence::ReadBarrier(peer, store, barrier), view);
             return if self.record.pins[&peer].holder == Holder::Expected { Step::Save } else { Step::Done };
         };
         if view.registered_disk_id(peer) == Some(store) {

@@ -356,7 +356,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.compare_states();
         self.resend_requests();
         self.snapshot_early_if_requested();
-        self.save_decisions();
+        self.save_decisions_if_due();
     }
 
     /// Returns whether a message passes the following checks. A message that fails one is dropped.

@@ -6,7 +6,7 @@ use super::messages::{
     AuthenticateRequest, AuthenticateResponse, PutRequest, RangeRequest, RangeResponse, WatchCreateRequest,
     WatchRequest,
 };
-use super::tls::Connector;
+use super::tls::DiscoveryTlsConnector;
 use crate::flags::Flags;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -53,7 +53,7 @@ pub(super) struct DiscoverySettings {
 pub(super) struct Endpoint {
     /// `host:port`.
     pub(super) address: String,
-    tls: Option<Connector>,
+    tls: Option<DiscoveryTlsConnector>,
 }
 
 impl DiscoverySettings {
@@ -93,13 +93,13 @@ impl Endpoint {
             Some(("http", address)) => (false, address),
             Some(("https", address)) => (true, address),
             Some(_) => return Err(invalid_value()),
-            None => (Connector::is_configured(flags), text),
+            None => (DiscoveryTlsConnector::has_any_tls_flag(flags), text),
         };
         check_address(address).map_err(|_| invalid_value())?;
-        if !uses_tls && Connector::is_configured(flags) {
+        if !uses_tls && DiscoveryTlsConnector::has_any_tls_flag(flags) {
             tracing::warn!("the TLS flags of discovery have no effect on {text}, since that URL begins with http://");
         }
-        let tls = uses_tls.then(|| Connector::new(flags, address)).transpose()?;
+        let tls = uses_tls.then(|| DiscoveryTlsConnector::new(flags, address)).transpose()?;
         Ok(Endpoint { address: address.into(), tls })
     }
 }

@@ -4,7 +4,7 @@
 use crate::flags::Flags;
 use crate::security::system_ca_bundle_path;
 use paxos_certificates::tls_errors::describe_io_error;
-use paxos_certificates::{check_pair, pem, provider, root_store};
+use paxos_certificates::{check_key_matches_certificate, pem, provider, root_store};
 use paxos_runtime::options::split;
 use std::path::Path;
 use std::sync::Arc;
@@ -17,15 +17,15 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 
 /// Opens TLS connections to one endpoint of the discovery cluster.
-pub(super) struct Connector {
+pub(super) struct DiscoveryTlsConnector {
     connector: TlsConnector,
     server_name: ServerName<'static>,
 }
 
-impl Connector {
+impl DiscoveryTlsConnector {
     /// Returns whether any flag configures TLS for discovery. If so, an endpoint that is given
     /// without `http://` or `https://` uses TLS.
-    pub(super) fn is_configured(flags: &Flags) -> bool {
+    pub(super) fn has_any_tls_flag(flags: &Flags) -> bool {
         let names = [
             "discovery-cacert",
             "discovery-cert",
@@ -36,7 +36,7 @@ impl Connector {
     }
 
     /// Reads the certificates for the endpoint at `address`.
-    pub(super) fn new(flags: &Flags, address: &str) -> Result<Connector, String> {
+    pub(super) fn new(flags: &Flags, address: &str) -> Result<DiscoveryTlsConnector, String> {
         let path = |name| flags.given(name).map(paxos::typed::path);
         let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| error.to_string())?;
@@ -52,7 +52,7 @@ impl Connector {
             (Some(certificate_file), Some(key_file)) => {
                 let chain = parse_pem_file(&certificate_file, pem::certificates)?;
                 let key = parse_pem_file(&key_file, pem::key)?;
-                check_pair(&chain, &certificate_file, key.clone_key()).map_err(|(part, why)| {
+                check_key_matches_certificate(&chain, &certificate_file, key.clone_key()).map_err(|(part, why)| {
                     format!("cannot use the TLS {part} given for the discovery cluster: {why}")
                 })?;
                 builder.with_client_auth_cert(chain, key).map_err(|error| error.to_string())?
@@ -63,7 +63,7 @@ impl Connector {
         let host = split(address).map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = flags.given("discovery-server-name").unwrap_or(host);
         let server_name = name.to_owned().try_into().map_err(|_| format!("{name:?} is not a valid host name"))?;
-        Ok(Connector { connector: Arc::new(config).into(), server_name })
+        Ok(DiscoveryTlsConnector { connector: Arc::new(config).into(), server_name })
     }
 
     pub(super) async fn connect(&self, stream: TcpStream) -> Result<TlsStream<TcpStream>, String> {

@@ -9,7 +9,7 @@ use crate::tls::names;
 use paxos_runtime::options::{Listen, Options};
 
 /// The description of a recovered cluster, from which the commands that start its nodes are built.
-pub(super) struct StartCommands {
+pub(super) struct RecoveredNodeCommands {
     pub(super) name: String,
     pub(super) cluster_id: u64,
     /// The number of the survivor, the node whose data was recovered.
@@ -21,10 +21,10 @@ pub(super) struct StartCommands {
     pub(super) target: RecoveryTarget,
 }
 
-impl StartCommands {
+impl RecoveredNodeCommands {
     /// Returns the `node join` command for node `number`.
     fn join_command_for(&self, number: u64, addresses: &Addresses, data: &str, started: &LastStartOptions) -> String {
-        let StartCommands { name, cluster_id, node, own, others, config, .. } = self;
+        let RecoveredNodeCommands { name, cluster_id, node, own, others, config, .. } = self;
         let mut command = join_command((name, *cluster_id), number, &addresses.rpc, &addresses.http, data);
         // Certificates from the old cluster are validated by the host name that they contain. An
         // added node does not know the members' hosts until it has received the log, so pass the
@@ -35,7 +35,7 @@ impl StartCommands {
         {
             command += &option("peer-host", &format!("{peer}={}", host(rpc)));
         }
-        command + &options_to_keep(config, started, addresses)
+        command + &join_flags_for_old_settings(config, started, addresses)
     }
 
     /// Returns the command that starts the survivor, the node whose data was recovered.
@@ -51,7 +51,7 @@ impl StartCommands {
     /// Prints the command that starts the recovered node. If `has_added` is true (`--add` was
     /// given), also prints the commands that start the added nodes.
     pub(super) fn print(&self, has_added: bool) -> Result<(), String> {
-        let StartCommands { name, node, own, others, config, started, target, .. } = self;
+        let RecoveredNodeCommands { name, node, own, others, config, started, target, .. } = self;
         let command = self.survivor_command();
         let into = absolute(&target.into).display().to_string();
         if target.is_etcd_member {
@@ -82,7 +82,12 @@ impl StartCommands {
             print_line(format_args!("{command}"));
             return Ok(());
         }
-        recovered_members::create_certificates(others, name, config, &options_file(started).unwrap_or_default())?;
+        recovered_members::create_certificates(
+            others,
+            name,
+            config,
+            &config_path_for_command(started).unwrap_or_default(),
+        )?;
         print_line(format_args!(
             "The new cluster is called {name:?}. Start each node on its host, and put the command into its systemd unit. The first node \
              serves at once, and the others vote as soon as they have caught up:"
@@ -102,11 +107,11 @@ impl StartCommands {
 
 /// Returns the options of `node join` that make a node at `addresses` run with its previous
 /// settings.
-fn options_to_keep(config: &Options, started: &LastStartOptions, addresses: &Addresses) -> String {
+fn join_flags_for_old_settings(config: &Options, started: &LastStartOptions, addresses: &Addresses) -> String {
     let Listen { rpc, http } = started.listen();
     let listens = [rpc.as_deref().unwrap_or(&addresses.rpc), http.as_deref().unwrap_or(&addresses.http)];
     let is_insecure = config.tls.is_none() && !listens.iter().all(|address| is_loopback(address));
-    let options = [("listen-rpc", rpc), ("listen-http", http), ("config", options_file(started))];
+    let options = [("listen-rpc", rpc), ("listen-http", http), ("config", config_path_for_command(started))];
     let options: String = options.into_iter().filter_map(|(name, value)| Some(option(name, &value?))).collect();
     let flags =
         [(is_insecure, " --insecure"), (started.client_cert_auth && config.tls.is_some(), " --client-cert-auth")];
@@ -115,6 +120,6 @@ fn options_to_keep(config: &Options, started: &LastStartOptions, addresses: &Add
 
 /// Returns the path of the configuration file, for use in a printed command. If the configuration
 /// came from a pipe, which cannot be read again, returns the placeholder `FILE`.
-fn options_file(started: &LastStartOptions) -> Option<String> {
+fn config_path_for_command(started: &LastStartOptions) -> Option<String> {
     started.config.as_ref().map(|file| if file.is_file() { file.display().to_string() } else { "FILE".into() })
 }

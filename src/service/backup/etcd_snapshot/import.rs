@@ -9,7 +9,7 @@ use super::messages::{self, KeyValue, KeyWithoutValue, decode};
 use super::users::{check_users_are_restorable, read_users_and_roles};
 use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, StateBeyondEtcdFormat};
 use crate::service::backup::bbolt::Reader;
-use crate::service::backup::format::format2::{Preamble, Writer};
+use crate::service::backup::format::format2::{BackupPreamble, Writer};
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
 use paxos_model::mvcc::{
     Account, LeaseId, MemoryFootprint, Record, Request, RequestLimits, Restore, Revision, RevisionJump,
@@ -29,7 +29,7 @@ const SORT_OVERHEAD_BYTES_PER_KEY: usize = 96;
 pub struct Snapshot {
     file: Reader<File>,
     /// Everything in the snapshot except the keys and the leases.
-    pub(crate) preamble: Preamble,
+    pub(crate) preamble: BackupPreamble,
     pub(crate) leases: BTreeMap<LeaseId, i64>,
     /// The index of the last entry of etcd's WAL that the snapshot includes.
     pub applied: u64,
@@ -164,11 +164,11 @@ impl Snapshot {
         })?;
         let extra_state = extra_state.filter(|extra_state| extra_state.changes == changes);
         let has_extra_state = extra_state.is_some();
-        let mut preamble = Preamble { revision, enforced: changes.is_enforced, ..Preamble::default() };
+        let mut preamble = BackupPreamble { revision, enforced: changes.is_enforced, ..BackupPreamble::default() };
         if let Some(StateBeyondEtcdFormat { floor, settings, users, roles, .. }) = extra_state {
             let accounts = users.into_iter().map(Account::from).collect();
             let roles = roles.try_into()?;
-            preamble = Preamble { floor, settings, accounts, roles, ..preamble };
+            preamble = BackupPreamble { floor, settings, accounts, roles, ..preamble };
         } else {
             (preamble.accounts, preamble.roles) = read_users_and_roles(&file)?;
         }
@@ -251,8 +251,8 @@ impl Snapshot {
         limits: RequestLimits,
         mut on_record: impl FnMut(&Record),
     ) -> Result<(), String> {
-        let Preamble { accounts, roles, enforced, .. } = self.preamble.clone();
-        let users = Request::Restore(Preamble::final_restore_request(accounts, roles, enforced));
+        let BackupPreamble { accounts, roles, enforced, .. } = self.preamble.clone();
+        let users = Request::Restore(BackupPreamble::final_restore_request(accounts, roles, enforced));
         if users.validate_within(Some(limits)).is_err() {
             return Err(format!(
                 "has {} bytes of users and roles: raise `--max-request-bytes` to at least that size",

@@ -8,7 +8,7 @@
 
 use super::messages::{self, decode};
 use crate::service::backup::bbolt::Reader;
-use crate::service::backup::format::format2::{Preamble, role_from_etcd};
+use crate::service::backup::format::format2::{BackupPreamble, role_from_etcd};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
@@ -90,7 +90,9 @@ pub(super) fn read_users_and_roles(file: &Reader<File>) -> Result<(Vec<Account>,
 fn restore_users_into_empty_store(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Result<(), Error> {
     let mut store = Mvcc::default();
     store.raise_level(Mvcc::highest_level());
-    for part in [Restore::Begin { revision: 0, clock: 0 }, Preamble::final_restore_request(accounts, roles, enforced)] {
+    for part in
+        [Restore::Begin { revision: 0, clock: 0 }, BackupPreamble::final_restore_request(accounts, roles, enforced)]
+    {
         if let Reply::Returned(returned) = store.apply(&Call::new(Caller::Anonymous, Request::Restore(part)).into()) {
             returned.result.clone()?;
         }

@@ -169,7 +169,7 @@ pub fn role_from_etcd(name: &str, permissions: impl Iterator<Item = (KeyRange, i
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs, reason = "the fields match the documented lines of a backup")]
 #[doc(hidden)]
-pub struct Preamble {
+pub struct BackupPreamble {
     pub revision: Revision,
     pub floor: u64,
     pub settings: BTreeMap<String, u64>,
@@ -178,7 +178,7 @@ pub struct Preamble {
     pub enforced: bool,
 }
 
-impl Preamble {
+impl BackupPreamble {
     /// Returns the last request of a restore, which restores the users and roles.
     pub(crate) fn final_restore_request(accounts: Vec<Account>, roles: Roles, enforced: bool) -> Restore {
         let secret = random_hex().into();
@@ -242,7 +242,7 @@ fn is_zero(number: &i64) -> bool {
 }
 
 /// A key or a value as a backup stores it: either as text or as base64.
-struct EncodedBytes {
+struct TextOrBase64 {
     text: Option<String>,
     base64: Option<String>,
 }
@@ -253,11 +253,11 @@ struct EncodedBytes {
 /// Text with control characters is also encoded as base64, because JSON escapes most of them with
 /// six bytes each. With such escapes, the longest value would exceed the size limits of a backup
 /// line and of a request body.
-fn encode_text_or_base64(bytes: &Bytes) -> EncodedBytes {
+fn encode_text_or_base64(bytes: &Bytes) -> TextOrBase64 {
     let is_plain = bytes.iter().all(|byte| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..));
     match bytes.as_text().filter(|_| is_plain) {
-        Some(text) => EncodedBytes { text: Some(text.into()), base64: None },
-        None => EncodedBytes { text: None, base64: Some(STANDARD.encode(&**bytes)) },
+        Some(text) => TextOrBase64 { text: Some(text.into()), base64: None },
+        None => TextOrBase64 { text: None, base64: Some(STANDARD.encode(&**bytes)) },
     }
 }
 
@@ -273,8 +273,8 @@ fn decode_text_or_base64(name: &str, text: Option<String>, base64: Option<String
 
 impl From<Key> for KeyFields {
     fn from(Key(Record { key, value, create_revision, mod_revision, version, lease, ver }): Key) -> KeyFields {
-        let EncodedBytes { text: key, base64: key_base64 } = encode_text_or_base64(&key);
-        let EncodedBytes { text: val, base64: val_base64 } = encode_text_or_base64(&value);
+        let TextOrBase64 { text: key, base64: key_base64 } = encode_text_or_base64(&key);
+        let TextOrBase64 { text: val, base64: val_base64 } = encode_text_or_base64(&value);
         KeyFields { key, key_base64, val, val_base64, ver, create_revision, mod_revision, version, lease }
     }
 }
@@ -353,12 +353,12 @@ pub struct Writer<W> {
 impl<W: Write> Writer<W> {
     /// Writes the first lines of a backup of `cluster` at `revision`, without users or settings.
     pub fn new(output: W, cluster: &str, revision: Revision) -> io::Result<Self> {
-        Writer::with_preamble(output, cluster, &Preamble { revision, ..Preamble::default() })
+        Writer::with_preamble(output, cluster, &BackupPreamble { revision, ..BackupPreamble::default() })
     }
 
     /// Like [`Writer::new`], but takes the revision, the users and the settings from `preamble`.
-    pub fn with_preamble(output: W, cluster: &str, preamble: &Preamble) -> io::Result<Self> {
-        let Preamble { revision, floor, settings, accounts, roles, enforced } = preamble.clone();
+    pub fn with_preamble(output: W, cluster: &str, preamble: &BackupPreamble) -> io::Result<Self> {
+        let BackupPreamble { revision, floor, settings, accounts, roles, enforced } = preamble.clone();
         let roles = (roles != Roles::default()).then(|| RolesLine::from(&roles));
         let users = match enforced {
             true => Users::Enforced,

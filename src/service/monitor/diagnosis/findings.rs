@@ -7,7 +7,9 @@ use super::{ClusterOverview, Member};
 use crate::service::level::highest_non_draft_level;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, shell_quote};
-use paxos_runtime::node::health_samples::{APPLY_LAG_THRESHOLD, EventKind, LinkReading, SLOW_SYNC_THRESHOLD, in_ms};
+use paxos_runtime::node::health_samples::{
+    APPLY_LAG_THRESHOLD, EventKind, LinkReading, SLOW_SYNC_THRESHOLD, duration_as_ms,
+};
 use paxos_runtime::tls::EXPIRY_WARNING_DAYS;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 const CERTIFICATE_CRITICAL_DAYS: u64 = 3;
 /// The maximum number of leader losses in ten minutes that is not reported as a problem. Planned
 /// leadership transfers do not count.
-const LEADER_LOSSES_MAX: usize = 5;
+const RECENT_LEADER_LOSSES_MAX: usize = 5;
 /// The time that a node is given to connect to its peers after it starts, in seconds.
 const CONNECT_GRACE_SECONDS: u64 = 5;
 /// A link counts as slow if its round trip takes at least this many milliseconds. For the leader's
@@ -62,7 +64,7 @@ const NO_NODE_ANSWERS: FindingKind = (
 const NO_ACTIVE_NODE_ANSWERS: FindingKind = (Critical, "no_answer", "Ask another member: the cluster may be healthy.");
 const TWO_CLUSTERS: FindingKind =
     (Critical, "two_clusters", "Erase nothing: either cluster may have your data, even one that is not serving.");
-const FOREIGN_NODE: FindingKind = (Warning, "stranger", TWO_CLUSTERS.2);
+const NODE_OF_OTHER_CLUSTER: FindingKind = (Warning, "stranger", TWO_CLUSTERS.2);
 const ENDPOINTS_OF_DIFFERENT_CLUSTERS: FindingKind =
     (Critical, "two_clusters", "These clusters are independent. Give each client the endpoints of only one cluster.");
 const TWO_LEADERS: FindingKind = (
@@ -88,8 +90,8 @@ const NODE_FENCED: FindingKind = (
     "fenced",
     "Follow the instructions that the fenced node gives. Do not run `node init` on a disk that was lost.",
 );
-const FENCED_FOREIGN_NODE: FindingKind = (Warning, "stranger", NODE_FENCED.2);
-const QUORUM_FENCED: FindingKind = (
+const FENCED_NON_MEMBER: FindingKind = (Warning, "stranger", NODE_FENCED.2);
+const MAJORITY_OF_VOTERS_FENCED: FindingKind = (
     Critical,
     "fenced",
     "Most voters are fenced. Erase nothing, and replace no node. If their original disks exist, start the voters \
@@ -102,7 +104,7 @@ const RESTORE_UNFINISHED: FindingKind =
 const STORE_FULL: FindingKind = (Critical, "store_full", "Free space on the node's file system.");
 const DISK_TOO_FULL_TO_VOTE: FindingKind =
     (Critical, "store_full", "Free space on its file system, including enough for the writes that it missed.");
-const NO_MEMORY: FindingKind =
+const MEMORY_QUOTA_FULL: FindingKind =
     (Critical, "memory_full", "Delete keys. Or give the node more memory, or a higher `--memory-max-mib`.");
 const CLIENT_CERTIFICATE_NOT_REQUIRED: FindingKind = (
     Critical,
@@ -115,14 +117,14 @@ const DATA_DIRECTORY_REFUSED: FindingKind = (
     "store_refused",
     "Mount the right disk at the refused node. If that disk is lost, run `kv member replace`.",
 );
-const SILENT_MEMBER: FindingKind = (
+const UNRESPONSIVE_MEMBER: FindingKind = (
     Warning,
     "silent",
     "Read the end of the node's log, and start it (a new member with `node join`). If it is already running, then it \
      is hung, its certificate is refused, or the network drops its packets. If the host is gone, run \
      `kv member replace`.",
 );
-const SILENT_ETCD_MEMBER: FindingKind = (
+const UNRESPONSIVE_ETCD_MEMBER: FindingKind = (
     Warning,
     "silent",
     "Read the end of the member's log, and start the member. If it is already running, then it is hung, its \
@@ -198,7 +200,7 @@ const UPGRADE_UNFINISHED: FindingKind = (
 );
 const NO_TLS: FindingKind =
     (Warning, "no_tls", "Make certificates with `node certs`, and require TLS for peers and clients.");
-const USERS_NOT_ENFORCED: FindingKind = (
+const LOGIN_NOT_REQUIRED: FindingKind = (
     Warning,
     "no_users",
     "Make an administrator with `node token --prepare`, give each client a user, and run `kv user enforce`.",
@@ -228,7 +230,7 @@ const DAMAGED_FILES_KEPT: FindingKind = (
     "Check the repaired node's disk. Once the node votes, move the subdirectory `damaged` aside, out of its data \
      directory.",
 );
-const UNCHECKED_PROTOCOL: FindingKind = (
+const PROTOCOL_NOT_MODEL_CHECKED: FindingKind = (
     Note,
     "unchecked",
     "Run `node --version` on that host to see why its build was not model checked. Install a checked build, and use \
@@ -272,7 +274,7 @@ pub(super) fn collect(overview: &ClusterOverview) -> Vec<Finding> {
     let clusters = &clusters::group_nodes_by_cluster(overview);
     let mut rules = FindingCollector { overview, clusters, found: Vec::new() };
     rules.check_other_clusters();
-    rules.check_two_leaders();
+    rules.check_for_rival_leaders();
     if overview.has_active_node() {
         rules.check_quorum();
     }
@@ -280,21 +282,24 @@ pub(super) fn collect(overview: &ClusterOverview) -> Vec<Finding> {
     rules
         .found
         .extend(overview.statuses().filter_map(|status| super::small_members::check_member_memory(overview, status)));
-    overview.statuses().filter(|status| !status.memory.stays_out).for_each(|status| rules.check_store(status));
+    overview
+        .statuses()
+        .filter(|status| !status.memory.stays_out)
+        .for_each(|status| rules.check_storage_and_memory(status));
     if overview.has_active_node() {
         overview.members.iter().for_each(|member| rules.check_member_connectivity(member));
     } else {
-        rules.report_no_answer();
+        rules.report_no_active_node_answers();
     }
     rules.check_saturated_links();
     rules.check_slow_links();
     rules.found.extend(super::far_leader::check_leader_distance(overview));
     rules.found.extend(super::long_revisions::check_revision_digit_count(overview));
     rules.check_long_round_trips();
-    rules.check_elections();
+    rules.check_election_frequency();
     rules.check_security();
     rules.check_membership();
-    rules.check_versions();
+    rules.check_upgrade_and_build_status();
     super::replacements::adapt_remedies_to_replacements(overview, &mut rules.found);
     rules.found.sort_by_key(|finding| finding.severity);
     rules.found
@@ -381,7 +386,7 @@ impl FindingCollector<'_> {
             rest.iter().flat_map(|other| first.members_with_address_taken(other)).map(|(node, _)| node).collect();
         let (kind, title) = match nodes.is_empty() {
             _ if !first.can_serve_clients() || second.can_serve_clients() => (TWO_CLUSTERS, title),
-            true => (FOREIGN_NODE, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
+            true => (NODE_OF_OTHER_CLUSTER, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
             false => (
                 TWO_CLUSTERS,
                 format!(
@@ -400,7 +405,7 @@ impl FindingCollector<'_> {
         }
     }
 
-    fn check_two_leaders(&mut self) {
+    fn check_for_rival_leaders(&mut self) {
         let all = &self.overview.answered;
         let leaders = all.iter().filter(|(_, status)| status.leads());
         // Two statuses are different leaders only if their node numbers or member lists differ.
@@ -420,7 +425,7 @@ impl FindingCollector<'_> {
         }
     }
 
-    fn report_no_answer(&mut self) {
+    fn report_no_active_node_answers(&mut self) {
         let overview = self.overview;
         let of_members = overview.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
         let errors = overview.unreachable_endpoints.iter().map(|(address, why)| (address, why)).chain(of_members);
@@ -475,7 +480,7 @@ impl FindingCollector<'_> {
             let is_member = overview.statuses().any(|it| it.node == status.node && it.setup().rpc == rpc);
             match node.or((is_member || overview.leader.is_none()).then_some(status.node)) {
                 None => self.add(
-                    FENCED_FOREIGN_NODE,
+                    FENCED_NON_MEMBER,
                     &[],
                     format!("the node at {rpc} is not a member, and is fenced (barred from voting and serving)"),
                     why,
@@ -484,7 +489,7 @@ impl FindingCollector<'_> {
                 // Nodes that have applied nothing, such as new nodes that wait for `node init`,
                 // have no data to lose, and get the ordinary advice below.
                 Some(node) if status.applied > 0 && fenced >= overview.quorum_size() => {
-                    self.add(QUORUM_FENCED, &[node], format!("node {node} is fenced"), why);
+                    self.add(MAJORITY_OF_VOTERS_FENCED, &[node], format!("node {node} is fenced"), why);
                     self.advise_recovery();
                 }
                 Some(node) => self.add(NODE_FENCED, &[node], format!("node {node} is fenced"), why),
@@ -494,7 +499,7 @@ impl FindingCollector<'_> {
 
     /// Checks one node's disk space, memory and files. Also reports the peers that this node
     /// rejects because they have an unexpected data directory.
-    fn check_store(&mut self, status: &Status) {
+    fn check_storage_and_memory(&mut self, status: &Status) {
         let node = status.node;
         let kv = format!("kv --endpoint {}", shell_quote(&status.url()));
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
@@ -538,7 +543,7 @@ impl FindingCollector<'_> {
                 "node {node} rejects puts: it runs an older release, which limits the data to what the voter with \
                  the least memory can hold. Upgrade node {node}"
             );
-            self.add(NO_MEMORY, &[small.node], format!("node {} is out of memory", small.node), why);
+            self.add(MEMORY_QUOTA_FULL, &[small.node], format!("node {} is out of memory", small.node), why);
         } else if status.memory.full {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
             let MemoryUsage { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
@@ -549,7 +554,7 @@ impl FindingCollector<'_> {
                 why +=
                     &format!(", and the data takes {data} of the {limit} MiB that a majority of the voters can hold");
             }
-            self.add(NO_MEMORY, &[node], format!("node {node} is out of memory"), why);
+            self.add(MEMORY_QUOTA_FULL, &[node], format!("node {node} is out of memory"), why);
         }
         // Ignore this node's list of rejected peers if the node has stopped serving (is fenced), or
         // if another cluster's node runs at its address. That list then comes from the wrong data
@@ -571,7 +576,7 @@ impl FindingCollector<'_> {
             }
         }
         let Some(health_samples) = &status.health_samples else { return };
-        let limit = in_ms(SLOW_SYNC_THRESHOLD);
+        let limit = duration_as_ms(SLOW_SYNC_THRESHOLD);
         if let Some(why) = &health_samples.reading.damage {
             self.add(STORE_DAMAGED, &[node], format!("node {node} has damaged files"), why);
             self.append_to_remedy(&format!(
@@ -622,9 +627,9 @@ impl FindingCollector<'_> {
         let Some(status) = &member.status else {
             let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
             let silent = if self.overview.statuses().any(|it| it.setup().is_paxos_etcd()) {
-                SILENT_ETCD_MEMBER
+                UNRESPONSIVE_ETCD_MEMBER
             } else {
-                SILENT_MEMBER
+                UNRESPONSIVE_MEMBER
             };
             return match member.in_contact || self.overview.lacks_leader_status() {
                 true => {
@@ -749,14 +754,14 @@ impl FindingCollector<'_> {
         }
     }
 
-    fn check_elections(&mut self) {
+    fn check_election_frequency(&mut self) {
         let events = self.overview.statuses().flat_map(|it| &it.health_samples).flat_map(|it| &it.reading.events);
         let lost = events.filter_map(|event| match &event.kind {
             EventKind::LeaderLost { ballot } if event.ms_ago < 600_000 => Some(ballot),
             _ => None,
         });
         let count = lost.collect::<BTreeSet<_>>().len();
-        if count > LEADER_LOSSES_MAX {
+        if count > RECENT_LEADER_LOSSES_MAX {
             self.add(
                 FREQUENT_ELECTIONS,
                 &[],
@@ -832,7 +837,7 @@ impl FindingCollector<'_> {
             exposed_without(|it| it.tls),
         );
         self.add_for_matching_nodes(
-            USERS_NOT_ENFORCED,
+            LOGIN_NOT_REQUIRED,
             "clients need not log in at",
             "other hosts can read and change everything in the store without logging in",
             exposed_without(|it| it.users || it.takes_certificates),
@@ -893,7 +898,7 @@ impl FindingCollector<'_> {
         }
     }
 
-    fn check_versions(&mut self) {
+    fn check_upgrade_and_build_status(&mut self) {
         let all = || self.overview.statuses();
         let level = all().filter(|it| it.applied > 0 || it.leader.is_some()).map(|it| it.level.present).max();
         let versions: BTreeSet<_> = all().map(|it| (&it.version, it.level.supported)).collect();
@@ -911,7 +916,7 @@ impl FindingCollector<'_> {
             self.add(UPGRADE_UNFINISHED, &[], "an upgrade is unfinished", detail);
         }
         self.add_for_matching_nodes(
-            UNCHECKED_PROTOCOL,
+            PROTOCOL_NOT_MODEL_CHECKED,
             "a build whose consensus protocol is unchecked runs at",
             "the protocol in that build has not been model checked",
             |it| !it.protocol.checked,

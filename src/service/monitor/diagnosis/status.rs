@@ -2,7 +2,7 @@
 //! fields.
 
 use paxos_runtime::advice::NodeSetup;
-use paxos_runtime::node::health_samples::{Contact, HealthReading};
+use paxos_runtime::node::health_samples::{Contact, HealthMeasurements};
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -89,7 +89,7 @@ impl NodeSummary {
 #[serde(default)]
 pub(crate) struct ReportedHealth {
     #[serde(flatten)]
-    pub(crate) reading: HealthReading,
+    pub(crate) reading: HealthMeasurements,
     pub(crate) connected: Vec<u64>,
     pub(crate) certificate: Option<CertificateExpiry>,
     pub(crate) certificate_error: Option<String>,

@@ -2,9 +2,9 @@
 //! loop reads the results on each resend tick.
 
 use super::probe::{Micros, NodeLoad, PeerRole, Probe};
-use crate::node::health::health_samples::{LinkReading, in_ms};
+use crate::node::health::health_samples::{LinkReading, duration_as_ms};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
-use crate::node::side_frame::SideFrame;
+use crate::node::side_frame::RuntimePeerMessage;
 use crate::util::mutex::Mutex;
 use paxos_model::kv::Kv;
 use stateright::actor::Id;
@@ -202,7 +202,7 @@ impl Link {
     pub(super) fn reading(&self) -> Option<LinkReading> {
         let bytes_per_second = self.reported_bandwidth_to_peer()?;
         let utilization = f64::from(self.probe()?.utilization) / 100.0;
-        Some(LinkReading { round_trip_ms: in_ms(self.round_trip()), bytes_per_second, utilization })
+        Some(LinkReading { round_trip_ms: duration_as_ms(self.round_trip()), bytes_per_second, utilization })
     }
 
     /// Returns when the probe with the timestamp `stamp` was sent, or `None` if this node sent it
@@ -290,7 +290,7 @@ impl Links {
     /// If the frame `body` from `peer` is a probe (a periodic measurement frame), updates the
     /// link's measurements with it and returns true. Returns false for any other frame.
     pub fn take_probe(&self, peer: Id, body: &[u8], now: Instant) -> bool {
-        let Some(SideFrame::Probe(probe)) = SideFrame::<Kv>::decode(body) else { return false };
+        let Some(RuntimePeerMessage::Probe(probe)) = RuntimePeerMessage::<Kv>::decode(body) else { return false };
         self.record_probe(peer, probe, now);
         true
     }
@@ -326,7 +326,9 @@ impl Links {
         let mut all = self.all();
         let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
         readers
-            .map(|(peer, link)| (*peer, SideFrame::<Kv>::Probe(link.build_outgoing_probe(stamp, load, now)).encode()))
+            .map(|(peer, link)| {
+                (*peer, RuntimePeerMessage::<Kv>::Probe(link.build_outgoing_probe(stamp, load, now)).encode())
+            })
             .collect()
     }
 }

@@ -1,7 +1,7 @@
 //! A node's health samples, for operators: sync times, contact with peers, and recent events. No
 //! guarantee depends on them. They can be read even while the node loop or the disk hangs.
 
-pub use super::retention::RetentionLoss;
+pub use super::retention::EarlyCompaction;
 use super::retention::RetentionMonitor;
 use super::timeouts::Timeouts;
 use crate::machine::{OperationCounts, RequestConstraints};
@@ -27,7 +27,7 @@ pub const SLOW_SYNC_THRESHOLD: Duration = Duration::from_millis(50);
 /// the slots that the leader had already decided this long ago.
 pub const APPLY_LAG_THRESHOLD: Duration = Duration::from_secs(3);
 /// The minimum number of samples for a median. Samples older than [`SAMPLE_AGE_MAX`] do not count.
-const MEDIAN_SAMPLES_MIN: usize = 3;
+const SAMPLES_NEEDED_FOR_MEDIAN: usize = 3;
 /// How many recent measurements are kept of each duration, such as the disk's sync time or the
 /// round trip to one peer.
 const DURATION_SAMPLES_MAX: usize = 9;
@@ -38,7 +38,7 @@ const DISK_PROBE_HANG_TIME: Duration = Duration::from_millis(800);
 /// A commit that has run for this long is reported as a slow sync before it ends. The limit is
 /// higher than for a probe, because a commit may write a whole snapshot.
 const COMMIT_HANG_TIME: Duration = Duration::from_secs(5);
-/// A disk counts as idle if it has had fewer than [`MEDIAN_SAMPLES_MIN`] syncs within this time.
+/// A disk counts as idle if it has had fewer than [`SAMPLES_NEEDED_FOR_MEDIAN`] syncs within this time.
 /// The node then measures the disk's sync time with test writes.
 const DISK_PROBE_IDLE_TIME: Duration = Duration::from_secs(2);
 /// The highest utilization (from 0 to 1) at which a link's round-trip time is still reported as the
@@ -133,19 +133,19 @@ impl DurationSamples {
     fn median(&self, age_max: Duration, now: Instant) -> Option<Duration> {
         let mut fresh: Vec<_> = self.0.iter().filter(|(end, _)| *end + age_max > now).map(|(_, time)| *time).collect();
         fresh.sort_unstable();
-        (fresh.len() >= MEDIAN_SAMPLES_MIN).then(|| fresh[(fresh.len() - 1) / 2])
+        (fresh.len() >= SAMPLES_NEEDED_FOR_MEDIAN).then(|| fresh[(fresh.len() - 1) / 2])
     }
 }
 
 /// The measurements at one moment. `docs/reference/diagnosis.md` describes the fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct HealthReading {
+pub struct HealthMeasurements {
     pub sync_ms: Option<f64>,
     pub disk_error: Option<String>,
     pub damage: Option<String>,
     pub has_files_aside: bool,
-    pub retention_loss: Option<RetentionLoss>,
+    pub retention_loss: Option<EarlyCompaction>,
     pub resend_ms: f64,
     pub peers: Vec<Contact>,
     /// Each peer's node number, and the round-trip time to that peer in milliseconds. Unlike
@@ -206,13 +206,13 @@ pub enum EventKind {
 }
 
 /// Converts `time` to milliseconds, with a precision of one microsecond.
-pub const fn in_ms(time: Duration) -> f64 {
+pub const fn duration_as_ms(time: Duration) -> f64 {
     time.as_micros() as f64 / 1000.0
 }
 
 impl HealthSamples {
     /// Runs `commit`, and records its duration as a sync time.
-    pub(crate) fn time_commit<T>(&self, commit: impl FnOnce() -> T) -> T {
+    pub(crate) fn run_and_time_commit<T>(&self, commit: impl FnOnce() -> T) -> T {
         let begin = *self.measured.lock().committing_since.insert(now());
         let result = commit();
         let mut measured = self.measured.lock();
@@ -240,7 +240,7 @@ impl HealthSamples {
         }
         let probed = tempfile::tempfile_in(directory).and_then(|file| {
             let mut syncs = DurationSamples::default();
-            for count in 1..=MEDIAN_SAMPLES_MIN as u32 {
+            for count in 1..=SAMPLES_NEEDED_FOR_MEDIAN as u32 {
                 self.measured.lock().probing = Some((start, count));
                 let begin = now();
                 file.write_all_at(&[0; 512], 0)?;
@@ -322,7 +322,7 @@ impl HealthSamples {
 
     /// Notes that this node has dropped the history up to `revision` for lack of memory or space.
     pub(crate) fn record_forced_compaction(&self, revision: i64, lacked_memory: bool) {
-        self.measured.lock().retention.record_forced_compaction(RetentionLoss { revision, lacked_memory }, now());
+        self.measured.lock().retention.record_forced_compaction(EarlyCompaction { revision, lacked_memory }, now());
     }
 
     /// Records whether the data directory has the subdirectory `damaged`, into which a repair moves
@@ -375,11 +375,11 @@ impl HealthSamples {
 
     /// Returns a report of the node's health: its disk's sync time, its contact with each peer, and
     /// recent events.
-    pub fn read(&self) -> HealthReading {
+    pub fn read(&self) -> HealthMeasurements {
         let measured = self.measured.lock();
         let now = now();
         let ms_ago = |at: Instant| now.saturating_duration_since(at).as_millis() as u64;
-        let trip_ms = |key| measured.round_trips.get(&key)?.median(SAMPLE_AGE_MAX, now).map(in_ms);
+        let trip_ms = |key| measured.round_trips.get(&key)?.median(SAMPLE_AGE_MAX, now).map(duration_as_ms);
         let contact = |(peer, heard): &(Id, Instant)| Contact {
             node: usize::from(*peer) as u64,
             heard_ms_ago: ms_ago(*heard),
@@ -393,13 +393,13 @@ impl HealthSamples {
             .iter()
             .filter(|(_, it)| it.round_trip_ms > 0.0 && it.utilization <= UNCONGESTED_UTILIZATION_MAX);
         let earlier = measured.decided.front().filter(|(at, _)| *at + APPLY_LAG_THRESHOLD <= now);
-        HealthReading {
-            sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hung_sync_time(now)).map(in_ms),
+        HealthMeasurements {
+            sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hung_sync_time(now)).map(duration_as_ms),
             damage: measured.damage.clone(),
             has_files_aside: measured.has_files_aside,
             retention_loss: measured.retention.loss(now),
             disk_error: measured.failed_probe.as_ref().map(|(_, why)| why.clone()),
-            resend_ms: in_ms(measured.loop_sample.resend),
+            resend_ms: duration_as_ms(measured.loop_sample.resend),
             peers: measured.loop_sample.heard.iter().map(contact).collect(),
             distances_ms: uncongested_links
                 .map(|(peer, link)| (usize::from(*peer) as u64, link.round_trip_ms))

@@ -42,7 +42,7 @@ enum LeaderLossReason {
 
 /// How this node found a leader after having none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum LeaderDiscovery {
+enum HowLeaderWasFound {
     /// The leader won an election.
     Elected,
     /// This node has just started, and has learned that another node is the leader.
@@ -56,7 +56,7 @@ enum LeaderDiscovery {
 enum LeadershipEvent {
     /// This node knows a leader, after a period without one. Holds the leader's ballot, and how the
     /// node came to know it.
-    LeaderFound(Ballot, LeaderDiscovery),
+    LeaderFound(Ballot, HowLeaderWasFound),
     /// The leadership moved from the first ballot to the second, which belongs to another node.
     Moved(Ballot, Ballot),
     Lost(Ballot, LeaderLossReason),
@@ -127,7 +127,7 @@ impl LeaderChangeLogger {
             self.timeouts = health_samples.timeouts();
         }
         if let Some(event) = self.detect_change(view, now) {
-            self.record_for_console(event, health_samples);
+            self.record_event_for_web_console(event, health_samples);
             if self.limit.should_log(now) {
                 self.log(event);
             }
@@ -155,9 +155,9 @@ impl LeaderChangeLogger {
                 }
                 Some(match last {
                     Some(last) if handover => moved(last, leader)?,
-                    Some(last) if last == leader => LeadershipEvent::LeaderFound(leader, LeaderDiscovery::Returned),
-                    None if leader.node != self.id => LeadershipEvent::LeaderFound(leader, LeaderDiscovery::Found),
-                    _ => LeadershipEvent::LeaderFound(leader, LeaderDiscovery::Elected),
+                    Some(last) if last == leader => LeadershipEvent::LeaderFound(leader, HowLeaderWasFound::Returned),
+                    None if leader.node != self.id => LeadershipEvent::LeaderFound(leader, HowLeaderWasFound::Found),
+                    _ => LeadershipEvent::LeaderFound(leader, HowLeaderWasFound::Elected),
                 })
             }
             (Some(before), None) => {
@@ -199,13 +199,13 @@ impl LeaderChangeLogger {
     }
 
     /// Returns the name of the ballot's owner, for log messages.
-    fn owner_name(&self, ballot: Ballot) -> String {
+    fn ballot_owner_name(&self, ballot: Ballot) -> String {
         let node = usize::from(ballot.node);
         if ballot.node == self.id { format!("node {node} (this one)") } else { format!("node {node}") }
     }
 
     /// Records the event for the web console's list of recent events.
-    fn record_for_console(&self, event: LeadershipEvent, health_samples: &HealthSamples) {
+    fn record_event_for_web_console(&self, event: LeadershipEvent, health_samples: &HealthSamples) {
         let elected = |ballot: Ballot| {
             let text = format!("node {} was elected with ballot {ballot}", usize::from(ballot.node));
             health_samples.note_event(EventKind::Elected, text);
@@ -215,7 +215,7 @@ impl LeaderChangeLogger {
             health_samples.note_event(EventKind::LeaderLost { ballot: ballot.to_string() }, text);
         };
         match event {
-            LeadershipEvent::LeaderFound(ballot, LeaderDiscovery::Elected) | LeadershipEvent::Moved(_, ballot) => {
+            LeadershipEvent::LeaderFound(ballot, HowLeaderWasFound::Elected) | LeadershipEvent::Moved(_, ballot) => {
                 elected(ballot)
             }
             // Report an election only if this node itself has won it. A follower that was cut off
@@ -232,18 +232,18 @@ impl LeaderChangeLogger {
         match event {
             LeadershipEvent::LeaderFound(ballot, how) => {
                 let leader = usize::from(ballot.node);
-                let name = self.owner_name(ballot);
+                let name = self.ballot_owner_name(ballot);
                 let how = match how {
-                    LeaderDiscovery::Elected => "leader elected",
-                    LeaderDiscovery::Found => "leader found",
-                    LeaderDiscovery::Returned => "leader is back",
+                    HowLeaderWasFound::Elected => "leader elected",
+                    HowLeaderWasFound::Found => "leader found",
+                    HowLeaderWasFound::Returned => "leader is back",
                 };
                 tracing::info!(this_node, leader, %ballot, "{how}: {name} leads");
             }
             LeadershipEvent::Moved(from, ballot) => {
                 let leader = usize::from(ballot.node);
-                let to = self.owner_name(ballot);
-                let from = self.owner_name(from);
+                let to = self.ballot_owner_name(ballot);
+                let from = self.ballot_owner_name(from);
                 tracing::info!(
                     this_node,
                     leader,
@@ -258,13 +258,13 @@ impl LeaderChangeLogger {
             ),
             LeadershipEvent::Lost(ballot, why) => {
                 let leader = usize::from(ballot.node);
-                let name = self.owner_name(ballot);
+                let name = self.ballot_owner_name(ballot);
                 let reason = match why {
                     LeaderLossReason::Silent | LeaderLossReason::NoQuorum => {
                         format!("{name} was not heard from for a whole election timeout")
                     }
                     LeaderLossReason::Preempted(higher) => {
-                        format!("{} began an election with the higher ballot {higher}", self.owner_name(higher))
+                        format!("{} began an election with the higher ballot {higher}", self.ballot_owner_name(higher))
                     }
                     LeaderLossReason::Restarted => {
                         "this node's store is full, and its replica restarted from its saved state".to_owned()
@@ -281,12 +281,12 @@ impl LeaderChangeLogger {
             ),
             LeadershipEvent::QuorumRegained(ballot, time) => {
                 let leader = usize::from(ballot.node);
-                let name = self.owner_name(ballot);
+                let name = self.ballot_owner_name(ballot);
                 let seconds = time.as_secs();
                 tracing::info!(this_node, leader, %ballot, seconds, "quorum regained after {seconds} s: {name} leads");
             }
             LeadershipEvent::Suppressed(left_out, ballot) => {
-                let leader_name = ballot.map_or("no node".into(), |ballot| self.owner_name(ballot));
+                let leader_name = ballot.map_or("no node".into(), |ballot| self.ballot_owner_name(ballot));
                 tracing::warn!(
                     this_node,
                     left_out,
@@ -331,9 +331,9 @@ mod tests {
         let views =
             [(0, None, old), (10, Some(old), old), (20, Some(old), old), (900, None, old), (950, Some(new), new)];
         let expected = [
-            LeadershipEvent::LeaderFound(old, LeaderDiscovery::Found),
+            LeadershipEvent::LeaderFound(old, HowLeaderWasFound::Found),
             LeadershipEvent::Lost(old, LeaderLossReason::Silent),
-            LeadershipEvent::LeaderFound(new, LeaderDiscovery::Elected),
+            LeadershipEvent::LeaderFound(new, HowLeaderWasFound::Elected),
         ];
         assert_eq!(events(&views), expected);
     }
@@ -346,13 +346,13 @@ mod tests {
         let won = [&begun[..], &[(30, Some(new), new)]].concat();
         assert_eq!(
             events(&won),
-            [LeadershipEvent::LeaderFound(old, LeaderDiscovery::Found), LeadershipEvent::Moved(old, new)]
+            [LeadershipEvent::LeaderFound(old, HowLeaderWasFound::Found), LeadershipEvent::Moved(old, new)]
         );
         let failed = [&begun[..], &[(900, None, new), (1100, None, new), (1200, None, new)]].concat();
         assert_eq!(
             events(&failed),
             [
-                LeadershipEvent::LeaderFound(old, LeaderDiscovery::Found),
+                LeadershipEvent::LeaderFound(old, HowLeaderWasFound::Found),
                 LeadershipEvent::Lost(old, LeaderLossReason::Preempted(new))
             ]
         );
@@ -368,7 +368,7 @@ mod tests {
         assert_eq!(
             events(&led),
             [
-                LeadershipEvent::LeaderFound(own, LeaderDiscovery::Elected),
+                LeadershipEvent::LeaderFound(own, HowLeaderWasFound::Elected),
                 LeadershipEvent::Lost(own, LeaderLossReason::NoQuorum),
                 regained
             ]
@@ -382,7 +382,7 @@ mod tests {
         ];
         let lost = LeadershipEvent::Lost(other, LeaderLossReason::Silent);
         let expected = [
-            LeadershipEvent::LeaderFound(other, LeaderDiscovery::Found),
+            LeadershipEvent::LeaderFound(other, HowLeaderWasFound::Found),
             lost,
             LeadershipEvent::QuorumLost(3 * SECOND),
             regained,
@@ -416,7 +416,7 @@ mod tests {
         assert_eq!(
             events,
             [
-                Some(LeadershipEvent::LeaderFound(first, LeaderDiscovery::Found)),
+                Some(LeadershipEvent::LeaderFound(first, HowLeaderWasFound::Found)),
                 None,
                 None,
                 None,
@@ -430,6 +430,6 @@ mod tests {
     fn a_leader_that_returns_in_its_ballot_was_not_elected_again() {
         let old = ballot(1, 0);
         let views = [(0, Some(old), old), (600, None, old), (700, Some(old), old)];
-        assert_eq!(events(&views)[2], LeadershipEvent::LeaderFound(old, LeaderDiscovery::Returned));
+        assert_eq!(events(&views)[2], LeadershipEvent::LeaderFound(old, HowLeaderWasFound::Returned));
     }
 }

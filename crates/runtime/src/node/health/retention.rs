@@ -8,19 +8,19 @@ use std::time::{Duration, Instant};
 /// The longest time for which a node reports that it compacted revisions earlier than the
 /// configured retention allows. The report ends sooner if the revisions would have expired by then
 /// anyway.
-const RETENTION_LOSS_REPORT_TIME_MAX: Duration = Duration::from_secs(86_400);
+const EARLY_COMPACTION_WARNING_TTL: Duration = Duration::from_secs(86_400);
 
 /// A compaction that dropped revisions which the retention should have kept.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RetentionLoss {
+pub struct EarlyCompaction {
     /// The newest revision that was dropped.
     pub revision: i64,
     /// True if the node lacked memory, false if it lacked disk space.
     pub lacked_memory: bool,
 }
 
-impl RetentionLoss {
+impl EarlyCompaction {
     /// Describes which revisions were compacted early and why, for the log and for `kv doctor`.
     pub fn describe(self) -> String {
         let limit = if self.lacked_memory {
@@ -37,18 +37,18 @@ impl RetentionLoss {
 pub(crate) struct RetentionMonitor {
     /// The oldest revision that is to stay readable. `None` if no retention is set.
     pub(crate) oldest: Option<i64>,
-    loss: Option<(Instant, RetentionLoss)>,
+    loss: Option<(Instant, EarlyCompaction)>,
 }
 
 impl RetentionMonitor {
-    fn should_keep(&self, revision: i64) -> bool {
+    fn is_revision_within_retention(&self, revision: i64) -> bool {
         self.oldest.is_some_and(|oldest| oldest <= revision)
     }
 
     /// Records a compaction that was forced by a lack of memory or disk space. Logs a warning if it
     /// dropped a revision that the configured retention should have kept.
-    pub(crate) fn record_forced_compaction(&mut self, trim: RetentionLoss, now: Instant) {
-        if self.should_keep(trim.revision) {
+    pub(crate) fn record_forced_compaction(&mut self, trim: EarlyCompaction, now: Instant) {
+        if self.is_revision_within_retention(trim.revision) {
             self.loss = Some((now, trim));
             log_throttle::warn(
                 "the retention is not kept: history was compacted before its retention period ended",
@@ -59,10 +59,12 @@ impl RetentionMonitor {
     }
 
     /// Returns the latest compaction that dropped revisions too early. Returns `None` once those
-    /// revisions would have expired anyway, or after [`RETENTION_LOSS_REPORT_TIME_MAX`].
-    pub(crate) fn loss(&self, now: Instant) -> Option<RetentionLoss> {
+    /// revisions would have expired anyway, or after [`EARLY_COMPACTION_WARNING_TTL`].
+    pub(crate) fn loss(&self, now: Instant) -> Option<EarlyCompaction> {
         self.loss
-            .filter(|(at, loss)| now < *at + RETENTION_LOSS_REPORT_TIME_MAX && self.should_keep(loss.revision))
+            .filter(|(at, loss)| {
+                now < *at + EARLY_COMPACTION_WARNING_TTL && self.is_revision_within_retention(loss.revision)
+            })
             .map(|(_, loss)| loss)
     }
 }
@@ -74,14 +76,14 @@ mod tests {
     #[test]
     fn a_loss_is_reported_only_while_the_retention_covers_it() {
         let now = crate::node::driver::timers::now();
-        let trim = RetentionLoss { revision: 5, lacked_memory: true };
+        let trim = EarlyCompaction { revision: 5, lacked_memory: true };
         for (oldest_at_trim, oldest_later, expected) in
             [(None, 5, None), (Some(6), 5, None), (Some(5), 5, Some(trim)), (Some(5), 6, None)]
         {
             let mut retention = RetentionMonitor { oldest: oldest_at_trim, loss: None };
             retention.record_forced_compaction(trim, now);
             retention.oldest = Some(oldest_later);
-            assert_eq!([now, now + RETENTION_LOSS_REPORT_TIME_MAX].map(|at| retention.loss(at)), [expected, None]);
+            assert_eq!([now, now + EARLY_COMPACTION_WARNING_TTL].map(|at| retention.loss(at)), [expected, None]);
         }
     }
 }

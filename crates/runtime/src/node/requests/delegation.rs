@@ -8,7 +8,7 @@
 
 use super::pending_requests::ClientAnswer;
 use crate::machine::Hosted;
-use crate::node::side_frame::{DELEGATION_BYTES_MAX, Delegation, SideFrame};
+use crate::node::side_frame::{DELEGATION_MESSAGE_BYTES_MAX, Delegation, RuntimePeerMessage};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
 use crate::util::mutex::Mutex;
@@ -26,40 +26,40 @@ const DELEGATION_TIMEOUT_MS: u32 = 3000;
 
 /// An operation's ID in its client's session, and the sequence number below which the client has
 /// acknowledged all replies.
-type SessionPosition = Option<(OperationId, u64)>;
+type OperationIdAndAckedSequence = Option<(OperationId, u64)>;
 
-type PendingDelegations<R> = Delegations<oneshot::Sender<Option<R>>>;
+type PendingForwardedRenewals<R> = Delegations<oneshot::Sender<Option<R>>>;
 
 /// Sends the lease renewals that this node delegates to the leader, and tracks those that await an
 /// outcome.
-pub(crate) struct Delegator<M: Hosted> {
+pub(crate) struct LeaseRenewalForwarder<M: Hosted> {
     /// The connections to the peers. The reference is weak, because a [`NodeHandle`] may outlive
     /// its node, and must not keep the connections open.
     peers: Weak<dyn Peers<M>>,
-    waiting: Mutex<PendingDelegations<M::Reply>>,
+    waiting: Mutex<PendingForwardedRenewals<M::Reply>>,
     /// The number of slots that the leader had applied when it last answered a delegated lease
     /// renewal.
     leader_applied: AtomicU64,
 }
 
 /// Removes a pending delegation when its future completes or is dropped.
-struct PendingDelegationGuard<'a, M: Hosted>(&'a Delegator<M>, Ticket);
+struct ForwardedRenewalGuard<'a, M: Hosted>(&'a LeaseRenewalForwarder<M>, Ticket);
 
-impl<M: Hosted> Drop for PendingDelegationGuard<'_, M> {
+impl<M: Hosted> Drop for ForwardedRenewalGuard<'_, M> {
     fn drop(&mut self) {
         self.0.waiting.lock().end(self.1);
     }
 }
 
-impl<M: Hosted> Delegator<M> {
+impl<M: Hosted> LeaseRenewalForwarder<M> {
     pub(crate) fn new(peers: Weak<dyn Peers<M>>) -> Self {
-        Delegator { peers, waiting: Mutex::new(Delegations::new(rand::random())), leader_applied: 0.into() }
+        LeaseRenewalForwarder { peers, waiting: Mutex::new(Delegations::new(rand::random())), leader_applied: 0.into() }
     }
 
     fn send(&self, dst: Id, delegation: Delegation<M::Command, M::Reply>) -> bool {
-        let body = SideFrame::<M>::Delegation(delegation).encode();
+        let body = RuntimePeerMessage::<M>::Delegation(delegation).encode();
         let peers = self.peers.upgrade();
-        body.len() <= DELEGATION_BYTES_MAX && peers.is_some_and(|peers| peers.send_delegation(dst, body))
+        body.len() <= DELEGATION_MESSAGE_BYTES_MAX && peers.is_some_and(|peers| peers.send_delegation(dst, body))
     }
 }
 
@@ -77,13 +77,13 @@ impl<M: Hosted> NodeHandle<M> {
     pub fn delegate(
         &self,
         leader: Id,
-        session: SessionPosition,
+        session: OperationIdAndAckedSequence,
         command: M::Command,
     ) -> Option<impl Future<Output = Option<M::Reply>> + Send> {
         let (waiter, reply) = oneshot::channel();
         let delegator = &*self.delegator;
         let ticket = delegator.waiting.lock().begin(waiter);
-        let end = PendingDelegationGuard(delegator, ticket);
+        let end = ForwardedRenewalGuard(delegator, ticket);
         delegator.send(leader, Delegation::Request { ticket, session, command }).then_some(async move {
             let _end = end;
             let time = Duration::from_millis(self.timeouts().extend_ms(DELEGATION_TIMEOUT_MS).into());

@@ -14,7 +14,7 @@ use crate::machine::{Hosted, append_encoded, decode_exact};
 use crate::util::private_files;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::storage::delta::Delta;
-use paxos_model::storage::recovery::{self, Scan};
+use paxos_model::storage::recovery::{self, JournalScan};
 use paxos_model::storage::sector::SectorCodec;
 use paxos_model::storage::{Format, Limits, Start};
 use std::fs::File;
@@ -127,9 +127,13 @@ pub(super) fn records(
         return Ok(Vec::new());
     }
     let bytes = read(path)?;
-    let scan =
-        Scan::from_file(&bytes, sector_codec_for_store(identity.store), start, journal_format_for(identity.format))
-            .map_err(|why| damaged_journal_error(path, &why))?;
+    let scan = JournalScan::from_file(
+        &bytes,
+        sector_codec_for_store(identity.store),
+        start,
+        journal_format_for(identity.format),
+    )
+    .map_err(|why| damaged_journal_error(path, &why))?;
     if !has_writer {
         scan.check_remaining_sectors().map_err(|why| damaged_journal_error(path, &why))?;
     }

@@ -10,18 +10,18 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 /// Direct reads need offsets, lengths and addresses that are multiples of the disk's block size.
-const BLOCK_BYTES: usize = 4096;
+const DIRECT_IO_ALIGNMENT_BYTES: usize = 4096;
 
-pub(crate) struct DirectFile {
+pub(crate) struct DirectIoFile {
     /// `None` if the file system does not support direct I/O.
     direct: Option<File>,
     cached: File,
 }
 
-impl DirectFile {
-    pub(crate) fn open(path: &Path) -> io::Result<DirectFile> {
+impl DirectIoFile {
+    pub(crate) fn open(path: &Path) -> io::Result<DirectIoFile> {
         let direct = platform::open_uncached(path).ok();
-        Ok(DirectFile { direct, cached: File::open(path)? })
+        Ok(DirectIoFile { direct, cached: File::open(path)? })
     }
 
     /// Evicts the file's clean, unmapped pages from the page cache.
@@ -30,13 +30,13 @@ impl DirectFile {
     }
 }
 
-impl FileReader for DirectFile {
+impl FileReader for DirectIoFile {
     fn read_bytes(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
-        let skipped = offset as usize % BLOCK_BYTES;
+        let skipped = offset as usize % DIRECT_IO_ALIGNMENT_BYTES;
         let aligned_offset = offset - skipped as u64;
-        let length = (skipped + bytes.len()).next_multiple_of(BLOCK_BYTES);
-        let mut memory = vec![0; length + BLOCK_BYTES];
-        let aligned = memory.as_ptr().align_offset(BLOCK_BYTES);
+        let length = (skipped + bytes.len()).next_multiple_of(DIRECT_IO_ALIGNMENT_BYTES);
+        let mut memory = vec![0; length + DIRECT_IO_ALIGNMENT_BYTES];
+        let aligned = memory.as_ptr().align_offset(DIRECT_IO_ALIGNMENT_BYTES);
         let blocks = &mut memory[aligned..][..length];
         match self.direct.as_ref().map(|file| file.read_at(blocks, aligned_offset)) {
             Some(Ok(read)) if read < skipped + bytes.len() => return Err(ErrorKind::UnexpectedEof.into()),

@@ -38,7 +38,7 @@ use create::create;
 use file_names::FILE;
 use heed::{Env, MdbError, WithoutTls};
 use map::{allocate_reader_table, environment};
-use open_check::{complete_unnumbered_commit, find_unnumbered_commit, sync_before_use, verify};
+use open_check::{complete_unnumbered_commit, find_unnumbered_commit, sync_data_file_at_open, verify};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::Fault;
@@ -536,7 +536,7 @@ fn verify_and_open_environment<M: Hosted>(
     bytes_max: usize,
 ) -> Result<(Identity, Env<WithoutTls>), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
-    free_reserve_and_retry_if_full(path, || sync_before_use(path))?;
+    free_reserve_and_retry_if_full(path, || sync_data_file_at_open(path))?;
     let (mut identity, newest) = verify_and_repair_last_commit(path, cluster, node)?;
     identity.check(path, cluster, node)?;
     identity.check_format::<M>(path)?;

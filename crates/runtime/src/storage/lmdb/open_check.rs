@@ -26,7 +26,7 @@ pub(crate) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
 
 /// Like [`verify`], for a data file that is already open.
 pub(crate) fn verify_file(path: &Path, file: &dyn FileReader) -> Result<(Identity, u64), OpenError> {
-    check_commits(path, verify::verify(file)).map(|(identity, newest)| (identity, newest.transaction))
+    validate_last_commits(path, verify::verify(file)).map(|(identity, newest)| (identity, newest.transaction))
 }
 
 /// Verifies only the few pages that describe the last two commits. Returns the store's identity and
@@ -35,19 +35,19 @@ pub(crate) fn verify_commit_headers(
     path: &Path,
     file: &dyn FileReader,
 ) -> Result<(Identity, CommitSummary), OpenError> {
-    check_commits(path, verify::read_commit_summaries(file))
+    validate_last_commits(path, verify::read_commit_summaries(file))
 }
 
-fn check_commits(
+fn validate_last_commits(
     path: &Path,
     commits: DataFileCheckResult<LastCommits>,
 ) -> Result<(Identity, CommitSummary), OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
     let LastCommits { newest, previous } = commits.map_err(damaged)?;
     for summary in [&newest, &previous] {
-        checked_identity(path, summary)?;
+        validated_store_identity(path, summary)?;
     }
-    let identity = checked_identity(path, &newest)?;
+    let identity = validated_store_identity(path, &newest)?;
     let known = |key: &[u8]| {
         [IDENTITY_KEY, JOURNAL_START_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY].contains(&key)
     };
@@ -75,7 +75,7 @@ pub(crate) fn verify_despite_concurrent_writer(path: &Path) -> Result<Option<(Id
 /// Returns the store identity that is recorded in a commit. Fails if the transaction number stored
 /// inside the commit (its *stamp*) differs from the one in its meta page, or if the commit's tables
 /// do not match its format version.
-fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, OpenError> {
+fn validated_store_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, OpenError> {
     let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
     let record = summary
         .meta
@@ -105,8 +105,8 @@ fn checked_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, Op
 pub(crate) fn find_unnumbered_commit(path: &Path) -> Option<(UnnumberedCommit, Identity)> {
     let commit = verify::find_unnumbered_commit(&fs::File::open(path.join(FILE)).ok()?).ok()?;
     let LastCommits { newest, previous } = &commit.summaries;
-    checked_identity(path, newest).ok()?;
-    let owner = checked_identity(path, previous).ok()?;
+    validated_store_identity(path, newest).ok()?;
+    let owner = validated_store_identity(path, previous).ok()?;
     Some((commit, owner))
 }
 
@@ -132,7 +132,7 @@ pub(crate) fn complete_unnumbered_commit(path: &Path, commit: &UnnumberedCommit)
 /// can be missing from the disk. Syncing alone is not enough: after a failed sync the kernel may
 /// consider them clean and skip them. So this function first rewrites both with their current
 /// content.
-pub(crate) fn sync_before_use(path: &Path) -> Result<(), OpenError> {
+pub(crate) fn sync_data_file_at_open(path: &Path) -> Result<(), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
     let unreadable = |error| OpenError::Damaged(path.into(), format!("{FILE}: a meta page cannot be read: {error}"));
     let file = fs::File::options().read(true).write(true).open(path.join(FILE)).map_err(unusable)?;

@@ -37,12 +37,12 @@ const RESTORED_NODE_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// full, for this time plus [`TCP_LOSS_RECOVERY_ROUND_TRIPS`] round trips. TCP by itself would
 /// retry for a quarter of an hour, with ever longer pauses, and so notice the end of an outage much
 /// too late.
-const STALL_TIMEOUT: Duration = Duration::from_secs(3);
+const UNACKNOWLEDGED_DATA_TIMEOUT: Duration = Duration::from_secs(3);
 const TCP_LOSS_RECOVERY_ROUND_TRIPS: u32 = 10;
 
 /// Returns a future that keeps adjusting, to the measured round trip to `peer`, how long data sent
-/// on `socket` may stay unacknowledged: see [`STALL_TIMEOUT`]. The future never completes.
-pub(crate) fn adjust_stall_timeout(
+/// on `socket` may stay unacknowledged: see [`UNACKNOWLEDGED_DATA_TIMEOUT`]. The future never completes.
+pub(crate) fn adjust_tcp_user_timeout(
     socket: &TcpStream,
     peer: Id,
     links: Arc<Links>,
@@ -50,10 +50,10 @@ pub(crate) fn adjust_stall_timeout(
     let socket = socket2::SockRef::from(socket).try_clone();
     async move {
         let error = loop {
-            let limit = STALL_TIMEOUT + TCP_LOSS_RECOVERY_ROUND_TRIPS * links.round_trip(peer);
+            let limit = UNACKNOWLEDGED_DATA_TIMEOUT + TCP_LOSS_RECOVERY_ROUND_TRIPS * links.round_trip(peer);
             let set = |socket| platform::set_stall_timeout(socket, limit).map_err(|error| error.kind());
             match socket.as_ref().map_err(io::Error::kind).and_then(set) {
-                Ok(()) => sleep(STALL_TIMEOUT / 3).await,
+                Ok(()) => sleep(UNACKNOWLEDGED_DATA_TIMEOUT / 3).await,
                 Err(error) => break error,
             }
         };
@@ -207,7 +207,7 @@ async fn perform_handshake(
         return Ok((stream, own));
     }
     if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
-        pins.record_if_other_cluster(peer);
+        pins.record_peer_of_other_cluster(peer);
         pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
         // The peer belongs to a cluster that was recovered from this node's cluster, and that never
         // dials the members it dropped. If this node is such a member and has an empty disk, only
@@ -244,7 +244,7 @@ async fn perform_handshake(
     }
     let refusal = peer.as_ref().and_then(|peer| peer.identity_part.as_ref()?.refusal);
     let checked = match &peer {
-        Some(peer) if is_probe => book.would_admit(&peer.greeting(), pins),
+        Some(peer) if is_probe => book.check_peer_without_recording(&peer.greeting(), pins),
         Some(peer) => book.check_handshake(peer, Some(refusal.map_or(Ok(()), Err)), contact, pins),
         None => Ok(()),
     };
@@ -259,7 +259,7 @@ async fn perform_handshake(
     }
     if !is_probe {
         let is_trusted = pins.apply(|identity, view| match &peer {
-            Some(peer) => !identity.ignores_refusal_by(&peer.greeting(), view),
+            Some(peer) => !identity.should_ignore_peer_refusal(&peer.greeting(), view),
             // Only old releases refuse a disk without sending a handshake, and they support no
             // feature level above 1. So trust such an answer only up to that level.
             None => view.settings.as_ref().is_none_or(|settings| settings.level <= 1),

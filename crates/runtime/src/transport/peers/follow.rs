@@ -4,7 +4,7 @@
 use super::peer_queue::PeerQueues;
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::{Pins, RECORD_FILE};
-use crate::identity::verification::warn_if_not_saved;
+use crate::identity::verification::warn_if_peer_records_unsaved;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
 use crate::telemetry::log_throttle;
@@ -117,7 +117,7 @@ fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, pins: &Pi
             known.named = named;
         });
     });
-    warn_if_not_saved(saved);
+    warn_if_peer_records_unsaved(saved);
 }
 
 /// Ends the period at startup in which a node with a new address waits for a peer to dial it. Logs

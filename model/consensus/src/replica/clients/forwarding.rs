@@ -24,9 +24,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let operations = self.operations_to_forward(false, usize::MAX);
         let reads = self.read_rounds(false);
         if let Role::Leading(_) = &self.state.role {
-            self.enqueue_own(operations, reads);
+            self.enqueue_local_client_requests(operations, reads);
         } else {
-            self.forward_to(route, operations, reads);
+            self.forward_requests_to_peer(route, operations, reads);
         }
     }
 
@@ -71,7 +71,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let Some(route) = flow.route else { return };
             let operations = self.operations_to_forward(true, usize::MAX);
             let reads = self.read_rounds(true);
-            self.forward_to(route, operations, reads);
+            self.forward_requests_to_peer(route, operations, reads);
             if self.state.following.is_none_or(|leader| leader.node != route) {
                 LaterPoint::RequestsTakeDetour.hit();
                 self.fetch(route);
@@ -91,18 +91,18 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             self.operations_to_forward(true, if leads { usize::MAX } else { self.replica.options.bytes_max });
         let reads = self.read_rounds(true);
         if leads {
-            self.enqueue_own(operations, reads);
+            self.enqueue_local_client_requests(operations, reads);
             return;
         }
         for peer in peers {
-            self.forward_to(peer, operations.clone(), reads.clone());
+            self.forward_requests_to_peer(peer, operations.clone(), reads.clone());
             self.fetch(peer);
         }
     }
 
     /// Sends `operations`, and a request for a read index for each of `reads`, to `peer`. Splits
     /// them into several messages if necessary.
-    fn forward_to(&mut self, peer: Id, mut operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
+    fn forward_requests_to_peer(&mut self, peer: Id, mut operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
         while !operations.is_empty() {
             let count = count_within_byte_limit(operations.iter().map(operation_bytes::<S>), self.batch_bytes());
             let rest = operations.split_off(count);
@@ -119,7 +119,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Adds the writes and reads of this node's own clients to its queues. Used when this node is
     /// the leader, and so need not forward them.
-    fn enqueue_own(&mut self, operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
+    fn enqueue_local_client_requests(&mut self, operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
         for operation in operations {
             self.enqueue(operation);
         }

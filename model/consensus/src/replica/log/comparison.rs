@@ -27,7 +27,7 @@ use std::io::{self, Write};
 
 /// One digest covers snapshot items that total about this many bytes. A leader computes such a
 /// digest in a fraction of a millisecond.
-const BYTES_PER_DIGEST: usize = 64 << 10;
+const STATE_BYTES_PER_DIGEST: usize = 64 << 10;
 
 /// The leader's state of one consistency check, in which it compares the members' digests of one
 /// range of a snapshot.
@@ -58,7 +58,7 @@ impl<S: StateMachine> Comparison<S> {
 }
 
 /// Hashes the items of `state` that follow the key `after`, and stops once it has covered about
-/// `BYTES_PER_DIGEST` bytes. Returns the digest and the key of the last item hashed, after which
+/// `STATE_BYTES_PER_DIGEST` bytes. Returns the digest and the key of the last item hashed, after which
 /// the next range begins. The key is `None` if the range reached the end of the state. The digest
 /// does not depend on the compiler, so nodes from different builds can compare theirs.
 fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> (u64, Option<SnapshotKeyOf<S>>) {
@@ -73,7 +73,7 @@ fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>
         // Ignore errors: if JSON cannot express an item, the output stops at the same byte on every
         // replica.
         let _ = serde_json::to_writer(&mut hasher, &(&key, &item));
-        if bytes >= BYTES_PER_DIGEST && items.peek().is_some() {
+        if bytes >= STATE_BYTES_PER_DIGEST && items.peek().is_some() {
             return (hasher.0, Some(key));
         }
     }
@@ -91,7 +91,7 @@ fn digest_without_field_names<S: StateMachine>(
     let mut items = state.pieces(after).peekable();
     let last = items.find(|item| {
         digest.push(&Some(item));
-        digest.bytes >= BYTES_PER_DIGEST
+        digest.bytes >= STATE_BYTES_PER_DIGEST
     });
     (digest.hash, items.peek().and(last).map(|(key, _)| key))
 }

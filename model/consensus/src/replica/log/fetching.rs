@@ -67,7 +67,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 let proposed = |leader: &Leader<_>| leader.proposals.get(&slot).is_some_and(|own| own.entry == entry);
                 if matches!(&self.state.role, Role::Leading(leader) if !proposed(leader)) {
                     CoveragePoint::LeaderOverruled.hit();
-                    self.follow_nobody();
+                    self.become_leaderless_follower();
                 }
                 self.learn(slot, entry);
             }

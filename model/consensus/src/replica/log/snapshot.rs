@@ -513,7 +513,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let slot = executor.applied;
         if matches!(self.state.role, Role::Leading(_)) {
             CoveragePoint::LeaderInstalls.hit();
-            self.follow_nobody();
+            self.become_leaderless_follower();
         }
         let durable = self.durable_mut();
         durable.accepted = durable.accepted.split(&(slot - 1)).1;

@@ -43,7 +43,7 @@ fn is_bootstrap_marker<C: Value>(vote: &Vote<C>) -> bool {
 
 /// Decodes the feature level at which an initial member wants the new cluster to start. `entry` is
 /// the entry of that member's placeholder vote in slot 0 (the bootstrap marker).
-fn level_of_marker<C: Value>(entry: &Entry<C>) -> usize {
+fn bootstrap_marker_feature_level<C: Value>(entry: &Entry<C>) -> usize {
     if *entry == Entry::Noop { 1 } else { 2 + entry.operations().len() }
 }
 
@@ -95,8 +95,9 @@ impl<C: Value> Proposer<C> {
         {
             // The entry's first operation opens a session, and each further one raises the feature
             // level by one. Keep only as many raises as the marker asks for.
-            *entry =
-                Entry::Batch(entry.operations().iter().take(1 + level_of_marker(&marker.entry)).cloned().collect());
+            *entry = Entry::Batch(
+                entry.operations().iter().take(1 + bootstrap_marker_feature_level(&marker.entry)).cloned().collect(),
+            );
         }
     }
 }
@@ -106,10 +107,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// disk is that of a new cluster's initial member, its vote in slot 0 is only a placeholder
     /// (the bootstrap marker). The result then has the entry that bootstraps the cluster instead of
     /// that placeholder.
-    pub(crate) fn votes_of_candidate(&self) -> Vec<Vote<S::Command>> {
+    pub(crate) fn own_votes_as_candidate(&self) -> Vec<Vote<S::Command>> {
         let mut votes = self.votes();
         if let Some(marker) = votes.iter_mut().find(|vote| is_bootstrap_marker(vote)) {
-            marker.entry = self.bootstrap_entry(self.replica.level.clamp(1, level_of_marker(&marker.entry) as u32));
+            marker.entry =
+                self.bootstrap_entry(self.replica.level.clamp(1, bootstrap_marker_feature_level(&marker.entry) as u32));
         }
         votes
     }

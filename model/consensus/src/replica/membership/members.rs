@@ -217,7 +217,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if self.is_voter() {
             self.prepare();
         } else {
-            self.follow_nobody();
+            self.become_leaderless_follower();
         }
     }
 

@@ -144,7 +144,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         durable.promised_at = durable.decided;
         self.save();
         if self.state.following != Some(ballot) {
-            self.follow_nobody();
+            self.become_leaderless_follower();
         }
     }
 

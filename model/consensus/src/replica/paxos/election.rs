@@ -33,9 +33,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.reset_election_timer();
         if !self.is_voter() {
             CoveragePoint::LearnerWaits.hit();
-            self.follow_nobody();
+            self.become_leaderless_follower();
             if self.may_have_been_demoted() {
-                self.send_to_other_voters(self.promise_as_pre_vote());
+                self.send_to_other_voters(self.promised_ballot_message());
             }
             return;
         }
@@ -48,7 +48,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 leader.caught_up.clear();
             } else {
                 CoveragePoint::LeaderLostQuorum.hit();
-                self.follow_nobody();
+                self.become_leaderless_follower();
             }
             return;
         }
@@ -65,7 +65,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Asks the other voters for pre-votes for this node's next ballot.
     fn begin_pre_vote(&mut self) {
         let ballot = self.next_ballot();
-        self.follow_nobody();
+        self.become_leaderless_follower();
         self.state.to_mut().role = Role::Polling { ballot, granted: BTreeSet::from([self.id]) };
         self.send_pre_votes();
         self.prepare_if_pre_vote_won();
@@ -106,7 +106,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             _ if self.state.following.is_some() => CoveragePoint::PreVoteWhileFollowing.hit(),
             _ if ballot <= self.state.durable.promised => {
                 CoveragePoint::PreVoteBelowPromise.hit();
-                self.report_promise(src);
+                self.send_promised_ballot(src);
             }
             Role::Following | Role::Polling { .. } | Role::Preparing(_) => {
                 CoveragePoint::PreVoteGranted.hit();
@@ -122,16 +122,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// pre-vote request will then carry the promised ballot to the candidate. Otherwise this
     /// replica may never send such a request, although log entries that it lacks may have made both
     /// nodes voters.
-    fn report_promise(&mut self, candidate: Id) {
+    fn send_promised_ballot(&mut self, candidate: Id) {
         if !(self.is_voter() && self.is_voter_in_any_undecided_slot(candidate)) {
             CoveragePoint::PromiseTold.hit();
-            self.out.send(candidate, self.promise_as_pre_vote());
+            self.out.send(candidate, self.promised_ballot_message());
         }
     }
 
     /// Returns a message that tells a peer which ballot this replica has promised. A `PreVote`
     /// request serves this purpose, because it carries the sender's promised ballot.
-    fn promise_as_pre_vote(&self) -> MessageOf<S> {
+    fn promised_ballot_message(&self) -> MessageOf<S> {
         Message::PreVote { ballot: self.next_ballot(), promised: self.state.durable.promised }
     }
 
@@ -161,7 +161,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Makes this replica a follower without a leader. It gives up any leadership or candidacy.
-    pub(crate) fn follow_nobody(&mut self) {
+    pub(crate) fn become_leaderless_follower(&mut self) {
         if self.state.following.is_some() || !matches!(self.state.role, Role::Following) {
             let state = self.state.to_mut();
             state.following = None;

@@ -74,7 +74,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let ballot = self.next_ballot();
         self.promise(ballot);
         let decided = self.state.durable.decided;
-        let votes = self.votes_of_candidate();
+        let votes = self.own_votes_as_candidate();
         self.state.to_mut().role = Role::Preparing(Proposer::new(ballot, self.id, decided, votes));
         self.send_prepares();
         self.lead_if_quorum_promised();

@@ -15,7 +15,7 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::equivalence::starts_alike;
-use paxos_model::storage::recovery::{Scan, check_durable_state, replay};
+use paxos_model::storage::recovery::{JournalScan, check_durable_state, replay};
 use paxos_model::storage::sector::SectorCodec;
 use paxos_model::storage::{Disk, Fault, Format, Limits, Storage};
 
@@ -307,7 +307,7 @@ fn altered_files() -> Check {
         let mut run = DiskRun::new(sound.clone(), Choices::default(), &mut codec);
         alter(&mut run.files);
         let file = run.read().expect("no read fails");
-        let found = Scan::from_file(&file, SECTORS, run.start(), run.format()).map(|scan| {
+        let found = JournalScan::from_file(&file, SECTORS, run.start(), run.format()).map(|scan| {
             match scan.check_remaining_sectors() {
                 Ok(()) => format!("{} records", scan.records.len()),
                 Err(why) => format!("later, {why}"),
@@ -322,7 +322,7 @@ fn altered_files() -> Check {
     })?;
     let mut run = DiskRun::new(sound, Choices::default(), &mut codec);
     let file = run.read().expect("no read fails");
-    let records = Scan::from_file(&file, SECTORS, run.start(), run.format())?.records;
+    let records = JournalScan::from_file(&file, SECTORS, run.start(), run.format())?.records;
     let ahead = PeerSnapshot.after(&Durable::default());
     match replay(Some(ahead), &records, |record| run.decode(record)) {
         Ok(_) => Err("records are applied to a database that they do not continue".into()),

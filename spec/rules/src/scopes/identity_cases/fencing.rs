@@ -191,7 +191,7 @@ fn pauses(tables: &Tables<'_>) {
     alone.case("it has another fence", |c| c.record.fence = succeeded, stays(succeeded));
 
     let t = tables.table("whether the node ignores a refusal by the peer", |c| {
-        c.identity().ignores_refusal_by(&c.handshake(), &c.view)
+        c.identity().should_ignore_peer_refusal(&c.handshake(), &c.view)
     });
     t.is("a member", false);
     let copied = t.given(|c| (c.peer_disk().runs, c.evidence.runs) = (runs([1, 2]), runs([1, 3])));
