@@ -82,8 +82,8 @@ impl SignalHandler {
         Ok(SignalHandler { serving, wait_for_stop_signal })
     }
 
-    /// Makes the first SIGTERM or SIGINT resolve [`SignalHandler::wait_for_stop_signal`]. Until this is called,
-    /// such a signal ends the process at once.
+    /// Makes the first SIGTERM or SIGINT resolve [`SignalHandler::wait_for_stop_signal`]. Until
+    /// this is called, such a signal ends the process at once.
     pub fn enable_graceful_stop(&self) {
         self.serving.store(true, Ordering::Relaxed);
     }

@@ -1,16 +1,18 @@
 //! The one place where the service depends on the cluster's feature level.
 //!
 //! The service is written for the newest level. Every permission check, request and read passes
-//! through the [`LevelGate`]. While this node is below level 2, [`LevelGate::try_with_legacy_commands`] forwards
-//! the operation to [`Legacy`], which executes it with the commands of levels 0 and 1, or refuses
-//! it. The other functions in this module handle the features that old levels lack: levels 0 and 1
-//! have no revisions, and level 0 has no replicated settings.
+//! through the [`LevelGate`]. While this node is below level 2,
+//! [`LevelGate::try_with_legacy_commands`] forwards the operation to [`Legacy`], which executes it
+//! with the commands of levels 0 and 1, or refuses it. The other functions in this module handle
+//! the features that old levels lack: levels 0 and 1 have no revisions, and level 0 has no
+//! replicated settings.
 //!
 //! # Requests that race with an upgrade
 //!
 //! The cluster may already be at a higher level than this node has applied. The state machine then
-//! ignores the legacy command, and [`LevelGate::try_with_legacy_commands`] lets the request continue in the
-//! newest form. The request is therefore executed only once, in one of the two forms.
+//! ignores the legacy command, and [`LevelGate::try_with_legacy_commands`] lets the request
+//! continue in the newest form. The request is therefore executed only once, in one of the two
+//! forms.
 
 use super::auth::Authorizer;
 use super::legacy::{Failure, Legacy, LegacyResult, NO_REVISION, convert_legacy_reply};
@@ -403,8 +405,8 @@ fn fail_if_reply_is_error(returned: Arc<Returned>) -> Result<Arc<Returned>, Erro
     }
 }
 
-/// Converts the reply to a read into a `Result`, like [`fail_if_reply_is_error`], but reports the error
-/// `LevelTooLow` as a restart of the replica. The caller has already seen feature level 2 or
+/// Converts the reply to a read into a `Result`, like [`fail_if_reply_is_error`], but reports the
+/// error `LevelTooLow` as a restart of the replica. The caller has already seen feature level 2 or
 /// higher, so a lower level can only mean that the replica has since restarted from an older state.
 pub(crate) fn into_read_result(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     if returned.result == Err(mvcc::Error::LevelTooLow) {

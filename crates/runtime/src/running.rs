@@ -209,9 +209,9 @@ impl<M: Hosted> Running<M> {
         pins.versions.update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
         pins.versions.update_capabilities(number, |it| it.digests = state_digest_kind::<M>());
         pins.versions.set_supported_feature_level(M::highest_level(), M::draft());
-        // Load the store before `record_node_start` records this start of the node. A start on a damaged
-        // store must not be recorded, because peers verify a store by comparing its recorded starts
-        // with the starts that they have seen.
+        // Load the store before `record_node_start` records this start of the node. A start on a
+        // damaged store must not be recorded, because peers verify a store by comparing its
+        // recorded starts with the starts that they have seen.
         let stored = store.load().map_err(|error| classify_load_failure(error.into(), config))?;
         pins.record_node_start(number, store_id, cluster_id);
         let book = Arc::new(AddressBook { me: hello, addresses });

@@ -47,8 +47,8 @@ pub struct JournalScan<'a> {
 
 impl<'a> JournalScan<'a> {
     /// Finds the completely written records in `file`, and checks the first sector after them. This
-    /// is safe while another process is appending, unlike [`JournalScan::check_remaining_sectors`]. An
-    /// error describes the damage.
+    /// is safe while another process is appending, unlike [`JournalScan::check_remaining_sectors`].
+    /// An error describes the damage.
     pub fn from_file(
         file: &'a [u8],
         sectors: SectorCodec,

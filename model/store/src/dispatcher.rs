@@ -90,7 +90,8 @@ impl Dispatcher {
 }
 
 impl Poll {
-    /// Returns the next batch of events, of about `budget` bytes: see [`Mvcc::poll_with_event_limit`].
+    /// Returns the next batch of events, of about `budget` bytes: see
+    /// [`Mvcc::poll_with_event_limit`].
     pub fn run(&self, budget: usize) -> Result<Batch, Error> {
         self.state.machine.poll_with_event_limit(&self.caller, &self.cursor, budget, EVENTS_PER_PAGE_MAX)
     }

@@ -61,8 +61,8 @@ impl MemoryFootprint {
         (quota / 2).min((quota - working).saturating_sub(self.deletion))
     }
 
-    /// Whether the keys and leases use all the memory that [`MemoryFootprint::data_memory_max`] allows
-    /// under this memory `quota`.
+    /// Whether the keys and leases use all the memory that [`MemoryFootprint::data_memory_max`]
+    /// allows under this memory `quota`.
     pub fn is_at_data_memory_limit(self, quota: u64) -> bool {
         self.data >= self.data_memory_max(quota)
     }

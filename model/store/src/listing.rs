@@ -91,7 +91,8 @@ impl Listing {
 }
 
 impl PendingScan {
-    /// Returns the next page of at most `result_records_max` records, and whether it is the last page.
+    /// Returns the next page of at most `result_records_max` records, and whether it is the last
+    /// page.
     fn next_page(&mut self, visits: usize, result_records_max: usize) -> Option<(Vec<Record>, bool)> {
         let keys = self.range.keys.clone();
         let visited = Cell::new(0);

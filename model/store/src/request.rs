@@ -273,8 +273,8 @@ impl Request {
                 permissions.iter().try_for_each(Permission::validate)?;
             }
             // A request may exceed the size limit by its encoding overhead, up to
-            // `REQUEST_OVERHEAD_BYTES_MAX`. Always allow a restore that full amount, so that any value that
-            // a put could write can also be restored.
+            // `REQUEST_OVERHEAD_BYTES_MAX`. Always allow a restore that full amount, so that any
+            // value that a put could write can also be restored.
             Request::Restore(part) => framing = part.validate().map(|()| REQUEST_OVERHEAD_BYTES_MAX)?,
             _ => {}
         }

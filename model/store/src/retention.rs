@@ -96,8 +96,8 @@ impl Retention {
             let quota_share = store.footprint().history_memory_max(quota, self.is_by_size_only);
             revision_to_trim(if limit == RETAIN_BY_AGE { quota_share } else { limit }, last)
         };
-        // Keep the revision that was current `REVISION_AGE_BEFORE_TRIM_MS` (five minutes) ago readable: trim only
-        // the revisions before it.
+        // Keep the revision that was current `REVISION_AGE_BEFORE_TRIM_MS` (five minutes) ago
+        // readable: trim only the revisions before it.
         let oldest_kept = self
             .newest_revision_at_time(now_ms.checked_sub(REVISION_AGE_BEFORE_TRIM_MS))
             .filter(|_| limit == RETAIN_BY_AGE)

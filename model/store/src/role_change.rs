@@ -211,8 +211,8 @@ impl Users {
     }
 
     /// Restores roles and users, without changing those whose names already exist. Adds the roles
-    /// in `restored`. Then adds those `accounts` that have a [`UserRolesAndPassword`] entry in `restored`,
-    /// with the roles and the password of that entry.
+    /// in `restored`. Then adds those `accounts` that have a [`UserRolesAndPassword`] entry in
+    /// `restored`, with the roles and the password of that entry.
     pub(super) fn restore_roles(&mut self, accounts: &[Account], restored: &Roles) -> Result<(), Error> {
         for Role { name, grants } in &restored.roles {
             if self.roles.role(name).is_none() {

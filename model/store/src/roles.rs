@@ -1,8 +1,8 @@
 //! etcd's roles, from feature level 3 on, and what they allow.
 //!
 //! There is a single user table. A user who was created or changed through etcd's API also has a
-//! [`UserRolesAndPassword`] entry, and may do whatever either its permissions or its roles allow. The two
-//! differ as follows:
+//! [`UserRolesAndPassword`] entry, and may do whatever either its permissions or its roles allow.
+//! The two differ as follows:
 //!
 //! | | with permissions | with roles |
 //! |---|---|---|

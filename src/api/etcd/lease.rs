@@ -57,9 +57,9 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox:
             match next {
                 Some(Ok(Some(LeaseId { id }))) => {
                     ids.push(id);
-                    // The store may delay a renewal (see `add_renewal_to_batch`). If it does not delay
-                    // this one, stop delaying the whole batch, because the responses must stay in
-                    // order.
+                    // The store may delay a renewal (see `add_renewal_to_batch`). If it does not
+                    // delay this one, stop delaying the whole batch, because the responses must
+                    // stay in order.
                     delay = delay.filter(|_| delay_of(id).is_some());
                 }
                 Some(last) => ended = Some(last.map(drop)),

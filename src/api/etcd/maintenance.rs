@@ -151,8 +151,8 @@ fn snapshot_stream_message(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotRespo
 /// Sends one message of a snapshot stream.
 ///
 /// A snapshot in progress keeps a whole version of the store in memory, and only a few may be in
-/// progress at a time. So if the client reads nothing for [`CLIENT_READ_STALL_TIMEOUT`], the snapshot is aborted
-/// in either of two cases:
+/// progress at a time. So if the client reads nothing for [`CLIENT_READ_STALL_TIMEOUT`], the
+/// snapshot is aborted in either of two cases:
 ///
 /// - the store has been compacted meanwhile;
 /// - the limit on concurrent backups is reached.

@@ -119,7 +119,8 @@ impl Outbox {
         Ok(())
     }
 
-    /// Sends gRPC messages that [`append_length_prefixed_message`] has already prefixed with their lengths.
+    /// Sends gRPC messages that [`append_length_prefixed_message`] has already prefixed with their
+    /// lengths.
     pub(super) async fn send_length_prefixed_messages(&self, messages: Body) -> Result<(), Status> {
         let ResponseSink::Grpc(stream) = &self.sink else {
             return Err(Code::Unimplemented.with_text("this call is available only over gRPC"));

@@ -3,8 +3,8 @@
 //! A large response is generated from one version of the store as the client reads it. This costs
 //! no extra memory until a compaction discards data that this version still references. At that
 //! point, the rest of the response is copied into the connection's memory share, and the version is
-//! released. If the rest does not fit, and the client reads nothing for [`CLIENT_READ_STALL_TIMEOUT`], the
-//! response is aborted.
+//! released. If the rest does not fit, and the client reads nothing for
+//! [`CLIENT_READ_STALL_TIMEOUT`], the response is aborted.
 
 use crate::api::body::{Body, CHUNK_BYTES, ChunkSource};
 use crate::api::shares::{ConnectionMemoryShare, MemoryReservation};

@@ -165,7 +165,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
         }
     }
     drop(listeners);
-    permits.wait_until_all_released().await;
+    permits.wait_until_all_returned().await;
 }
 
 /// Whenever memory is short, cancels the calls of clients that have stalled. Never returns.

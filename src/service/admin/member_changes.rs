@@ -31,8 +31,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// The connection timeout when probing whether something already listens at a new node's address.
 const ADDRESS_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How long the result of a [`NewVotersQuorumCheck`] stays valid. If a membership change had to wait longer
-/// than this for an earlier change, it checks the quorum again.
+/// How long the result of a [`NewVotersQuorumCheck`] stays valid. If a membership change had to
+/// wait longer than this for an earlier change, it checks the quorum again.
 const QUORUM_CHECK_AGE_MAX: Duration = Duration::from_secs(2);
 
 /// A node to add.

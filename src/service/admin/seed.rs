@@ -27,8 +27,8 @@ use tokio::time::{Instant, sleep, timeout};
 const RESTORE_REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum total size of the snapshot's records that are restored with one request, in bytes.
 const RESTORE_REQUEST_BYTES_MAX: usize = 512 << 10;
-/// How often [`wait_until_ready_for_clients`] checks whether the node is stopping, or is barred from
-/// voting and serving (fenced). The function has to poll, because it is not notified of either
+/// How often [`wait_until_ready_for_clients`] checks whether the node is stopping, or is barred
+/// from voting and serving (fenced). The function has to poll, because it is not notified of either
 /// event.
 const STOP_OR_FENCE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The pause before a failed restore is retried. It is also the timeout for reading the applied
@@ -44,8 +44,8 @@ async fn applied_state_with_timeout(node: &Node) -> Option<State> {
 }
 
 /// Waits until the node should accept clients: the restore of the initial snapshot has finished, or
-/// has run for [`CLIENT_WAIT_FOR_RESTORE_MAX`]. Requests that arrived earlier would only be refused: see
-/// [`Mvcc::check_seeding_begun`].
+/// has run for [`CLIENT_WAIT_FOR_RESTORE_MAX`]. Requests that arrived earlier would only be
+/// refused: see [`Mvcc::check_seeding_begun`].
 pub(crate) async fn wait_until_ready_for_clients(node: &Node) {
     let mut status = node.status().clone();
     let mut restoring_since = None;

@@ -8,9 +8,10 @@
 //! when a call arrives, so expiry never ends an open stream. Each request on a stream counts as a
 //! use of the token.
 //!
-//! A token also contains a number that encodes the log slot at which it was issued. [`LoginAgeEstimator`]
-//! derives the token's age from that slot. Nodes of release 0.3.0 put a random number there
-//! instead, so the age of their tokens is computed from the time of issue and the wall clock.
+//! A token also contains a number that encodes the log slot at which it was issued.
+//! [`LoginAgeEstimator`] derives the token's age from that slot. Nodes of release 0.3.0 put a
+//! random number there instead, so the age of their tokens is computed from the time of issue and
+//! the wall clock.
 
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::Caller;
@@ -156,8 +157,8 @@ impl Logins {
     }
 
     /// Runs one read barrier, and records its start time, end time and applied slot in
-    /// [`LoginAgeEstimator`], which computes the ages of tokens from them. Then sleeps until the next
-    /// barrier is due.
+    /// [`LoginAgeEstimator`], which computes the ages of tokens from them. Then sleeps until the
+    /// next barrier is due.
     pub(super) async fn run_token_age_barrier(&self, node: &Node) {
         let began = self.uptime_ms();
         let Ok(applied) =

@@ -34,8 +34,8 @@ impl LocalBackups {
         self.wait_until_allowed_using_clock(&|| self.started.elapsed(), deadline).await
     }
 
-    /// Like [`LocalBackups::wait_until_backup_allowed`], but calls `uptime` for the time since the node
-    /// started, so that tests can control the clock.
+    /// Like [`LocalBackups::wait_until_backup_allowed`], but calls `uptime` for the time since the
+    /// node started, so that tests can control the clock.
     pub(crate) async fn wait_until_allowed_using_clock(
         &self,
         uptime: &(dyn Fn() -> Duration + Sync),

@@ -26,8 +26,8 @@ impl Timestamp {
         Timestamp { monotonic: Instant::now(), wall: SystemTime::now() }
     }
 
-    /// Returns whether less than [`USERS_CONFIRMATION_LIFETIME`] has passed between this timestamp and
-    /// `now`, on both clocks.
+    /// Returns whether less than [`USERS_CONFIRMATION_LIFETIME`] has passed between this timestamp
+    /// and `now`, on both clocks.
     fn is_within_confirmation_lifetime(self, now: Timestamp) -> bool {
         now.monotonic.duration_since(self.monotonic) < USERS_CONFIRMATION_LIFETIME
             && now.wall.duration_since(self.wall).is_ok_and(|passed| passed < USERS_CONFIRMATION_LIFETIME)

@@ -392,8 +392,8 @@ impl DeduplicationTable {
 }
 
 /// Returns whether `text` can be appended to `last`, the key of the last dummy put, without
-/// exceeding the maximum key length. An empty `last` is reserved for the [`DeduplicationRowHeader`], so nothing
-/// may be appended to that key.
+/// exceeding the maximum key length. An empty `last` is reserved for the
+/// [`DeduplicationRowHeader`], so nothing may be appended to that key.
 fn fits_in_metadata_key(last: &str, text: &str) -> bool {
     !last.is_empty() && last.len() + 1 + text.len() <= KEY_MAX
 }

@@ -168,7 +168,7 @@ fn a_tilde_is_the_home_directory_unless_a_release_has_stored_data_below_it() {
     assert!(directory.join("home/paxos").is_dir() && !directory.join("~").exists());
 
     fs::rename(directory.join("home"), directory.join("~")).unwrap();
-    let output = assert_prints(&cluster, "node init home.json 0", 0, "a folder named ~");
+    let output = assert_prints(&cluster, "node init home.json 0", 0, "~ is not expanded");
     assert_prints(&cluster, "node certs home.json --into=~/tls", 0, "Nothing was made");
     assert_prints(&cluster, "node certs home.json --into=~/tls --node 0=[0::2]", 0, "~/tls/node0.pem");
     assert_prints(&cluster, "node certs home.json --into=~/tls --node 0=::2", 0, "Nothing was made");

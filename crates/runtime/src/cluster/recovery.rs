@@ -28,8 +28,8 @@ pub fn digest(command: &[u8]) -> u32 {
     crc32fast::hash(command)
 }
 
-/// If the directory `data` has a [`RETIREMENT_MARKER_FILE`], returns the checksum of the command in that
-/// file, which starts the node that has taken over the data.
+/// If the directory `data` has a [`RETIREMENT_MARKER_FILE`], returns the checksum of the command in
+/// that file, which starts the node that has taken over the data.
 pub fn retired_for(data: &Path) -> Option<u32> {
     let path = data.join(RETIREMENT_MARKER_FILE);
     path.exists().then(|| digest(&fs::read(path).unwrap_or_default()))

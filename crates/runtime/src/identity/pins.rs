@@ -472,8 +472,8 @@ impl Pins {
     }
 
     /// Waits until the identity record is saved. After a handshake, this makes durable the random
-    /// ID of the peer's current start (its run number). Gives up after [`IDENTITY_SAVE_TIMEOUT`], because a
-    /// full or hanging disk must not cut this node off from its peers.
+    /// ID of the peer's current start (its run number). Gives up after [`IDENTITY_SAVE_TIMEOUT`],
+    /// because a full or hanging disk must not cut this node off from its peers.
     pub(crate) async fn wait_until_identity_saved(&self) {
         let mut tried = self.save_tried.subscribe();
         if self.is_replica_running() && self.has_unsaved_changes() {

@@ -61,8 +61,8 @@ impl<T: Copy> RecentPeerRecords<T> {
         self.0.lock()
     }
 
-    /// Returns the node number and the value of each record that is younger than [`DISK_REFUSAL_RECORD_TTL`] at
-    /// `now`.
+    /// Returns the node number and the value of each record that is younger than
+    /// [`DISK_REFUSAL_RECORD_TTL`] at `now`.
     fn unexpired_records(&self, now: Instant) -> Vec<(u64, T)> {
         let notes = self.lock();
         let recent =

@@ -79,7 +79,7 @@ impl ConnectionPermits {
     }
 
     /// Resolves when the last connection has ended.
-    pub async fn wait_until_all_released(self) {
+    pub async fn wait_until_all_returned(self) {
         let total = self.total.into_inner().unwrap_or_else(PoisonError::into_inner);
         let _ =
             self.free
@@ -109,6 +109,6 @@ mod tests {
         assert_eq!(open.len(), 6);
         assert!(connect(2).is_none());
         drop(open);
-        assert!(permits.wait_until_all_released().now_or_never().is_some());
+        assert!(permits.wait_until_all_returned().now_or_never().is_some());
     }
 }

@@ -62,8 +62,8 @@ pub enum Pressure {
     Exhausted,
 }
 
-/// How much memory is left below the operating system's limit, compared with the [`safety_margin_bytes`]
-/// that the process tries to keep free.
+/// How much memory is left below the operating system's limit, compared with the
+/// [`safety_margin_bytes`] that the process tries to keep free.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum MemoryHeadroom {
     Enough,
@@ -325,7 +325,8 @@ impl Gauge {
     }
 
     /// Returns whether loading a node's data from disk has failed for lack of memory. If so,
-    /// [`Gauge::check_memory_for_loading`] keeps failing until [`Gauge::wait_for_limit_above`] returns.
+    /// [`Gauge::check_memory_for_loading`] keeps failing until [`Gauge::wait_for_limit_above`]
+    /// returns.
     pub(crate) fn load_failed_for_lack_of_memory(self) -> bool {
         self.0.load_failed_for_lack_of_memory.load(Relaxed)
     }

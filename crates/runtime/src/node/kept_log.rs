@@ -15,9 +15,9 @@ use std::time::{Duration, Instant};
 
 /// When the node decides whether a snapshot is due, this many bytes of commands count as one slot.
 pub const BYTES_COUNTED_AS_ONE_SLOT: u64 = 16 << 10;
-/// The log size, in bytes, from which each byte counts `LONG_LOG_BYTE_MULTIPLIER` times in deciding whether
-/// a snapshot is due. Without this weight, a log of inserts would never trigger a snapshot, because
-/// the state grows as fast as the log.
+/// The log size, in bytes, from which each byte counts `LONG_LOG_BYTE_MULTIPLIER` times in deciding
+/// whether a snapshot is due. Without this weight, a log of inserts would never trigger a snapshot,
+/// because the state grows as fast as the log.
 const LONG_LOG_THRESHOLD_BYTES: u64 = SNAPSHOT_IN_PARTS_BYTES_MIN * 3 / 2;
 const LONG_LOG_BYTE_MULTIPLIER: u64 = 8;
 /// The memory that an entry takes in addition to its commands, in bytes.

@@ -22,10 +22,10 @@ const NON_STORE_ADDRESS_SPACE_BYTES: u64 = 512 << 20;
 /// The largest store size that the resource limits of this process allow, if it runs `stores`
 /// stores. `None` if neither the address space nor the file size is limited.
 ///
-/// Each store needs a memory map of `MAP_SIZE_PER_STORE_LIMIT` times its size. The data file can grow as
-/// large as the map, so the map must be within the file size limit. The unused address space is
-/// divided equally among the stores. A store's map may take at most half of that store's share, and
-/// must leave at least `NON_STORE_ADDRESS_SPACE_BYTES` of the share free.
+/// Each store needs a memory map of `MAP_SIZE_PER_STORE_LIMIT` times its size. The data file can
+/// grow as large as the map, so the map must be within the file size limit. The unused address
+/// space is divided equally among the stores. A store's map may take at most half of that store's
+/// share, and must leave at least `NON_STORE_ADDRESS_SPACE_BYTES` of the share free.
 pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
     let limit_of = |resource: Resource| resource.get().map_or(rlimit::INFINITY, |(soft, _)| soft);
     let in_use = platform::process_memory().map_or(0, |memory| memory.address_space);

@@ -199,7 +199,7 @@ fn a_ca_created_by_openssl_can_sign_and_revoke_unless_it_is_unsuitable() {
     for (ca, key, expected) in [
         ("company", "p384", "belongs to the key"),
         ("p521", "p521", "P-521"),
-        ("nameless", "nameless", "it is not a CA"),
+        ("nameless", "nameless", "is not a CA"),
         ("expired", "expired", "has expired"),
         ("constrained", "constrained", "name constraints"),
     ] {

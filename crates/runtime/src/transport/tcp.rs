@@ -18,7 +18,7 @@ use crate::identity::verification::Refused;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::NodeHandle;
-use crate::node::side_frame::RuntimePeerMessage;
+use crate::node::side_frame::SideFrame;
 use crate::options::split;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, DisconnectReasons, dropped};
@@ -469,12 +469,10 @@ async fn receive_frames<M: Hosted>(
             continue;
         }
         received_bytes.increment(body.len() as u64);
-        if let Some(frame) = RuntimePeerMessage::<M>::decode(&body) {
+        if let Some(frame) = SideFrame::<M>::decode(&body) {
             match frame {
-                RuntimePeerMessage::Probe(probe) => links.record_probe(id(peer), probe, Instant::now().into_std()),
-                RuntimePeerMessage::Delegation(delegation) => {
-                    to.upgrade()?.node.handle_delegation_message(id(peer), delegation)
-                }
+                SideFrame::Probe(probe) => links.record_probe(id(peer), probe, Instant::now().into_std()),
+                SideFrame::Delegation(delegation) => to.upgrade()?.node.handle_delegation_message(id(peer), delegation),
             }
             continue;
         }

@@ -5,9 +5,9 @@
 //! message. Likewise, each level of a recursive type takes only a few bytes of the frame, but uses
 //! the stack.
 //!
-//! [`BoundsCheckingWrapper`] wraps each of serde's deserializers, visitors and accessors, and forwards
-//! every call to the wrapped object. So it sees all sequences and maps, however deeply they are
-//! nested, and counts their elements.
+//! [`BoundsCheckingWrapper`] wraps each of serde's deserializers, visitors and accessors, and
+//! forwards every call to the wrapped object. So it sees all sequences and maps, however deeply
+//! they are nested, and counts their elements.
 
 use serde::de::{
     Deserialize, DeserializeSeed, Deserializer, EnumAccess, Error, MapAccess, SeqAccess, VariantAccess, Visitor,

@@ -33,8 +33,9 @@ pub struct Snapshot {
     pub(crate) leases: BTreeMap<LeaseId, i64>,
     /// The index of the last entry of etcd's WAL that the snapshot includes.
     pub applied: u64,
-    /// Whether the snapshot carries valid data that only this store uses ([`StateBeyondEtcdFormat`]). That is
-    /// the case if this store exported the snapshot, and etcd has not modified it since.
+    /// Whether the snapshot carries valid data that only this store uses
+    /// ([`StateBeyondEtcdFormat`]). That is the case if this store exported the snapshot, and etcd
+    /// has not modified it since.
     has_extra_state: bool,
     sort_memory_bytes_max: usize,
 }

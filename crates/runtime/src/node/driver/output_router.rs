@@ -49,8 +49,8 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
         self.send_all(messages);
     }
 
-    /// Like [`Peers::send_with_free_space_report`], but takes the messages and their destinations in small
-    /// vectors, which avoid heap allocation.
+    /// Like [`Peers::send_with_free_space_report`], but takes the messages and their destinations
+    /// in small vectors, which avoid heap allocation.
     #[doc(hidden)]
     fn send_to_destinations(&self, messages: AddressedMessages<M>, report: Report) {
         self.send_with_free_space_report(

@@ -85,8 +85,8 @@ impl<M: Hosted> FlowControl<M> {
         let conditions = &self.conditions;
         let link = self.conditions.link(voter);
         // Judge by the time of the last byte received from the voter.
-        // `LinkAndDiskConditions::is_peer_reachable` would be misleading here: it relies on the voter's last
-        // status report (probe), which may date from before the voter restarted.
+        // `LinkAndDiskConditions::is_peer_reachable` would be misleading here: it relies on the
+        // voter's last status report (probe), which may date from before the voter restarted.
         let is_down = !link.is_connected
             || time_since(link.last_byte_at, conditions.now) >= conditions.healthy_link_silence_max(voter)
             || link.role() == Some(PeerRole::Hanging);

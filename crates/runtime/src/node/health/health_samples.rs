@@ -38,8 +38,8 @@ const DISK_PROBE_HANG_TIME: Duration = Duration::from_millis(800);
 /// A commit that has run for this long is reported as a slow sync before it ends. The limit is
 /// higher than for a probe, because a commit may write a whole snapshot.
 const COMMIT_HANG_TIME: Duration = Duration::from_secs(5);
-/// A disk counts as idle if it has had fewer than [`SAMPLES_NEEDED_FOR_MEDIAN`] syncs within this time.
-/// The node then measures the disk's sync time with test writes.
+/// A disk counts as idle if it has had fewer than [`SAMPLES_NEEDED_FOR_MEDIAN`] syncs within this
+/// time. The node then measures the disk's sync time with test writes.
 const DISK_PROBE_IDLE_TIME: Duration = Duration::from_secs(2);
 /// The highest utilization (from 0 to 1) at which a link's round-trip time is still reported as the
 /// network distance to the peer. On a busier link, the round trip mostly shows queueing delay.

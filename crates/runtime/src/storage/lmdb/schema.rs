@@ -83,7 +83,8 @@ struct JournalStartRecord {
     base: u64,
     record: u32,
     sector: usize,
-    /// The size of the journal in sectors. `None` stands for the initial size, `journal::SECTOR_COUNT`.
+    /// The size of the journal in sectors. `None` stands for the initial size,
+    /// `journal::SECTOR_COUNT`.
     sectors: Option<usize>,
 }
 

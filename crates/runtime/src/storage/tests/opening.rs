@@ -48,7 +48,7 @@ fn a_directory_that_cannot_be_used_is_refused() {
     let below = DiskStore::open(&file.join("below"), "c", 1, STORE_LIMIT).err();
     assert!(matches!(below, Some(OpenError::Directory(..))), "{below:?}");
     let nothing = disk::peek(&directory.path().join("nothing")).unwrap_err();
-    assert!(nothing.to_string().contains("no store"), "{nothing}");
+    assert!(nothing.to_string().contains("no database file"), "{nothing}");
 }
 
 /// Starting a node as root can leave a file that the node's usual user cannot open.

@@ -41,7 +41,8 @@ const UNACKNOWLEDGED_DATA_TIMEOUT: Duration = Duration::from_secs(3);
 const TCP_LOSS_RECOVERY_ROUND_TRIPS: u32 = 10;
 
 /// Returns a future that keeps adjusting, to the measured round trip to `peer`, how long data sent
-/// on `socket` may stay unacknowledged: see [`UNACKNOWLEDGED_DATA_TIMEOUT`]. The future never completes.
+/// on `socket` may stay unacknowledged: see [`UNACKNOWLEDGED_DATA_TIMEOUT`]. The future never
+/// completes.
 pub(crate) fn adjust_tcp_user_timeout(
     socket: &TcpStream,
     peer: Id,

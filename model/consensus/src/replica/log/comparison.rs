@@ -58,9 +58,9 @@ impl<S: StateMachine> Comparison<S> {
 }
 
 /// Hashes the items of `state` that follow the key `after`, and stops once it has covered about
-/// `STATE_BYTES_PER_DIGEST` bytes. Returns the digest and the key of the last item hashed, after which
-/// the next range begins. The key is `None` if the range reached the end of the state. The digest
-/// does not depend on the compiler, so nodes from different builds can compare theirs.
+/// `STATE_BYTES_PER_DIGEST` bytes. Returns the digest and the key of the last item hashed, after
+/// which the next range begins. The key is `None` if the range reached the end of the state. The
+/// digest does not depend on the compiler, so nodes from different builds can compare theirs.
 fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> (u64, Option<SnapshotKeyOf<S>>) {
     if const { matches!(S::ENCODING_FORMAT, EncodingFormat::Nameless) } {
         return digest_without_field_names(state, after);

@@ -207,9 +207,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Restarts phase 1 if the membership changed while this replica was a candidate. Call this
-    /// after applying entries or a snapshot; `before` is what `candidate_ballot_and_slot` returned before they were
-    /// applied. A membership change voids the promises collected so far. The replica then begins a
-    /// new ballot if it is still a voter, and otherwise gives up.
+    /// after applying entries or a snapshot; `before` is what `candidate_ballot_and_slot` returned
+    /// before they were applied. A membership change voids the promises collected so far. The
+    /// replica then begins a new ballot if it is still a voter, and otherwise gives up.
     pub(crate) fn restart_candidacy_if_members_changed(&mut self, before: Option<(Ballot, Slot)>) {
         if before.is_none() || before == self.candidate_ballot_and_slot() {
             return;

@@ -4,7 +4,8 @@
 //! The node becomes the only member. It keeps its decided entries and its votes. As a quorum by
 //! itself, it leads, proposes the undecided entries that it voted for, and fills the holes between
 //! them with no-ops. Real nodes apply those entries before the recovery instead
-//! ([`Replica::treat_votes_as_decided`]), so that the entries have the results that clients were given.
+//! ([`Replica::treat_votes_as_decided`]), so that the entries have the results that clients were
+//! given.
 //!
 //! From the node's first undecided slot on, the new log may differ from the old one, so it may
 //! contradict any answer that depended on those slots:
