@@ -54,7 +54,7 @@ pub enum ItemKey {
     Remembered(u64),
     /// The owner of a lease, from feature level 3 on.
     #[doc(hidden)]
-    LeaseOwnership(LeaseId),
+    Ownership(LeaseId),
     /// The last report of how long ago each lease was renewed, from feature level 3 on.
     #[doc(hidden)]
     AgeReport,
@@ -107,7 +107,7 @@ pub enum TableItem {
     Remembered(Arc<Remembered>),
     /// The owner of a lease.
     #[doc(hidden)]
-    LeaseOwnership(LeaseOwnership),
+    Ownership(LeaseOwnership),
     /// The last report of how long ago each lease was renewed.
     #[doc(hidden)]
     AgeReport(Arc<AgeReport>),
@@ -220,9 +220,7 @@ pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
         Item::Table(TableItem::Labels(all)) => labels::size(all),
         Item::Table(TableItem::Alarms(alarms)) => 16 * alarms.len(),
         Item::Table(TableItem::Roles(roles)) => roles.size(),
-        Item::Table(
-            TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::LeaseOwnership(_) | TableItem::Spared(_),
-        ) => 24,
+        Item::Table(TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::Ownership(_) | TableItem::Spared(_)) => 24,
     };
     item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
 }
@@ -272,7 +270,7 @@ const LEASE_ITEM_CONVERTER: SnapshotItemConverter<LeaseId, Lease> =
 const IDEMPOTENCY_ITEM_CONVERTER: SnapshotItemConverter<u64, Arc<Remembered>> =
     SnapshotItemConverter { place: ItemKey::Remembered, item: TableItem::Remembered };
 const OWNERSHIP_ITEM_CONVERTER: SnapshotItemConverter<LeaseId, LeaseOwnership> =
-    SnapshotItemConverter { place: ItemKey::LeaseOwnership, item: TableItem::LeaseOwnership };
+    SnapshotItemConverter { place: ItemKey::Ownership, item: TableItem::Ownership };
 
 impl Mvcc {
     /// Returns the two items that precede the records in a snapshot: [`ItemKey::Head`] and
@@ -322,7 +320,7 @@ impl Mvcc {
             .into_iter()
             .flatten()
             .map(|version| (ItemKey::Record(version.position()), record_to_snapshot_item(version)));
-        let owned_lease = if let Some(ItemKey::LeaseOwnership(id)) = after { Some(id) } else { None };
+        let owned_lease = if let Some(ItemKey::Ownership(id)) = after { Some(id) } else { None };
         let trailing = self.trailing_snapshot_items().into_iter().filter(move |(place, _)| Some(place) > after);
         base.map(|(key, item)| (key.into(), Item::Released(item)))
             .chain(leading.filter_map(|(place, item)| Some((place, item?))))
@@ -374,7 +372,7 @@ impl Mvcc {
             (ItemKey::Deleted(key), TableItem::Deleted(ver)) => self.keyspace.insert_tombstone(key, ver),
             (ItemKey::Lease(id), TableItem::Lease(lease)) => drop(self.leases.insert(id, lease)),
             (ItemKey::Remembered(serial), TableItem::Remembered(request)) => self.remembered.insert(serial, request),
-            (ItemKey::LeaseOwnership(id), TableItem::LeaseOwnership(ownership)) => self.owners.set(id, ownership),
+            (ItemKey::Ownership(id), TableItem::Ownership(ownership)) => self.owners.set(id, ownership),
             (ItemKey::AgeReport, TableItem::AgeReport(report)) => self.age_report = Some(report),
             (ItemKey::Quotas, TableItem::Quotas(quotas)) => self.quotas = quotas,
             (ItemKey::Labels, TableItem::Labels(labels)) => self.labels = labels,

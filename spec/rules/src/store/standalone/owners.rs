@@ -158,7 +158,7 @@ fn rewrites(between: Option<Command>) -> Check {
     }
     let newest = &ids[ids.len() - KEPT - usize::from(between.is_none())..];
     same!(Vec::from_iter(store.leases().map(|(id, _)| id)), newest, "the leases");
-    let owned = store.items(None).filter(|(place, _)| matches!(place, ItemKey::LeaseOwnership(_)));
+    let owned = store.items(None).filter(|(place, _)| matches!(place, ItemKey::Ownership(_)));
     same!(owned.count(), newest.len(), "the number of leases of which the store keeps something");
     Ok(())
 }

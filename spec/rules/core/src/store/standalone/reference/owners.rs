@@ -86,7 +86,7 @@ impl Reference {
         for item in machine.items(None) {
             match item {
                 (ItemKey::Remembered(serial), _) => remembered.push(serial),
-                (ItemKey::LeaseOwnership(id), Item::Table(TableItem::LeaseOwnership(ownership))) => {
+                (ItemKey::Ownership(id), Item::Table(TableItem::Ownership(ownership))) => {
                     let fields = postcard::to_stdvec(&ownership).and_then(|bytes| postcard::from_bytes(&bytes));
                     let (serial, is_lent, origin): (Option<u64>, bool, u8) =
                         fields.map_err(|error| error.to_string())?;
