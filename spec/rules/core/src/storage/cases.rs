@@ -287,14 +287,14 @@ fn altered_files() -> Check {
     type Alter<'a> = &'a dyn Fn(&mut Files);
     let cases: [(Alter<'_>, &str); 13] = [
         (&|_| (), "3 records"),
-        (&|files| files.journal.truncate(11), "the file has 352 bytes"),
+        (&|files| files.journal.truncate(11), "the journal file has 352 bytes"),
         (&|files| files.database.start.sectors = 11, "3 records"),
         (
             &|files| (files.database.start.sectors, files.database.format) = (11, Format::Linear),
-            "the file has 384 bytes",
+            "the journal file has 384 bytes",
         ),
-        (&|files| files.database.start.sector = 12, "the first record should begin in sector 12"),
-        (&|files| files.database.start.base -= 1, "a record is newer than the database"),
+        (&|files| files.database.start.sector = 12, "the journal's first record should begin in sector 12"),
+        (&|files| files.database.start.base -= 1, "a journal record is newer than the database"),
         (&|files| files.database.start.sector = 2, "sector 2 belongs to record 1"),
         (&|files| files.database.start.sector = 1, "sector 1 belongs to record 0"),
         (&|files| files.journal.swap(2, 3), "the checksum of sector 2"),
