@@ -81,7 +81,7 @@ async fn active_alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
     let monitor = &call.service().monitor;
     let (revision, mut alarms) = monitor.alarms(&call.context()).await?;
     let own = Alarm { member: member_id(monitor.node_number()), kind: AlarmKind::NoSpace };
-    alarms.extend((monitor.is_full() && !alarms.contains(&own)).then_some(own));
+    alarms.extend((monitor.is_node_full() && !alarms.contains(&own)).then_some(own));
     Ok((revision, alarms))
 }
 
@@ -101,7 +101,7 @@ pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmRes
             call.service().monitor.set_alarm(&call.context(), alarm, is_raised).await?;
         }
         // The `NOSPACE` alarm of a full node cannot be cleared until the node has free space.
-        let persists = |alarm: &Alarm| alarm.kind == AlarmKind::NoSpace && call.service().monitor.is_full();
+        let persists = |alarm: &Alarm| alarm.kind == AlarmKind::NoSpace && call.service().monitor.is_node_full();
         alarms = named.into_iter().filter(|alarm| is_raised || alarms.contains(alarm) && !persists(alarm)).collect();
     }
     let to_message =

@@ -17,7 +17,7 @@ impl Monitor {
     /// effect if nobody has raised it, but the node is out of disk space or memory.
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.node.health_samples().request_constraints().alarms[kind as usize]
-            || kind == AlarmKind::NoSpace && self.is_full()
+            || kind == AlarmKind::NoSpace && self.is_node_full()
     }
 
     /// Returns the raised alarms in this node's applied state. Alarms count as health information.

@@ -398,7 +398,7 @@ impl Monitor {
         // happen, report the database size at which writes will be refused, instead of the
         // configured quota.
         let memory_share = revisions.and_then(|it| Some(it.data_bytes as f64 / it.data_limit_bytes?.max(1) as f64));
-        let used_fraction = if self.is_full() { 1.0 } else { memory_share.unwrap_or(0.0) };
+        let used_fraction = if self.is_node_full() { 1.0 } else { memory_share.unwrap_or(0.0) };
         if used_fraction < 0.9 {
             return disk_quota;
         }

@@ -40,7 +40,7 @@ impl Monitor {
     }
 
     /// Returns whether this node refuses new values because it is out of disk space or memory.
-    pub(crate) fn is_full(&self) -> bool {
+    pub(crate) fn is_node_full(&self) -> bool {
         let lacks_space = self.node.status().borrow().full;
         lacks_space || self.node.lacks_memory()
     }

@@ -78,8 +78,8 @@ impl OtherClusters {
         }
     }
 
-    /// Returns the summary of this node's data, if it is recent. An outdated summary could make the
-    /// cluster that has the data look empty.
+    /// Returns the summary of this node's data, if it is recent. Summaries of two clusters are
+    /// compared, and an outdated one could make this cluster look empty although it has data.
     pub fn own_data_summary(&self) -> Option<DataSummary> {
         self.lock_unexpired_summaries()
             .data_summary

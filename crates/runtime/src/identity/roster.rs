@@ -193,8 +193,8 @@ impl Roster {
         self.known.borrow().all_addresses(node, book)
     }
 
-    /// Whether `address` is that of `node` in the log or, if the log has none, in the
-    /// configuration.
+    /// Returns whether `node` is known to have `address`. The address in the replicated log counts.
+    /// If the log has no address for `node`, the one in the configuration counts.
     pub(crate) fn is_known_address_of_node(&self, node: u64, address: &str, book: &AddressBook) -> bool {
         let known = self.known.borrow().registered_address(node).or_else(|| book.addresses.get(&node).cloned());
         known.is_some_and(|known| known == address)

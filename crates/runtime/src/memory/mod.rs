@@ -219,9 +219,9 @@ impl Gauge {
         self.0.reserved.store(bytes, Relaxed);
     }
 
-    /// Records that a request or a message of `bytes` bytes has arrived. More of this size may
-    /// already be in flight, and it is too late to refuse those, so [`Gauge::measure`] keeps memory
-    /// free for them.
+    /// Records that a request or a message of `bytes` bytes has arrived. Only the largest recent
+    /// size is kept. Further messages of that size may be in flight and can no longer be refused,
+    /// so [`Gauge::measure`] keeps memory free for such messages.
     pub(crate) fn record_message_size(self, bytes: usize) {
         if bytes as u64 > self.0.largest_recent_bytes.load(Relaxed) {
             self.0.largest_recent_bytes.fetch_max(bytes as u64, Relaxed);

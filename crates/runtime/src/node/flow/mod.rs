@@ -277,7 +277,7 @@ impl<M: Hosted> FlowControl<M> {
             .set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
 
         let mut flow = Flow {
-            requests_below: self.route.due_resends(state, conditions, &timeouts, admitted.bytes),
+            requests_below: self.route.resend_cutoff(state, conditions, &timeouts, admitted.bytes),
             ..self.batch_pacing_and_route(state, now)
         };
         flow.awaits_chunk = state.source.is_some_and(|source| {

@@ -134,7 +134,7 @@ impl Route {
 
     /// Decides which unanswered requests to resend now: those whose numbers are below the result.
     /// `bytes` is the total size of the unanswered writes.
-    pub(super) fn due_resends<M: Hosted>(
+    pub(super) fn resend_cutoff<M: Hosted>(
         &mut self,
         state: &State<M>,
         conditions: &LinkAndDiskConditions,
