@@ -269,7 +269,7 @@ fn nothing_follows_a_step_beyond_the_bounds_whatever_is_sought() {
     for (cost, unique) in [(Cost::Forbidden, 2), (Cost::Counter(0), 3)] {
         let system = System::new(
             vec![CLIMBER],
-            StepChecker { rules: ALWAYS_BROKEN, cost: cost },
+            StepChecker { rules: ALWAYS_BROKEN, cost },
             Settings { caps: vec![1], ..Settings::plain() },
         );
         for strategy in [Strategy::Dfs, Strategy::Bfs] {

@@ -286,7 +286,7 @@ impl<'a> ConfigFromFlags<'a> {
 
     /// Completes the configuration for the member that `bootstrap` describes. Also returns which
     /// node of that configuration this member is.
-    pub(crate) fn into_member_config(
+    pub(crate) fn to_member_config(
         &self,
         bootstrap: &Bootstrap,
         directory: &EtcdDirectory,

@@ -96,7 +96,7 @@ pub(crate) async fn prepare(
         }
     };
 
-    let (config, local_node) = options.into_member_config(&bootstrap, &directory, has_store)?;
+    let (config, local_node) = options.to_member_config(&bootstrap, &directory, has_store)?;
     let start = || check_start_preconditions(&config, local_node, overrides, true);
     if plan.result == Outcome::Unchanged {
         retire_old_data_directory(&config, local_node.index(), bootstrap.node, start()).await?;
@@ -114,7 +114,7 @@ pub(crate) async fn prepare(
         options.read_tls(&directory.member)?;
     }
     security::copy_self_signed_certificates_to_etcd_paths(&directory);
-    let (config, local_node) = options.into_member_config(&bootstrap, &directory, has_store)?;
+    let (config, local_node) = options.to_member_config(&bootstrap, &directory, has_store)?;
     if let Some(marker) = missing_marker {
         // Create the marker file, which forbids bootstrapping again, only after
         // `check_start_preconditions` has passed. Otherwise a first start that fails because of a

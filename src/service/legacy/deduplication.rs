@@ -166,7 +166,7 @@ impl IdempotencyRecord {
         words.next().is_none().then_some(record)
     }
 
-    fn to_text(&self) -> String {
+    fn to_text(self) -> String {
         format!("{:x}.{:x}.{:x}.{:x}", self.key_hash, self.request_checksum, self.ver, self.row)
     }
 
@@ -189,7 +189,7 @@ impl DeduplicationRowHeader {
         })
     }
 
-    fn to_text(&self) -> String {
+    fn to_text(self) -> String {
         let DeduplicationRowHeader {
             table,
             ticket: SessionId { slot, position },

@@ -50,14 +50,11 @@ pub(crate) async fn resolve_and_connect(peer: &str, source: Option<IpAddr>) -> i
 
 #[cfg(test)]
 mod tests {
-    // The test connects from 127.0.0.7, but systems other than Linux have only one loopback address
-    // by default.
-    #![cfg(target_os = "linux")]
-
     use super::*;
     use tokio::net::TcpListener;
 
     #[tokio::test]
+    #[cfg_attr(not(target_os = "linux"), ignore = "other systems have only one loopback address by default")]
     async fn a_connection_comes_from_the_source_if_this_host_can_use_it() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let peer = listener.local_addr().unwrap().to_string();
