@@ -3,8 +3,9 @@
 //!
 //! For a write of one key, the only permission check is the one that the node makes before it
 //! submits the write. A quorum must therefore have confirmed this node's copy of the users within
-//! the last [`CONFIRMATION_LIFETIME`](super::auth_cache::CONFIRMATION_LIFETIME). A change of the
-//! users waits that long before it is acknowledged, so by then every node enforces the change.
+//! the last [`USERS_CONFIRMATION_LIFETIME`](super::auth_cache::USERS_CONFIRMATION_LIFETIME). A
+//! change of the users waits that long before it is acknowledged, so by then every node enforces
+//! the change.
 //!
 //! Local reads and the status of a node must work without a quorum, so they need no confirmation.
 

@@ -1,7 +1,7 @@
 //! Batches reads, so that all waiting reads share one read barrier.
 //!
 //! A *read barrier* waits until this node has applied everything that a read must see.
-//! [`paxos_model::mvcc::Barriers`] decides which reads may share one.
+//! [`paxos_model::mvcc::ReadBarrierQueue`] decides which reads may share one.
 
 use super::link::State;
 use super::local::Node;

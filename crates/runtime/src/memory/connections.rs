@@ -1,9 +1,9 @@
 //! Limits the number of client connections in proportion to the memory quota.
 //!
 //! A request takes permits from a semaphore of fixed size, in proportion to the quota at that
-//! moment ([`shares::permits_for`]). This does not work for connections, which may stay open for
-//! days while the quota changes. So each connection takes one permit, and the semaphore is resized
-//! when the quota changes.
+//! moment ([`shares::permits_for_bytes`]). This does not work for connections, which may stay
+//! open for days while the quota changes. So each connection takes one permit, and the semaphore is
+//! resized when the quota changes.
 
 use super::{Gauge, shares};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -325,7 +325,7 @@ impl Gauge {
     }
 
     /// Returns whether loading a node's data from disk has failed for lack of memory. If so,
-    /// [`Gauge::check_memory_for_loading`] keeps failing until [`Gauge::wait_for_limit_above`]
+    /// [`Gauge::check_memory_for_loading`] keeps failing until [`Gauge::wait_until_limit_exceeds`]
     /// returns.
     pub(crate) fn load_failed_for_lack_of_memory(self) -> bool {
         self.0.load_failed_for_lack_of_memory.load(Relaxed)

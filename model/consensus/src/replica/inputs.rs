@@ -67,7 +67,7 @@ impl Mode {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Measurements {
     /// How many more bytes of entries the leader may propose, given the disk space that a quorum
-    /// has reserved: see [`super::room::SpaceReports::quorum_credit`].
+    /// has reserved: see [`super::room::SpaceReports::quorum_reserved_bytes_left`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credit: Option<u64>,
     /// Whether the replica saves its decided slots when the resend timer fires, instead of waiting

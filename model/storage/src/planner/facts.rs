@@ -35,8 +35,8 @@ pub struct HostState {
     /// Whether the store in the data directory is out of service, because a node that was recovered
     /// from it has taken its place.
     pub is_retired: bool,
-    /// A summary of the store in the data directory. It is set only if [`Request::reads_store`] is
-    /// true.
+    /// A summary of the store in the data directory. It is set only if
+    /// [`Request::needs_to_read_store`] is true.
     pub survivor: Option<Survivor>,
     /// The contents of the directory in which a recovery builds the new store: the one given with
     /// `--into`, or `member/paxos.new`.
