@@ -81,7 +81,7 @@ pub fn log_exit_reason(why: &str) {
     process_outputs().log.push_last(&format!("{}: {why}", binary()));
 }
 
-/// Waits until all queued lines are written, but at most for [`FLUSH_AT_EXIT_TIMEOUT`]. Must be
+/// Waits until all queued lines are written, but at most for `FLUSH_AT_EXIT_TIMEOUT`. Must be
 /// called before the process ends.
 #[allow(clippy::disallowed_methods, reason = "the actor has ended, and both waits share one timeout")]
 pub fn finish() {
