@@ -61,7 +61,7 @@ impl<M: Hosted> Peers<M> for Outbox<M> {
         self.probes.lock().unwrap_or_else(PoisonError::into_inner).push((dst, body));
     }
 
-    fn send_with_free_space_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
+    fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
         *self.report.lock().unwrap_or_else(PoisonError::into_inner) = report;
         self.send_all(messages);
     }

@@ -10,7 +10,7 @@ use paxos_model::trace::line::{At, Begin, Line, Taken};
 use paxos_runtime::machine::readable::check_command;
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::disk::{DiskStore, peek_of};
-use paxos_runtime::transport::codec::{decode_for_state_machine, encode_for};
+use paxos_runtime::transport::codec::{decode_for, encode_for};
 use proptest::collection::{btree_map, btree_set, vec};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -46,7 +46,7 @@ fn any_shape() -> impl Strategy<Value = Shape> {
 }
 
 fn survives_wire_round_trip(message: &MessageOf<Machine>) -> bool {
-    decode_for_state_machine::<Machine>(&encode_for::<Machine>(message).unwrap()).as_ref() == Some(message)
+    decode_for::<Machine>(&encode_for::<Machine>(message).unwrap()).as_ref() == Some(message)
 }
 
 /// Builds a `Promise`, the message that nests commands most deeply and can hold the most of them.

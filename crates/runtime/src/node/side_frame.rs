@@ -204,7 +204,7 @@ mod tests {
             codec::encode_for::<Mvcc>(&Message::Prepare { ballot: Ballot::default() }).expect("the message fits");
         assert_eq!(SideFrame::<Mvcc>::decode(&message), None);
         for Sample { mut bytes, .. } in samples() {
-            assert_eq!(codec::decode_for_state_machine::<Mvcc>(&bytes), None);
+            assert_eq!(codec::decode_for::<Mvcc>(&bytes), None);
             bytes[0] = 0x40;
             assert_eq!(SideFrame::<Mvcc>::decode(&bytes), None);
         }

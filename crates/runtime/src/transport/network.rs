@@ -55,7 +55,7 @@ impl<M: Hosted> Peers<M> for Network<M> {
         self.queue(messages, None);
     }
 
-    fn send_with_free_space_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
+    fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
         self.queue(messages, Some(report));
     }
 

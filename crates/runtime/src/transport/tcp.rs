@@ -7,7 +7,7 @@
 //! reason why it rejects the node. After that come frames, each with one message.
 
 use super::joining;
-use super::peers::dial::{DialFailure, DialTarget, PeerConnection, adjust_tcp_user_timeout, dial};
+use super::peers::dial::{DialFailure, DialTarget, PeerConnection, adjust_stall_timeout, dial};
 use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::{HostName, Listeners};
 pub use crate::compat::start::connect_tcp as connect;
@@ -134,7 +134,7 @@ async fn run_peer_sender(
                     }
                 };
                 links.connected(id(node), peer.reads_probes);
-                let stalls = adjust_tcp_user_timeout(stream.socket(), id(node), links.clone());
+                let stalls = adjust_stall_timeout(stream.socket(), id(node), links.clone());
                 // Watch here for the peer's certificate or identity becoming invalid.
                 // `write_queued_messages` cannot check that for each message, because other threads
                 // write to the connection while it sleeps.

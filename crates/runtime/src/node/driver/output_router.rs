@@ -45,18 +45,15 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     /// Like [`Peers::send_all`], and attaches the free-space `report` to the messages that carry
     /// one.
     #[doc(hidden)]
-    fn send_with_free_space_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, _report: Report) {
+    fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, _report: Report) {
         self.send_all(messages);
     }
 
-    /// Like [`Peers::send_with_free_space_report`], but takes the messages and their destinations
+    /// Like [`Peers::send_with_report`], but takes the messages and their destinations
     /// in small vectors, which avoid heap allocation.
     #[doc(hidden)]
     fn send_to_destinations(&self, messages: AddressedMessages<M>, report: Report) {
-        self.send_with_free_space_report(
-            messages.into_iter().map(|(to, message)| (to.into_vec(), message)).collect(),
-            report,
-        );
+        self.send_with_report(messages.into_iter().map(|(to, message)| (to.into_vec(), message)).collect(), report);
     }
 
     /// Returns the transport's measurements of the links to the peers, which flow control needs. If

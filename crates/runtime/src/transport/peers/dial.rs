@@ -43,7 +43,7 @@ const TCP_LOSS_RECOVERY_ROUND_TRIPS: u32 = 10;
 /// Returns a future that keeps adjusting, to the measured round trip to `peer`, how long data sent
 /// on `socket` may stay unacknowledged: see [`UNACKNOWLEDGED_DATA_TIMEOUT`]. The future never
 /// completes.
-pub(crate) fn adjust_tcp_user_timeout(
+pub(crate) fn adjust_stall_timeout(
     socket: &TcpStream,
     peer: Id,
     links: Arc<Links>,

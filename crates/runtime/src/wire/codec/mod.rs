@@ -87,13 +87,13 @@ pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
 /// nodes do not exchange, and for a message with a key or a value that no client may write.
 #[inline]
 pub fn decode(bytes: &[u8]) -> Option<Msg> {
-    decode_for_state_machine::<Kv>(bytes)
+    decode_for::<Kv>(bytes)
 }
 
 /// Decodes `bytes`, which must be exactly one message of the state machine `M`. Returns `None` in
 /// the same cases as [`decode`].
 #[doc(hidden)]
-pub fn decode_for_state_machine<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
+pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
     decode_envelope::<M>(bytes).filter(|(_, report)| report.is_none()).map(|(message, _)| message)
 }
 

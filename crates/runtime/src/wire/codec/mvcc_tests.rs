@@ -1,7 +1,7 @@
 //! Tests the encoding of the largest and the most deeply nested messages of the MVCC store, which a
 //! cluster runs from feature level 2 on.
 
-use super::{decode_for_state_machine, encode_for};
+use super::{decode_for, encode_for};
 use crate::MessageOf;
 use crate::machine::Hosted;
 use paxos_model::mvcc::limits::{DEPTH_MAX, REQUEST_BYTES_MAX};
@@ -32,7 +32,7 @@ fn nested_transaction(depth: usize) -> Command {
 }
 
 fn survives_round_trip(message: &MessageOf<Mvcc>) -> bool {
-    decode_for_state_machine::<Mvcc>(&encode_for::<Mvcc>(message).expect("the message fits")).as_ref() == Some(message)
+    decode_for::<Mvcc>(&encode_for::<Mvcc>(message).expect("the message fits")).as_ref() == Some(message)
 }
 
 #[test]
@@ -61,5 +61,5 @@ fn endless_nesting_does_not_overflow_the_stack() {
     // Each level of nesting begins with three bytes: the variant, the number of comparisons and the
     // number of operations.
     let endless = [&three[..common], &three[common..common + 3].repeat(1 << 20)].concat();
-    assert_eq!(decode_for_state_machine::<Mvcc>(&endless), None);
+    assert_eq!(decode_for::<Mvcc>(&endless), None);
 }

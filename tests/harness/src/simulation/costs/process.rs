@@ -34,10 +34,10 @@ impl Wire {
 
 impl Peers<Mvcc> for Wire {
     fn send(&self, dst: Id, message: Msg) {
-        self.send_with_free_space_report(vec![(vec![dst], message)], Report::UNLIMITED);
+        self.send_with_report(vec![(vec![dst], message)], Report::UNLIMITED);
     }
 
-    fn send_with_free_space_report(&self, messages: Vec<(Vec<Id>, Msg)>, report: Report) {
+    fn send_with_report(&self, messages: Vec<(Vec<Id>, Msg)>, report: Report) {
         for (to, message) in messages {
             let report = Report::goes_with::<Mvcc>(&message).then_some(report);
             let bytes = codec::encode_for::<Mvcc>(&message).expect("every message fits").len();
