@@ -139,7 +139,7 @@ def source_address(net: Network) -> None:
         member.run("ip", "addr", "add", f"{other}/24", "dev", "eth0")
         member.run("ip", "route", "replace", "192.0.2.0/24", "dev", "eth0", "src", other)
         member.start(*arguments(member.flags(**cluster(*members))))
-    members[0].until("a refusal", lambda: "it calls from 192.0.2.10" in members[0].log())
+    members[0].until("a refusal", lambda: "the peer connects from 192.0.2.10" in members[0].log())
     for member in members:
         member.stop()
     for member in members:

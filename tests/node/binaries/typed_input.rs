@@ -70,9 +70,14 @@ fn lease_ids_are_accepted_as_etcdctl_prints_them() {
         assert_prints(&cluster, &format!("kv lease grant 10m --id {id}"), 0, "");
     }
     assert_prints(&cluster, "kv lease show -00000000000001a", 0, r#""lease":-26,"#);
-    assert_prints(&cluster, "kv lease revoke 1000000000000010", 2, "write 0x38d7ea4c6800a if it is decimal");
+    assert_prints(&cluster, "kv lease revoke 1000000000000010", 2, "write 0x38d7ea4c6800a if the lease ID is decimal");
     assert_prints(&cluster, "kv lease revoke 0x38d7ea4c6800a", 0, r#"{"lease":1000000000000010}"#);
-    assert_prints(&cluster, "kv lease revoke -1000000000000010", 2, "write -0x38d7ea4c6800a if it is decimal");
+    assert_prints(
+        &cluster,
+        "kv lease revoke -1000000000000010",
+        2,
+        "write -0x38d7ea4c6800a if the lease ID is decimal",
+    );
     assert_prints(&cluster, "kv lease show --help", 0, "Usage");
 }
 

@@ -384,7 +384,7 @@ fn a_peer_certificate_needs_an_allowed_name_and_the_source_address() {
     for (flags, name, host, refusal) in [
         ("--peer-cert-allowed-cn=own", "own-other", "127.0.0.1", "none of the allowed common names"),
         ("--peer-cert-allowed-cn=", "other", "127.0.0.1", "none of the allowed common names"),
-        ("", "other", "127.0.0.2", "it calls from 127.0.0.1"),
+        ("", "other", "127.0.0.2", "the peer connects from 127.0.0.1"),
         ("--peer-skip-client-san-verification --peer-cert-allowed-cn=own", "other", "127.0.0.2", "common names"),
     ] {
         let mut member = Member::new("http", "https");

@@ -191,7 +191,7 @@ fn run_with_random_messages(generator: &mut MessageGenerator) {
         for _ in 0..60 {
             let bytes = codec::encode(&generator.message()).expect("the message is small enough");
             // A message that the node's machine refuses would end the connection.
-            if codec::decode_for_state_machine::<Mvcc>(&bytes).is_some() {
+            if codec::decode_for::<Mvcc>(&bytes).is_some() {
                 stream.write_all(&framed(seal, &bytes)).expect("the connection takes all bytes");
             }
             let bytes = codec::encode(&generator.message()).expect("the message is small enough");

@@ -91,7 +91,7 @@ fn a_wrong_deep_or_huge_transaction_is_refused_whole() {
     let many = |count: usize| format!(r#"{{"success": [{}]}}"#, vec![r#"{"txn":{}}"#; count].join(","));
     let post = |body: &str| send(&cluster, 0, "POST /txn?timeout_ms=20000", "", body).1;
     for (body, expected, word) in [
-        (with(put("k")), "bad_transaction", "also puts"),
+        (with(put("k")), "bad_transaction", "the same key twice"),
         (with(put("")), "bad_key", "empty"),
         (with(json!({"put": {"key": "l", "val": "v", "lease": 7}})), "lease_not_found", "lease"),
         (with(json!({"put": {"key": "l", "ignore_value": true}})), "bad_transaction", "does not exist"),

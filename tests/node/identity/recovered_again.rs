@@ -80,8 +80,9 @@ fn a_recovery_refuses_an_empty_source_and_a_target_with_other_files() {
 #[test]
 fn a_token_for_a_stopped_node_comes_with_a_warning() {
     let mut cluster = Cluster::new(1, &[]);
-    let warns =
-        |cluster: &Cluster| text(&cluster.node(&["token", "config.json", "0"]).stderr).contains("To withdraw it");
+    let warns = |cluster: &Cluster| {
+        text(&cluster.node(&["token", "config.json", "0"]).stderr).contains("To withdraw the token")
+    };
     assert!(!warns(&cluster));
     cluster.start(0);
     assert!(!warns(&cluster));

@@ -165,7 +165,9 @@ fn a_node_comes_back_after_an_unreadable_sector() {
         command.env("LD_PRELOAD", &library).env("BAD_PAGE", page.unwrap().to_string());
         cluster.start_as(1, command.env("BAD_INODE", path.metadata().unwrap().ino().to_string()));
         if file == "lock.mdb" {
-            until("the warning", || fs::read_to_string(cluster.log(1)).ok()?.find("lock.mdb is written again"));
+            until("the warning", || {
+                fs::read_to_string(cluster.log(1)).ok()?.find("lock.mdb is overwritten with zeros")
+            });
         } else {
             until_repaired(&cluster, 1, &old);
             let aside = cluster.directory.path().join(old.as_str().unwrap());

@@ -62,7 +62,7 @@ fn a_file_of_another_user_is_named() {
         let _ = writeln!(std::io::stderr(), "SKIPPED: only root can give files away");
         return;
     }
-    assert!(denied().contains("its file journal belongs to another user"), "{}", denied());
+    assert!(denied().contains("the file journal belongs to another user"), "{}", denied());
 }
 
 #[test]
