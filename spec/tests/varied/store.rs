@@ -95,7 +95,7 @@ fn every_constant_has_a_mutant() {
         ("ANONYMOUS_OWNER", "a marker"),
         ("RECORDS_PER_PAGE_MAX", "only decides how much memory the history takes"),
         ("TABLE_ITEM_MARKER", "a marker; the stores of the releases fix it"),
-        ("BUDGET_BYTES_PER_VISIT", "only decides where a batch of events ends"),
+        ("POLL_COST_BYTES_PER_RECORD", "only decides where a batch of events ends"),
     ];
     assert_constants("constants", "model/store/src", &exempt);
 }
