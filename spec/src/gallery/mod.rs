@@ -154,7 +154,7 @@ impl<'a> Gallery<'a> {
             json!({"name": name, "title": title, "summary": summary, "steps": steps, "href": layout.story(name)})
         });
         let scopes = self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|(name, description)| {
-            let ui = method_of(&name).is_exhaustive().then(|| scope_path(&name));
+            let ui = method_of(&name, &self.catalogue.bounds(&name)).is_exhaustive().then(|| scope_path(&name));
             let href = has_walk(&name).then(|| scope_path(&name) + "walk").or(ui.clone());
             json!({"name": name, "description": description, "href": href, "stateright": ui})
         });
