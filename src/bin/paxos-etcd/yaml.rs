@@ -8,9 +8,9 @@ use std::collections::BTreeMap;
 /// The maximum nesting depth of a YAML value. Values are parsed and dropped recursively, so deeper
 /// nesting could overflow the stack.
 const YAML_DEPTH_MAX: usize = 64;
-/// The maximum number of values in a YAML file, after its aliases are expanded. With nested
-/// aliases, even a short file can expand to very many values.
-const YAML_VALUES_MAX: usize = 1_000_000;
+/// The maximum memory for the copies that the anchors and aliases of a YAML file need. With aliases,
+/// even a short file can expand to gigabytes.
+const YAML_BYTES_MAX: usize = 32 << 20;
 
 /// A value, with all aliases and merges resolved.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
     let text = format!("{text}\n");
     let mut parser = Parser::new();
     parser.set_input(text.as_bytes());
-    let mut reader = YamlReader { parser, anchors: BTreeMap::new(), values: 0 };
+    let mut reader = YamlReader { parser, anchors: BTreeMap::new(), copied_bytes: 0 };
     Ok(reader.next_value(0)?.unwrap_or(Yaml::Null))
 }
 
@@ -40,14 +40,14 @@ pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
 struct YamlReader<'a> {
     parser: Parser<&'a [u8]>,
     anchors: BTreeMap<String, Yaml>,
-    /// The number of values built so far, including the copies made for anchors and aliases.
-    values: usize,
+    /// The approximate memory of the copies that anchors and aliases have needed so far.
+    copied_bytes: usize,
 }
 
 impl YamlReader<'_> {
     /// Returns the next value, or `None` at the end of the enclosing list, map or file.
     fn next_value(&mut self, depth: usize) -> Result<Option<Yaml>, String> {
-        self.count_values_and_check_limits(&Yaml::Null, depth)?;
+        check_depth(depth)?;
         let (anchor, value) = match self.parser.parse().map_err(|error| error.to_string())?.data {
             EventData::StreamStart { .. } | EventData::DocumentStart { .. } => return self.next_value(depth),
             EventData::SequenceEnd | EventData::MappingEnd | EventData::DocumentEnd { .. } | EventData::StreamEnd => {
@@ -58,7 +58,7 @@ impl YamlReader<'_> {
                 let value = value.ok_or_else(|| {
                     format!("the alias *{anchor} refers to an anchor that is not completely defined before it")
                 })?;
-                self.count_values_and_check_limits(&value, depth)?;
+                self.count_copy(&value, depth)?;
                 (None, value)
             }
             EventData::Scalar { anchor, tag, value, style, .. } => {
@@ -68,7 +68,7 @@ impl YamlReader<'_> {
             EventData::MappingStart { anchor, .. } => (anchor, self.read_map_entries(depth + 1)?),
         };
         if let Some(anchor) = anchor {
-            self.count_values_and_check_limits(&value, depth)?;
+            self.count_copy(&value, depth)?;
             self.anchors.insert(anchor, value.clone());
         }
         Ok(Some(value))
@@ -98,26 +98,38 @@ impl YamlReader<'_> {
         Ok(Yaml::Map(map))
     }
 
-    /// Counts `value` and all values nested in it. Fails if the file exceeds `YAML_VALUES_MAX` or
-    /// `YAML_DEPTH_MAX`.
-    fn count_values_and_check_limits(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
-        self.values += 1;
-        if depth > YAML_DEPTH_MAX || self.values > YAML_VALUES_MAX {
-            return Err(format!(
-                "the YAML has more than {YAML_DEPTH_MAX} levels of nesting or {YAML_VALUES_MAX} values: \
-                 check its aliases"
-            ));
-        }
+    /// Counts the memory for a copy of `value` that is placed at `depth`. Fails if the file then
+    /// exceeds `YAML_BYTES_MAX` or `YAML_DEPTH_MAX`.
+    fn count_copy(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
+        check_depth(depth)?;
+        self.copied_bytes += size_of::<Yaml>();
         match value {
-            Yaml::Null | Yaml::Scalar(_) => Ok(()),
+            Yaml::Null => {}
+            Yaml::Scalar(text) => self.copied_bytes += text.len(),
             Yaml::List(elements) => {
-                elements.iter().try_for_each(|element| self.count_values_and_check_limits(element, depth + 1))
+                for element in elements {
+                    self.count_copy(element, depth + 1)?;
+                }
             }
             Yaml::Map(entries) => {
-                entries.values().try_for_each(|entry| self.count_values_and_check_limits(entry, depth + 1))
+                for (key, entry) in entries {
+                    self.copied_bytes += size_of::<String>() + key.len();
+                    self.count_copy(entry, depth + 1)?;
+                }
             }
         }
+        if self.copied_bytes > YAML_BYTES_MAX {
+            return Err(format!("the YAML expands to more than {} MiB: check its aliases", YAML_BYTES_MAX >> 20));
+        }
+        Ok(())
     }
+}
+
+fn check_depth(depth: usize) -> Result<(), String> {
+    if depth > YAML_DEPTH_MAX {
+        return Err(format!("the YAML has more than {YAML_DEPTH_MAX} levels of nesting"));
+    }
+    Ok(())
 }
 
 fn parse_scalar(text: String, style: ScalarStyle, tag: Option<&str>) -> Result<Yaml, String> {

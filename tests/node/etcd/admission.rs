@@ -275,8 +275,11 @@ fn a_configuration_file_with_invalid_yaml_is_refused() {
     // Each line has ten times as many values as the one before.
     let line = |n: usize| format!("a{n}: &a [{}]\n", ["*a"; 10].join(","));
     let multiplying = format!("a: &a 1\n{}", String::from_iter((0..9).map(line)));
+    // Few values, but each is long.
+    let repeating = format!("a: &a {}\nb: [{}]\n", "x".repeat(50_000), ["*a"; 1_000].join(","));
     for (yaml, why) in [
         (&*multiplying, "check its aliases"),
+        (&*repeating, "check its aliases"),
         ("a: &a [*a]", "not completely defined"),
         ("name: \"m\\", "not valid YAML"),
         ("- m", "must consist"),
