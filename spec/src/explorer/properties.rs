@@ -10,7 +10,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "agreement" => "At most one value is chosen in each slot, by the votes of a majority in one ballot.",
         "decided-is-chosen" => "A node treats a value as decided only if a majority really has voted for it.",
         "validity" => "Only a value that somebody asked for is decided.",
-        "promises-kept" => "An acceptor stores each promise and vote before it tells anyone, and never takes it back.",
+        "promises-kept" => "An acceptor stores each promise and vote before it reports them, and never takes it back.",
         "one-value-a-ballot" => "In each slot, all votes of one ballot are for the same value.",
         "prefix" => "Nodes that have applied the same number of slots are in the same state.",
         "linearizable" => {
@@ -109,7 +109,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "procedures-succeed" => "Each documented recovery, swap and restore succeeds, the second time too.",
         "lease-ids-differ" => "A cluster that replaces another gives out none of its lease IDs.",
         "revisions-rise" => "After a lost majority, no revision and no fencing token is given out again.",
-        "old-cluster-ends" => "An old node that meets its cluster's successor is fenced, and a drill fences nobody.",
+        "old-cluster-ends" => "An old node that reaches its cluster's successor is fenced, and a drill fences nobody.",
         "storage-as-specified" => "In each listed case, storage takes exactly the actions that the case describes.",
         "settings-as-specified" => "Changes of members and settings do what a simple reference model does.",
         "roles-as-specified" => "In each phase of a change of members, a node acts as its role allows.",

@@ -168,7 +168,7 @@ impl<M: Specified> ReplicaStep<'_, M> {
             }
             Input::Timeout(Timer::Resend) => self.elected().unwrap_or_else(|| self.resend()),
             Input::Timeout(Timer::Deadline(_)) => {
-                let reply = self.reply().map(|reply| format!(", so its client is told {reply}")).unwrap_or_default();
+                let reply = self.reply().map(|reply| format!(", so its client receives {reply}")).unwrap_or_default();
                 format!("the deadline of a request passes at {}{reply}", self.me)
             }
             Input::Deliver { src, .. } if self.before == self.after && self.step.sends.is_empty() => {
@@ -425,7 +425,7 @@ impl<M: Specified> ReplicaStep<'_, M> {
             (after.durable.first() > before.durable.first()).then(|| {
                 format!("replaces {} of its log by a snapshot", slots(before.durable.first(), after.durable.first()))
             }),
-            (self.led() && self.leads()).then(|| "tells the others".into()),
+            (self.led() && self.leads()).then(|| "notifies the others".into()),
             (self.led() && matches!(after.role, Role::Following)).then(|| "stops leading".into()),
         ];
         let all = join_with_and(all.into_iter().flatten());
@@ -518,7 +518,9 @@ impl<M: Specified> ReplicaStep<'_, M> {
                 None => format!("{me} hears that {from} is ahead, and asks {} for what it lacks", self.fetches()?),
             },
             Message::Part { slot, last, .. } => self.chunk(&from, *slot, *last)?,
-            Message::AskLevel { .. } => format!("{me} tells the leader what it supports and how far its log has come"),
+            Message::AskLevel { .. } => {
+                format!("{me} reports to the leader what it supports and how far its log has come")
+            }
             Message::KnownLevel { .. } => match &self.after.role {
                 Role::Leading(leader) if leader.caught_up.contains(&src) => {
                     format!("{me} sees that {from} has caught up, so as a voter it would not hold up the others")
@@ -547,7 +549,7 @@ impl<M: Specified> ReplicaStep<'_, M> {
         let waiting = |state: &State<AuditOf<M>>| state.gateway.requests;
         match (self.reply(), request) {
             (Some(reply), _) if waiting(self.after) == waiting(self.before) => {
-                format!("{asks}, and is at once told {reply}")
+                format!("{asks}, and at once receives {reply}")
             }
             (_, Request::Write { .. }) if self.leads() => {
                 format!("{asks}, and must wait until a majority has voted for it")

@@ -88,7 +88,7 @@ pub(super) const STORIES: &[Story] = &[
         intro: "Again node 0 wants A and node 2 wants B, and again A gets a vote. But this time node 2 reaches \
                 node 1 before the proposal of A does. Is it safe for node 2 to ignore a vote that it never hears of?",
         moral: "A promise says two things: how I have voted so far, and that I will never again vote in a lower \
-                ballot. The first half told node 2 that A was not chosen, and the second made sure that it never \
+                ballot. The first half showed node 2 that A was not chosen, and the second made sure that it never \
                 would be. So a vote is not a decision: node 0's vote for A was simply replaced.",
         plot: Plot::Goals(too_late),
     },
@@ -99,7 +99,7 @@ pub(super) const STORIES: &[Story] = &[
         summary: "The only node that knows of a decision forgets it, and the value survives all the same.",
         intro: "Node 0 leads. It will decide A and crash before anybody hears of that. A crash wipes out a node's \
                 memory, and leaves only what the node has saved on its disk.",
-        moral: "A node saves each promise and each vote before it tells anybody of it, and that is enough. Who led \
+        moral: "A node saves each promise and each vote before it reports it to anybody, and that is enough. Who led \
                 and what was decided may be forgotten, because the next leader finds a chosen value among the votes \
                 of any majority.",
         plot: Plot::Goals(crash),
@@ -164,7 +164,7 @@ pub(super) const STORIES: &[Story] = &[
         intro: "This is a model of the Go program that this project began as. Its acceptors keep one ballot number \
                 where Paxos needs two: the ballot that they promised, and the one in which they voted. As in the \
                 duel, watch what the second proposer makes of the promises.",
-        moral: "The second proposer was told of the chosen value and proposed its own all the same, because a mere \
+        moral: "The second proposer learned of the chosen value and proposed its own all the same, because a mere \
                 promise looked as recent as a vote. This is the disaster that the rule of the duel prevents. Only a \
                 few orders of messages lead there, which is why the checker tries them all.",
         plot: Plot::Original("original-tie"),

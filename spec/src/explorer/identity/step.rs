@@ -180,7 +180,9 @@ fn lesson(taken: &TakenStep<World>, after: &World) -> String {
             format!("the stores of {} are registered and admitted as far as is safe", hosts(group))
         }
         Action::Replace(host, lost) => {
-            format!("the operator tells host {host} that host {lost} has lost its disk, so that it admits a new one")
+            format!(
+                "the operator reports to host {host} that host {lost} has lost its disk, so that it admits a new one"
+            )
         }
         Action::ForceReplace(host, lost) => {
             format!("the operator makes host {host} admit a new disk of host {lost} at once, and accepts lost writes")
@@ -223,7 +225,7 @@ fn broken_assumption(scope: &IdentityScope, contacts: &[Contact], after: &World)
     });
     let mut all: Vec<String> = suspects.collect();
     if all.is_empty() {
-        all.push("nodes of different clusters meet only if they can tell each other apart".into());
+        all.push("nodes of different clusters connect only if they can tell each other apart".into());
     }
     format!("this breaks the assumption that {}", all.join(", or that "))
 }

@@ -163,18 +163,18 @@ pub(crate) fn broken<M: Specified>(
         let has_begun = is_bootstrapped && state.durable.decided > 0;
         if has_begun && checker.levels.get(&node.into()) == Some(&0) {
             return Some(format!(
-                "the cluster is founded at a feature level that locks out node {node}, which has decided a slot"
+                "the cluster is bootstrapped at a feature level that locks out node {node}, which has decided a slot"
             ));
         }
         if has_begun && state.executor.level() == 0 {
-            return Some(format!("the founding entry is chosen, but node {node} goes on at feature level 0"));
+            return Some(format!("the bootstrap entry is chosen, but node {node} goes on at feature level 0"));
         }
         let Role::Preparing(candidate) = &state.role else { return None };
         let older = candidate.promised.iter().find(|voter| !initial_members.contains(voter))?;
         let (ballot, entry) = candidate.votes.get(&0)?;
         (!is_vote(0, *ballot) && founds(0, entry)).then(|| {
             format!(
-                "node {node} would found the cluster, though node {} has promised and is not new",
+                "node {node} would bootstrap the cluster, though node {} has promised and is not new",
                 usize::from(*older)
             )
         })

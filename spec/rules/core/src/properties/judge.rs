@@ -434,7 +434,7 @@ impl<M: Specified> Judge<M> {
                 let [earlier, now] = display::contrast([done, &ret], RetOf::in_words);
                 let client = usize::from(client);
                 let want = item.want.in_words();
-                let why = format!("client {client} is told {now} for `{want}`, after it was told {earlier}");
+                let why = format!("client {client} receives {now} for `{want}`, after it received {earlier}");
                 broken.push((Rule::ExactlyOnce, why));
             }
             record.answer(client, index, ret, in_history);

@@ -245,7 +245,7 @@ impl LostMajorityWorld {
         let (revision, lease) = new.replicas.ask(&replica(new.file), &[0, 1, 2], put()).unzip();
         lease.into_iter().for_each(|lease| self.note_lease(lease, found));
         found.require(REVISIONS_RISE, revision > Some(self.highest), || {
-            format!("a write gets the revision {revision:?}, and a client was told {} before", self.highest)
+            format!("a write gets the revision {revision:?}, and a client received {} before", self.highest)
         });
         found.seen.extend(self.has_lost.then_some(LOST_WRITE));
         self.highest = revision.unwrap_or(self.highest);
@@ -427,7 +427,7 @@ impl Coarse for LostMajorityWorld {
                 true => {
                     format!("old node {node} takes part, although the new cluster has taken its place or answered it")
                 }
-                false => format!("old node {node} is shut out, and has met no successor of its cluster"),
+                false => format!("old node {node} is shut out, and has verified no successor of its cluster"),
             });
         }
         for (node, identity) in &self.identities {

@@ -118,7 +118,7 @@ fn outbid_scopes() -> Vec<Scope> {
         learns,
         Scope {
             name: "outbid-among-learners",
-            description: "A voter has promised a higher ballot, and believes that it and a candidate are learners.",
+            description: "A voter has promised a higher ballot, and regards itself and a candidate as learners.",
             elections: vec![0, 0, 1, 0],
             differing: vec![(2, narrow_horizon())],
             slots: 6,
@@ -130,7 +130,7 @@ fn outbid_scopes() -> Vec<Scope> {
         // The ballot of node 1 must be two rounds ahead to outbid the next one of node 3.
         Scope {
             name: "outbid-as-a-learner",
-            description: "A voter has promised a higher ballot, and believes that a candidate is a learner.",
+            description: "A voter has promised a higher ballot, and regards a candidate as a learner.",
             elections: vec![0, 2, 0, 0],
             differing: vec![(1, narrow_horizon())],
             losses: Losses::Heartbeats,

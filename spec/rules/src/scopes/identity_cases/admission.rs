@@ -129,13 +129,13 @@ fn recorded_disks(tables: &Tables<'_>) {
     let registered = Registered(PEER, SINCE);
     let replaced = Some((Registered(PEER, SINCE), SINCE, None));
     t.case("no disk is recorded", |c| c.record.pins.clear(), Some((registered, 0, None)));
-    t.case("the store was met", |c| c.peer_disk().lost = Some(Met(OTHER)), Some((registered, 0, None)));
+    t.case("the disk was verified", |c| c.peer_disk().lost = Some(Met(OTHER)), Some((registered, 0, None)));
     t.case(
         "it was registered before",
         |c| c.peer_disk().holder = Registered(PEER, 5),
         Some((Registered(PEER, 5), 0, None)),
     );
-    t.case("another store was met", |c| c.peer_disk().holder = Met(OTHER), replaced);
+    t.case("another disk was verified", |c| c.peer_disk().holder = Met(OTHER), replaced);
     t.case("another was registered earlier", |c| c.peer_disk().holder = Registered(OTHER, SINCE - 1), replaced);
     let same = Registered(OTHER, SINCE);
     t.case("another was registered no earlier", |c| c.peer_disk().holder = same, Some((same, 0, None)));

@@ -28,7 +28,7 @@ fn fences_persist(tables: &Tables<'_>) {
             let t = t.given(|c| (c.record.fence, c.record.origin, c.settings().next_number) = (fence, origin, nodes));
             for t in [t.given(|c| _ = c.with_empty_store()), t.given(|c| _ = c.at_level_0()), t] {
                 t.case("a peer names another store", |c| c.peer_reports(Registered(OTHER, 9)), fence);
-                t.case("a peer has met this store", |c| c.peer_reports(Met(OWN)), fence);
+                t.case("a peer has verified this disk", |c| c.peer_reports(Met(OWN)), fence);
                 if !matches!(fence, Some(Fence::OtherStore { .. })) {
                     t.case("a peer has registered this store", |c| c.peer_reports(Registered(OWN, 26)), fence);
                 }
@@ -60,12 +60,12 @@ fn other_stores(tables: &Tables<'_>) {
     empty.case("the peer is empty, too", |c| c.evidence.history = History::Blank, None);
     empty.case("the peer is fenced", |c| c.evidence.is_excluded = true, None);
 
-    t.is("a member of the same cluster has only met that store", None);
+    t.is("a member of the same cluster has only verified that disk", None);
     let member = t.given(|c| c.peer_reports(Registered(OTHER, 9)));
     let later = other_store(Some(Registered(OTHER, 9)));
     member.is("the peer's log has registered that store", later);
     let copied = member.given(|c| (c.peer_disk().runs, c.evidence.runs) = (runs([1, 2]), runs([1, 3])));
-    copied.is("it is a copy, and the node has met the original", None);
+    copied.is("it is a copy, and the node has verified the original", None);
     copied.case("but the node's store is empty", |c| _ = c.with_empty_store(), later);
     member.case(
         "that store was registered after the node's",
@@ -107,8 +107,8 @@ fn other_stores(tables: &Tables<'_>) {
     old.case("a legacy node has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
     old.is("a legacy node has made that store", met);
     let awaits = old.given(|c| c.peer_reports(Expected));
-    awaits.is("the peer awaits a successor, and has met no store", None);
-    awaits.case("it has met an older one", |c| c.evidence.pinned_created = 49, other_store(Some(Expected)));
+    awaits.is("the peer awaits a successor, and has verified no disk", None);
+    awaits.case("it has verified an older one", |c| c.evidence.pinned_created = 49, other_store(Some(Expected)));
     let younger = old.given(|c| c.evidence.pinned_created = 60);
     younger.case("the peer's log has registered that store", |c| c.peer_reports(Registered(OTHER, 9)), later);
     for holder in [Holder::Admitted(OTHER), Holder::Forced(OTHER, None)] {
@@ -221,7 +221,11 @@ fn join_answers(tables: &Tables<'_>) {
     };
     added.case("it replaces a member at the same address", replaces_node_1, JoinAnswer::Open(2.into(), 7));
     added.case("it is elsewhere", |c| c.settings().registered[0].1.rpc = "a:2".into(), JoinAnswer::Unknown);
-    added.case("the node has met its store", |c| c.settings().registered[0].0 = 1.into(), JoinAnswer::Taken(1.into()));
+    added.case(
+        "the node has verified its disk",
+        |c| c.settings().registered[0].0 = 1.into(),
+        JoinAnswer::Taken(1.into()),
+    );
     moved.case("it was removed again", |c| _ = c.members(&[0, 1], &[]), JoinAnswer::Unknown);
     added.case("the node is fenced", |c| c.record.fence = other_store(None), JoinAnswer::Unknown);
 
@@ -229,7 +233,7 @@ fn join_answers(tables: &Tables<'_>) {
         [0, 1, 2].map(|member| c.identity().vacancy("a:9", Some(member.into()), &c.view))
     });
     let with = |last| [JoinAnswer::Taken(0.into()), JoinAnswer::Taken(1.into()), last];
-    t.is("node 0 has met only node 1", with(unmet(0, 7, &[0, 1])));
+    t.is("node 0 has verified only node 1", with(unmet(0, 7, &[0, 1])));
     t.case("node 2 has registered elsewhere", |c| _ = c.register_disk(2, OTHER), with(JoinAnswer::Unknown));
     t.case("node 2 was removed", |c| _ = c.members(&[0, 1], &[]), with(JoinAnswer::Unknown));
     t.case("node 0 is fenced", |c| c.record.fence = other_store(None), [const { JoinAnswer::Unknown }; 3]);
@@ -242,7 +246,7 @@ fn join_answers(tables: &Tables<'_>) {
     for (name, answers, result) in [
         ("no member knows it", vec![JoinAnswer::Unknown], JoinAnswer::Unknown),
         ("one member knows that it was added", vec![JoinAnswer::Unknown, open(3)], open(3)),
-        ("another has met its disk", vec![open(3), taken(3)], taken(3)),
+        ("another has verified its disk", vec![open(3), taken(3)], taken(3)),
         ("another knows only its old number", vec![open(3), taken(2)], open(3)),
         ("a stranger answers, too", vec![first(), unmet(1, 7, &[0, 1]), JoinAnswer::Unknown], open(2)),
     ] {

@@ -28,8 +28,8 @@ fn losses(tables: &Tables<'_>) {
             })
         });
     let declared = |had_pin, lost| [Expected, Any].map(|holder| (had_pin, Some((holder, lost))));
-    t.is("a store that was met", declared(true, Some(Met(PEER))));
-    t.case("a store that was never met", |c| c.record.pins.clear(), declared(false, None));
+    t.is("a disk that was verified", declared(true, Some(Met(PEER))));
+    t.case("a disk that was never verified", |c| c.record.pins.clear(), declared(false, None));
     let successor = t.given(|c| (c.peer_disk().holder, c.peer_disk().lost) = (Admitted(PEER), Some(Met(OTHER))));
     successor.is("a successor that never registered", declared(true, Some(Met(OTHER))));
 
@@ -94,7 +94,7 @@ fn admissions(tables: &Tables<'_>) {
     let empty = t.given(|c| c.with_empty_store().peer_reports(Admitted(OWN)));
     empty.is("an empty store is admitted", admitted(15, 0));
     empty.case("it is registered above that floor", |c| c.peer_reports(Registered(OWN, 25)), admitted(25, 25));
-    empty.case("it was only met", |c| c.peer_reports(Met(OWN)), stays(None, false));
+    empty.case("it was only verified", |c| c.peer_reports(Met(OWN)), stays(None, false));
     empty.case("it was admitted before", |c| c.record.is_replacement = true, stays(None, true));
     empty.case("another cluster admits it", |c| c.record.cluster = Some(8), stays(None, false));
 
@@ -129,7 +129,7 @@ fn admissions(tables: &Tables<'_>) {
         (c.record_after_handshake().cluster, c.record_after_handshake().begins_at_level_1)
     });
     let empty = t.given(|c| c.with_empty_store().peer_reports(Met(OWN)));
-    empty.is("a witness has met an empty store", (Some(7), true));
+    empty.is("a witness has verified an empty disk", (Some(7), true));
     let empty = empty.given(|c| c.evidence.begins_at_level_1 = false);
     let apart = (None, true);
     empty.is("its cluster began at level 0", (Some(7), false));

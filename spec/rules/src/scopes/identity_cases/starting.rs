@@ -137,7 +137,7 @@ fn peers(tables: &Tables<'_>) {
         t.case(&format!("only node {node} has run"), |c| has_store(c, node, "s"), [0, 1, 2].map(|own| own == node));
     }
 
-    let t = tables.table("whether node 1 is met at an abandoned address; what is then dialed, and saved", |c| {
+    let t = tables.table("whether node 1 is verified at an abandoned address; what is then dialed, and saved", |c| {
         let mut dialing = started(c, &["abc", "xyz"]).0;
         (dialing.met_at(1, c.files[0]), dialed_addresses(&dialing), dialing.abandoned().len())
     });

@@ -57,7 +57,7 @@ use work::at_work;
 pub const SCOPE: Alone = Alone {
     name: "one-step-from-anywhere",
     description: "A replica takes every step from every state of one slot that the proved invariant allows.",
-    bounds: "each of 3 replicas; 1 slot, and what a replica may be told of the next; 3 ballots, one for each replica; 2 values",
+    bounds: "each of 3 replicas; 1 slot, and what a replica may learn of the next; 3 ballots, one for each replica; 2 values",
     default: false,
     property: "refines-spec",
     explore: || explore(&[Bounds::of(&OF_ALL)], &at_rest()),

@@ -129,7 +129,8 @@ impl<M: Workload> fmt::Display for Features<M> {
         }
         write!(
             f,
-            "{voters} voters, {learners} learners, {initial_members} founders, sessions {sessions:?}, {options:?}"
+            "{voters} voters, {learners} learners, {initial_members} initial members, sessions {sessions:?}, \
+             {options:?}"
         )
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
         };
         if let Some((property, why)) = violated {
             let mark = if is_marked { "with" } else { "without" };
-            let explanation = format!("{why}\n{name}: {hosts} hosts, {file} in the file, {mark} the founder's mark.");
+            let explanation = format!("{why}\n{name}: {hosts} hosts, {file} in the file, {mark} the bootstrap mark.");
             let story = story(COMBINATIONS, property, &actions[..=index], &explanation);
             return Walked { steps: index + 1, witnessed, counterexample: Some(story) };
         }

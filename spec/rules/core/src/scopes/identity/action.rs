@@ -92,7 +92,7 @@ impl fmt::Display for Action {
         match self {
             Action::Empty(host, Founding::Implicit) => write!(f, "host {host} starts on an empty disk"),
             Action::Empty(host, Founding::RequireInit) => {
-                write!(f, "host {host} starts on an empty disk, and must not found")
+                write!(f, "host {host} starts on an empty disk, and must not bootstrap")
             }
             Action::Empty(host, Founding::Init) => write!(f, "host {host} starts on an empty disk after `node init`"),
             Action::Empty(host, Founding::Restore) => write!(f, "host {host} starts on a restored snapshot"),
@@ -112,11 +112,11 @@ impl fmt::Display for Action {
             Action::Read(host, group) => write!(f, "{}; a client reads at host {host}", runs(group)),
             Action::Hold(group) => write!(f, "{}; a client writes there; messages to others are held", runs(group)),
             Action::Arrive => write!(f, "the held messages arrive"),
-            Action::Chore(group) => write!(f, "{}; one does its next chore", runs(group)),
+            Action::Chore(group) => write!(f, "{}; one runs its next background task", runs(group)),
             Action::ChoreAndBreak(group) => {
-                write!(f, "{}; one does its next chore; the connections break with the answer", runs(group))
+                write!(f, "{}; one runs its next background task; the connections break with the answer", runs(group))
             }
-            Action::Chores(group) => write!(f, "{}; they do their chores", runs(group)),
+            Action::Chores(group) => write!(f, "{}; they run their background tasks", runs(group)),
             Action::Replace(host, lost) => write!(f, "`node replace` at host {host} for host {lost}"),
             Action::ForceReplace(host, lost) => {
                 write!(f, "`node replace --accept-lost-writes` at host {host} for host {lost}")

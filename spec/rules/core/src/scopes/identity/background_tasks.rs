@@ -27,7 +27,9 @@ impl Transport<'_> {
             }
             self.connect();
         }
-        self.world.findings.require(EVERY_MEMBER_VOTES, false, || "the hosts never finish their chores".into());
+        self.world
+            .findings
+            .require(EVERY_MEMBER_VOTES, false, || "the hosts never finish their background tasks".into());
     }
 
     /// See [`super::Action::ChoreAndBreak`].

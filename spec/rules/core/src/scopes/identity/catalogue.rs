@@ -19,7 +19,7 @@ use super::world::Seat;
 pub fn scopes() -> Vec<IdentityScope> {
     let mut scopes = vec![
         lost_after_growth(),
-        two_disks_lost("two-disks-lost", "Two of three founders come back with empty disks.", true),
+        two_disks_lost("two-disks-lost", "Two of three initial members come back with empty disks.", true),
         two_disks_lost("two-disks-lost-at-level-0", "As two-disks-lost, where clusters have no ID.", false),
         second_cluster_raised(),
         replaced_in_a_second_cluster(),
@@ -174,7 +174,7 @@ fn replaced_in_a_second_cluster() -> IdentityScope {
 }
 
 fn second_cluster_replaced() -> IdentityScope {
-    let description = "A founder's disk has a second cluster, is replaced with an empty one, and returns.";
+    let description = "An initial member's disk has a second cluster, is replaced with an empty one, and returns.";
     let second = [Empty(0, Implicit), Listen, write("0"), Empty(0, Implicit), Replace(1, 0)];
     let script = [&raised("0")[..], &joined("01"), &second];
     IdentityScope {
@@ -188,7 +188,7 @@ fn second_cluster_replaced() -> IdentityScope {
 }
 
 fn replaced_in_both_clusters() -> IdentityScope {
-    let description = "A second cluster at level 0 replaces a node, and then the first, which has an ID, is told to.";
+    let description = "A second cluster at level 0 replaces a node, and then the first, which has an ID, is asked to.";
     let second = [Empty(1, Implicit), Empty(2, Implicit), Listen, write("12")];
     let replaced = [Empty(2, RequireInit), ForceReplace(1, 2), Chores(hosts_in("12")), write("12")];
     let script = [&raised("012")[..], &second, &replaced];
@@ -200,7 +200,7 @@ fn replaced_in_both_clusters() -> IdentityScope {
 }
 
 fn lost_without_witness() -> IdentityScope {
-    let description = "A node loses its disk, and meets a node that never knew the lost store.";
+    let description = "A node loses its disk, and connects to a node that never knew the lost disk.";
     let script = [Empty(2, Init), write("02"), write("01")];
     IdentityScope {
         moves: vec![
@@ -213,7 +213,8 @@ fn lost_without_witness() -> IdentityScope {
 }
 
 fn late_node_at_level_0() -> IdentityScope {
-    let description = "At level 0, a node that starts late meets an empty store before the one that it stands in for.";
+    let description =
+        "At level 0, a node that starts late connects to an empty disk before the one that it stands in for.";
     let mut seats = Seat::cluster(3, 3, true);
     seats[0].is_marked = false;
     let script = [Empty(1, Implicit), Empty(2, Implicit), Listen];
@@ -239,7 +240,7 @@ fn copies() -> IdentityScope {
 }
 
 fn copied_beside_a_new_member() -> IdentityScope {
-    let description = "An old copy of a disk meets a member that has shaken hands only before it knew any member.";
+    let description = "An old copy of a disk reaches a member whose only handshake came before it knew any member.";
     let copied = [Chores(hosts_in("01")), Add(2, hosts_in("01")), write("01"), Stop(1), Image(1), Restart(1)];
     let joins = [Empty(2, Implicit), Run(hosts_in("012"))];
     IdentityScope {
@@ -334,7 +335,7 @@ fn removed_from_a_pair() -> IdentityScope {
 }
 
 fn removed_nodes_found() -> IdentityScope {
-    let description = "Two of three nodes are removed, and found a second cluster on empty disks.";
+    let description = "Two of three nodes are removed, and bootstrap a second cluster on empty disks.";
     let removed = [Remove(1, hosts_in("012")), Remove(2, hosts_in("02")), Empty(1, Implicit), Empty(2, Implicit)];
     IdentityScope {
         moves: vec![(4, vec![Listen, write("12"), Call(1, 0), read("012")])],
@@ -377,7 +378,7 @@ fn foreign_cluster() -> IdentityScope {
 }
 
 fn beside_a_release() -> IdentityScope {
-    let description = "Nodes of an earlier release meet a new store, replace a lost one, and are upgraded.";
+    let description = "Nodes of an earlier release connect to a new disk, replace a lost one, and are upgraded.";
     let mut seats = Seat::cluster(3, 3, true);
     seats[0].is_release = true;
     seats[2].is_release = true;
@@ -393,7 +394,7 @@ fn beside_a_release() -> IdentityScope {
 }
 
 fn replaced_before_an_upgrade() -> IdentityScope {
-    let description = "An earlier release has replaced a disk at one peer, and the other is told after an upgrade.";
+    let description = "An earlier release has replaced a disk at one peer, and the other is notified after an upgrade.";
     let seats = Seat::cluster(3, 3, false).into_iter().map(|seat| Seat { is_release: true, ..seat }).collect();
     let script = [Empty(1, Implicit), Replace(0, 1), Chores(hosts_in("021")), write("01")];
     IdentityScope {

@@ -83,7 +83,8 @@ fn declared_lost_in_error() -> IdentityScope {
 }
 
 fn leader_declared_lost() -> IdentityScope {
-    let description = "A node refuses the leader, which it was told is lost. The leader stays, and must be admitted.";
+    let description =
+        "A node refuses the leader, which was reported to it as lost. The leader stays, and must be admitted.";
     let actions = vec![Chore(hosts_in("120")), Restart(0), Restart(2), write("12"), Raise(hosts_in("12"))];
     let script: [&[Action]; 2] = [&bootstrapped("012", Implicit), &[write("102"), Replace(0, 1)]];
     IdentityScope {
@@ -170,7 +171,7 @@ fn replaced_again(name: &'static str, description: &'static str, next: usize) ->
 }
 
 pub(super) fn replaced_store_returns() -> IdentityScope {
-    let description = "A node has missed a write, the growth to five, and a replacement. Both stores meet it.";
+    let description = "A node has missed a write, the growth to five, and a replacement. Both disks connect to it.";
     let seats = with_second_host_1(Seat::cluster(5, 3, false));
     let lost = [Empty(1, Implicit), Replace(0, 1), Chore(hosts_in("0341")), Chore(hosts_in("0341"))];
     let script: [&[Action]; 5] = [&raised("012"), &[write("01")], &joined("013"), &joined("0134"), &lost];
@@ -234,7 +235,7 @@ fn pair_lost_in_turn(name: &'static str, description: &'static str, last: Action
 }
 
 fn replaced_after_growth() -> IdentityScope {
-    let description = "A cluster grows from two nodes to three, and a node that lags is told of a lost disk.";
+    let description = "A cluster grows from two nodes to three, and a lost disk is reported to a node that lags.";
     let script = [Add(2, hosts_in("01")), Empty(2, Implicit), Run(hosts_in("012")), Chore(hosts_in("012"))];
     IdentityScope {
         moves: vec![

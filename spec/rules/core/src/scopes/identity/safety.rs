@@ -105,7 +105,7 @@ impl World {
                 format!("host {host} admits host {peer}, and knows another store under that number")
             });
             self.findings.require(LOST_VOTER_STAYS_OUT, !(is_copy && is_known_copy), || {
-                format!("host {host} admits the copy at host {peer}, and has met the original since, or hears it")
+                format!("host {host} admits the copy at host {peer}, and has verified the original since, or hears it")
             });
         }
         if is_copy && !self.is_isolated_copy(peer, host) {

@@ -113,7 +113,7 @@ impl fmt::Display for Fault {
             Fault::Lacks(Precondition::Start) => ", with a mistyped path",
             Fault::Lacks(Precondition::Permission) => ", as a user who may write only some of the files",
             Fault::Lacks(Precondition::Space) => ", without space for a second store",
-            Fault::Lacks(Precondition::NoOtherInitialMember) => ", beside another founder",
+            Fault::Lacks(Precondition::NoOtherInitialMember) => ", beside another initial member",
             Fault::StillRuns => ", while the node still runs",
             Fault::KilledAfter(at) => return write!(f, ", killed after step {}", at + 1),
             Fault::KilledAmid(at) => return write!(f, ", killed amid step {}", at + 1),

@@ -37,7 +37,7 @@ pub fn scopes() -> Vec<Level2Scope> {
         raise_amid_a_change(),
         raise_to_level_3(),
         raise_to_level_4(),
-        bootstrap("founded-at-level-2", "Three new stores found a cluster at level 2.", [2, 2, 2], &[2]),
+        bootstrap("founded-at-level-2", "Three new nodes bootstrap a cluster at level 2.", [2, 2, 2], &[2]),
         bootstrap("founded-beside-level-2", "One of three new stores is of a release of level 2.", [3, 3, 2], &[2, 3]),
         bootstrap("founded-beside-level-3", "One of three new stores is of a release of level 3.", [4, 4, 3], &[3, 4]),
         bootstrap(
@@ -46,7 +46,7 @@ pub fn scopes() -> Vec<Level2Scope> {
             [3, 3, 1],
             &[1, 3],
         ),
-        bootstrap("founded-beside-no-mark", "Two new stores meet one without a mark.", [3, 3, 0], &[0, 3]),
+        bootstrap("founded-beside-no-mark", "Two new nodes connect to one without a mark.", [3, 3, 0], &[0, 3]),
         longer("transactions-longer", "As transactions, with one more step of the first set.", transactions()),
         longer("watches-longer", "As watches, with one more step of the first set.", watches()),
         longer("leases-renewed-longer", "As leases-renewed, with one more step of the first set.", leases_renewed()),

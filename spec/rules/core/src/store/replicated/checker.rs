@@ -183,7 +183,7 @@ impl World {
             let promised = self.checker.promises.iter().filter(|(to, _)| *to == ballot).map(|(_, host)| *host);
             let marks: Vec<u32> = promised.chain([ballot.node.into()]).map(|host| self.seats[host].mark).collect();
             let level = level_asked(entry);
-            let why = || format!("stores with the marks {marks:?} found a cluster at level {level}");
+            let why = || format!("nodes with the marks {marks:?} bootstrap a cluster at level {level}");
             self.findings.require(BOOTSTRAPPED, marks.iter().min() == Some(&level), why);
         }
         let earlier = self.checker.proposed.get(&slot);
@@ -234,7 +234,7 @@ impl World {
             let level = self.settings(host).0;
             let asked = level_asked(&entry);
             self.findings
-                .require(BOOTSTRAPPED, level == asked, || format!("founding at level {asked} gives level {level}"));
+                .require(BOOTSTRAPPED, level == asked, || format!("bootstrap at level {asked} gives level {level}"));
             self.witness(BOOTSTRAPPED_AT[asked as usize], true);
             serial.level = asked;
             self.checker.promises = VecSet::new();

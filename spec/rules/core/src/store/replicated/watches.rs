@@ -106,8 +106,9 @@ impl World {
         }
         if let Some(progress) = progress {
             let is_true = (next - 1..=newest).contains(&progress) && self.events(number, next..progress + 1).is_empty();
-            let why =
-                || format!("watcher {number} has the events below revision {next}, and is told progress {progress}");
+            let why = || {
+                format!("watcher {number} has the events below revision {next}, and is notified of progress {progress}")
+            };
             self.findings.require(WATCH_PROGRESS, is_true, why);
         }
         self.findings

@@ -20,8 +20,12 @@ pub fn scopes() -> Vec<ReplacementScope> {
         during_demotion(),
         during_promotion(),
         late_promise("replacement-late-promise", "A promise of the lost store arrives after its replacement.", 0),
-        late_promise("replacement-in-a-snapshot", "As replacement-late-promise, and a snapshot tells of it.", 4),
-        old_leader("replacement-old-leader", "A leader has missed the demotion, and meets the empty successor.", 3),
+        late_promise("replacement-in-a-snapshot", "As replacement-late-promise, and a snapshot reports it.", 4),
+        old_leader(
+            "replacement-old-leader",
+            "A leader has missed the demotion, and connects to the empty successor.",
+            3,
+        ),
         old_leader("replacement-old-leader-later", "As replacement-old-leader, once the successor has caught up.", 4),
         lost_store_runs(),
         lost_store_votes(),
@@ -64,7 +68,7 @@ fn declared(host: usize) -> [Step; 2] {
 }
 
 fn during_demotion() -> ReplacementScope {
-    let description = "A lost store is demoted, and its successor, which keeps calling, is registered.";
+    let description = "A lost store is demoted, and its successor, which keeps dialing, is registered.";
     let script: [&[Step]; 4] = [&raised("012", 2, 0), &declared(3), &coarse([Chore(hosts_in("023"))]), &open("023", 6)];
     ReplacementScope { witnesses: vec![BELOW_FLOOR], ..scope("replacement-demotion", description, 3, &script) }
 }

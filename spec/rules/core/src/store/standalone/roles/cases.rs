@@ -17,7 +17,7 @@ pub(super) const CASES: [Case; 4] = [
     ("a directory has a snapshot and a WAL of etcd", wals),
     ("names, hashes and the table have limits", limits),
     ("a login expires", lifetimes),
-    ("founders restore their snapshot", concurrent_restores),
+    ("initial members restore their snapshot", concurrent_restores),
 ];
 
 /// Applies `command`, and returns its result. Checks that the command survives serialization, and
@@ -134,7 +134,7 @@ fn concurrent_restores() -> Check {
     let parts =
         [Restore::Begin { revision: 2, clock: 0 }, Restore::Leases(vec![(7, 5)]), Restore::Records(vec![record]), end];
     let parts = parts.map(|part| Command::from(Call::new(Caller::InitialMember, Request::Restore(part))));
-    same!(Mvcc::command_level(&parts[0]), 3, "the level of a founder's call");
+    same!(Mvcc::command_level(&parts[0]), 3, "the level of an initial member's call");
     // Each bit says which member sends the next part.
     for turns in (0..256_u32).filter(|turns| turns.count_ones() == 4) {
         let mut machine = raised();
@@ -143,10 +143,10 @@ fn concurrent_restores() -> Check {
             let has_ended = next.contains(&4);
             let is_open = machine.check_initial_restore_begun(&Caller::Anonymous).is_ok();
             ensure!(is_open || !has_ended, "clients are kept from the restored store");
-            ensure!(is_open || next == [0, 0], "a founder holds back what the store itself can judge");
+            ensure!(is_open || next == [0, 0], "an initial member holds back what the store itself can check");
             ensure!(
                 machine.check_initial_restore_begun(&Caller::InitialMember).is_ok(),
-                "a founder is kept from the store"
+                "an initial member is kept from the store"
             );
             if is_open {
                 machine.apply(&txn([put("k", "v")]));
