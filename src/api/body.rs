@@ -56,11 +56,18 @@ enum BodyPart {
     External(Arc<dyn ChunkSource>),
 }
 
+/// A chunk from a [`ChunkSource`].
+pub(super) struct SourceChunk {
+    pub(super) bytes: Bytes,
+    /// Whether more chunks follow.
+    pub(super) has_more: bool,
+}
+
 /// A source of response chunks that is shared with another task. While the client is not reading,
 /// that task may copy the unsent data or discard it. See `etcd/slow_reader.rs`.
 pub(super) trait ChunkSource: Send + Sync {
-    /// Returns the next chunk, of about `bytes` bytes, and whether more chunks follow.
-    fn next_chunk(&self, bytes: usize) -> (Bytes, bool);
+    /// Returns the next chunk, of about `bytes` bytes.
+    fn next_chunk(&self, bytes: usize) -> SourceChunk;
 
     /// Whether the remaining chunks were discarded, so that the response must be aborted.
     fn is_aborted(&self) -> bool;
@@ -288,7 +295,7 @@ impl Body {
                 }
                 Some(BodyPart::Encoded(ready)) if chunk.is_empty() => return ready,
                 Some(BodyPart::External(chunks)) if chunk.is_empty() => {
-                    let (next, has_more) = chunks.next_chunk(bytes);
+                    let SourceChunk { bytes: next, has_more } = chunks.next_chunk(bytes);
                     if has_more {
                         self.parts.push_front(BodyPart::External(chunks));
                     }

@@ -45,6 +45,13 @@ pub(crate) struct LevelGate {
     legacy: Legacy,
 }
 
+/// The reply to a proposed request.
+struct ProposalReply {
+    returned: Arc<Returned>,
+    /// Whether the session had cached the reply from an earlier attempt.
+    is_from_other_attempt: bool,
+}
+
 impl LevelGate {
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> LevelGate {
         LevelGate { legacy: Legacy::new(node.clone(), auth.clone()), node, auth }
@@ -188,7 +195,7 @@ impl LevelGate {
         let key = key.map(|key| key.to_stored_key(context, &Request::Grant { id: 0, ttl })).transpose()?;
         let mut context = context.clone();
         loop {
-            let (returned, is_from_other_attempt) =
+            let ProposalReply { returned, is_from_other_attempt } =
                 self.propose(&context, Request::Grant { id: next_id(), ttl }, key).await?;
             if is_from_other_attempt || returned.result != Err(mvcc::Error::LeaseExists) {
                 return fail_if_reply_is_error(returned);
@@ -208,17 +215,16 @@ impl LevelGate {
         key: Option<&IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
         let idempotency_key = key.map(|key| key.to_stored_key(context, &request)).transpose()?;
-        fail_if_reply_is_error(self.propose(context, request, idempotency_key).await?.0)
+        fail_if_reply_is_error(self.propose(context, request, idempotency_key).await?.returned)
     }
 
-    /// Proposes `request` and waits for it to be applied. Returns the reply, and whether the
-    /// session had cached that reply from an earlier attempt.
+    /// Proposes `request` and waits for it to be applied.
     async fn propose(
         &self,
         context: &Context<'_>,
         request: Request,
         idempotency_key: Option<mvcc::IdempotencyKey>,
-    ) -> Result<(Arc<Returned>, bool), Error> {
+    ) -> Result<ProposalReply, Error> {
         // Validate first, because peers refuse a message that contains an invalid request.
         self.check_request_limits(context, |limits| request.validate_within(limits)).await?;
         // Refuse the request here if a restore is unfinished. The state machine would also refuse
@@ -238,12 +244,14 @@ impl LevelGate {
             reply = self.node.apply(context, command.clone()).await.map_err(Error::into_unknown_outcome)?;
         }
         let cached = match reply {
-            Reply::Returned(returned) if !returned.is_from_other_attempt(attempt) => return Ok((returned, false)),
+            Reply::Returned(returned) if !returned.is_from_other_attempt(attempt) => {
+                return Ok(ProposalReply { returned, is_from_other_attempt: false });
+            }
             Reply::Returned(cached) => cached,
             cached => convert_legacy_reply(cached)?,
         };
         Box::pin(self.auth.authorize_cached_reply(context, &cached)).await?;
-        Ok((cached, true))
+        Ok(ProposalReply { returned: cached, is_from_other_attempt: true })
     }
 
     /// Runs `validate` against this node's request limits. If the request exceeds them but would

@@ -75,6 +75,6 @@ pub fn of_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsCon
     let parsed = pem::key(&texts[key]).map_err(|why| file_error(key, why))?;
     // Check that the key matches the certificate, because `ureq` would panic on a mismatch.
     check_key_matches_certificate(&chain, certificate, parsed)
-        .map_err(|(which, why)| file_error(if which == "key" { key } else { certificate }, why))?;
+        .map_err(|error| file_error(if error.part == "key" { key } else { certificate }, error.why))?;
     config(&roots, Some(ClientIdentity { chain: &chain, key: &texts[key] }))
 }

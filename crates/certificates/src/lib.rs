@@ -51,16 +51,25 @@ pub fn load_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Stri
     })
 }
 
+/// Why a certificate and a key cannot be used together.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct KeyPairError {
+    /// The file that is at fault: "certificate" or "key".
+    pub part: &'static str,
+    /// What is wrong with that file.
+    pub why: String,
+}
+
 /// Checks that `key` belongs to the first certificate of `chain`, which was read from `chain_path`.
-/// An error is a pair: which file is at fault ("certificate" or "key"), and the reason.
 #[doc(hidden)]
 pub fn check_key_matches_certificate(
     chain: &[CertificateDer<'static>],
     chain_path: &Path,
     key: PrivateKeyDer<'static>,
-) -> Result<(), (&'static str, String)> {
-    root_store(chain).map_err(|why| ("certificate", why))?;
-    let key = load_key(key).map_err(|why| ("key", why))?;
+) -> Result<(), KeyPairError> {
+    root_store(chain).map_err(|why| KeyPairError { part: "certificate", why })?;
+    let key = load_key(key).map_err(|why| KeyPairError { part: "key", why })?;
     let check_match_at = |start: usize| CertifiedKey::new(chain[start..].to_vec(), key.clone()).keys_match();
     let Err(error) = check_match_at(0) else { return Ok(()) };
     if let Some(index) = (1..chain.len()).find(|index| check_match_at(*index).is_ok()) {
@@ -70,16 +79,16 @@ pub fn check_key_matches_certificate(
             index + 1,
             chain.len()
         );
-        return Err(("certificate", why));
+        return Err(KeyPairError { part: "certificate", why });
     }
     Err(match error {
-        Error::InconsistentKeys(_) => (
-            "key",
-            format!(
+        Error::InconsistentKeys(_) => KeyPairError {
+            part: "key",
+            why: format!(
                 "the private key does not belong to the certificate {}: copy both files again",
                 chain_path.display()
             ),
-        ),
-        other => ("certificate", describe_certificate_rejection(&other)),
+        },
+        other => KeyPairError { part: "certificate", why: describe_certificate_rejection(&other) },
     })
 }

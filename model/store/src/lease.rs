@@ -41,6 +41,13 @@ pub struct Expiry {
     pub serial: u64,
 }
 
+/// A lease that has just been granted.
+pub(super) struct GrantedLease {
+    pub(super) id: LeaseId,
+    /// The time to live, in seconds.
+    pub(super) ttl: i64,
+}
+
 impl Mvcc {
     /// Returns the lease with this ID, if it exists.
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
@@ -71,7 +78,7 @@ impl Mvcc {
     }
 
     /// Grants a lease, and returns its ID and TTL. If `id` is 0, the store assigns the ID.
-    pub(super) fn grant(&mut self, mut id: LeaseId, ttl: i64) -> Result<(LeaseId, i64), Error> {
+    pub(super) fn grant(&mut self, mut id: LeaseId, ttl: i64) -> Result<GrantedLease, Error> {
         if ttl > TTL_MAX {
             return Err(Error::TtlTooLarge);
         }
@@ -88,7 +95,7 @@ impl Mvcc {
         }
         let ttl = ttl.max(TTL_MIN);
         self.leases.insert(id, Lease { ttl, serial });
-        Ok((id, ttl))
+        Ok(GrantedLease { id, ttl })
     }
 
     /// Renews a lease. Returns its TTL, or `None` if there is no such lease.

@@ -103,7 +103,7 @@ pub use record::{KeyRange, LeaseId, Position, Record, Revision};
 pub use request::{Call, Read, Request, Response, Returned};
 pub use restore::Restore;
 #[doc(hidden)]
-pub use restore::RevisionJump;
+pub use restore::{RestoreBeginFields, RevisionJump};
 #[doc(hidden)]
 pub use retention::{RETAIN_BY_AGE, Retention};
 #[doc(hidden)]
@@ -435,7 +435,7 @@ impl Mvcc {
             }
             Request::Compact(revision) => self.compact(*revision).map(|()| Response::Done),
             Request::Grant { id, ttl } => {
-                let (id, ttl) = self.grant(*id, *ttl)?;
+                let lease::GrantedLease { id, ttl } = self.grant(*id, *ttl)?;
                 self.set_lease_owner(id, caller, LeaseOrigin::Explicit);
                 Ok(Response::Granted { id, ttl })
             }

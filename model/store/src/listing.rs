@@ -81,8 +81,11 @@ impl Listing {
         if self.left == 0 {
             return None;
         }
-        let (page, is_last) = match (&self.loaded_records, &mut self.pending_scan) {
-            (Some(all), _) => (all[all.len() - self.left..].iter().take(visits).cloned().collect(), false),
+        let ListingPage { records: page, is_last } = match (&self.loaded_records, &mut self.pending_scan) {
+            (Some(all), _) => ListingPage {
+                records: all[all.len() - self.left..].iter().take(visits).cloned().collect(),
+                is_last: false,
+            },
             (None, pending_scan) => pending_scan.as_mut()?.next_page(visits, self.left)?,
         };
         self.left = if is_last { 0 } else { self.left - page.len() };
@@ -90,10 +93,15 @@ impl Listing {
     }
 }
 
+/// One page of a listing.
+struct ListingPage {
+    records: Vec<Record>,
+    is_last: bool,
+}
+
 impl PendingScan {
-    /// Returns the next page of at most `result_records_max` records, and whether it is the last
-    /// page.
-    fn next_page(&mut self, visits: usize, result_records_max: usize) -> Option<(Vec<Record>, bool)> {
+    /// Returns the next page of at most `result_records_max` records.
+    fn next_page(&mut self, visits: usize, result_records_max: usize) -> Option<ListingPage> {
         let keys = self.range.keys.clone();
         let visited = Cell::new(0);
         let mut page = Vec::new();
@@ -106,11 +114,11 @@ impl PendingScan {
                 page.push(if self.range.keys_only { Record { value: Default::default(), ..record } } else { record });
             }
             let Some(next) = found.next().filter(|_| page.len() < result_records_max) else {
-                return Some((page, true));
+                return Some(ListingPage { records: page, is_last: true });
             };
             if visited.get() >= visits {
                 self.range.keys.key = next.key;
-                return Some((page, false));
+                return Some(ListingPage { records: page, is_last: false });
             }
             record = next;
         }

@@ -209,6 +209,15 @@ pub struct RevisionJump {
     pub floor: Revision,
 }
 
+/// The values for the fields of [`Restore::Begin`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RestoreBeginFields {
+    /// The revision of the data to restore.
+    pub revision: Revision,
+    /// The time from which the store derives its new revision.
+    pub clock: i64,
+}
+
 impl RevisionJump {
     /// The lowest revision with 15 digits. Clients that use Lua's JSON library preserve only 14
     /// digits of a number.
@@ -226,10 +235,9 @@ impl RevisionJump {
         clock.saturating_sub(START_OF_2025_US) / MICROSECONDS_PER_14_DIGIT_REVISION
     }
 
-    /// Returns the values for the fields `revision` and `clock` of [`Restore::Begin`], in that
-    /// order. `known` is the revision of the data to restore, and `clock` is the current time in
-    /// microseconds since 1970.
-    pub fn restore_begin_fields(self, known: Revision, clock: i64) -> (Revision, i64) {
+    /// Returns the values for the fields of [`Restore::Begin`]. `known` is the revision of the data
+    /// to restore, and `clock` is the current time in microseconds since 1970.
+    pub fn restore_begin_fields(self, known: Revision, clock: i64) -> RestoreBeginFields {
         StorePoint::JumpFromFloor.hit_if(self.floor > known);
         let known = known.max(self.floor);
         let short = Self::ticks_since_2025(clock);
@@ -243,7 +251,11 @@ impl RevisionJump {
         StorePoint::ShortJumpTooHigh.hit_if(self.prefers_14_digits && target >= Self::FIRST_15_DIGIT_REVISION);
         // To make the store raise its revision to exactly `target`, pass 0 as the backup's revision
         // and `target` as the time. This works at every feature level.
-        if self.prefers_14_digits && target < Self::FIRST_15_DIGIT_REVISION { (0, target) } else { (known, clock) }
+        if self.prefers_14_digits && target < Self::FIRST_15_DIGIT_REVISION {
+            RestoreBeginFields { revision: 0, clock: target }
+        } else {
+            RestoreBeginFields { revision: known, clock }
+        }
     }
 }
 
@@ -303,7 +315,8 @@ impl Mvcc {
     ) {
         let Executor { settings, machine, .. } = &mut recovered.snapshot;
         settings.iter_mut().for_each(|settings| Arc::make_mut(settings).prepare_new_cluster(cluster_id, added));
-        let (known, target) = jump.restore_begin_fields(machine.revision(), clock);
+        let RestoreBeginFields { revision: known, clock: target } =
+            jump.restore_begin_fields(machine.revision(), clock);
         machine.jump_to_revision(first_safe_revision(known, target));
         // New lease IDs are derived from the counter `last_serial`, and must differ from those of
         // the lost cluster. Normally the counter was just set to the current time in microseconds,

@@ -107,7 +107,7 @@ impl Mvcc {
                 WithLease::Existing(lease) if lease == 0 || lease == present.lease => lease,
                 WithLease::Existing(lease) => self.check_lease_capacity(lease, 0).map(|()| lease)?,
                 WithLease::New(ttl) => {
-                    let (id, _) = self.grant(0, ttl)?;
+                    let id = self.grant(0, ttl)?.id;
                     self.set_lease_owner(id, caller, LeaseOrigin::Implicit);
                     id
                 }

@@ -11,7 +11,7 @@
 //!   half would be uneven, because little is left to explore below those states.
 //! - All successors of a state are generated together.
 
-use crate::properties::COMBINED_PROPERTY_NAME;
+use crate::properties::{COMBINED_PROPERTY_NAME, StateCheck};
 use crate::simulate::random_run;
 use crate::state::{Action, State};
 use crate::system::System;
@@ -187,7 +187,7 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
         if depth >= self.depth.load(Ordering::Relaxed) {
             self.depth.fetch_max(depth + 1, Ordering::Relaxed);
         }
-        let (holds, witnessed) = self.system.check_state(state);
+        let StateCheck { holds, witnessed } = self.system.check_state(state);
         witnessed.for_each(|name| self.record_discovery(name, &work.path));
         if !holds {
             self.record_discovery(COMBINED_PROPERTY_NAME, &work.path);

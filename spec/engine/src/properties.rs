@@ -38,6 +38,15 @@ pub(crate) const OUT_OF_BOUNDS_BIT: u32 = 1 << 29;
 
 type PropertyCondition<A, G> = fn(&System<A, G>, &State) -> bool;
 
+/// The result of evaluating the properties in a state.
+pub(crate) struct StateCheck<Names> {
+    /// False only if the state is the first violation that this run finds. Later violations are not
+    /// reported.
+    pub(crate) holds: bool,
+    /// The names of the `Sometimes` predicates that the state is the first to satisfy.
+    pub(crate) witnessed: Names,
+}
+
 impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns each rule and predicate as a separate property, so that stateright's web interface
     /// can list them by name.
@@ -84,23 +93,17 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         properties
     }
 
-    /// Evaluates the properties in `state`, and returns two values.
-    ///
-    /// The first is false only if `state` is the first violation that this run finds. Later
-    /// violations are not reported.
-    ///
-    /// The second lists the names of the `Sometimes` predicates that `state` is the first to
-    /// satisfy.
+    /// Evaluates the properties in `state`.
     #[inline]
-    pub(crate) fn check_state(&self, state: &State) -> (bool, impl Iterator<Item = &'static str>) {
+    pub(crate) fn check_state(&self, state: &State) -> StateCheck<impl Iterator<Item = &'static str>> {
         let true_predicates = self.true_predicates(state, predicates_to_evaluate(self));
         let found = &self.control.found;
         let witnessed = true_predicates & !self.property_tables.always & !found.load(Ordering::Relaxed);
         let new_witnesses = if witnessed == 0 { 0 } else { witnessed & !found.fetch_or(witnessed, Ordering::Relaxed) };
-        (
-            self.check_invariants(state, true_predicates),
-            set_bit_indexes(new_witnesses).map(|index| self.predicates()[index].name),
-        )
+        StateCheck {
+            holds: self.check_invariants(state, true_predicates),
+            witnessed: set_bit_indexes(new_witnesses).map(|index| self.predicates()[index].name),
+        }
     }
 
     /// Returns false if `state` is the first violation that this run finds. `true_predicates` is a

@@ -115,7 +115,7 @@ async fn compete_for_lock(call: Call, request: CampaignRequest, mut answer: ones
 /// record.
 async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<Record, Status> {
     let lease = match request.lease {
-        0 => call.service().store.grant_lease(&call.context(), 0, DEFAULT_LEASE_TTL_SECONDS, None).await?.value.0,
+        0 => call.service().store.grant_lease(&call.context(), 0, DEFAULT_LEASE_TTL_SECONDS, None).await?.value.id,
         lease => lease,
     };
     let entered =

@@ -128,6 +128,13 @@ impl RequestSource {
     }
 }
 
+/// The prefix of a gRPC message.
+struct GrpcPrefix {
+    is_compressed: bool,
+    /// The length of the message after the prefix, in bytes.
+    length: usize,
+}
+
 impl RequestReceiver {
     pub(super) fn new(
         source: RequestSource,
@@ -274,11 +281,10 @@ impl RequestReceiver {
         self.buffer.is_empty()
     }
 
-    /// Parses the prefix of the next gRPC message. Returns whether the message is compressed, and
-    /// its length.
-    fn parse_grpc_prefix(&self) -> Option<(bool, usize)> {
+    /// Parses the prefix of the next gRPC message.
+    fn parse_grpc_prefix(&self) -> Option<GrpcPrefix> {
         let [is_compressed, length @ ..] = self.buffer.first_chunk::<GRPC_PREFIX_BYTES>()?;
-        Some((*is_compressed != 0, u32::from_be_bytes(*length) as usize))
+        Some(GrpcPrefix { is_compressed: *is_compressed != 0, length: u32::from_be_bytes(*length) as usize })
     }
 
     /// Returns the number of bytes of memory that the next message needs, judging by what has
@@ -291,10 +297,10 @@ impl RequestReceiver {
                 Ok(all.unwrap_or(usize::MAX).min(2 * self.message_bytes_max()))
             }
             (RequestSource::Grpc { .. }, None) => Ok(0),
-            (RequestSource::Grpc { uses_gzip: false, .. }, Some((true, _))) => {
+            (RequestSource::Grpc { uses_gzip: false, .. }, Some(GrpcPrefix { is_compressed: true, .. })) => {
                 Err(Code::Unimplemented.with_text("grpc: messages may be compressed only with gzip"))
             }
-            (RequestSource::Grpc { .. }, Some((is_compressed, length))) => {
+            (RequestSource::Grpc { .. }, Some(GrpcPrefix { is_compressed, length })) => {
                 let whole = self.buffer[GRPC_PREFIX_BYTES..].get(..length).filter(|_| is_compressed);
                 check_message_length(length.max(whole.map_or(0, gzip_uncompressed_length)), self.message_bytes_max())
             }
@@ -308,8 +314,8 @@ impl RequestReceiver {
         let fields = encoding::request_fields_max(self.limits);
         match &mut self.source {
             RequestSource::Grpc { .. } => {
-                let Some((is_compressed, length)) =
-                    prefix.filter(|(_, length)| self.buffer.len() >= GRPC_PREFIX_BYTES + length)
+                let Some(GrpcPrefix { is_compressed, length }) =
+                    prefix.filter(|prefix| self.buffer.len() >= GRPC_PREFIX_BYTES + prefix.length)
                 else {
                     return Ok(None);
                 };

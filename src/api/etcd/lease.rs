@@ -24,8 +24,7 @@ const DENIED_RENEWAL_BATCH_SPLIT_COUNT: usize = 32;
 
 pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
     let granted = call.service().store.grant_lease(&call.context(), request.id, request.ttl, None).await?;
-    let (id, ttl) = granted.value;
-    Ok(LeaseResponse { header: call.header(granted.revision), id, ttl })
+    Ok(LeaseResponse { header: call.header(granted.revision), id: granted.value.id, ttl: granted.value.ttl })
 }
 
 pub(super) async fn revoke(call: &Call, request: LeaseId) -> Result<HeaderResponse, Status> {

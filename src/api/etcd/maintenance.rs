@@ -119,7 +119,8 @@ pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<Has
     }
     let consistency = call.service().consistency_for_etcd_local_rpc(&call.context()).await;
     let found = call.service().store.checksum(&call.context(), request.revision, consistency).await?;
-    let (hash, compact_revision) = found.value;
+    let hash = found.value.hash;
+    let compact_revision = found.value.compacted;
     let hash_revision = if request.revision > 0 { request.revision } else { found.revision };
     Ok(HashResponse { header: call.header(found.revision), hash, compact_revision, hash_revision })
 }

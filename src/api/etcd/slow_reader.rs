@@ -6,7 +6,7 @@
 //! released. If the rest does not fit, and the client reads nothing for
 //! [`CLIENT_READ_STALL_TIMEOUT`], the response is aborted.
 
-use crate::api::body::{Body, CHUNK_BYTES, ChunkSource};
+use crate::api::body::{Body, CHUNK_BYTES, ChunkSource, SourceChunk};
 use crate::api::shares::{ConnectionMemoryShare, MemoryReservation};
 use crate::service::{MemoryHeldByResponse, Service};
 use bytes::Bytes;
@@ -56,14 +56,14 @@ impl SharedUnreadResponse {
 }
 
 impl ChunkSource for SharedUnreadResponse {
-    fn next_chunk(&self, wanted: usize) -> (Bytes, bool) {
+    fn next_chunk(&self, wanted: usize) -> SourceChunk {
         let UnreadResponse { copied_chunks, rest: Some(rest), bytes, last_read_at, .. } = &mut *self.lock() else {
-            return (Bytes::new(), true);
+            return SourceChunk { bytes: Bytes::new(), has_more: true };
         };
         let chunk = copied_chunks.pop_front().unwrap_or_else(|| rest.next_chunk(wanted));
         *bytes = bytes.saturating_sub(chunk.len());
         *last_read_at = Instant::now();
-        (chunk, !(copied_chunks.is_empty() && rest.is_empty()))
+        SourceChunk { bytes: chunk, has_more: !(copied_chunks.is_empty() && rest.is_empty()) }
     }
 
     fn is_aborted(&self) -> bool {

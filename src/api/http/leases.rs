@@ -43,8 +43,7 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
     let Object(GrantLeaseBody { ttl, id }) = request.parse_json(r#"{"ttl": seconds, "id": optional whole number}"#)?;
     let context = request.context_in_session()?;
     let granted = service.store.grant_lease(&context, id, saturating_i64(ttl), idempotency_key(request)?).await?;
-    let (id, ttl) = granted.value;
-    Ok(json_response_with_revision(&granted, &json!({"lease": id, "ttl": ttl})))
+    Ok(json_response_with_revision(&granted, &json!({"lease": granted.value.id, "ttl": granted.value.ttl})))
 }
 
 /// Parses the lease ID in the path, and refuses a request with parameters or a body.

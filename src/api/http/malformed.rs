@@ -39,10 +39,17 @@ impl<S> HyperErrorFilter<S> {
 
     /// Suppresses hyper's built-in response if `bytes` begin with one, and returns its length.
     fn suppress_builtin_response(&mut self, bytes: &[u8]) -> Option<usize> {
-        let (status, length) = parse_hyper_error(bytes)?;
+        let BuiltinResponse { status, length } = parse_hyper_error(bytes)?;
         self.suppressed_status = Some(status);
         Some(length)
     }
+}
+
+/// A response that hyper generates for a malformed request.
+struct BuiltinResponse {
+    status: u16,
+    /// The length of the response, in bytes.
+    length: usize,
 }
 
 /// If `bytes` begin with the response that hyper generates for a malformed request, returns that
@@ -52,12 +59,12 @@ impl<S> HyperErrorFilter<S> {
 /// all headers at once, so it is enough to inspect one write. The API's own responses cannot match,
 /// because with these statuses they always have a body. A part of a JSON body cannot match either,
 /// because the API's JSON never contains a raw CRLF.
-fn parse_hyper_error(bytes: &[u8]) -> Option<(u16, usize)> {
+fn parse_hyper_error(bytes: &[u8]) -> Option<BuiltinResponse> {
     let rest = bytes.strip_prefix(b"HTTP/1.1 ").or_else(|| bytes.strip_prefix(b"HTTP/1.0 "))?;
     let status = [400, 414, 431].into_iter().find(|status: &u16| rest.starts_with(status.to_string().as_bytes()))?;
     let length = bytes.windows(4).position(|end| end == b"\r\n\r\n")? + 4;
     let empty = b"\r\ncontent-length: 0\r\n";
-    bytes[..length].windows(empty.len()).any(|line| line == empty).then_some((status, length))
+    bytes[..length].windows(empty.len()).any(|line| line == empty).then_some(BuiltinResponse { status, length })
 }
 
 /// Chooses the error response for a connection that hyper ended with `error`. Returns `None` if

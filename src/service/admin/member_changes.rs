@@ -130,6 +130,15 @@ fn describe_for_audit(desired: &Desired) -> String {
     }
 }
 
+/// A change of the members that has been made.
+#[derive(Clone, Copy)]
+struct CompletedChange<'a> {
+    /// The affected node.
+    node: Id,
+    /// The settings after the change.
+    settings: &'a Settings,
+}
+
 impl Cluster {
     /// Adds a node, unless a member already has its addresses.
     pub(crate) async fn add_member(
@@ -364,7 +373,11 @@ impl Cluster {
             if let Some(node) = done {
                 audited.into_iter().for_each(AuditRecord::log_as_done);
                 unfinished.finish(node).await;
-                return Ok(self.build_member_change_report(&desired, &before, Some((node, settings))));
+                return Ok(self.build_member_change_report(
+                    &desired,
+                    &before,
+                    Some(CompletedChange { node, settings }),
+                ));
             }
             let state = self.wait_for_state_and_check_admin(context, authorized_at_slot).await;
             common = Common::from_state(&*state.map_err(|error| unfinished.handle_step_error(error))?);
@@ -495,13 +508,13 @@ impl Cluster {
         }
     }
 
-    /// Builds the report of how the `desired` change affects the cluster. `done` holds the affected
-    /// node and the resulting settings, or is `None` if the change was not made.
+    /// Builds the report of how the `desired` change affects the cluster. `done` is `None` if the
+    /// change was not made.
     fn build_member_change_report(
         &self,
         desired: &Desired,
         before: &Settings,
-        done: Option<(Id, &Settings)>,
+        done: Option<CompletedChange<'_>>,
     ) -> MemberChangeReport {
         let (voters_before, voters_after) = desired.voters(before);
         let may_fail = |voters| Configuration::of_voters(voters).may_fail();
@@ -509,9 +522,9 @@ impl Cluster {
         MemberChangeReport {
             voters: CountBeforeAndAfter { before: voters_before, after: voters_after },
             may_fail: CountBeforeAndAfter { before: may_fail(voters_before), after: may_fail(voters_after) },
-            not_voting_yet: desired.not_voting_yet(done.map_or(before, |(_, settings)| settings)),
-            node: done.map(|(node, _)| usize::from(node) as u64),
-            command: added.and_then(|(node, settings)| self.start_command_for_new_node(node, settings)),
+            not_voting_yet: desired.not_voting_yet(done.map_or(before, |done| done.settings)),
+            node: done.map(|done| usize::from(done.node) as u64),
+            command: added.and_then(|done| self.start_command_for_new_node(done.node, done.settings)),
             is_like_etcd: self.node.deployment.serving.is_like_etcd,
         }
     }

@@ -78,13 +78,12 @@ pub(crate) fn hash_new_password(password: &str, cost: Option<u32>) -> Result<Pas
 impl Passwords {
     pub(crate) fn new(cost: Option<u32>) -> Passwords {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        let (permits_by_host, penalty_ends) = Default::default();
         Passwords {
             cost: cost.unwrap_or(DEFAULT_BCRYPT_COST),
             processors,
             permits: Semaphore::new(processors).into(),
-            permits_by_host,
-            penalty_ends,
+            permits_by_host: Default::default(),
+            penalty_ends: Default::default(),
         }
     }
 

@@ -170,10 +170,16 @@ struct BackupLineReader<R> {
     ended: bool,
 }
 
-/// Reads the next non-blank line, and trims it. Also returns whether the line ended with a line
-/// break. The break is missing if the line exceeds `LINE_BYTES_MAX`, and may be missing at the end
-/// of the file.
-fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String> {
+/// A line of a backup, without the white space around it.
+struct TrimmedLine {
+    bytes: Vec<u8>,
+    /// Whether the line ended with a line break. The break is missing if the line exceeds
+    /// `LINE_BYTES_MAX`, and may be missing at the end of the file.
+    has_line_break: bool,
+}
+
+/// Reads the next non-blank line, and trims it.
+fn read_line(input: &mut impl BufRead) -> Result<Option<TrimmedLine>, String> {
     let mut line = Vec::new();
     while line.trim_ascii().is_empty() {
         line.clear();
@@ -182,13 +188,13 @@ fn read_line(input: &mut impl BufRead) -> Result<Option<(Vec<u8>, bool)>, String
             return Ok(None);
         }
     }
-    Ok(Some((line.trim_ascii().to_vec(), line.ends_with(b"\n"))))
+    Ok(Some(TrimmedLine { bytes: line.trim_ascii().to_vec(), has_line_break: line.ends_with(b"\n") }))
 }
 
 impl<R: BufRead> BackupLineReader<R> {
     /// Reads the first line of a backup. Refuses formats above `newest`.
     fn new(mut input: R, newest: u64) -> Result<(Head, Self), String> {
-        let Some((first, true)) = read_line(&mut input)? else {
+        let Some(TrimmedLine { bytes: first, has_line_break: true }) = read_line(&mut input)? else {
             return Err("is not a backup: the input has no first line".into());
         };
         let head: Head = serde_json::from_slice(&first).map_err(|error| format!("is not a backup: {error}"))?;
@@ -221,7 +227,7 @@ impl<R: BufRead> BackupLineReader<R> {
         let after = self.entries;
         let entries = if after == 1 { "entry" } else { "entries" };
         let truncated = || format!("is truncated after {after} {entries}");
-        let (bytes, has_line_break) = read_line(&mut self.input)?.ok_or_else(truncated)?;
+        let TrimmedLine { bytes, has_line_break } = read_line(&mut self.input)?.ok_or_else(truncated)?;
         match parse(&bytes).map_err(|error| (error, serde_json::from_slice::<LastLine>(&bytes))) {
             Err((_, Ok(end))) => self.verify_last_line(&end).map(|()| None),
             _ if !has_line_break => Err(truncated()),

@@ -60,8 +60,9 @@ impl Backups {
     /// `revision` is the old cluster's last known revision. Returns the new revision.
     pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {
         let jump = self.node.deployment.serving.revision_jump;
-        let (revision, clock) = jump.restore_begin_fields(revision, revision_jump::unix_time_us());
-        let raised = self.submit_restore_request(context, "begin", Restore::Begin { revision, clock }).await?;
+        let fields = jump.restore_begin_fields(revision, revision_jump::unix_time_us());
+        let begin = Restore::Begin { revision: fields.revision, clock: fields.clock };
+        let raised = self.submit_restore_request(context, "begin", begin).await?;
         revision_jump::warn_about_raised_revision(jump, raised);
         Ok(raised)
     }

@@ -67,8 +67,14 @@ pub(super) struct IdempotencyHashesAtUserChange {
 
 impl Legacy {
     pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Legacy {
-        let (auth_cache, tables, hashes_at_user_change, is_table_gone) = Default::default();
-        Legacy { node, auth, auth_cache, tables, hashes_at_user_change, is_table_gone }
+        Legacy {
+            node,
+            auth,
+            auth_cache: Default::default(),
+            tables: Default::default(),
+            hashes_at_user_change: Default::default(),
+            is_table_gone: Default::default(),
+        }
     }
 
     /// Fails an operation that needs feature level 2. Checks the cluster's feature level with a

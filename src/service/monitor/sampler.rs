@@ -29,8 +29,14 @@ pub(super) struct HealthSampler {
 
 impl HealthSampler {
     pub(super) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> HealthSampler {
-        let [requests, failed, microseconds] = Default::default();
-        HealthSampler { node, auth, requests, failed, microseconds, past_and_current_members: Mutex::default() }
+        HealthSampler {
+            node,
+            auth,
+            requests: Default::default(),
+            failed: Default::default(),
+            microseconds: Default::default(),
+            past_and_current_members: Mutex::default(),
+        }
     }
 
     pub(super) fn count_request(&self, outcome: &str, time: Duration) {
@@ -92,7 +98,9 @@ impl HealthSampler {
         ReportedHealth {
             reading: self.node.health_samples().read(),
             connected: self.node.deployment.versions.levels().into_keys().collect(),
-            certificate: expiries.min().map(|(days, file)| CertificateExpiry { days, file: file.into() }),
+            certificate: expiries
+                .min()
+                .map(|first| CertificateExpiry { days: first.days_left, file: first.option.into() }),
             certificate_error: deployment
                 .tls
                 .iter()

@@ -175,15 +175,14 @@ impl Node {
     pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
         let members = link.handle.members(&about.members);
         let admission = AdmissionControl::new(link.handle.memory());
-        let (queued, submitted_since_answer, was_last_request_alone, reads) = Default::default();
         let awaits_initial_snapshot = deployment.serving.seed.is_some().into();
         Node {
             link,
-            queued,
-            submitted_since_answer,
-            was_last_request_alone,
+            queued: Default::default(),
+            submitted_since_answer: Default::default(),
+            was_last_request_alone: Default::default(),
             admission,
-            reads,
+            reads: Default::default(),
             awaits_initial_snapshot,
             about: Arc::new(about),
             deployment,

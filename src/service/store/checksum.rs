@@ -7,6 +7,13 @@ use crate::service::request::{Context, Error, WithRevision};
 use paxos_model::mvcc::{Caller, KeyRange, Mvcc, Range, Read, Required, Revision};
 use paxos_runtime::node::Consistency;
 
+/// The checksum of all keys at a revision.
+pub(crate) struct StoreChecksum {
+    pub(crate) hash: u32,
+    /// The revision up to which the history is compacted.
+    pub(crate) compacted: Revision,
+}
+
 impl Store {
     /// Returns the checksum at `revision` (0 means the current revision), and the compacted
     /// revision.
@@ -15,10 +22,10 @@ impl Store {
         context: &Context<'_>,
         revision: Revision,
         consistency: Consistency,
-    ) -> Result<WithRevision<(u32, Revision)>, Error> {
+    ) -> Result<WithRevision<StoreChecksum>, Error> {
         self.gate.authorize(context, &Required::Read(KeyRange::all()), consistency).await?;
         let read = move |store: &Mvcc, caller: &Caller| {
-            let value = (checksum(store, caller, revision)?, store.compacted());
+            let value = StoreChecksum { hash: checksum(store, caller, revision)?, compacted: store.compacted() };
             Ok(WithRevision { revision: store.revision(), repeated: false, value })
         };
         let slot = self.node.confirmed_state(context, consistency).await?.applied;

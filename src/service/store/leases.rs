@@ -35,6 +35,13 @@ pub(crate) struct LeaseState {
     pub(crate) keys: Vec<Bytes>,
 }
 
+/// A lease that has just been granted.
+pub(crate) struct GrantedLease {
+    pub(crate) id: LeaseId,
+    /// The time to live, in seconds.
+    pub(crate) ttl: i64,
+}
+
 impl Store {
     /// Grants a lease, and returns its ID and its TTL. If `id` is 0, picks a random ID.
     pub(crate) async fn grant_lease(
@@ -43,7 +50,7 @@ impl Store {
         id: LeaseId,
         ttl: i64,
         idempotency_key: Option<IdempotencyKey<'_>>,
-    ) -> Result<WithRevision<(LeaseId, i64)>, Error> {
+    ) -> Result<WithRevision<GrantedLease>, Error> {
         let request = Request::Grant { id, ttl };
         let returned = if id == 0 {
             self.gate.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
@@ -54,7 +61,7 @@ impl Store {
             self.call(context, request, idempotency_key).await?
         };
         WithRevision::from_reply(returned, |response| match response {
-            Response::Granted { id, ttl } => Ok((id, ttl)),
+            Response::Granted { id, ttl } => Ok(GrantedLease { id, ttl }),
             other => Err(other),
         })
     }

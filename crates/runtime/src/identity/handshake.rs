@@ -70,7 +70,7 @@ pub(crate) struct Handshake {
     /// The earlier clusters that the sender's cluster has replaced through disaster recovery.
     pub(crate) predecessors: Predecessors,
     /// A digest of the sender's list of initial members: see
-    /// [`ServingOptions::initial_members_digest`](crate::options::ServingOptions::initial_members_digest).
+    /// [`crate::options::ServingOptions::initial_members_digest`].
     pub(crate) initial_members_digest: u64,
     /// Whether the sender understands probe frames, which measure the latency and bandwidth of a
     /// link: see `node/flow/probe.rs`.

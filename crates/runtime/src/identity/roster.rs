@@ -86,7 +86,7 @@ pub(crate) struct OwnNodeProperties {
     /// such as the log, has a host for that peer.
     pub(crate) peer_hosts: BTreeMap<u64, String>,
     /// A digest of the list of initial members: see
-    /// [`ServingOptions::initial_members_digest`](crate::options::ServingOptions::initial_members_digest).
+    /// [`crate::options::ServingOptions::initial_members_digest`].
     pub(crate) founders: u64,
     /// Whether only the operator may change this node's peer address in the log, as in etcd. If
     /// false, the node registers a new address by itself.

@@ -77,12 +77,11 @@ impl<M: Hosted> NodeHandle<M> {
         let (handover_sender, handover_requests) = bounded(1);
         let (stop_sender, stop) = bounded(1);
         let shared = Arc::<SharedLoop<M>>::default();
-        let (status, common, permissions, view) = Default::default();
         let publish = NodeStatePublishers {
-            status,
-            common,
-            permissions,
-            view,
+            status: Default::default(),
+            common: Default::default(),
+            permissions: Default::default(),
+            view: Default::default(),
             state: StatePublisher::new(shared.signals.actor.clone()),
         };
         let handle = NodeHandle {

@@ -205,9 +205,10 @@ impl Options {
     pub(crate) fn listen(&self, index: usize, name: &str) -> Option<ListenOption> {
         let Listen { rpc, http } = self.details(index).listen;
         let node = self.nodes.get(index)?;
-        let (name, listen, advertised) =
-            if name == "rpc" { ("rpc", rpc, &node.rpc) } else { ("http", http, &node.store) };
-        let listen = listen?;
+        let is_rpc = name == "rpc";
+        let name = if is_rpc { "rpc" } else { "http" };
+        let listen = if is_rpc { rpc? } else { http? };
+        let advertised = if is_rpc { &node.rpc } else { &node.store };
         let address = if is_host_without_port(&listen) {
             let host = if listen.parse::<Ipv6Addr>().is_ok() { format!("[{listen}]") } else { listen };
             format!("{host}:{}", split(advertised)?.1)

@@ -145,7 +145,7 @@ impl TlsFiles {
         options: KeyPairOptionNames,
     ) -> Result<(), String> {
         check_key_matches_certificate(&pair.chain, self.path(options.certificate), pair.key.clone_key()).map_err(
-            |(part, why)| self.option_error(if part == "key" { options.key } else { options.certificate }, why),
+            |error| self.option_error(if error.part == "key" { options.key } else { options.certificate }, error.why),
         )
     }
 

@@ -137,6 +137,16 @@ impl fmt::Debug for Tls {
     }
 }
 
+/// When a certificate expires. The one that expires first compares as the smallest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub struct ExpiringCertificate {
+    /// The number of whole days until it expires.
+    pub days_left: u64,
+    /// The name of the configuration option that holds the path of its file.
+    pub option: &'static str,
+}
+
 impl Tls {
     /// Returns the size limit of a connection's send buffer, in bytes. If a client stops reading,
     /// its connection occupies this much memory.
@@ -418,15 +428,17 @@ impl Tls {
         self.options.is_required()
     }
 
-    /// Finds the certificate that expires first. Returns the number of whole days until it expires,
-    /// and the name of the configuration option that holds the path of its file.
-    pub fn soonest_certificate_expiry(&self) -> Option<(u64, &'static str)> {
+    /// Finds the certificate that expires first.
+    pub fn soonest_certificate_expiry(&self) -> Option<ExpiringCertificate> {
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let now = SystemTime::now();
         self.credentials()
             .certificates
             .iter()
-            .map(|monitored| (monitored.content.days_left(now), monitored.option))
+            .map(|monitored| ExpiringCertificate {
+                days_left: monitored.content.days_left(now),
+                option: monitored.option,
+            })
             .min()
     }
 

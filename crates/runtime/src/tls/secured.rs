@@ -205,13 +205,22 @@ impl ReadingHalf {
     }
 }
 
+/// The result of [`WritingHalf::try_write`].
+pub(crate) struct PartialWrite {
+    /// The number of bytes that were accepted.
+    pub(crate) accepted_bytes: usize,
+    /// Whether all accepted bytes were flushed to the socket.
+    pub(crate) is_flushed: bool,
+}
+
 impl WritingHalf {
-    /// Writes without blocking. Returns how many of `bytes` were accepted, and whether all accepted
-    /// bytes were flushed to the socket. To finish, call [`WritingHalf::write_all`] with the bytes
-    /// that were not accepted; it also flushes the accepted ones.
-    pub(crate) fn try_write(&mut self, bytes: &[u8]) -> (usize, bool) {
+    /// Writes without blocking. To finish, call [`WritingHalf::write_all`] with the bytes that were
+    /// not accepted; it also flushes the accepted ones.
+    pub(crate) fn try_write(&mut self, bytes: &[u8]) -> PartialWrite {
         let stream = match self {
-            WritingHalf::Plain(stream) => return (stream.try_write(bytes).unwrap_or(0), true),
+            WritingHalf::Plain(stream) => {
+                return PartialWrite { accepted_bytes: stream.try_write(bytes).unwrap_or(0), is_flushed: true };
+            }
             WritingHalf::Encrypted(stream) => stream,
         };
         let mut cx = Context::from_waker(Waker::noop());
@@ -221,7 +230,8 @@ impl WritingHalf {
         {
             count += written;
         }
-        (count, matches!(Pin::new(stream).poll_flush(&mut cx), Poll::Ready(Ok(()))))
+        let is_flushed = matches!(Pin::new(stream).poll_flush(&mut cx), Poll::Ready(Ok(())));
+        PartialWrite { accepted_bytes: count, is_flushed }
     }
 
     /// Writes all of `bytes`, and flushes any data that an earlier call left in the TLS buffer.

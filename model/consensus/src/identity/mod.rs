@@ -24,7 +24,7 @@
 //! | `--initial-cluster-state new` | a first start, or `node init` | [`Origin`] |
 //! | "cluster ID mismatch" | the connection is refused | [`Refusal`] |
 //! | a removed member stops | the node is *fenced*: it stops voting and serving | [`Fence`] |
-//! | `member remove`, `member add` | the same, or `node replace`, which keeps the number | [`Step`] |
+//! | `member remove`, `member add` | the same, or `node replace` to keep the number | [`Step`] |
 //!
 //! # An example
 //!

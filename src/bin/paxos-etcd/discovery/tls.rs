@@ -52,8 +52,8 @@ impl DiscoveryTlsConnector {
             (Some(certificate_file), Some(key_file)) => {
                 let chain = parse_pem_file(&certificate_file, pem::certificates)?;
                 let key = parse_pem_file(&key_file, pem::key)?;
-                check_key_matches_certificate(&chain, &certificate_file, key.clone_key()).map_err(|(part, why)| {
-                    format!("cannot use the TLS {part} given for the discovery cluster: {why}")
+                check_key_matches_certificate(&chain, &certificate_file, key.clone_key()).map_err(|error| {
+                    format!("cannot use the TLS {} given for the discovery cluster: {}", error.part, error.why)
                 })?;
                 builder.with_client_auth_cert(chain, key).map_err(|error| error.to_string())?
             }

@@ -10,8 +10,9 @@
 //! | page | number 8, kind 2, element count 2, overflow page count 4; then the elements |
 //! | branch element | offset of the key 4, key length 4, child page 8 |
 //! | leaf element | flags 4, offset of the key 4, key length 4, value length 4 |
-//! | meta | magic, version, page size, flags 4 each; bucket 16; free list, pages, commit, sum 8 each |
-//! | bucket | root page 8, counter 8; if the root page is 0, the bucket's only page follows inline |
+//! | meta | magic 4, version 4, page size 4, flags 4, bucket 16; then the rest |
+//! | rest of meta | free list 8, pages 8, commit 8, sum 8 |
+//! | bucket | root page 8, counter 8; if the root page is 0, its only page follows inline |
 
 mod reader;
 #[cfg(test)]

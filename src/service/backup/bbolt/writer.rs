@@ -49,8 +49,14 @@ fn encode_u32s(numbers: &[usize]) -> impl Iterator<Item = u8> {
 
 impl<W: Write> Writer<W> {
     pub(crate) fn new(output: W, layout: Layout) -> io::Result<Self> {
-        let (leaf, leaves, buckets) = Default::default();
-        let mut writer = Writer { output, pages: 0, leaf, leaf_bytes: 0, leaves, buckets };
+        let mut writer = Writer {
+            output,
+            pages: 0,
+            leaf: Default::default(),
+            leaf_bytes: 0,
+            leaves: Default::default(),
+            buckets: Default::default(),
+        };
         for commit in [0, 1] {
             let mut page = [&[0; HEADER_BYTES][..], &MAGIC].concat();
             page.extend(encode_u32s(&[FILE_FORMAT_VERSION as usize, PAGE_BYTES, 0]));

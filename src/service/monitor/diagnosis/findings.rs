@@ -429,11 +429,9 @@ impl FindingCollector<'_> {
         let overview = self.overview;
         let of_members = overview.members.iter().filter_map(|it| Some((&it.address, it.error.as_ref()?)));
         let errors = overview.unreachable_endpoints.iter().map(|(address, why)| (address, why)).chain(of_members);
-        let (kind, title) = if overview.answered.is_empty() {
-            (NO_NODE_ANSWERS, "no node reports its status")
-        } else {
-            (NO_ACTIVE_NODE_ANSWERS, "only fenced or removed nodes answer")
-        };
+        let is_silent = overview.answered.is_empty();
+        let kind = if is_silent { NO_NODE_ANSWERS } else { NO_ACTIVE_NODE_ANSWERS };
+        let title = if is_silent { "no node reports its status" } else { "only fenced or removed nodes answer" };
         self.add(kind, &[], title, join_with_semicolons(errors.map(|(address, why)| format!("{address}: {why}"))));
     }
 

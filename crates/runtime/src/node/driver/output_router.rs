@@ -99,20 +99,19 @@ impl<M: Hosted> OutputRouter<M> {
         let health_samples = Arc::<HealthSamples>::default();
         let clients = Arc::new(PendingRequests::new(memory));
         let round_trips = RoundTripTracker::new(id, health_samples.clone());
-        let (outbound, keepalive, space_credit) = Default::default();
         let commit_seconds = metrics::histogram!("paxos_commit_seconds", group::labels(&[]));
         OutputRouter {
             commit_seconds,
             id,
             peers,
-            outbound,
+            outbound: Default::default(),
             memory,
             clients,
             trace,
             round_trips,
             health_samples,
-            keepalive,
-            space_credit,
+            keepalive: Default::default(),
+            space_credit: Default::default(),
         }
     }
 

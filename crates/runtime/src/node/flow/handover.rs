@@ -122,6 +122,7 @@ impl<M: Hosted> FlowControl<M> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::outbound::Measurements;
     use super::super::probe::{NodeLoad, Probe};
     use super::*;
     use crate::node::driver::timers::now;
@@ -153,7 +154,8 @@ mod tests {
         let replica = Replica::<Kv>::new(Configuration::of_voters(6), Default::default());
         let mut state = replica.on_start(0.into(), &None, &mut Out::new());
         std::sync::Arc::make_mut(&mut state.durable).decided = 9;
-        assert!(flow.outbound.lock().admits(behind, &chunk, &state, Some((&flow.conditions, None))));
+        let measured = Measurements { conditions: &flow.conditions, next_hop: None };
+        assert!(flow.outbound.lock().admits(behind, &chunk, &state, Some(measured)));
         flow.handover =
             Some(LeadershipTransfer { ballot: Ballot::default(), asked: Vec::new(), has_named_successor: false });
         let asked = Vec::from_iter((100..2000).step_by(50).filter_map(|at| {

@@ -358,7 +358,7 @@ impl<M: Hosted> FlowControl<M> {
         dst: Id,
         message: &MessageOf<M>,
         state: &State<M>,
-    ) -> (&LinkAndDiskConditions, Option<Id>) {
+    ) -> outbound::Measurements<'_> {
         if let Message::Accepted { ballot, slot } = message
             && dst == ballot.node
         {
@@ -367,7 +367,7 @@ impl<M: Hosted> FlowControl<M> {
         if dst != self.conditions.id && !matches!(message, Message::Heartbeat { .. } | Message::HeartbeatAck { .. }) {
             self.idle_ticks = 0;
         }
-        (&self.conditions, self.route.next_hop)
+        outbound::Measurements { conditions: &self.conditions, next_hop: self.route.next_hop }
     }
 
     pub(super) fn set_options(&mut self, options: &Options) {

@@ -7,7 +7,7 @@
 //! | before a step | `tick`, `receive` | what the replica sends again, and how many chunks |
 //! | after a step | `admits` | which of its messages are useless to a peer now |
 //! | after their commit | `release` | which heartbeats and acknowledgements wait, or are left out |
-//! | during long work | `keepalives_to_resend` | which heartbeats and acknowledgements are repeated |
+//! | during long work | `keepalives_to_resend` | which heartbeats and acknowledgements repeat |
 //!
 //! None of this affects safety, because the protocol is model-checked with a network that may lose,
 //! delay and duplicate any message. The assertions state the conditions on which progress depends.
@@ -124,6 +124,15 @@ pub(crate) struct Outbound<M: Hosted> {
 /// messages. None of them holds the lock during a step or during I/O.
 pub(crate) type SharedOutbound<M> = Arc<Mutex<Outbound<M>>>;
 
+/// What flow control has measured when a message is sent.
+#[derive(Clone, Copy)]
+pub(crate) struct Measurements<'a> {
+    /// The conditions of the links and the disk.
+    pub(crate) conditions: &'a LinkAndDiskConditions,
+    /// The next node on the route to the leader.
+    pub(crate) next_hop: Option<Id>,
+}
+
 impl<M: Hosted> Outbound<M> {
     /// Forgets what is in flight. Call this when the replica restarts from its store.
     pub(crate) fn restart(&mut self) {
@@ -213,16 +222,17 @@ impl<M: Hosted> Outbound<M> {
     }
 
     /// Returns whether to send `message`, which the replica in `state` has just addressed to `dst`.
-    /// `measured` holds the conditions of the links and the disk, and the next node on the route to
-    /// the leader. It is `None` if flow control is off.
+    /// `measured` is `None` if flow control is off.
     pub(crate) fn admits(
         &mut self,
         dst: Id,
         message: &MessageOf<M>,
         state: &State<M>,
-        measured: Option<(&LinkAndDiskConditions, Option<Id>)>,
+        measured: Option<Measurements<'_>>,
     ) -> bool {
-        let Some((conditions, next_hop)) = measured.filter(|_| !self.is_closed) else { return !self.is_closed };
+        let Some(Measurements { conditions, next_hop }) = measured.filter(|_| !self.is_closed) else {
+            return !self.is_closed;
+        };
         assert!(
             dst != conditions.id && !matches!(message, Message::Reply { .. }),
             "flow control should never see a reply to a client, or a message from this node to itself"

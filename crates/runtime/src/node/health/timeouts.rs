@@ -50,8 +50,13 @@ impl Default for Timeouts {
 impl Timeouts {
     /// Returns the timeouts that apply before anything is measured.
     pub(crate) fn configured(options: &Options) -> Self {
-        let (round, backlog) = Default::default();
-        Timeouts { election: options.election.end, round, backlog, bandwidth: ASSUMED_BANDWIDTH, read_spacing: None }
+        Timeouts {
+            election: options.election.end,
+            round: Default::default(),
+            backlog: Default::default(),
+            bandwidth: ASSUMED_BANDWIDTH,
+            read_spacing: None,
+        }
     }
 
     /// Returns the time that a request of `bytes` bytes may take while there is a leader. On fast

@@ -3,7 +3,7 @@
 //! | table | key | value |
 //! |---|---|---|
 //! | `meta` | `identity` | the [`Identity`] of the store |
-//! | `meta` | `marks` | the [`ReplicaMetadata`]: all fields of the durable state that are not maps |
+//! | `meta` | `marks` | the [`ReplicaMetadata`]: all durable fields that are not maps |
 //! | `meta` | `stamp` | the number of the transaction |
 //! | `meta` | `settings` | from feature level 1 on, the settings of each snapshot below |
 //! | `meta` | `journal` | from format 7 on, the [`Start`] of the journal's records |
@@ -12,7 +12,7 @@
 //! | `items0`, `sessions0` | see [`super::state_tables`] | a snapshot |
 //! | `items1`, `sessions1` | see [`super::state_tables`] | another snapshot |
 //! | `log-rests` | as in `log` | the ends of its long records: see [`super::split_table`] |
-//! | `items0-rests`, `items1-rests` | as in `items0` and `items1` | the ends of their long records |
+//! | `items0-rests`, `items1-rests` | as in `items0`, `items1` | the ends of their long records |
 //!
 //! Each snapshot has a pair of tables. One pair holds this replica's snapshot, and the `marks`
 //! record says which. The other pair collects the chunks of a snapshot that is arriving from a

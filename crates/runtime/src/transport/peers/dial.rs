@@ -134,8 +134,8 @@ pub(crate) async fn dial(
     // member may be far away, so use longer timeouts.
     let is_listening =
         pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
-    let (connect_timeout, time_limit) =
-        if is_listening { (CONNECT_TIMEOUT, RESTORED_NODE_HANDSHAKE_TIMEOUT) } else { (connect_timeout, time_limit) };
+    let connect_timeout = if is_listening { CONNECT_TIMEOUT } else { connect_timeout };
+    let time_limit = if is_listening { RESTORED_NODE_HANDSHAKE_TIMEOUT } else { time_limit };
     let mut failed = Vec::new();
     let mut timed_out = false;
     for at in addresses {

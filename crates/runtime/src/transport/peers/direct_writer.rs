@@ -76,9 +76,10 @@ impl StreamOwner {
         bytes.clear();
         messages.for_each(|message| codec::frame(&mut bytes, seal, message));
         // If this fails, the queue task will see the same error, and connect again.
-        let (count, is_flushed) = stream.try_write(&bytes);
+        let written = stream.try_write(&bytes);
+        let count = written.accepted_bytes;
         sent_bytes.increment(count as u64);
-        if is_flushed && count == bytes.len() {
+        if written.is_flushed && count == bytes.len() {
             *self = StreamOwner::Senders(stream, seal, bytes);
             return DirectWriteProgress::All;
         }

@@ -57,11 +57,18 @@ impl<S: StateMachine> Comparison<S> {
     }
 }
 
+/// The digest of one range of the state.
+struct RangeDigest<Key> {
+    hash: u64,
+    /// The key of the last item hashed, after which the next range begins. `None` if the range
+    /// reached the end of the state.
+    up_to: Option<Key>,
+}
+
 /// Hashes the items of `state` that follow the key `after`, and stops once it has covered about
-/// `STATE_BYTES_PER_DIGEST` bytes. Returns the digest and the key of the last item hashed, after
-/// which the next range begins. The key is `None` if the range reached the end of the state. The
-/// digest does not depend on the compiler, so nodes from different builds can compare theirs.
-fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> (u64, Option<SnapshotKeyOf<S>>) {
+/// `STATE_BYTES_PER_DIGEST` bytes. The digest does not depend on the compiler, so nodes from
+/// different builds can compare theirs.
+fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> RangeDigest<SnapshotKeyOf<S>> {
     if const { matches!(S::ENCODING_FORMAT, EncodingFormat::Nameless) } {
         return digest_without_field_names(state, after);
     }
@@ -74,10 +81,10 @@ fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>
         // replica.
         let _ = serde_json::to_writer(&mut hasher, &(&key, &item));
         if bytes >= STATE_BYTES_PER_DIGEST && items.peek().is_some() {
-            return (hasher.0, Some(key));
+            return RangeDigest { hash: hasher.0, up_to: Some(key) };
         }
     }
-    (hasher.0, None)
+    RangeDigest { hash: hasher.0, up_to: None }
 }
 
 /// Like [`digest`], but hashes an encoding without field names, and ends the range by the encoded
@@ -86,14 +93,14 @@ fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>
 fn digest_without_field_names<S: StateMachine>(
     state: &Executor<S>,
     after: Option<&SnapshotKeyOf<S>>,
-) -> (u64, Option<SnapshotKeyOf<S>>) {
+) -> RangeDigest<SnapshotKeyOf<S>> {
     let mut digest = Digest::default();
     let mut items = state.pieces(after).peekable();
     let last = items.find(|item| {
         digest.push(&Some(item));
         digest.bytes >= STATE_BYTES_PER_DIGEST
     });
-    (digest.hash, items.peek().and(last).map(|(key, _)| key))
+    RangeDigest { hash: digest.hash, up_to: items.peek().and(last).map(|(key, _)| key) }
 }
 
 /// The FNV-1a hash. It is not cryptographic, because members are trusted.
@@ -132,7 +139,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         CoveragePoint::StatesCompared.hit();
         let slot = snapshot.applied;
         let after = before.and_then(|before| before.up_to.clone());
-        let (own, up_to) = digest(snapshot, after.as_ref());
+        let RangeDigest { hash: own, up_to } = digest(snapshot, after.as_ref());
         let digests = BTreeMap::from([(self.id, own)]);
         self.state.to_mut().comparison = Some(Comparison { slot, after: after.clone(), up_to, digests });
         for member in self.all_configurations().clone().at(slot).members.keys().filter(|member| **member != self.id) {
@@ -150,7 +157,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::ComparedAtOtherSlot.hit();
             return;
         }
-        let (digest, _) = digest(snapshot, after.as_ref());
+        let digest = digest(snapshot, after.as_ref()).hash;
         match agreed {
             None => self.out.send(src, Message::Compared { slot, after, digest }),
             Some(agreed) if agreed != digest => self.state.to_mut().differs = Some(slot),
@@ -197,17 +204,17 @@ mod tests {
         let mut state = Executor::<Kv>::default();
         let put = |key: u32| Put { key: format!("k{key:03}").into(), val: "v".repeat(1000).into(), ver: None };
         state.machine.apply(&Command::Write { puts: (0..100).map(put).collect(), atomic: false });
-        let (first, up_to) = digest(&state, None);
-        let (second, end) = digest(&state, up_to.as_ref());
+        let RangeDigest { hash: first, up_to } = digest(&state, None);
+        let RangeDigest { hash: second, up_to: end } = digest(&state, up_to.as_ref());
         assert!(up_to.is_some() && end.is_none() && first != second);
         assert_eq!(first, FIRST_RANGE_DIGEST);
         state.machine.apply(&Command::Write { puts: vec![put(99)], atomic: false });
         assert_eq!(
-            digest(&state, None).0,
+            digest(&state, None).hash,
             first,
             "changing an item outside the first range must not change its digest"
         );
-        assert_ne!(digest(&state, up_to.as_ref()).0, second);
+        assert_ne!(digest(&state, up_to.as_ref()).hash, second);
     }
 
     const FIRST_RANGE_DIGEST: u64 = 10_699_510_821_021_986_947;

@@ -273,8 +273,8 @@ fn short_revision_jumps() -> Check {
             recovered.snapshot.machine = restored.clone();
             recovered.snapshot.machine.leave_revisions_behind(0, known);
             Mvcc::prepare_new_cluster(&mut recovered, 1, &[], jump, time_of(tick));
-            let (revision, clock) = jump.restore_begin_fields(known, time_of(tick));
-            restored.apply(&part(Restore::Begin { revision, clock }));
+            let begin = jump.restore_begin_fields(known, time_of(tick));
+            restored.apply(&part(Restore::Begin { revision: begin.revision, clock: begin.clock }));
             let found = [restored.revision(), recovered.snapshot.machine.revision()];
             same!(found, [wanted; 2], "the revisions after {known} and {floor} at level {level}, at the tick {tick}");
         }
