@@ -34,7 +34,7 @@ fn build_info() -> BuildInfo {
         verdict,
         scopes_checked,
         scopes_total,
-        dependencies: protocol::dependencies(record).join(","),
+        dependencies: protocol::read_recorded_dependencies(record).join(","),
     }
 }
 

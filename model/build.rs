@@ -2,5 +2,5 @@
 //! using `source_snapshot`.
 
 fn main() -> std::io::Result<()> {
-    source_snapshot::export("model")
+    source_snapshot::export_sources("model")
 }

@@ -19,7 +19,7 @@ const HELP_OPTIONS: [&str; 4] = ["-h", "-V", "--help", "--version"];
 pub fn parse<Cli: Parser>() -> Cli {
     command_manual::write_if_asked::<Cli>();
     let arguments: Vec<OsString> = std::env::args_os().collect();
-    let matches = with_home_expansion(Cli::command()).try_get_matches_from(&arguments);
+    let matches = with_tilde_expansion(Cli::command()).try_get_matches_from(&arguments);
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
         if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) && help_option_may_be_data::<Cli>(&arguments) {
             // The message does not show the argument, since it may be a secret.
@@ -34,8 +34,8 @@ pub fn parse<Cli: Parser>() -> Cli {
 
 /// Makes every path argument of `command` and its subcommands expand `~`, with
 /// [`crate::typed::path`].
-fn with_home_expansion(command: Command) -> Command {
-    command.mut_subcommands(with_home_expansion).mut_args(|argument| {
+fn with_tilde_expansion(command: Command) -> Command {
+    command.mut_subcommands(with_tilde_expansion).mut_args(|argument| {
         if argument.get_value_parser().type_id() == TypeId::of::<PathBuf>() {
             argument.value_parser(PathBufValueParser::new().map(crate::typed::path))
         } else {
@@ -58,14 +58,18 @@ fn help_option_may_be_data<Cli: Parser>(arguments: &[OsString]) -> bool {
         Err(error) => error.kind() != ErrorKind::InvalidSubcommand && !is_last_and_exact,
         // An exact `--help` directly after the name of a command, as in `kv get --help`, is a
         // request for help, even though data would be valid there.
-        Ok(matches) => !(is_last_and_exact && (at == 1 || has_one_operand(&command, &matches, &arguments[at - 1]))),
+        Ok(matches) => {
+            !(is_last_and_exact && (at == 1 || is_subcommand_with_one_operand(&command, &matches, &arguments[at - 1])))
+        }
     }
 }
 
 /// Returns whether the innermost subcommand is called `name` and has exactly one operand.
-fn has_one_operand(command: &Command, matches: &ArgMatches, name: &OsString) -> bool {
+fn is_subcommand_with_one_operand(command: &Command, matches: &ArgMatches, name: &OsString) -> bool {
     if let Some((inner, matches)) = matches.subcommand() {
-        return command.find_subcommand(inner).is_some_and(|inner| has_one_operand(inner, matches, name));
+        return command
+            .find_subcommand(inner)
+            .is_some_and(|inner| is_subcommand_with_one_operand(inner, matches, name));
     }
     let operands = command.get_positionals().filter_map(|operand| matches.get_raw(operand.get_id().as_str()));
     name == command.get_name() && operands.flatten().count() == 1

@@ -9,7 +9,7 @@
 //! compiled again in each binary that awaits it.
 
 use crate::api::http;
-use crate::service::{About, LifecyclePhase, Link, Service};
+use crate::service::{About, LifecyclePhase, NodeLoopLink, Service};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::mvcc::Mvcc;
@@ -20,7 +20,7 @@ use paxos_runtime::config::Config;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{Ended, NodeHandle, Status, Timeouts};
-use paxos_runtime::options::{NodeConfig, Options, PortAudience, TlsMode};
+use paxos_runtime::options::{EndpointTraffic, NodeConfig, Options, TlsMode};
 use paxos_runtime::running::{NodeIdentity, PeerSockets, Running};
 pub use paxos_runtime::running::{limit_store, open_store};
 use paxos_runtime::storage::Store;
@@ -113,7 +113,7 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace<Mvcc>>,
     ) -> Result<Server, String> {
-        Ok(Server::run(
+        Ok(Server::start_with_identity(
             &config.into(),
             index,
             node_identity_from_config(&config.nodes, index),
@@ -136,7 +136,7 @@ impl Server {
         trace: Option<Trace<Mvcc>>,
     ) -> Result<Server, String> {
         let (number, cluster_id) = joins;
-        Ok(Server::run(
+        Ok(Server::start_with_identity(
             &config.into(),
             0,
             identity_of_joining_node(number, cluster_id),
@@ -158,7 +158,7 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace>,
     ) -> Result<Server, String> {
-        Ok(Server::run(
+        Ok(Server::start_with_identity(
             &config.into(),
             index,
             node_identity_from_config(&config.nodes, index),
@@ -181,7 +181,7 @@ impl Server {
         trace: Option<Trace>,
     ) -> Result<Server, String> {
         let (number, cluster_id) = joins;
-        Ok(Server::run(
+        Ok(Server::start_with_identity(
             &config.into(),
             0,
             identity_of_joining_node(number, cluster_id),
@@ -197,7 +197,7 @@ impl Server {
     /// Only the generic [`Server::start`] and [`Server::join`] instantiate this function with the
     /// legacy state machine. So a binary that calls neither of them does not compile a second copy
     /// of the runtime.
-    pub(crate) fn run<M: Hosted>(
+    pub(crate) fn start_with_identity<M: Hosted>(
         config: &Options,
         index: usize,
         identity: NodeIdentity,
@@ -207,7 +207,7 @@ impl Server {
         trace: Option<Trace<M>>,
     ) -> Result<Server, Failure>
     where
-        Link: From<NodeHandle<M>>,
+        NodeLoopLink: From<NodeHandle<M>>,
     {
         let NodeStorage { store, pins } = storage;
         let about = About {
@@ -220,7 +220,7 @@ impl Server {
         };
         let is_on_loopback = sockets.are_on_loopback();
         let NodeSockets { peers, datagrams, clients } = sockets;
-        let client_ports = || config.serving.ports.iter().filter(|it| it.audience != PortAudience::Peers);
+        let client_ports = || config.serving.ports.iter().filter(|it| it.audience != EndpointTraffic::Peers);
         // The Unix socket at which clients connect, if the node has no TCP port for clients.
         let unix_socket = client_ports().next().filter(|_| client_ports().all(|it| it.is_unix));
         let address = match unix_socket {
@@ -240,9 +240,9 @@ impl Server {
             Some(socket) => format!("{}://{}", if is_encrypted { "unixs" } else { "unix" }, socket.address),
             None => format!("{}://{address}", if is_encrypted { "https" } else { "http" }),
         };
-        let phase = service.is_like_etcd().then(|| {
+        let phase = service.uses_etcd_flags().then(|| {
             let (sender, phase) = watch::channel(LifecyclePhase::Starting);
-            running.spawn(service.clone().follow_lifecycle(sender));
+            running.spawn(service.clone().publish_lifecycle_phases(sender));
             phase
         });
         let http = tokio::spawn(http::serve_with_connection_limit(service, clients, config.connection_limit()));
@@ -261,10 +261,10 @@ impl Server {
 
     /// Waits until the node stops with a fatal error, and returns the reason.
     pub fn failed(&mut self) -> BoxFuture<'_, String> {
-        Box::pin(async { self.failure().await.into() })
+        Box::pin(async { self.wait_for_failure().await.into() })
     }
 
-    pub(crate) fn failure(&mut self) -> BoxFuture<'_, Failure> {
+    pub(crate) fn wait_for_failure(&mut self) -> BoxFuture<'_, Failure> {
         self.running.failure()
     }
 
@@ -273,7 +273,7 @@ impl Server {
     pub fn stop(mut self) -> BoxFuture<'static, Ended> {
         Box::pin(async move {
             let _ = self.stop.send(true);
-            let time = self.running.timeouts().extend(SHUTDOWN_DRAIN_TIMEOUT);
+            let time = self.running.timeouts().add_request_latency(SHUTDOWN_DRAIN_TIMEOUT);
             let finished = timeout(time, &mut self.http).await.is_ok();
             let ended = self.running.stop().await;
             if !finished {

@@ -6,17 +6,17 @@
 //! would then rebuild this crate.
 
 #[cfg(feature = "checked")]
-fn digest() -> Option<String> {
+fn protocol_digest() -> Option<String> {
     use paxos_digest::protocol;
     protocol::protocol(&protocol::watched_packages(), "").ok()
 }
 
 #[cfg(not(feature = "checked"))]
-fn digest() -> Option<String> {
+fn protocol_digest() -> Option<String> {
     None
 }
 
 fn main() {
     println!("cargo::rerun-if-changed=build.rs");
-    println!("cargo::rustc-env=PAXOS_PROTOCOL_DIGEST={}", digest().as_deref().unwrap_or("unknown"));
+    println!("cargo::rustc-env=PAXOS_PROTOCOL_DIGEST={}", protocol_digest().as_deref().unwrap_or("unknown"));
 }

@@ -2,5 +2,5 @@
 //! protocol's digest from that copy.
 
 fn main() -> std::io::Result<()> {
-    source_snapshot::export("crates/step")
+    source_snapshot::export_sources("crates/step")
 }

@@ -2,5 +2,5 @@
 //! it. The crate `source_snapshot` explains why.
 
 fn main() -> std::io::Result<()> {
-    source_snapshot::export("model/consensus")
+    source_snapshot::export_sources("model/consensus")
 }

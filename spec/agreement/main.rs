@@ -18,12 +18,12 @@ Usage: agreement                  visit every state, and print the result
 Exit status: 0 if agreement holds, 1 if the check fails, 2 for a wrong argument or a search that
 did not finish.";
 
-const INTRODUCTION: &str = "\
+const REPORT_INTRODUCTION: &str = "\
 Searching every state of the production replica code, in stateright's own ActorModel. Messages are
 reordered or lost. \"2+1+0 ballots\" means that node 0 may try to lead twice, and node 1 once.
 ";
 
-const CONCLUSION: &str = "
+const REPORT_CONCLUSION: &str = "
 Shown: within these bounds, at most one value is chosen in a slot, that is, accepted by a majority
 in one ballot, and a replica decides only that value. The result is not vacuous: each scope has runs
 in which rival leaders propose different values, and runs in which a value is chosen in two ballots.
@@ -51,10 +51,10 @@ fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into_owned()).collect();
     let out = &mut io::stdout();
     let status = match arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => check(out),
+        [] => check_default_scopes(out),
         [.., "-h" | "--help"] | ["help"] => writeln!(out, "{USAGE}").map(|()| 0),
-        ["explore"] => explore(SCOPES[0].name, out),
-        ["explore", scope] => explore(scope, out),
+        ["explore"] => serve_explorer(SCOPES[0].name, out),
+        ["explore", scope] => serve_explorer(scope, out),
         _ => Err(io::Error::other(format!(
             "unexpected arguments {:?}; `agreement --help` shows the usage",
             arguments.join(" ")
@@ -68,14 +68,14 @@ fn main() -> ExitCode {
 
 /// Model-checks each default scope (a bounded configuration of the model), and stops at the first
 /// failure. Returns the exit status.
-fn check(out: &mut dyn Write) -> io::Result<u8> {
+fn check_default_scopes(out: &mut dyn Write) -> io::Result<u8> {
     // Print only the first panic: the search triggers it several times to find the steps that lead
     // to it.
     let print_panic = std::panic::take_hook();
     let first = Once::new();
     std::panic::set_hook(Box::new(move |panic| first.call_once(|| print_panic(panic))));
 
-    writeln!(out, "{INTRODUCTION}")?;
+    writeln!(out, "{REPORT_INTRODUCTION}")?;
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let options = Options { threads, time_limit: Some(SEARCH_TIME_LIMIT), ..Options::default() };
     let mut states = 0;
@@ -104,11 +104,11 @@ fn check(out: &mut dyn Write) -> io::Result<u8> {
             }
         }
     }
-    writeln!(out, "{CONCLUSION}\nPASSED: agreement holds in all {states} states.").map(|()| 0)
+    writeln!(out, "{REPORT_CONCLUSION}\nPASSED: agreement holds in all {states} states.").map(|()| 0)
 }
 
 #[allow(clippy::disallowed_types, reason = "the UI is served over a socket")]
-fn explore(name: &str, out: &mut dyn Write) -> io::Result<u8> {
+fn serve_explorer(name: &str, out: &mut dyn Write) -> io::Result<u8> {
     let Some(scope) = SCOPES.iter().find(|scope| scope.name == name) else {
         let known = SCOPES.map(|scope| scope.name).join(", ");
         return Err(io::Error::other(format!("there is no scope {name:?}; the scopes are {known}")));

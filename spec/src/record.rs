@@ -22,7 +22,7 @@ pub(crate) mod built;
 
 use crate::report::method::{Method, count_using};
 use crate::report::{ScopeReport, files};
-use paxos_digest::{MODEL, Package, Sources};
+use paxos_digest::{MODEL, Package, SourcesByCrate};
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -107,11 +107,11 @@ pub(crate) struct Digests {
 }
 
 impl Digests {
-    fn of(sources: &Sources) -> Result<Digests, String> {
-        let mut crates = paxos_digest::crates(sources)?;
-        let digest = paxos_digest::sha256(&crates);
+    fn of(sources: &SourcesByCrate) -> Result<Digests, String> {
+        let mut crates = paxos_digest::digests_by_crate(sources)?;
+        let digest = paxos_digest::sha256_of_named_parts(&crates);
         crates.retain(|name, _| CHECK.iter().all(|(check, _)| check != name));
-        let protocol = paxos_digest::sha256(&crates);
+        let protocol = paxos_digest::sha256_of_named_parts(&crates);
         Ok(Digests { fingerprint: Fingerprint { digest, protocol, compiler: built::COMPILER.into() }, crates })
     }
 }
@@ -145,12 +145,12 @@ pub fn fingerprint(root: &Path) -> Result<Fingerprint, String> {
     Ok(Digests::of(&sources(root)?)?.fingerprint)
 }
 
-fn sources(root: &Path) -> Result<Sources, String> {
+fn sources(root: &Path) -> Result<SourcesByCrate, String> {
     // An installed binary has no sources beside it.
     if !root.join(MODEL[0].1).exists() {
         return Err(format!("the sources that this binary was built from are not in {}", root.display()));
     }
-    paxos_digest::sources(&PACKAGES.map(|(name, directory)| (name, root.join(directory))), |_| true)
+    paxos_digest::read_crate_sources(&PACKAGES.map(|(name, directory)| (name, root.join(directory))), |_| true)
 }
 
 /// Writes the record after the default `scopes` have passed.

@@ -88,7 +88,8 @@ fn scope_names() -> BTreeSet<String> {
 }
 
 fn mutant_names() -> BTreeSet<String> {
-    let entries = mutant_patch::table::read_all(&root(), mutants::DIRECTORY).expect("the mutants can be read");
+    let entries =
+        mutant_patch::table::read_all_mutant_tables(&root(), mutants::DIRECTORY).expect("the mutants can be read");
     set(entries.into_iter().map(|entry| entry.name))
 }
 

@@ -116,7 +116,7 @@ impl Fields {
 /// Fails unless each numeric constant below `directory` has a mutant. `exempt` lists the constants
 /// that need none, each with the reason.
 fn assert_constants(section: &str, directory: &str, exempt: &[(&str, &str)]) {
-    let mut mutants = mutant_patch::table::read_all(&root(), paxos_spec::mutants::DIRECTORY).unwrap();
+    let mut mutants = mutant_patch::table::read_all_mutant_tables(&root(), paxos_spec::mutants::DIRECTORY).unwrap();
     mutants.retain(|mutant| mutant.edits.iter().all(|edit| edit.file.starts_with(directory)));
     let row = |name: String| {
         let bug = format!("`{name}` is one less");

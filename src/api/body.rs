@@ -1,11 +1,11 @@
 //! Response bodies that are generated lazily, as the client reads them.
 //!
-//! A [`Body`] consists of parts that are already encoded, and parts that are encoded later,
+//! A [`ResponseBody`] consists of parts that are already encoded, and parts that are encoded later,
 //! directly from the store's memory. A response therefore needs memory for only one chunk, whatever
 //! its size, and other clients are served between chunks.
 
-use super::shares::PendingMessage;
-use crate::service::{MemoryHeldByResponse, Paged};
+use super::shares::PendingMessageGuard;
+use crate::service::{MemoryHeldByResponse, PageIterator};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -13,7 +13,7 @@ use futures_util::Stream;
 use futures_util::stream::unfold;
 use paxos_model::mvcc::{self, Event, Revision};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::Pressure;
+use paxos_runtime::memory::MemoryPressure;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -30,21 +30,21 @@ const VALUE_PIECE_BYTES_MAX: usize = 12 << 10;
 /// Maximum number of queued body parts or list elements that are processed to fill one chunk of a
 /// response. This bounds the work per chunk even if they produce no output.
 const PARTS_PER_CHUNK_MAX: usize = 256;
-/// [`total_bytes`] yields to other tasks each time it has scanned this many bytes.
+/// [`sum_item_bytes`] yields to other tasks each time it has scanned this many bytes.
 const SCANNED_BYTES_PER_YIELD: usize = 1 << 20;
 /// When memory is short, a response that has been sending for longer than this is aborted, because
 /// it keeps an old version of the store in memory.
 ///
-/// Exception: a response whose size is charged to its connection (see [`Body::pending`]) is spared
+/// Exception: a response whose size is charged to its connection (see [`ResponseBody::pending`]) is spared
 /// while that connection stays within its fair share of memory.
 const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// A closure that appends the next piece of a body on each call, and returns whether more follows.
-trait LazyWriter: FnMut(&mut Body) -> bool + Send + Sync {
+trait LazyWriter: FnMut(&mut ResponseBody) -> bool + Send + Sync {
     fn clone_boxed(&self) -> Box<dyn LazyWriter>;
 }
 
-impl<F: FnMut(&mut Body) -> bool + Clone + Send + Sync + 'static> LazyWriter for F {
+impl<F: FnMut(&mut ResponseBody) -> bool + Clone + Send + Sync + 'static> LazyWriter for F {
     fn clone_boxed(&self) -> Box<dyn LazyWriter> {
         Box::new(self.clone())
     }
@@ -85,7 +85,7 @@ impl Clone for BodyPart {
 
 /// A response body: a queue of parts, followed by a buffer that receives appended bytes.
 #[derive(Clone, Default)]
-pub(super) struct Body {
+pub(super) struct ResponseBody {
     parts: VecDeque<BodyPart>,
     /// The total length of `parts` in bytes. A part that is encoded only when it is sent counts
     /// with the length that was supplied when it was queued, which may be 0.
@@ -100,39 +100,39 @@ pub(super) struct Body {
     /// The node's memory gauge. It is set when sending begins.
     pub(super) memory: Option<Gauge>,
     /// Counts this body's size towards the memory use of its connection, until the body is sent.
-    pub(super) pending: Option<Arc<PendingMessage>>,
+    pub(super) pending: Option<Arc<PendingMessageGuard>>,
 }
 
 /// Converts the store's `bytes` to [`Bytes`] without copying them.
 pub(super) fn to_shared_bytes(bytes: mvcc::Bytes) -> Bytes {
-    struct Owner(mvcc::Bytes);
+    struct StoreBytesOwner(mvcc::Bytes);
 
-    impl AsRef<[u8]> for Owner {
+    impl AsRef<[u8]> for StoreBytesOwner {
         fn as_ref(&self) -> &[u8] {
             &self.0
         }
     }
 
-    if bytes.is_empty() { Bytes::new() } else { Bytes::from_owner(Owner(bytes)) }
+    if bytes.is_empty() { Bytes::new() } else { Bytes::from_owner(StoreBytesOwner(bytes)) }
 }
 
 /// Attaches `guard` to `bytes`. The guard is then dropped together with the bytes, which happens
 /// after they have been written to the socket.
 pub(super) fn attach_drop_guard(bytes: Bytes, guard: impl Send + 'static) -> Bytes {
-    struct Owner<G>(Bytes, #[allow(dead_code, reason = "it is only dropped")] G);
+    struct BytesWithGuard<G>(Bytes, #[allow(dead_code, reason = "it is only dropped")] G);
 
-    impl<G> AsRef<[u8]> for Owner<G> {
+    impl<G> AsRef<[u8]> for BytesWithGuard<G> {
         fn as_ref(&self) -> &[u8] {
             &self.0
         }
     }
 
-    Bytes::from_owner(Owner(bytes, guard))
+    Bytes::from_owner(BytesWithGuard(bytes, guard))
 }
 
 /// Returns the total size of `items`, where `item_bytes` gives the size of one item. Yields to
 /// other tasks periodically.
-pub(super) async fn total_bytes<P: Paged>(items: &P, mut item_bytes: impl FnMut(&P::Item) -> usize) -> usize {
+pub(super) async fn sum_item_bytes<P: PageIterator>(items: &P, mut item_bytes: impl FnMut(&P::Item) -> usize) -> usize {
     let mut items = items.clone();
     let mut sum = 0;
     let mut work = 0;
@@ -153,21 +153,21 @@ pub(super) async fn total_bytes<P: Paged>(items: &P, mut item_bytes: impl FnMut(
     sum
 }
 
-impl From<Vec<u8>> for Body {
-    fn from(tail: Vec<u8>) -> Body {
-        Body { tail, ..Body::default() }
+impl From<Vec<u8>> for ResponseBody {
+    fn from(tail: Vec<u8>) -> ResponseBody {
+        ResponseBody { tail, ..ResponseBody::default() }
     }
 }
 
-impl Body {
+impl ResponseBody {
     /// Attaches the node's `memory` gauge, so that sending can react to memory pressure.
-    pub(super) fn with_memory_gauge(self, memory: Gauge) -> Body {
-        Body { memory: Some(memory), ..self }
+    pub(super) fn with_memory_gauge(self, memory: Gauge) -> ResponseBody {
+        ResponseBody { memory: Some(memory), ..self }
     }
 
     /// Creates a body that reads its bytes from `chunks`. Its length is unknown.
-    pub(super) fn from_chunk_source(chunks: Arc<dyn ChunkSource>) -> Body {
-        Body { parts: [BodyPart::External(chunks)].into(), ..Body::default() }
+    pub(super) fn from_chunk_source(chunks: Arc<dyn ChunkSource>) -> ResponseBody {
+        ResponseBody { parts: [BodyPart::External(chunks)].into(), ..ResponseBody::default() }
     }
 
     /// Returns the body's length in bytes. The result is correct only before the first chunk is
@@ -200,7 +200,7 @@ impl Body {
         self.parts.extend(part);
     }
 
-    pub(super) fn append(&mut self, mut other: Body) {
+    pub(super) fn append(&mut self, mut other: ResponseBody) {
         if !other.is_fully_buffered() {
             self.queue_part(other.length, None);
             self.parts.append(&mut other.parts);
@@ -246,7 +246,7 @@ impl Body {
         } else {
             let bytes = bytes.clone();
             let mut consumed = 0;
-            let write = move |to: &mut Body| {
+            let write = move |to: &mut ResponseBody| {
                 consumed += encode_value_piece(&bytes[consumed..], is_text, &mut to.tail);
                 consumed < bytes.len()
             };
@@ -257,18 +257,18 @@ impl Body {
 
     /// Appends a list whose items are encoded only when the client reads them. `write` encodes one
     /// item, and `separator` is placed between items. `length` is the encoded length of the whole
-    /// list, or 0 if the caller does not need [`Body::len`].
-    pub(super) fn push_list<P: Paged>(
+    /// list, or 0 if the caller does not need [`ResponseBody::len`].
+    pub(super) fn push_list<P: PageIterator>(
         &mut self,
         mut items: P,
         length: usize,
         separator: &'static str,
-        write: impl Fn(&P::Item, &mut Body) + Clone + Send + Sync + 'static,
+        write: impl Fn(&P::Item, &mut ResponseBody) + Clone + Send + Sync + 'static,
     ) {
         self.pinned_resource = self.pinned_resource.max(items.pinned_resource());
         let mut page = Vec::new().into_iter();
         let mut next_separator = "";
-        let write_next = move |to: &mut Body| match page.next() {
+        let write_next = move |to: &mut ResponseBody| match page.next() {
             Some(item) => {
                 to.push_str(std::mem::replace(&mut next_separator, separator));
                 write(&item, to);
@@ -306,7 +306,7 @@ impl Body {
                     break;
                 }
                 Some(BodyPart::Lazy(mut write)) => {
-                    let mut next = Body::from(std::mem::take(&mut chunk));
+                    let mut next = ResponseBody::from(std::mem::take(&mut chunk));
                     if write(&mut next) {
                         self.parts.push_front(BodyPart::Lazy(write));
                     }
@@ -353,7 +353,7 @@ impl Body {
             return Ok(());
         }
         let is_too_slow = self.started_at.get_or_insert_with(Instant::now).elapsed() > SLOW_RESPONSE_THRESHOLD
-            && self.memory.is_some_and(|memory| memory.pressure() >= Pressure::Short)
+            && self.memory.is_some_and(|memory| memory.pressure() >= MemoryPressure::Short)
             && self.pending.as_ref().is_none_or(|pending| pending.share.bytes_over_fair_share() > 0);
         if is_too_slow || matches!(self.parts.front(), Some(BodyPart::External(chunks)) if chunks.is_aborted()) {
             return Err(
@@ -368,19 +368,19 @@ impl Body {
 /// Converts `bodies` to a stream of chunks. At most two chunks are in memory at a time: the next
 /// one is generated only after the connection has written an earlier one.
 pub(super) fn to_chunk_stream(
-    bodies: impl Stream<Item = Body> + Send + Sync + 'static,
+    bodies: impl Stream<Item = ResponseBody> + Send + Sync + 'static,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
-    let state = (Box::pin(bodies), Body::default(), Arc::new(Semaphore::new(2)));
+    let state = (Box::pin(bodies), ResponseBody::default(), Arc::new(Semaphore::new(2)));
     unfold(state, |(mut bodies, mut body, chunk_permits)| async move {
         let permit = chunk_permits.clone().acquire_owned().await.ok()?;
         loop {
             if let Err(why) = body.yield_and_check_for_abort().await {
-                return Some((Err(why), (bodies, Body::default(), chunk_permits)));
+                return Some((Err(why), (bodies, ResponseBody::default(), chunk_permits)));
             }
             if body.is_empty() {
                 body = futures_util::StreamExt::next(&mut bodies).await?;
             }
-            let is_tight = body.memory.is_some_and(|memory| memory.pressure() >= Pressure::Tight);
+            let is_tight = body.memory.is_some_and(|memory| memory.pressure() >= MemoryPressure::Tight);
             let chunk = body.next_chunk(if is_tight { CHUNK_BYTES / 4 } else { CHUNK_BYTES });
             if !chunk.is_empty() {
                 metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
@@ -442,7 +442,7 @@ impl EventEncodingCache {
         &self,
         events: &[Event],
         separator: &str,
-        write: impl Fn(&Event, &mut Body),
+        write: impl Fn(&Event, &mut ResponseBody),
     ) -> Option<Bytes> {
         let has_same_events = |batch: &&CachedEventBatch| {
             batch.ids.len() == events.len() && batch.ids.iter().zip(events).all(|(id, event)| id.matches(event))
@@ -455,7 +455,7 @@ impl EventEncodingCache {
         if records.map(mvcc::Record::size).sum::<usize>() > EventEncodingCache::BATCH_BYTES_MAX {
             return None;
         }
-        let mut body = Body::default();
+        let mut body = ResponseBody::default();
         let mut next_separator = "";
         for event in events {
             body.push_str(std::mem::replace(&mut next_separator, separator));
@@ -485,7 +485,7 @@ mod tests {
         let texts: Vec<&str> = texts.into_iter().chain(std::iter::repeat_n("z", 1000)).collect();
         let items = InMemoryPages::from(Vec::from_iter(texts.iter().map(|text| mvcc::Bytes::from(*text))));
         for (is_text, bytes) in [(true, 1), (true, CHUNK_BYTES), (false, 1), (false, CHUNK_BYTES)] {
-            let mut body = Body::from(b"[".to_vec());
+            let mut body = ResponseBody::from(b"[".to_vec());
             let mut all = Vec::new();
             body.push_list(items.clone(), 0, ",", move |item, to| to.push_json_string(item, is_text));
             body.push_str("]");

@@ -37,10 +37,10 @@ const UPLOAD_BASE_TIMEOUT: Duration = Duration::from_secs(2);
 const UPLOAD_TIME_PER_BYTE: Duration = Duration::from_micros(4);
 /// A request that has waited this long for memory may be demoted, which means that newer requests
 /// overtake it in the queue. See [`MemoryPools::wait_for_upload_memory`].
-const UPLOAD_WAIT_BEFORE_LOSING_QUEUE_PLACE: Duration = Duration::from_secs(5);
+const UPLOAD_WAIT_BEFORE_DEMOTION: Duration = Duration::from_secs(5);
 /// Among the requests that wait for memory, this many of the newest always keep their place in the
 /// queue. See [`MemoryPools::wait_for_upload_memory`].
-const NEWEST_UPLOADS_KEEPING_QUEUE_PLACE: usize = 8;
+const NEWEST_UPLOADS_EXEMPT_FROM_DEMOTION: usize = 8;
 /// While a large request is being received, the node measures at this interval how late the
 /// connection's task is woken, so that the delay is not blamed on the client.
 const SCHEDULING_DELAY_SAMPLE_INTERVAL: Duration = Duration::from_millis(50);
@@ -92,7 +92,7 @@ impl MemoryPools {
     /// Returns the one set of pools for the process whose memory usage `memory` tracks. Creates the
     /// pools on first use.
     pub(super) fn shared_for_memory_gauge(memory: Gauge) -> &'static MemoryPools {
-        memory.pool(|| MemoryPools {
+        memory.get_or_create_shared_pool(|| MemoryPools {
             memory,
             reserved_bytes: 0.into(),
             connections: 0.into(),
@@ -151,16 +151,16 @@ impl MemoryPools {
     /// A client that has stopped sending is detected only when its request reaches the front of the
     /// queue and times out, so thousands of such clients would block the queue for a long time.
     /// Once one such client has been detected, the requests that have waited for
-    /// [`UPLOAD_WAIT_BEFORE_LOSING_QUEUE_PLACE`] therefore lose their place in the queue, except
+    /// [`UPLOAD_WAIT_BEFORE_DEMOTION`] therefore lose their place in the queue, except
     /// for the newest ones. These *demoted* requests rejoin the queue only one at a time.
     async fn wait_for_upload_memory<'a>(&self, queue: &'a UploadQueue, count: u32) -> Option<SemaphorePermit<'a>> {
         let _waits = self.upload_waiters.subscribe();
         self.waiter_added.notify_waiters();
         let number = self.upload_waits_started.fetch_add(1, Relaxed);
         let demoted = async {
-            sleep(UPLOAD_WAIT_BEFORE_LOSING_QUEUE_PLACE).await;
+            sleep(UPLOAD_WAIT_BEFORE_DEMOTION).await;
             self.slow_upload_aborted.notified().await;
-            while self.upload_waits_started.load(Relaxed) - number <= NEWEST_UPLOADS_KEEPING_QUEUE_PLACE {
+            while self.upload_waits_started.load(Relaxed) - number <= NEWEST_UPLOADS_EXEMPT_FROM_DEMOTION {
                 self.slow_upload_aborted.notified().await;
             }
         };
@@ -216,12 +216,12 @@ impl Drop for ConnectionMemoryShare {
 
 /// Counts a message that the client is still sending or reading towards its connection's memory
 /// use, until this guard is dropped.
-pub(super) struct PendingMessage {
+pub(super) struct PendingMessageGuard {
     pub(super) share: Arc<ConnectionMemoryShare>,
     bytes: usize,
 }
 
-impl Drop for PendingMessage {
+impl Drop for PendingMessageGuard {
     fn drop(&mut self) {
         self.share.pending_bytes.fetch_sub(self.bytes, Relaxed);
     }
@@ -257,9 +257,9 @@ impl ConnectionMemoryShare {
 
     /// Adds `bytes` to this connection's memory use until the returned guard is dropped. `bytes` is
     /// the size of a message that the client is still sending or reading.
-    pub(super) fn count_pending_message(self: &Arc<Self>, bytes: usize) -> PendingMessage {
+    pub(super) fn track_pending_message(self: &Arc<Self>, bytes: usize) -> PendingMessageGuard {
         self.pending_bytes.fetch_add(bytes, Relaxed);
-        PendingMessage { share: self.clone(), bytes }
+        PendingMessageGuard { share: self.clone(), bytes }
     }
 
     /// Returns the number of bytes by which this connection's reservations and unfinished messages
@@ -365,13 +365,13 @@ impl MemoryReservation {
     }
 
     /// Counts `bytes` as received from the client but not yet consumed by the call, until
-    /// [`MemoryReservation::note_bytes_consumed`] is called or the reservation is dropped.
-    pub(super) fn note_bytes_received(&mut self, bytes: usize) {
+    /// [`MemoryReservation::record_bytes_consumed`] is called or the reservation is dropped.
+    pub(super) fn record_bytes_received(&mut self, bytes: usize) {
         self.unread_bytes += bytes;
         self.share.unread_bytes.fetch_add(bytes, Relaxed);
     }
 
-    pub(super) fn note_bytes_consumed(&mut self, bytes: usize) {
+    pub(super) fn record_bytes_consumed(&mut self, bytes: usize) {
         self.unread_bytes -= bytes;
         self.share.unread_bytes.fetch_sub(bytes, Relaxed);
     }
@@ -386,7 +386,7 @@ impl MemoryReservation {
 impl Drop for MemoryReservation {
     fn drop(&mut self) {
         self.shrink(self.bytes);
-        self.note_bytes_consumed(self.unread_bytes);
+        self.record_bytes_consumed(self.unread_bytes);
     }
 }
 

@@ -48,7 +48,7 @@ pub(crate) fn main() -> ExitCode {
     let in_words = cli.words || io::stdout().is_terminal();
     let mut out = BufWriter::new(io::stdout().lock());
     for directory in &cli.directories {
-        match print_log(&mut out, &paxos_runtime::storage::data_directory(directory), in_words) {
+        match print_log(&mut out, &paxos_runtime::storage::resolve_data_directory(directory), in_words) {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::BrokenPipe => return ExitCode::SUCCESS,
             Err(error) => {
@@ -116,7 +116,7 @@ fn print_stored_state(
     if let Some(Arriving { executor, after }) = &durable.arriving {
         let received = match after {
             None => "nothing".into(),
-            Some(key) if in_words => format!("everything up to {}", describe_item(key)),
+            Some(key) if in_words => format!("everything up to {}", describe_snapshot_key(key)),
             Some(key) => format!("everything up to {key:?}"),
         };
         writeln!(out, "# arriving of slot {}: {}; {received}", executor.applied, summarize_state(executor))?;
@@ -270,7 +270,7 @@ fn describe_put(put: &Put) -> String {
 
 /// Describes in plain words which part of a snapshot, such as a record or a session, `key`
 /// identifies.
-fn describe_item(key: &SnapshotKeyOf<Mvcc>) -> String {
+fn describe_snapshot_key(key: &SnapshotKeyOf<Mvcc>) -> String {
     match key {
         SnapshotKey::Item(ItemKey::Floor) => "the floor".into(),
         SnapshotKey::Item(ItemKey::Key(key)) => format!("key {}", quote_and_shorten(key)),

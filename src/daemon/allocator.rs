@@ -60,12 +60,12 @@ fn mallctl(name: &CStr) -> c_int {
 
 /// Starts a thread that measures the memory use of this process until the process exits.
 pub(crate) fn spawn_memory_monitor(memory: Gauge) -> std::io::Result<()> {
-    memory.measure(|| {});
+    memory.measure_and_update_pressure(|| {});
     let measure = move || {
         loop {
             // If memory is scarce, `measure` first makes jemalloc release its cached free pages, so
             // that they do not count as memory in use.
-            let spare_bytes = memory.measure(|| _ = mallctl(c"arena.4096.purge"));
+            let spare_bytes = memory.measure_and_update_pressure(|| _ = mallctl(c"arena.4096.purge"));
             // Sleep until the spare memory could be used up, assuming that a node allocates at most
             // one byte per nanosecond.
             let until_tight = Duration::from_nanos(spare_bytes);

@@ -10,9 +10,9 @@ pub fn read(file: &Path) -> Result<Options, ConfigError> {
     Options::read(file).map(expand_home)
 }
 
-/// Reads the file like [`Options::read_options`], and expands `~` in its paths.
+/// Reads the file like [`Options::read_for_joining_node`], and expands `~` in its paths.
 pub fn read_options(file: &Path) -> Result<Options, ConfigError> {
-    Options::read_options(file).map(expand_home)
+    Options::read_for_joining_node(file).map(expand_home)
 }
 
 fn expand_home(mut config: Options) -> Options {

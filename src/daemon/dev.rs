@@ -2,11 +2,11 @@
 
 use super::output::{self, print_line};
 use super::serve::{
-    LocalNode, SafetyOverrides, TraceFlags, fit_connections_to_file_limit, open_store, open_trace_files,
-    run_until_stopped, start,
+    LocalNodeId, SafetyOverrides, TraceFlags, fit_connections_to_file_limit, open_store, open_trace_files,
+    run_until_stopped, start_server,
 };
 use super::signals::SignalHandler;
-use super::started_with::absolute;
+use super::started_with::absolute_or_unchanged;
 use crate::checked_build;
 use crate::first_token;
 use crate::join_command::shell_quote;
@@ -131,12 +131,14 @@ impl DevCluster {
         let metrics = metrics::install()?;
         let mut servers = Vec::new();
         for (index, sockets) in sockets.into_iter().enumerate() {
-            let local_node = LocalNode::InFile(index);
+            let local_node = LocalNodeId::InFile(index);
             let trace = open_trace_files(trace, &config, local_node)?;
             let (store, pins) = open_store(&config, local_node, overrides.allow_network_disk)?;
             pins.init(false)?;
-            servers
-                .push((local_node.number(), start(&config, local_node, store, pins, sockets, metrics.clone(), trace)?));
+            servers.push((
+                local_node.number(),
+                start_server(&config, local_node, store, pins, sockets, metrics.clone(), trace)?,
+            ));
         }
         // With TLS, wait until node 0 has activated the administrator token, which it shows by
         // deleting the token file. If activation fails, the node logs the reason.
@@ -210,7 +212,7 @@ impl DevCluster {
 
     fn print_credentials(&self, token: &str, root: &Path, addresses: &[SocketAddr]) {
         let ca = root.join(TLS_DIRECTORY).join("ca.pem");
-        let ca = shell_quote(&absolute(&ca).display().to_string());
+        let ca = shell_quote(&absolute_or_unchanged(&ca).display().to_string());
         let urls: Vec<String> = addresses.iter().map(|address| self.url(*address)).collect();
         print_line(format_args!("export PAXOS_TOKEN={token} PAXOS_CA={ca} PAXOS_ENDPOINTS={}", urls.join(",")));
         print_line(format_args!("curl --cacert {ca} -H \"Authorization: Bearer {token}\" {}/kvstore/", urls[0]));

@@ -28,14 +28,14 @@ pub fn file_contents_equal(path: &Path, bytes: &[u8]) -> bool {
 }
 
 /// Creates the folder `path` with its missing parents.
-pub fn create_folder(path: &Path) -> io::Result<()> {
+pub fn create_directory_durably(path: &Path) -> io::Result<()> {
     let missing = Vec::from_iter(path.ancestors().take_while(|it| !it.as_os_str().is_empty() && !it.exists()));
     create_directory(path)?;
     missing.into_iter().try_for_each(sync_parent)
 }
 
 /// Renames a file or directory within one file system.
-pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
+pub fn rename_durably(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to).and_then(|()| sync_parent(to))
 }
 
@@ -51,10 +51,11 @@ pub fn remove(path: &Path) -> io::Result<()> {
 
 /// Hard-links a file, or all files of a directory, to the path `to`, which must be unused. Copies
 /// the files if the file system cannot link them.
-pub fn link(from: &Path, to: &Path) -> io::Result<()> {
+pub fn hard_link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
     if from.is_dir() {
-        create_folder(to)?;
-        return fs::read_dir(from)?.try_for_each(|it| it.and_then(|it| link(&it.path(), &to.join(it.file_name()))));
+        create_directory_durably(to)?;
+        return fs::read_dir(from)?
+            .try_for_each(|it| it.and_then(|it| hard_link_or_copy(&it.path(), &to.join(it.file_name()))));
     }
     fs::hard_link(from.canonicalize()?, to).or_else(|_| {
         let mut copy = NewFile::in_data_directory(to)?;

@@ -30,21 +30,21 @@ static OUTPUTS: OnceLock<ProcessOutputs> = OnceLock::new();
 
 /// Starts the writer threads. Must be called before any other function of this module.
 pub fn start(binary: &'static str) -> io::Result<()> {
-    start_with(binary, io::stderr(), Vec::new())
+    start_with_log_outputs(binary, io::stderr(), Vec::new())
 }
 
 /// Starts the writer threads like [`start`], but writes the log to `stream`, and a copy to each of
 /// `files`.
-pub fn start_with(binary: &'static str, stream: impl AsFd, files: Vec<File>) -> io::Result<()> {
+pub fn start_with_log_outputs(binary: &'static str, stream: impl AsFd, files: Vec<File>) -> io::Result<()> {
     let is_terminal = stream.as_fd().is_terminal();
-    let log_writer = InstalledNamesWriter { stream: OutputDescriptor::duplicate(stream)?, copies: files };
+    let log_writer = BinaryNameRewriter { stream: OutputDescriptor::duplicate(stream)?, copies: files };
     let log = LineQueue::start(log_writer, is_terminal, |missing| {
         tracing::warn!(
             missing,
             "{missing} lines of the log are missing here: they were dropped because the log was not read fast enough"
         );
     })?;
-    let stdout_writer = InstalledNamesWriter { stream: OutputDescriptor::duplicate(io::stdout())?, copies: Vec::new() };
+    let stdout_writer = BinaryNameRewriter { stream: OutputDescriptor::duplicate(io::stdout())?, copies: Vec::new() };
     let printed = LineQueue::start(stdout_writer, false, |missing| {
         tracing::warn!(missing, "{missing} lines could not be printed: the standard output was not read fast enough");
     })?;
@@ -59,7 +59,7 @@ fn process_outputs() -> &'static ProcessOutputs {
 }
 
 /// Returns the name of the running binary, as passed to [`start`]: `node` or `paxos-etcd`.
-pub(super) fn binary() -> &'static str {
+pub(super) fn binary_name() -> &'static str {
     process_outputs().binary
 }
 
@@ -78,7 +78,7 @@ pub fn log_exit_reason(why: &str) {
     // Flush the standard output first, because `why` may refer to lines that are still queued for
     // it.
     process_outputs().printed.finish(FLUSH_AT_EXIT_TIMEOUT / 2);
-    process_outputs().log.push_last(&format!("{}: {why}", binary()));
+    process_outputs().log.push_last(&format!("{}: {why}", binary_name()));
 }
 
 /// Waits until all queued lines are written, but at most for `FLUSH_AT_EXIT_TIMEOUT`. Must be
@@ -108,13 +108,13 @@ fn log_panic(panic: &PanicHookInfo<'_>) {
 /// A writer that replaces the names of binaries in each line with the names under which they are
 /// installed: for example, `kv get` may become `paxos-kv get`. Each write must consist of whole
 /// lines.
-struct InstalledNamesWriter {
+struct BinaryNameRewriter {
     stream: OutputDescriptor,
     /// Log files that get a copy of each line.
     copies: Vec<File>,
 }
 
-impl Write for InstalledNamesWriter {
+impl Write for BinaryNameRewriter {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(lines);
         let text = with_installed_binary_names(&text);

@@ -49,16 +49,16 @@ pub fn prevent_etcd_start(member: &Path) -> io::Result<()> {
 /// Creates the placeholders `snap/db` and `wal` if they are missing.
 pub(super) fn create(member: &Path) -> io::Result<()> {
     let [snap, new, wal] = ["snap", "snap.new", "wal"].map(|name| member.join(name));
-    files::create_folder(&wal)?;
+    files::create_directory_durably(&wal)?;
     files::remove(&new)?;
     if !snap.is_dir() {
-        files::create_folder(&new)?;
+        files::create_directory_durably(&new)?;
         files::write(&new.join("db"), DB_PLACEHOLDER_TEXT.as_bytes())?;
         match renameat_with(CWD, &new, CWD, &snap, RenameFlags::EXCHANGE) {
             Ok(()) => files::remove(&new)?,
             // Not every file system can swap two paths atomically. Fall back to removing the old
             // file and then renaming the new directory.
-            Err(_) => files::remove(&snap).and_then(|()| files::rename(&new, &snap))?,
+            Err(_) => files::remove(&snap).and_then(|()| files::rename_durably(&new, &snap))?,
         }
     }
     // Create an empty WAL segment for Kubespray, which reads the WAL before each restart to back up

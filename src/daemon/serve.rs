@@ -66,7 +66,10 @@ pub struct SafetyOverrides {
 }
 
 /// Runs `work` to completion on a new tokio runtime, and monitors the process's memory meanwhile.
-pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -> Result<(), String> {
+pub fn block_on_with_memory_monitor(
+    memory: Gauge,
+    work: impl Future<Output = Result<(), String>>,
+) -> Result<(), String> {
     // Check this before any thread starts: a thread that runs out of address space aborts the
     // process without a message.
     if let Some(SmallerStore { mib: 0, limit }) = store_mib_max(1) {
@@ -94,7 +97,7 @@ pub fn block_on(memory: Gauge, work: impl Future<Output = Result<(), String>>) -
 
 /// Identifies the node that this process runs.
 #[derive(Clone, Copy)]
-pub enum LocalNode {
+pub enum LocalNodeId {
     /// The node with this index in the configuration file.
     InFile(usize),
     /// A joining node, with its node number and the cluster's ID. The configuration lists only this
@@ -102,20 +105,20 @@ pub enum LocalNode {
     Joining { number: u64, cluster_id: u64 },
 }
 
-impl LocalNode {
+impl LocalNodeId {
     /// Returns the index of the node's options in the configuration.
     pub fn index(self) -> usize {
         match self {
-            LocalNode::InFile(index) => index,
-            LocalNode::Joining { .. } => 0,
+            LocalNodeId::InFile(index) => index,
+            LocalNodeId::Joining { .. } => 0,
         }
     }
 
     /// Returns the node's number in the cluster.
     pub(super) fn number(self) -> u64 {
         match self {
-            LocalNode::InFile(index) => index as u64,
-            LocalNode::Joining { number, .. } => number,
+            LocalNodeId::InFile(index) => index as u64,
+            LocalNodeId::Joining { number, .. } => number,
         }
     }
 }
@@ -135,7 +138,7 @@ pub struct DataDirectoryStartPolicy {
 pub async fn run_node(
     config: Options,
     file: Option<&Path>,
-    local_node: LocalNode,
+    local_node: LocalNodeId,
     policy: DataDirectoryStartPolicy,
     trace: &TraceFlags,
     overrides: SafetyOverrides,
@@ -148,7 +151,7 @@ pub async fn run_node_with_signals(
     mut signals: SignalHandler,
     mut config: Options,
     file: Option<&Path>,
-    local_node: LocalNode,
+    local_node: LocalNodeId,
     DataDirectoryStartPolicy { requires_init, may_repair }: DataDirectoryStartPolicy,
     trace: &TraceFlags,
     overrides: SafetyOverrides,
@@ -176,10 +179,10 @@ pub async fn run_node_with_signals(
         &config,
         index,
         local_node.number(),
-        file.filter(|_| matches!(local_node, LocalNode::InFile(_))),
+        file.filter(|_| matches!(local_node, LocalNodeId::InFile(_))),
     );
     loop {
-        let memory_limit = config.memory.system_limit();
+        let memory_limit = config.memory.system_limit_bytes();
         let serve = async {
             let sockets = sockets;
             let opened_trace = opened_trace;
@@ -187,17 +190,17 @@ pub async fn run_node_with_signals(
             pins.refused.setup.get_or_init(|| setup.clone());
             // `node recover` and `node replace` need the configuration file only if the node uses
             // TLS or has joined later. For any other node, the default options are enough.
-            let must_record_file = config.tls.is_some() || matches!(local_node, LocalNode::Joining { .. });
+            let must_record_file = config.tls.is_some() || matches!(local_node, LocalNodeId::Joining { .. });
             let client_cert_auth = config.serving.tls.requires_client_certificate;
             LastStartOptions::new(file.filter(|_| must_record_file), config.details(index).listen, client_cert_auth)
-                .record(&config.nodes[index].data);
+                .save_if_changed(&config.nodes[index].data);
             spare_bootstrap::update_spare_copy(&config.nodes[index].data);
             if requires_init {
                 pins.require_init();
             }
-            let server = start(&config, local_node, store, pins, sockets, metrics.clone(), opened_trace)?;
+            let server = start_server(&config, local_node, store, pins, sockets, metrics.clone(), opened_trace)?;
             if service_manager::expects_notifications() {
-                tokio::spawn(report_leader(local_node.number(), server.status()));
+                tokio::spawn(report_leader_to_service_manager(local_node.number(), server.status()));
             }
             Ok(vec![(local_node.number(), server)])
         };
@@ -222,7 +225,7 @@ pub async fn run_node_with_signals(
             let pins = Pins::open(None, 0, false)?;
             let mut idle = vec![(
                 local_node.number(),
-                start(
+                start_server(
                     &config,
                     local_node,
                     empty_store,
@@ -235,7 +238,7 @@ pub async fn run_node_with_signals(
             // Wait until the memory limit is higher than it was when loading the store failed. The
             // limit may have been lowered during loading, so compare with the lower of its values
             // before and after.
-            let raised = config.memory.wait_until_limit_exceeds(memory_limit.min(config.memory.system_limit()));
+            let raised = config.memory.wait_until_limit_exceeds(memory_limit.min(config.memory.system_limit_bytes()));
             if run_until_stopped(&mut idle, &mut signals, |_| {}, raised).await?.is_none() {
                 return Ok(());
             }
@@ -254,7 +257,7 @@ pub async fn run_node_with_signals(
         }
         let mut fenced = vec![(
             local_node.number(),
-            start(
+            start_server(
                 &config,
                 local_node,
                 store,
@@ -279,7 +282,7 @@ pub async fn run_node_with_signals(
 /// true, the future also binds the node's sockets and returns them.
 pub fn check_start_preconditions(
     config: &Options,
-    local_node: LocalNode,
+    local_node: LocalNodeId,
     overrides: SafetyOverrides,
     binds: bool,
 ) -> StartPreflightFuture<'_> {
@@ -313,13 +316,13 @@ async fn retry_until_resources_released<T>(take: impl AsyncFn() -> Result<T, Str
 /// - `--insecure` was given (`allows_insecure`).
 /// - The node's configuration file uses only options of this program's first release.
 /// - TLS is configured but not required everywhere, as during a migration.
-fn refuse_start_without_tls(config: &Options, local_node: LocalNode, allows_insecure: bool) -> Result<(), String> {
+fn refuse_start_without_tls(config: &Options, local_node: LocalNodeId, allows_insecure: bool) -> Result<(), String> {
     if config.requires_tls() {
         return Ok(());
     }
     let why = "other hosts reach this node, and TLS is not required on every connection: anyone on the network path can \
                read and change all data";
-    let is_legacy_config = matches!(local_node, LocalNode::InFile(_)) && config.is_of_first_release();
+    let is_legacy_config = matches!(local_node, LocalNodeId::InFile(_)) && config.is_of_first_release();
     if allows_insecure || config.tls.is_some() || is_legacy_config {
         tracing::warn!("INSECURE: {why}. Create certificates with `node certs`");
         return Ok(());
@@ -361,7 +364,7 @@ pub(super) fn fit_connections_to_file_limit(config: &mut Options, nodes: usize) 
 pub(super) fn open_trace_files(
     flags: &TraceFlags,
     config: &Options,
-    local_node: LocalNode,
+    local_node: LocalNodeId,
 ) -> Result<Option<Trace<Mvcc>>, String> {
     let create =
         |directory: &PathBuf| Trace::of_machine(directory, &config.cluster, local_node.number(), flags.trace_mib);
@@ -370,9 +373,9 @@ pub(super) fn open_trace_files(
 
 /// Starts a node on a store that is already open. The parameter `pins` holds the disk ID that the
 /// node has recorded for each peer.
-pub(super) fn start(
+pub(super) fn start_server(
     config: &Options,
-    local_node: LocalNode,
+    local_node: LocalNodeId,
     store: impl Store<Mvcc>,
     pins: Pins,
     sockets: impl Into<NodeSockets>,
@@ -380,26 +383,32 @@ pub(super) fn start(
     trace: Option<Trace<Mvcc>>,
 ) -> Result<Server, Failure> {
     let identity = match local_node {
-        LocalNode::InFile(index) => server::node_identity_from_config(&config.nodes, index),
-        LocalNode::Joining { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
+        LocalNodeId::InFile(index) => server::node_identity_from_config(&config.nodes, index),
+        LocalNodeId::Joining { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
     };
     let storage = NodeStorage::<Mvcc> { store: Box::new(store), pins };
-    Server::run(config, local_node.index(), identity, storage, sockets.into(), metrics, trace)
+    Server::start_with_identity(config, local_node.index(), identity, storage, sockets.into(), metrics, trace)
 }
 
 /// Opens a node's store, and the file beside it that records the disk IDs of the peers.
 pub fn open_store(
     config: &Options,
-    local_node: LocalNode,
+    local_node: LocalNodeId,
     allow_network_disk: bool,
 ) -> Result<(DiskStore<Mvcc>, Pins), Failure> {
-    let joins = matches!(local_node, LocalNode::Joining { .. });
-    paxos_runtime::running::open_directory(config, local_node.index(), local_node.number(), joins, allow_network_disk)
+    let joins = matches!(local_node, LocalNodeId::Joining { .. });
+    paxos_runtime::running::open_data_directory(
+        config,
+        local_node.index(),
+        local_node.number(),
+        joins,
+        allow_network_disk,
+    )
 }
 
 /// Keeps the service manager's status line up to date with the current leader, until the node
 /// stops.
-async fn report_leader(number: u64, status: watch::Receiver<Status>) {
+async fn report_leader_to_service_manager(number: u64, status: watch::Receiver<Status>) {
     let mut reported = None;
     // Poll instead of waiting for changes, since the status changes with each write.
     while status.has_changed().is_ok() {
@@ -433,7 +442,7 @@ pub(super) async fn run_until_stopped<T>(
         let path = if url.starts_with("unix") { "" } else { "/kvstore/" };
         let line = format!("node {number} serves {url}{path}");
         // etcd prints only JSON lines, so `paxos-etcd` does the same.
-        let is_etcd = super::output::binary() == "paxos-etcd";
+        let is_etcd = super::output::binary_name() == "paxos-etcd";
         let line = if is_etcd { serde_json::json!({"level": "info", "msg": line}).to_string() } else { line };
         print_line(format_args!("{line}"));
     }
@@ -444,7 +453,7 @@ pub(super) async fn run_until_stopped<T>(
         service_manager::notify(service_manager::READY_NOTIFICATION);
     }
     let numbers: Vec<u64> = servers.iter().map(|(number, _)| *number).collect();
-    let failed = futures_util::future::select_all(servers.iter_mut().map(|(_, server)| server.failure()));
+    let failed = futures_util::future::select_all(servers.iter_mut().map(|(_, server)| server.wait_for_failure()));
     let event = tokio::select! {
         () = signals.wait_for_stop_signal() => None,
         event = event => Some(event),

@@ -2,7 +2,7 @@
 //! `paxos-etcd` member. If it were lost, the member could not even ask its peers for a repair.
 
 use super::files;
-use paxos_runtime::storage::{BOOTSTRAP_FILE, SPARE_BOOTSTRAP_FILE};
+use paxos_runtime::storage::{BOOTSTRAP_BACKUP_FILE, BOOTSTRAP_FILE};
 use std::fs;
 use std::path::Path;
 
@@ -26,18 +26,18 @@ fn write_file_if_different(path: &Path, bytes: &[u8]) -> bool {
 /// store in `data` has been opened successfully.
 pub(crate) fn update_spare_copy(data: &Path) {
     if let Ok(bytes) = fs::read(data.join(BOOTSTRAP_FILE)) {
-        write_file_if_different(&data.join(SPARE_BOOTSTRAP_FILE), &[&bytes[..], &checksum(&bytes)].concat());
+        write_file_if_different(&data.join(BOOTSTRAP_BACKUP_FILE), &[&bytes[..], &checksum(&bytes)].concat());
     }
 }
 
 /// Restores `bootstrap.json` in `data` from the spare copy, if the copy is intact and the two
 /// differ.
 pub fn restore(data: &Path) {
-    let spare = fs::read(data.join(SPARE_BOOTSTRAP_FILE)).unwrap_or_default();
+    let spare = fs::read(data.join(BOOTSTRAP_BACKUP_FILE)).unwrap_or_default();
     let intact = spare.split_last_chunk().filter(|(bytes, sum)| !bytes.is_empty() && checksum(bytes) == **sum);
     if intact.is_some_and(|(bytes, _)| write_file_if_different(&data.join(BOOTSTRAP_FILE), bytes)) {
         tracing::warn!(
-            "{BOOTSTRAP_FILE} was missing or damaged, and is restored from {SPARE_BOOTSTRAP_FILE}. \
+            "{BOOTSTRAP_FILE} was missing or damaged, and is restored from {BOOTSTRAP_BACKUP_FILE}. \
              Check this disk for faults"
         );
     }

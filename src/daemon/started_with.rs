@@ -22,14 +22,14 @@ pub(crate) struct LastStartOptions {
 }
 
 /// Returns `path` as an absolute path, or unchanged if that fails.
-pub(crate) fn absolute(path: &Path) -> PathBuf {
+pub(crate) fn absolute_or_unchanged(path: &Path) -> PathBuf {
     std::path::absolute(path).unwrap_or_else(|_| path.into())
 }
 
 impl LastStartOptions {
     pub(crate) fn new(config: Option<&Path>, listen: Listen, client_cert_auth: bool) -> LastStartOptions {
         LastStartOptions {
-            config: config.map(absolute),
+            config: config.map(absolute_or_unchanged),
             listen_rpc: listen.rpc,
             listen_http: listen.http,
             client_cert_auth,
@@ -46,14 +46,16 @@ impl LastStartOptions {
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),
         };
         match config {
-            Some(config) => Ok(LastStartOptions { config: Some(absolute(config)), ..recorded.unwrap_or_default() }),
+            Some(config) => {
+                Ok(LastStartOptions { config: Some(absolute_or_unchanged(config)), ..recorded.unwrap_or_default() })
+            }
             None => recorded.map_err(|why| format!("{}: {why}. {CONFIG_FLAG_HINT}", path.display())),
         }
     }
 
     /// Records these options in `data`. A failure, as on a full disk, is only logged, since the
     /// node can run without the record.
-    pub(crate) fn record(&self, data: &Path) {
+    pub(crate) fn save_if_changed(&self, data: &Path) {
         if LastStartOptions::read(data, None).is_ok_and(|recorded| recorded == *self) {
             return;
         }
@@ -69,12 +71,12 @@ impl LastStartOptions {
 
     /// Reads the configuration file with which the node was last started. Returns the default
     /// options if no file is recorded.
-    pub(crate) fn options(&self) -> Result<Options, String> {
+    pub(crate) fn read_config_file(&self) -> Result<Options, String> {
         let options = self.config.as_deref().map_or_else(|| Ok(Options::default()), super::config_file::read_options);
         options.map_err(|error| format!("{error}. {CONFIG_FLAG_HINT}"))
     }
 
-    pub(crate) fn listen(&self) -> Listen {
+    pub(crate) fn listen_addresses(&self) -> Listen {
         Listen { rpc: self.listen_rpc.clone(), http: self.listen_http.clone() }
     }
 }

@@ -1,12 +1,12 @@
 //! Builds the components of the service, and runs their background tasks.
 
 use super::admin::root_password::AuthenticationStartupGate;
-use super::admin::{Cluster, UserAdmin, first_token, seed};
-use super::auth::{Audit, Authorizer};
-use super::backup::Backups;
-use super::level::LevelGate;
+use super::admin::{ClusterAdmin, UserAdmin, first_token, seed};
+use super::auth::{AuditLog, Authorizer};
+use super::backup::BackupService;
+use super::level::FeatureLevelRouter;
 use super::monitor::{LeaderTracker, Monitor};
-use super::node::{About, Deployment, INTERNAL_OPERATION_TIMEOUT, Link, Node};
+use super::node::{About, INTERNAL_OPERATION_TIMEOUT, Node, NodeEnvironment, NodeLoopLink};
 use super::request::{Caller, Context, Error, Identity};
 use super::store::Store;
 use super::watch::Watches;
@@ -18,7 +18,7 @@ use paxos_runtime::machine::Hosted;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{Consistency, NodeHandle};
-use paxos_runtime::node::{Waiter, WriteQueues};
+use paxos_runtime::node::{WaitMode, WriteQueues};
 use paxos_runtime::options::Options;
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
@@ -32,16 +32,16 @@ use tokio::task::JoinSet;
 pub struct Service {
     pub(crate) store: Arc<Store>,
     pub(crate) watches: Watches,
-    pub(crate) backups: Arc<Backups>,
-    pub(crate) cluster: Arc<Cluster>,
+    pub(crate) backups: Arc<BackupService>,
+    pub(crate) cluster: Arc<ClusterAdmin>,
     pub(crate) users: Arc<UserAdmin>,
     pub(crate) monitor: Arc<Monitor>,
     pub(crate) leader: Arc<LeaderTracker>,
-    pub(crate) audit: Arc<Audit>,
+    pub(crate) audit: Arc<AuditLog>,
     pub(crate) client_gate: AuthenticationStartupGate,
     auth: Arc<Authorizer>,
     default_timeout: DefaultTimeout,
-    pub(super) gate: Arc<LevelGate>,
+    pub(super) gate: Arc<FeatureLevelRouter>,
     pub(super) node: Arc<Node>,
 }
 
@@ -68,7 +68,7 @@ impl Service {
         timeout_ms: u32,
         stop: watch::Receiver<bool>,
     ) -> Service {
-        let node = Node::new(node.into(), about, Deployment::default(), stop);
+        let node = Node::new(node.into(), about, NodeEnvironment::default(), stop);
         Service::from_node(
             node,
             Timers::default(),
@@ -88,14 +88,14 @@ impl Service {
         stop: watch::Receiver<bool>,
     ) -> Service
     where
-        Link: From<NodeHandle<M>>,
+        NodeLoopLink: From<NodeHandle<M>>,
     {
-        let link = Link::from(running.node.clone());
+        let link = NodeLoopLink::from(running.node.clone());
         let lease_timers = Timers::default();
         running.spawn(link.machine.maintenance(lease_timers.clone(), config, about.node));
-        let node = Node::new(link, about, Deployment::from_running(running, config, is_exposed), stop);
+        let node = Node::new(link, about, NodeEnvironment::from_running(running, config, is_exposed), stop);
         let service = Service::from_node(node, lease_timers, metrics, DefaultTimeout::from_options(config));
-        running.spawn(first_token::run(service.users.clone()));
+        running.spawn(first_token::watch_token_file(service.users.clone()));
         if config.serving.root_password.is_some() {
             running.spawn(service.client_gate.clone().enable_authentication_and_open(service.users.clone()));
         } else if is_exposed && !service.node.deployment.demands_certificates {
@@ -113,13 +113,25 @@ impl Service {
     ) -> Service {
         let node = Arc::new(node);
         let auth = Arc::new(Authorizer::new(node.clone()));
-        let audit = Arc::new(Audit::new(node.clone(), auth.clone()));
-        let gate = Arc::new(LevelGate::new(node.clone(), auth.clone()));
+        let audit = Arc::new(AuditLog::new(node.clone(), auth.clone()));
+        let gate = Arc::new(FeatureLevelRouter::new(node.clone(), auth.clone()));
         let store = Arc::new(Store::new(node.clone(), auth.clone(), gate.clone(), lease_timers));
         let watches = Watches::new(node.clone(), auth.clone(), gate.clone(), store.clone());
         Service {
-            backups: Arc::new(Backups::new(node.clone(), auth.clone(), gate.clone(), audit.clone(), store.clone())),
-            cluster: Arc::new(Cluster::new(node.clone(), auth.clone(), gate.clone(), audit.clone(), store.clone())),
+            backups: Arc::new(BackupService::new(
+                node.clone(),
+                auth.clone(),
+                gate.clone(),
+                audit.clone(),
+                store.clone(),
+            )),
+            cluster: Arc::new(ClusterAdmin::new(
+                node.clone(),
+                auth.clone(),
+                gate.clone(),
+                audit.clone(),
+                store.clone(),
+            )),
             users: Arc::new(UserAdmin::new(node.clone(), auth.clone(), gate.clone(), audit.clone())),
             monitor: Arc::new(Monitor::new(
                 node.clone(),
@@ -143,13 +155,13 @@ impl Service {
 
     /// Runs the service's background tasks, without which operations are slow or never complete.
     /// Never returns.
-    pub(crate) async fn run(&self) {
+    pub(crate) async fn run_background_tasks(&self) {
         // Dropping this future drops the `JoinSet`, which aborts the tasks.
         let mut tasks = JoinSet::new();
         self.watches.spawn_background_tasks(&mut tasks);
         tasks.spawn(self.leader.clone().run());
-        tasks.spawn(self.auth.clone().track_login_ages());
-        tasks.spawn(seed::run(self.cluster.clone(), self.backups.clone()));
+        tasks.spawn(self.auth.clone().track_login_token_ages());
+        tasks.spawn(seed::restore_bootstrap_snapshot(self.cluster.clone(), self.backups.clone()));
         self.node.wake_node_loop_on_requests().await;
     }
 
@@ -159,13 +171,13 @@ impl Service {
     /// Every operation of the service authorizes its caller anyway. An API needs this method only
     /// to check permissions before it parses a request, so that a request that is both unauthorized
     /// and malformed is reported as unauthorized.
-    pub(crate) async fn admit<E: From<Error>>(
+    pub(crate) async fn authorize_caller<E: From<Error>>(
         &self,
         context: &Context<'_>,
         consistency: Consistency,
         check: impl Fn(&Identity) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.gate.admit(context, consistency, check).await
+        self.gate.authorize_with_check(context, consistency, check).await
     }
 
     /// Returns the timeout of a request of `bytes` bytes whose caller sets no deadline.
@@ -175,17 +187,17 @@ impl Service {
 
     /// Returns the default timeout for a change of members, users or settings.
     pub(crate) fn default_admin_timeout(&self) -> Duration {
-        self.default_timeout.for_admin(self.node.timeouts())
+        self.default_timeout.for_admin_change(self.node.timeouts())
     }
 
     /// Returns the policy for extending a request's deadline. If the client has set the deadline
     /// itself (`has_own_deadline`), the deadline is never extended.
-    pub(crate) fn waiter(&self, has_own_deadline: bool) -> Waiter {
-        if has_own_deadline { Waiter::FixedDeadline } else { self.default_timeout.waiter() }
+    pub(crate) fn deadline_extension_policy(&self, has_own_deadline: bool) -> WaitMode {
+        if has_own_deadline { WaitMode::FixedDeadline } else { self.default_timeout.deadline_kind() }
     }
 
-    pub(crate) fn memory(&self) -> Gauge {
-        self.node.memory()
+    pub(crate) fn memory_gauge(&self) -> Gauge {
+        self.node.memory_gauge()
     }
 
     /// Returns the queues in which writes wait for the node loop.
@@ -225,7 +237,7 @@ impl Service {
     }
 
     /// Whether the node was started with etcd's flags.
-    pub(crate) fn is_like_etcd(&self) -> bool {
+    pub(crate) fn uses_etcd_flags(&self) -> bool {
         self.node.deployment.serving.is_like_etcd
     }
 
@@ -239,7 +251,7 @@ impl Service {
     /// This is normally linearizable. But a node started with etcd's flags falls back to a local
     /// read if no quorum responds, so that it still answers, as etcd would.
     pub(crate) async fn consistency_for_etcd_local_rpc(&self, context: &Context<'_>) -> Consistency {
-        if self.is_like_etcd() {
+        if self.uses_etcd_flags() {
             self.node.strongest_available_consistency(context).await
         } else {
             Consistency::Linearizable
@@ -253,14 +265,14 @@ impl Service {
     }
 
     /// Whether etcd's `Snapshot` RPC streams backups in etcd's file format.
-    pub(crate) fn has_etcd_snapshots(&self) -> bool {
+    pub(crate) fn uses_etcd_snapshot_format(&self) -> bool {
         self.node.deployment.serving.has_etcd_snapshots
     }
 
     /// Returns whether peer connections use TLS. Returns `None` unless the node was started with
     /// etcd's flags, since only those flags configure TLS separately for peers and for clients.
-    pub(crate) fn encrypts_peers(&self) -> Option<bool> {
-        self.is_like_etcd().then(|| self.node.deployment.peer_tls.is_some())
+    pub(crate) fn uses_peer_tls(&self) -> Option<bool> {
+        self.uses_etcd_flags().then(|| self.node.deployment.peer_tls.is_some())
     }
 
     /// Whether the metrics can be read without credentials.
@@ -269,7 +281,7 @@ impl Service {
     }
 
     /// Returns a flag that becomes true when the node begins to shut down.
-    pub(crate) fn stop(&self) -> &watch::Receiver<bool> {
+    pub(crate) fn shutdown_signal(&self) -> &watch::Receiver<bool> {
         &self.node.stop
     }
 

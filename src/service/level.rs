@@ -1,8 +1,8 @@
 //! The one place where the service depends on the cluster's feature level.
 //!
 //! The service is written for the newest level. Every permission check, request and read passes
-//! through the [`LevelGate`]. While this node is below level 2,
-//! [`LevelGate::try_with_legacy_commands`] forwards the operation to [`Legacy`], which executes it
+//! through the [`FeatureLevelRouter`]. While this node is below level 2,
+//! [`FeatureLevelRouter::try_with_legacy_commands`] forwards the operation to [`Legacy`], which executes it
 //! with the commands of levels 0 and 1, or refuses it. The other functions in this module handle
 //! the features that old levels lack: levels 0 and 1 have no revisions, and level 0 has no
 //! replicated settings.
@@ -10,14 +10,16 @@
 //! # Requests that race with an upgrade
 //!
 //! The cluster may already be at a higher level than this node has applied. The state machine then
-//! ignores the legacy command, and [`LevelGate::try_with_legacy_commands`] lets the request
+//! ignores the legacy command, and [`FeatureLevelRouter::try_with_legacy_commands`] lets the request
 //! continue in the newest form. The request is therefore executed only once, in one of the two
 //! forms.
 
 use super::auth::Authorizer;
-use super::legacy::{Failure, Legacy, LegacyResult, NO_REVISION, convert_legacy_reply};
-use super::node::{INTERNAL_OPERATION_TIMEOUT, Node, State};
-use super::request::{Context, Error, IdempotencyKey, Identity, Rejection, SessionName, Unknown, UserChangeResult};
+use super::legacy::{Legacy, LegacyResult, NO_REVISION, OldLevelError, convert_legacy_reply};
+use super::node::{AppliedState, INTERNAL_OPERATION_TIMEOUT, Node};
+use super::request::{
+    Context, Error, IdempotencyKey, Identity, RejectionReason, SessionName, UnknownOutcomeReason, UserChangeResult,
+};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
 use paxos_model::mvcc::{
@@ -39,7 +41,7 @@ const REQUEST_LIMITS_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(200);
 
 /// Routes permission checks, requests and reads to the state machine, in the form that the current
 /// feature level requires.
-pub(crate) struct LevelGate {
+pub(crate) struct FeatureLevelRouter {
     node: Arc<Node>,
     auth: Arc<Authorizer>,
     legacy: Legacy,
@@ -52,24 +54,24 @@ struct ProposalReply {
     is_from_other_attempt: bool,
 }
 
-impl LevelGate {
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> LevelGate {
-        LevelGate { legacy: Legacy::new(node.clone(), auth.clone()), node, auth }
+impl FeatureLevelRouter {
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> FeatureLevelRouter {
+        FeatureLevelRouter { legacy: Legacy::new(node.clone(), auth.clone()), node, auth }
     }
 
     /// Waits until the remaining times in `timers` are reliable, or until `deadline`. Returns
     /// whether it had to wait. The wait depends on the feature level, because peers report the ages
-    /// of leases only from level 3 on. See [`Timers::catch_up`].
+    /// of leases only from level 3 on. See [`Timers::wait_until_caught_up`].
     pub(crate) async fn wait_for_lease_timers(&self, timers: &Timers, deadline: Instant) -> bool {
         let level = self.node.status().borrow().level;
-        timers.catch_up(level, deadline).await
+        timers.wait_until_caught_up(level, deadline).await
     }
 
     /// Waits until this node has recorded its disk ID in the replicated log, or its first attempt
     /// has failed. Returns at once at feature level 0, where the log records no disk IDs.
-    pub(crate) async fn until_registered(&self) {
-        if self.node.common().borrow().settings.is_some() {
-            self.node.health_samples().until_registered().await;
+    pub(crate) async fn wait_for_disk_id_registration(&self) {
+        if self.node.cluster_settings().borrow().settings.is_some() {
+            self.node.health_samples().wait_for_disk_id_registration().await;
         }
     }
 
@@ -91,14 +93,14 @@ impl LevelGate {
         }
         match form(&self.legacy).await {
             Ok(result) => Ok(Some(result)),
-            Err(Failure::Raised) => Ok(None),
-            Err(Failure::Error(error)) => Err(error),
+            Err(OldLevelError::Raised) => Ok(None),
+            Err(OldLevelError::Error(error)) => Err(error),
         }
     }
 
     /// Refuses the caller unless `check` accepts its identity. `check` may be called twice. While
     /// permissions are not enforced, every caller is accepted.
-    pub(crate) async fn admit<E: From<Error>>(
+    pub(crate) async fn authorize_with_check<E: From<Error>>(
         &self,
         context: &Context<'_>,
         consistency: Consistency,
@@ -124,8 +126,10 @@ impl LevelGate {
         required: &Required,
         consistency: Consistency,
     ) -> Result<(), Error> {
-        let check = |identity: &Identity| identity.check(required).and_then(|()| context.check_session(identity));
-        self.admit(context, consistency, check).await
+        let check = |identity: &Identity| {
+            identity.check_permission(required).and_then(|()| context.check_session_owner(identity))
+        };
+        self.authorize_with_check(context, consistency, check).await
     }
 
     /// Checks the caller's permissions early, for a request that the state machine will authorize
@@ -139,13 +143,13 @@ impl LevelGate {
     ) -> Result<(), Error> {
         let check = |identity: &Identity| {
             required().iter().try_for_each(|required| match required {
-                Required::Lease(_) => identity.check(&Required::WriteAny),
+                Required::Lease(_) => identity.check_permission(&Required::WriteAny),
                 Required::ReadLease(_) => Ok(()),
-                _ => identity.check(required),
+                _ => identity.check_permission(required),
             })?;
-            context.check_session(identity)
+            context.check_session_owner(identity)
         };
-        self.admit(context, consistency, check).await
+        self.authorize_with_check(context, consistency, check).await
     }
 
     /// Executes `request` through the log. The caller has to be authorized already.
@@ -161,7 +165,7 @@ impl LevelGate {
         request: Request,
         key: Option<&IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
-        self.check_session_origin(context).await?;
+        self.check_session_issued_by_cluster(context).await?;
         if let Some(returned) =
             self.try_with_legacy_commands(|legacy| legacy.submit(context, &request, key).boxed()).await?
         {
@@ -170,7 +174,7 @@ impl LevelGate {
         // The request may be the retry of a write that was executed before the upgrade to feature
         // level 2. If so, return the reply that was recorded then.
         if let (Request::Write(write), Some(key)) = (&request, key)
-            && let Some(earlier) = Box::pin(self.legacy.reply_before_level_2(context, key, write)).await?
+            && let Some(earlier) = Box::pin(self.legacy.find_reply_before_level_2(context, key, write)).await?
         {
             return Ok(earlier);
         }
@@ -178,16 +182,16 @@ impl LevelGate {
     }
 
     /// Grants a lease, at most once per sequence number or idempotency key, like
-    /// [`LevelGate::submit`]. Calls `next_id` for the lease's ID, and calls it again while the ID
+    /// [`FeatureLevelRouter::submit`]. Calls `next_id` for the lease's ID, and calls it again while the ID
     /// is already in use.
-    pub(crate) async fn grant(
+    pub(crate) async fn grant_lease(
         &self,
         context: &Context<'_>,
         ttl: i64,
         key: Option<&IdempotencyKey<'_>>,
         mut next_id: impl FnMut() -> LeaseId,
     ) -> Result<Arc<Returned>, Error> {
-        self.check_session_origin(context).await?;
+        self.check_session_issued_by_cluster(context).await?;
         self.require_feature_level_2(context).await?;
         // The stored idempotency key includes a checksum of the request. Compute the checksum with
         // the lease ID set to 0, so that a retry has the same checksum even though it picks another
@@ -206,7 +210,7 @@ impl LevelGate {
         }
     }
 
-    /// Executes `request` with a command of the newest feature level. Unlike [`LevelGate::submit`],
+    /// Executes `request` with a command of the newest feature level. Unlike [`FeatureLevelRouter::submit`],
     /// does not try the legacy commands first.
     async fn submit_at_newest_level(
         &self,
@@ -226,22 +230,22 @@ impl LevelGate {
         idempotency_key: Option<mvcc::IdempotencyKey>,
     ) -> Result<ProposalReply, Error> {
         // Validate first, because peers refuse a message that contains an invalid request.
-        self.check_request_limits(context, |limits| request.validate_within(limits)).await?;
+        self.check_request_limits(context, |limits| request.validate_with_limits(limits)).await?;
         // Refuse the request here if a restore is unfinished. The state machine would also refuse
         // it, but a session would cache that refusal permanently.
         if self.node.health_samples().request_constraints().awaits_restore {
-            let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
+            let state = Box::pin(self.node.state_at_consistency(context, Consistency::Linearizable)).await?;
             state.machine.check_allowed_during_restore(&request)?;
         }
         let attempt = if context.session.is_some() { rand::random::<u64>().max(1) } else { 0 };
         let command =
             Command::from(Call { caller: context.caller.to_store_caller(), attempt, idempotency_key, request });
-        let mut reply = self.node.apply(context, command.clone()).await?;
+        let mut reply = self.node.replicate_command(context, command.clone()).await?;
         // The reply `Outdated` means that a command of feature level 0 or 1 with the same sequence
         // number reached the log first. So submit `command` again. If this retry is refused, report
         // the outcome as unknown, because the first submission of `command` may still be applied.
         while reply == Reply::Outdated {
-            reply = self.node.apply(context, command.clone()).await.map_err(Error::into_unknown_outcome)?;
+            reply = self.node.replicate_command(context, command.clone()).await.map_err(Error::into_unknown_outcome)?;
         }
         let cached = match reply {
             Reply::Returned(returned) if !returned.is_from_other_attempt(attempt) => {
@@ -265,9 +269,9 @@ impl LevelGate {
         match validate(self.node.request_limits()) {
             // The cluster's limits may have been raised by a change that another node has already
             // acknowledged to the client, but that this node has not applied yet.
-            Err(_) if validate(Some(RequestLimits::CEILING)).is_ok() => {
+            Err(_) if validate(Some(RequestLimits::HARD_LIMITS)).is_ok() => {
                 let end = context.deadline.min(self.node.deadline_after(REQUEST_LIMITS_CATCH_UP_TIMEOUT));
-                let _ = Box::pin(self.node.barrier(end, Consistency::Linearizable)).await;
+                let _ = Box::pin(self.node.run_read_barrier(end, Consistency::Linearizable)).await;
                 Ok(validate(self.node.request_limits())?)
             }
             valid => Ok(valid?),
@@ -288,7 +292,7 @@ impl LevelGate {
         {
             return Ok(answer);
         }
-        let state = self.node.confirmed_state(context, consistency).await?;
+        let state = self.node.state_at_consistency(context, consistency).await?;
         let returned = state.machine.read(&self.auth.caller_for_state_machine(context, &state), &read);
         Ok((into_read_result(Arc::new(returned))?, state.applied))
     }
@@ -337,35 +341,35 @@ impl LevelGate {
         if self.try_with_legacy_commands(|legacy| legacy.add_first_token(deadline, &token).boxed()).await?.is_some() {
             return Ok(());
         }
-        match self.node.act(deadline, None, Act::Apply(Maintenance::FirstToken(token).into())).await? {
+        match self.node.submit_action(deadline, None, Act::Apply(Maintenance::FirstToken(token).into())).await? {
             Done::Applied(Reply::Returned(returned)) => fail_if_reply_is_error(returned).map(drop),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_reply(&other)),
         }
     }
 
     /// Returns the applied state, or `None` below feature level 2, where the store has no
     /// revisions.
-    pub(crate) async fn state_with_revisions(&self, deadline: Instant) -> Result<Option<State>, Error> {
+    pub(crate) async fn state_with_revisions(&self, deadline: Instant) -> Result<Option<AppliedState>, Error> {
         OptionFuture::from(self.has_applied_level_2().then(|| self.node.applied_state(deadline, 0))).await.transpose()
     }
 
     /// Returns the settings in effect. `in_log` holds the replicated settings. It is `None` at
     /// feature level 0, where the settings come from the configuration file instead.
-    pub(crate) fn settings(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
+    pub(crate) fn effective_settings(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
         in_log.unwrap_or_else(|| self.legacy.settings_from_config_file())
     }
 
     /// Returns settings from which the cluster's members can be read. These are the replicated
     /// settings `in_log`, if present. Feature level 0 has no replicated settings, so the result
     /// then lists the voters that the node was started with.
-    pub(crate) fn membership(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
+    pub(crate) fn membership_settings(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
         in_log.unwrap_or_else(|| self.legacy.settings_with_initial_members())
     }
 
     /// Returns the cluster ID, which lets a watching client notice that the cluster was replaced by
     /// a rebuilt one. Returns `None` at feature level 0, which has no cluster ID.
     pub(crate) fn cluster_id(&self) -> Option<u64> {
-        self.node.common().borrow().settings.as_ref().map(|settings| settings.cluster_id)
+        self.node.cluster_settings().borrow().settings.as_ref().map(|settings| settings.cluster_id)
     }
 
     /// Whether `session` was issued by this cluster, and not by an earlier cluster that it
@@ -377,7 +381,7 @@ impl LevelGate {
         }
         // This node may lag behind the node that opened the session, so catch up with the log and
         // check again.
-        let state = Box::pin(self.node.confirmed_state(context, Consistency::Linearizable)).await?;
+        let state = Box::pin(self.node.state_at_consistency(context, Consistency::Linearizable)).await?;
         Ok(session.may_be_issued_by_cluster(
             cluster_id_in_state(&state),
             &self.auth.user_table_from_record(&state.machine.permissions()),
@@ -387,10 +391,10 @@ impl LevelGate {
 
     /// Refuses a request whose session was issued by another cluster. In this cluster, the same
     /// session ID may belong to a different client.
-    pub(crate) async fn check_session_origin(&self, context: &Context<'_>) -> Result<(), Error> {
+    pub(crate) async fn check_session_issued_by_cluster(&self, context: &Context<'_>) -> Result<(), Error> {
         match &context.session {
             Some(session) if !self.has_issued_session(context, &session.name).await? => {
-                Err(Unknown::SessionLost.because("the session is not open in this cluster"))
+                Err(UnknownOutcomeReason::SessionLost.into_error("the session is not open in this cluster"))
             }
             _ => Ok(()),
         }
@@ -399,7 +403,7 @@ impl LevelGate {
     /// Whether `peer` has ever been started in this cluster, that is, whether the log has its disk
     /// ID. Always true at level 0, where the log records no disk IDs.
     pub(crate) fn was_peer_ever_started(&self, peer: u64) -> bool {
-        self.node.common().borrow().settings.as_ref().is_none_or(|settings| {
+        self.node.cluster_settings().borrow().settings.as_ref().is_none_or(|settings| {
             settings.registration((peer as usize).into()).is_some_and(|registration| !registration.store.is_empty())
         })
     }
@@ -418,7 +422,7 @@ fn fail_if_reply_is_error(returned: Arc<Returned>) -> Result<Arc<Returned>, Erro
 /// higher, so a lower level can only mean that the replica has since restarted from an older state.
 pub(crate) fn into_read_result(returned: Arc<Returned>) -> Result<Arc<Returned>, Error> {
     if returned.result == Err(mvcc::Error::LevelTooLow) {
-        Err(Error::restarted())
+        Err(Error::replica_restarted())
     } else {
         fail_if_reply_is_error(returned)
     }
@@ -434,11 +438,11 @@ pub(crate) fn revision_in_reply(returned: &Returned) -> Option<Revision> {
 /// supports. If that level is still an unreleased draft, returns the level below it, so that
 /// operators are never advised to upgrade to a draft.
 pub(crate) fn highest_non_draft_level(supported: u32) -> u32 {
-    supported - u32::from(supported == mvcc::NEWEST_LEVEL && mvcc::DRAFT != 0)
+    supported - u32::from(supported == mvcc::NEWEST_LEVEL && mvcc::FEATURE_LEVEL_DRAFT_VERSION != 0)
 }
 
 /// Returns the cluster ID, if `state` has one.
-pub(crate) fn cluster_id_in_state(state: &State) -> Option<u64> {
+pub(crate) fn cluster_id_in_state(state: &AppliedState) -> Option<u64> {
     state.settings.as_ref().map(|settings| settings.cluster_id)
 }
 
@@ -457,8 +461,8 @@ pub(crate) fn require_store_with_revisions(store: &Mvcc) -> Result<(), Error> {
 /// Returns the request limits of `store`. Fails below feature level 3, where the limits cannot be
 /// changed. The error mentions `names`, the settings that the caller wants to change.
 pub(crate) fn require_request_limits(store: &Mvcc, names: &str) -> Result<RequestLimits, Error> {
-    let why = || format!("{names} need feature level {}: run `kv upgrade finish`", mvcc::LEVEL_3);
-    store.request_limits().ok_or_else(|| Rejection::LevelTooLow.because(why()))
+    let why = || format!("{names} need feature level {}: run `kv upgrade finish`", mvcc::FEATURE_LEVEL_3);
+    store.request_limits().ok_or_else(|| RejectionReason::LevelTooLow.into_error(why()))
 }
 
 /// Whether a backup of format 1 can represent every key and value that `store` may contain. This is
@@ -472,5 +476,5 @@ pub(crate) fn fits_backup_format_1(store: &Mvcc) -> bool {
 /// after an upgrade to level 1.
 pub(crate) fn require_replicated_settings(in_log: Option<Arc<Settings>>, what: &str) -> Result<Arc<Settings>, Error> {
     let why = || format!("{what} once the feature level is {LEVEL}: run `kv upgrade finish`");
-    in_log.ok_or_else(|| Rejection::LevelTooLow.because(why()))
+    in_log.ok_or_else(|| RejectionReason::LevelTooLow.into_error(why()))
 }

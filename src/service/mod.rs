@@ -61,20 +61,25 @@ pub use backup::backup_from_data_directory as backup_of_directory;
 #[doc(hidden)]
 pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
-pub(crate) use backup::{BackupFormat, BackupSource, RestoreBatchResult, permissions_to_restore, revision_jump};
+pub(crate) use backup::{
+    BackupFormat, BackupSource, RestoreBatchResult, permissions_required_for_restore, revision_jump,
+};
 pub(crate) use lifecycle::LifecyclePhase;
 pub(crate) use monitor::{EtcdMetrics, NodeStatus};
 pub use monitor::{checked_build, diagnosis};
 pub use node::About;
-pub(crate) use node::{Link, queue_deadline};
+pub(crate) use node::{NodeLoopLink, queue_deadline};
 pub(crate) use paxos_model::mvcc::Required;
 pub(crate) use paxos_runtime::cluster::desired::Desired;
 pub(crate) use paxos_runtime::node::Consistency;
 pub(crate) use request::{
-    Caller, Condition, Context, Credentials, Error, IdempotencyKey, Identity, Key, Rejection, SessionPosition,
-    Unavailable, Unknown, UserChangeOutcome, WithRevision, Write, WriteResult,
+    Caller, Context, Credentials, Error, IdempotencyKey, Identity, Key, RejectionReason, SessionOperationId,
+    UnavailableReason, UnknownOutcomeReason, UserChangeOutcome, VersionCondition, WithRevision, WriteRequest,
+    WriteResult,
 };
 #[cfg(test)]
 pub(crate) use store::KEYS_PER_PAGE;
-pub(crate) use store::{DeferredRecords, InMemoryPages, KeyReadResult, MemoryHeldByResponse, Paged, Records};
-pub(crate) use watch::{Events, ReadBarrierPosition, WatchGroup, WatchPollResult, Watcher};
+pub(crate) use store::{
+    DeferredRecords, InMemoryPages, KeyReadResult, MemoryHeldByResponse, PageIterator, PagedRecords,
+};
+pub(crate) use watch::{PolledEvents, ReadBarrierPosition, WatchGroup, WatchPollResult, Watcher};

@@ -1,7 +1,7 @@
 //! Tests of the service without an API in front of it: authorization, requests that race with an
 //! upgrade, deadlines and local backups.
 
-use super::node::{Deployment, Node};
+use super::node::{Node, NodeEnvironment};
 use super::*;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -15,7 +15,7 @@ use paxos_runtime::MessageOf;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::machine::users::hash;
-use paxos_runtime::node::Waiter;
+use paxos_runtime::node::WaitMode;
 use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::memory::MemoryStore;
@@ -46,22 +46,27 @@ fn start_with_voters(voters: usize) -> NodeHandle<Mvcc> {
 }
 
 /// Returns a service for the node behind `link`, and the sender that stops it.
-fn service_of(link: Link) -> (Service, watch::Sender<bool>) {
+fn service_of(link: NodeLoopLink) -> (Service, watch::Sender<bool>) {
     service_with_members(0, link)
 }
 
-fn service_with_members(voters: usize, link: Link) -> (Service, watch::Sender<bool>) {
+fn service_with_members(voters: usize, link: NodeLoopLink) -> (Service, watch::Sender<bool>) {
     let members = vec![Member::default(); voters];
     let started = Instant::now().into_std();
     let about = About { node: 0, cluster: "c".into(), store: "s".into(), members, data: "/".into(), started };
     let (stop, stopped) = watch::channel(false);
-    let node = Node::new(link, about, Deployment { authorizes: true, ..Deployment::default() }, stopped);
+    let node = Node::new(link, about, NodeEnvironment { authorizes: true, ..NodeEnvironment::default() }, stopped);
     let timeout = DefaultTimeout::Fixed(Duration::from_secs(1));
     (Service::from_node(node, Timers::default(), PrometheusBuilder::new().build_recorder().handle(), timeout), stop)
 }
 
 fn context(caller: &Caller) -> Context<'_> {
-    Context { caller, deadline: Instant::now() + Duration::from_secs(60), waiter: Waiter::FixedDeadline, session: None }
+    Context {
+        caller,
+        deadline: Instant::now() + Duration::from_secs(60),
+        waiter: WaitMode::FixedDeadline,
+        session: None,
+    }
 }
 
 async fn raise_level(service: &Service, level: u32) {
@@ -76,7 +81,7 @@ async fn errors_of_all_operations(service: &Service, context: &Context<'_>) -> V
     let key = Key::new("k").expect("a key");
     let how = MembershipChangeOptions::default();
     let local = Consistency::Local;
-    let write = Write {
+    let write = WriteRequest {
         key: key.clone(),
         val: "v".into(),
         ver: None,
@@ -93,22 +98,25 @@ async fn errors_of_all_operations(service: &Service, context: &Context<'_>) -> V
         ("wait_for_change", service.watches.wait_for_change(context, &key, 0, local).map(Result::err).boxed()),
         ("list", service.store.list(context, b"", b"", 1, local).map(Result::err).boxed()),
         ("write", service.store.write(context, write).map(Result::err).boxed()),
-        ("call", service.store.call(context, Request::Revoke(1), None).map(Result::err).boxed()),
+        ("call", service.store.execute_request(context, Request::Revoke(1), None).map(Result::err).boxed()),
         ("range", service.store.range(context, Range::of(KeyRange::all()), local).map(Result::err).boxed()),
-        ("enforce_permissions", service.users.enforce_permissions(context, false).map(Result::err).boxed()),
+        ("enforce_permissions", service.users.set_permissions_enforced(context, false).map(Result::err).boxed()),
         ("open_session", service.store.open_session(context).map(Result::err).boxed()),
         ("end_session", service.store.end_session(context, &session).map(Result::err).boxed()),
-        ("backup", service.backups.backup(context, BackupFormat::Keys, Default::default()).map(Result::err).boxed()),
+        (
+            "backup",
+            service.backups.start_backup(context, BackupFormat::Keys, Default::default()).map(Result::err).boxed(),
+        ),
         (
             "backup of format 2",
-            service.backups.backup(context, BackupFormat::Full, Default::default()).map(Result::err).boxed(),
+            service.backups.start_backup(context, BackupFormat::Full, Default::default()).map(Result::err).boxed(),
         ),
         ("begin_restore", service.backups.begin_restore(context, 1).map(Result::err).boxed()),
         ("restore_leases", service.backups.restore_leases(context, vec![]).map(Result::err).boxed()),
         ("restore_records", service.backups.restore_records(context, vec![]).map(Result::err).boxed()),
         (
             "end_restore",
-            service.backups.end_restore(context, Vec::new(), Default::default(), false).map(Result::err).boxed(),
+            service.backups.finish_restore(context, Vec::new(), Default::default(), false).map(Result::err).boxed(),
         ),
         ("restore_entries", service.backups.restore_entries(context, &entries).map(Result::err).boxed()),
         ("restore_floor", service.backups.restore_version_floor(context, 1).map(Result::err).boxed()),
@@ -117,7 +125,7 @@ async fn errors_of_all_operations(service: &Service, context: &Context<'_>) -> V
         ("metrics", service.monitor.metrics(context).map(Result::err).boxed()),
         ("settings", service.cluster.settings(context).map(Result::err).boxed()),
         ("change_settings", service.cluster.change_settings(context, &settings).map(Result::err).boxed()),
-        ("upgrade", service.cluster.upgrade(context).map(Result::err).boxed()),
+        ("upgrade", service.cluster.upgrade_feature_level(context).map(Result::err).boxed()),
         ("move_leader", service.cluster.move_leader(context, None).map(Result::err).boxed()),
         ("members", service.cluster.members(context, false).map(Result::err).boxed()),
         ("add_member", service.cluster.add_member(context, new, how).map(Result::err).boxed()),
@@ -153,9 +161,9 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
             raise_level(&service, level).await;
             assert_eq!(service.gate.require_feature_level_2(&context(&admin)).await.is_ok(), level == mvcc::LEVEL);
             for (credentials, expected) in [
-                (Credentials::None, Rejection::NoCredentials),
-                (Credentials::Token("wrong".into()), Rejection::UnknownCaller),
-                (Credentials::Token(guest.token.clone().expect("a token")), Rejection::Denied),
+                (Credentials::None, RejectionReason::NoCredentials),
+                (Credentials::Token("wrong".into()), RejectionReason::UnknownCaller),
+                (Credentials::Token(guest.token.clone().expect("a token")), RejectionReason::Denied),
             ] {
                 let caller = Caller::new(credentials);
                 for (name, error) in errors_of_all_operations(&service, &context(&caller)).await {
@@ -165,15 +173,15 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
                     );
                 }
                 assert_eq!(
-                    service.monitor.ready(&context(&caller)).await.is_ok(),
-                    expected != Rejection::UnknownCaller
+                    service.monitor.check_readiness(&context(&caller)).await.is_ok(),
+                    expected != RejectionReason::UnknownCaller
                 );
             }
         }
     };
     tokio::select! {
         () = refusals => node.stop(),
-        () = service.run() => unreachable!("it never returns"),
+        () = service.run_background_tasks() => unreachable!("it never returns"),
     }
 }
 
@@ -181,14 +189,21 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
 async fn a_node_that_has_not_seen_the_upgrade_resubmits_in_the_new_form() {
     let node = start();
     let (service, _stop) = service_of(node.clone().into());
-    let mut link = Link::from(node.clone());
+    let mut link = NodeLoopLink::from(node.clone());
     link.status = watch::channel(node::Status::default()).1;
     let (lagging, _stop_lagging) = service_of(link);
     let caller = Caller::new(Credentials::None);
     let key = Key::new("k").expect("a key");
     let write = |text: Option<&'static str>, condition| {
         let idempotency_key = text.map(|text| IdempotencyKey { text, condition: Vec::new() });
-        Write { key: key.clone(), val: "v".into(), ver: None, lease: WithLease::None, condition, idempotency_key }
+        WriteRequest {
+            key: key.clone(),
+            val: "v".into(),
+            ver: None,
+            lease: WithLease::None,
+            condition,
+            idempotency_key,
+        }
     };
     let ver = |answered: Result<WriteResult, Error>| answered.expect("it is written").record.ver;
     let writes = async {
@@ -198,10 +213,10 @@ async fn a_node_that_has_not_seen_the_upgrade_resubmits_in_the_new_form() {
         raise_level(&service, 2).await;
         assert_eq!(ver(lagging.store.write(&plain, write(Some("before"), None)).await), 1);
         assert_eq!(ver(lagging.store.write(&plain, write(None, None)).await), 2);
-        let condition = Condition { one_of: Some(mvcc::Versions::Listed(vec![2])), none_of: None };
+        let condition = VersionCondition { one_of: Some(mvcc::Versions::Listed(vec![2])), none_of: None };
         assert_eq!(ver(lagging.store.write(&plain, write(None, Some(condition))).await), 3);
         let name = service.store.open_session(&plain).await.expect("a session");
-        let in_session = Context { session: Some(SessionPosition { name, sequence: 1 }), ..context(&caller) };
+        let in_session = Context { session: Some(SessionOperationId { name, sequence: 1 }), ..context(&caller) };
         for node in [&lagging, &service, &lagging] {
             assert_eq!(ver(node.store.write(&in_session, write(None, None)).await), 4);
         }
@@ -213,8 +228,8 @@ async fn a_node_that_has_not_seen_the_upgrade_resubmits_in_the_new_form() {
     };
     tokio::select! {
         () = writes => node.stop(),
-        () = lagging.run() => unreachable!("it never returns"),
-        () = service.run() => unreachable!("it never returns"),
+        () = lagging.run_background_tasks() => unreachable!("it never returns"),
+        () = service.run_background_tasks() => unreachable!("it never returns"),
     }
 }
 
@@ -229,19 +244,20 @@ async fn a_lease_grant_picks_another_id_if_the_first_is_in_use() {
         let caller = Caller::new(Credentials::None);
         let plain = context(&caller);
         let name = service.store.open_session(&plain).await.expect("a session");
-        let in_session = Context { session: Some(SessionPosition { name, sequence: 1 }), ..plain.clone() };
+        let in_session = Context { session: Some(SessionOperationId { name, sequence: 1 }), ..plain.clone() };
         let key = IdempotencyKey { text: "once", condition: Vec::new() };
         for (context, key, id) in
             [(&plain, None, 1), (&plain, Some(&key), 2), (&plain, Some(&key), 2), (&in_session, None, 3)]
         {
             let mut ids = 1..;
-            let returned = service.gate.grant(context, 60, key, || ids.next().expect("an ID")).await.expect("a lease");
+            let returned =
+                service.gate.grant_lease(context, 60, key, || ids.next().expect("an ID")).await.expect("a lease");
             assert_eq!(returned.result, Ok(mvcc::Response::Granted { id, ttl: 60 }));
         }
     };
     tokio::select! {
         () = grants => node.stop(),
-        () = service.run() => unreachable!("it never returns"),
+        () = service.run_background_tasks() => unreachable!("it never returns"),
     }
 }
 
@@ -255,7 +271,7 @@ fn the_default_timeout_grows_in_a_slow_cluster_but_a_configured_one_does_not() {
     });
     assert_eq!(default.for_request(fast, 0), ms(5000));
     assert_eq!(default.for_request(slow, 1 << 20), ms(9000) + slow.request(1 << 20));
-    assert_eq!([chosen.for_request(slow, 1 << 20), chosen.for_admin(slow)], [ms(400); 2]);
+    assert_eq!([chosen.for_request(slow, 1 << 20), chosen.for_admin_change(slow)], [ms(400); 2]);
 }
 
 #[tokio::test]
@@ -264,7 +280,7 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
     // In the second case the service is told that the cluster has only one member. The service then
     // considers a quorum to be connected, and waits longer for a leader.
     for (voters, wait) in [(3, Duration::from_secs(4)), (1, Duration::from_secs(30))] {
-        let (service, _stop) = service_with_members(voters, Link::from(start_with_voters(3)));
+        let (service, _stop) = service_with_members(voters, NodeLoopLink::from(start_with_voters(3)));
         let ask = async |uptime| {
             let deadline = Instant::now() + Duration::from_millis(100);
             service
@@ -282,7 +298,7 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
 
 #[tokio::test]
 async fn a_node_that_has_caught_up_allows_a_local_backup_at_once() {
-    let (service, _stop) = service_of(Link::from(start()));
+    let (service, _stop) = service_of(NodeLoopLink::from(start()));
     let deadline = Instant::now() + Duration::from_secs(60);
     service.backups.local.wait_until_allowed_using_clock(&|| Duration::ZERO, deadline).await.unwrap();
 }

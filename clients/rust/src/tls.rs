@@ -16,8 +16,13 @@ fn system_roots() -> Result<Vec<CertificateDer<'static>>, String> {
     let file = file.ok_or("this system has no trusted CAs: name the cluster's CA with --ca")?;
     // The user cannot fix the system's file, so skip anything in it that is not a readable
     // certificate.
-    let blocks = pem::blocks(pem::read_pem(file)?.as_bytes())?;
-    Ok(blocks.iter().filter(|part| part.is_certificate()).filter_map(|part| part.der().ok()).map(Into::into).collect())
+    let blocks = pem::parse_pem_blocks(pem::read_pem(file)?.as_bytes())?;
+    Ok(blocks
+        .iter()
+        .filter(|part| part.is_certificate())
+        .filter_map(|part| part.decode_der().ok())
+        .map(Into::into)
+        .collect())
 }
 
 /// Builds the TLS client configuration with which a node sends requests to other nodes. It presents

@@ -53,7 +53,7 @@ impl PemBlock {
     }
 
     /// Decodes the block's base64 content.
-    pub fn der(&self) -> Result<Vec<u8>, String> {
+    pub fn decode_der(&self) -> Result<Vec<u8>, String> {
         let decoded = <(SectionKind, Vec<u8>)>::from_pem_slice(self.text().as_bytes());
         decoded
             .map(|(_, der)| der)
@@ -94,7 +94,7 @@ pub fn read_pem(file: &Path) -> Result<String, String> {
     if bytes.len() as u64 > PEM_FILE_BYTES_MAX {
         return Err(file_error(format!("the file is too large: at most {PEM_FILE_BYTES_MAX} bytes are read")));
     }
-    let blocks = blocks(&bytes).map_err(file_error)?;
+    let blocks = parse_pem_blocks(&bytes).map_err(file_error)?;
     if blocks.is_empty() {
         return Err(file_error(not_pem_error("it")));
     }
@@ -111,7 +111,7 @@ fn not_pem_error(what: &str) -> String {
 /// Splits a file into its PEM blocks. Text between blocks is ignored as a comment, unless it looks
 /// like a fragment of a damaged block.
 #[doc(hidden)]
-pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
+pub fn parse_pem_blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
     // PEM is ASCII. Dropping zero bytes and non-ASCII bytes turns UTF-8 and UTF-16, with or without
     // byte order marks, into the same text. This also works for concatenated files with different
     // encodings.
@@ -124,7 +124,7 @@ pub fn blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
     let mut offset = 0;
     loop {
         let comment = text[offset..].split(BEGIN_MARKER).next().unwrap_or_default();
-        if let Some(found) = find_damaged_block_remains(comment) {
+        if let Some(found) = find_damaged_block_fragment(comment) {
             return Err(line_error(
                 offset + found,
                 "a PEM block is damaged, or has no beginning (`-----BEGIN`): copy the file again",
@@ -160,7 +160,7 @@ fn is_base64(char: char) -> bool {
 /// Searches `comment`, the text between two PEM blocks, for the remains of a damaged block: a piece
 /// of a `-----BEGIN` or `-----END` line, or a line of base64. Returns the offset of the first one
 /// found.
-fn find_damaged_block_remains(comment: &str) -> Option<usize> {
+fn find_damaged_block_fragment(comment: &str) -> Option<usize> {
     let marks = ["-----BEG", "-----END", "BEGIN CERTIFICATE", "END CERTIFICATE", "BEGIN X509", "END X509", "KEY---"];
     let capitals = comment.to_ascii_uppercase();
     let marked = marks.iter().filter_map(|mark| if mark.contains('-') { &capitals } else { comment }.find(mark));
@@ -175,9 +175,9 @@ fn find_damaged_block_remains(comment: &str) -> Option<usize> {
 /// `text` is ignored.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
     let mut found = Vec::new();
-    for block in blocks(text.as_bytes())? {
+    for block in parse_pem_blocks(text.as_bytes())? {
         if block.is_certificate() {
-            found.push(block.der()?.into());
+            found.push(block.decode_der()?.into());
         } else if !block.is_private_key() && !block.label.ends_with("PARAMETERS") {
             return Err(block.unexpected_block_error());
         }
@@ -195,7 +195,7 @@ pub fn key(text: &str) -> Result<PrivateKeyDer<'static>, String> {
 /// not be encrypted.
 #[doc(hidden)]
 pub fn private_key_pem(text: &str) -> Result<String, String> {
-    let keys: Vec<PemBlock> = blocks(text.as_bytes())?.into_iter().filter(PemBlock::is_private_key).collect();
+    let keys: Vec<PemBlock> = parse_pem_blocks(text.as_bytes())?.into_iter().filter(PemBlock::is_private_key).collect();
     match &keys[..] {
         [] => Err("the PEM text has no private key (`BEGIN PRIVATE KEY`)".into()),
         [key] if key.label == ENCRYPTED_KEY_LABEL => Err("the key is encrypted: remove the passphrase with \

@@ -10,7 +10,7 @@ pub(crate) const SUPPORTED_KEY_TYPES: &str = "P-256, P-384, Ed25519, or RSA of 2
 
 /// The phrase that says that a certificate is revoked. It is part of the error message both at the
 /// side that rejects the certificate and at the side that presented it.
-pub const REVOKED: &str = "it was revoked";
+pub const CERTIFICATE_REVOKED_MESSAGE: &str = "it was revoked";
 
 /// Converts the name of an error's variant to lowercase words: `BadDer` becomes "bad der".
 fn variant_name_in_words(error: &dyn Debug) -> String {
@@ -33,7 +33,7 @@ fn describe_certificate_error(error: &CertificateError) -> String {
         CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
             "the certificate is not valid yet: is this host's clock right?".into()
         }
-        CertificateError::Revoked => format!("{REVOKED}: its holder needs a new one"),
+        CertificateError::Revoked => format!("{CERTIFICATE_REVOKED_MESSAGE}: its holder needs a new one"),
         CertificateError::UnknownIssuer => {
             "the certificate is self-signed, or was signed by no CA that is trusted here: add its CA to the trusted \
              ones (`ca` or `client_ca` of a node, --ca of kv), and put any intermediate certificates after it in its \
@@ -122,7 +122,7 @@ fn describe_alert(alert: AlertDescription) -> String {
         AlertDescription::CertificateExpired => {
             "it has expired, or is not valid yet: renew it, or correct the other side's clock"
         }
-        AlertDescription::CertificateRevoked => &format!("{REVOKED}: get a new certificate"),
+        AlertDescription::CertificateRevoked => &format!("{CERTIFICATE_REVOKED_MESSAGE}: get a new certificate"),
         AlertDescription::UnknownCA => {
             "the certificate was signed by no CA that the other side trusts: make the other side trust its CA, or add \
              the intermediate certificates to this side's certificate file"

@@ -26,7 +26,7 @@ pub fn code(source: &str) -> Result<String, String> {
         .parse()
         .map_err(|error: proc_macro2::LexError| format!("line {} is not Rust", error.span().start().line))?;
     let mut code = String::new();
-    append_code(tokens, TrailingComma::Layout, &mut code);
+    append_normalized_code(tokens, TrailingComma::Layout, &mut code);
     Ok(code)
 }
 
@@ -45,7 +45,7 @@ enum TrailingComma {
 
 /// Appends `tokens` to `code`, without doc comments and layout. `tokens` is a whole file, or the
 /// contents of a pair of brackets. `commas` says whether to keep a trailing comma.
-fn append_code(tokens: TokenStream, commas: TrailingComma, code: &mut String) {
+fn append_normalized_code(tokens: TokenStream, commas: TrailingComma, code: &mut String) {
     let tokens = strip_doc_attributes(tokens.into_iter().collect());
     let is_kept = |index: usize| commas != TrailingComma::Layout || !is_trailing_comma(&tokens, index);
     let tokens: Vec<&TokenTree> =
@@ -60,7 +60,7 @@ fn append_code(tokens: TokenStream, commas: TrailingComma, code: &mut String) {
                     Delimiter::None => ("", ""),
                 };
                 *code += open;
-                append_code(group.stream(), classify_trailing_comma(group, &tokens[..index], commas), code);
+                append_normalized_code(group.stream(), classify_trailing_comma(group, &tokens[..index], commas), code);
                 *code += close;
             }
             token => *code += &token.to_string(),

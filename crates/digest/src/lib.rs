@@ -14,7 +14,7 @@ pub mod protocol;
 #[cfg(feature = "toml")]
 pub use legacy::resolved;
 #[doc(hidden)]
-pub use source_snapshot::Files;
+pub use source_snapshot::FileContentsByPath;
 
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -33,7 +33,7 @@ pub const MODEL: [Package; 2] = [("paxos-model", "model"), ("actor-step", "crate
 
 /// The source files of each crate, keyed by crate name. Their paths begin with `src/`.
 #[doc(hidden)]
-pub type Sources = BTreeMap<String, Files>;
+pub type SourcesByCrate = BTreeMap<String, FileContentsByPath>;
 
 /// Returns the output of `rustc -Vv`, joined into one line. An error is a one-line message.
 pub fn compiler(rustc: Option<OsString>) -> Result<String, String> {
@@ -53,13 +53,16 @@ pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], _compiler: &
     let packages: Vec<_> = packages.iter().map(|(name, directory)| (*name, root.join(directory))).collect();
     let left_out: Vec<_> = left_out.iter().map(|prefix| root.join(prefix).display().to_string()).collect();
     let is_included = |path: &Path| !left_out.iter().any(|prefix| path.to_string_lossy().starts_with(prefix));
-    Ok(sha256(&crates(&sources(&packages, is_included)?)?))
+    Ok(sha256_of_named_parts(&digests_by_crate(&read_crate_sources(&packages, is_included)?)?))
 }
 
 /// Reads the source files of `packages`, given by name and directory. Skips the files for which
 /// `is_included` returns false.
 #[doc(hidden)]
-pub fn sources(packages: &[(&str, PathBuf)], is_included: impl Fn(&Path) -> bool) -> Result<Sources, String> {
+pub fn read_crate_sources(
+    packages: &[(&str, PathBuf)],
+    is_included: impl Fn(&Path) -> bool,
+) -> Result<SourcesByCrate, String> {
     let mut all: Vec<_> = packages.iter().map(|(name, directory)| ((*name).to_owned(), directory.clone())).collect();
     if let Some((_, model)) = packages.iter().find(|(name, _)| *name == MODEL[0].0) {
         // Add the crates that `paxos-model` re-exports. Each crate `paxos-NAME` is in `model/NAME`,
@@ -69,7 +72,7 @@ pub fn sources(packages: &[(&str, PathBuf)], is_included: impl Fn(&Path) -> bool
         all.extend(subdirectories.map(|entry| (format!("paxos-{}", entry.file_name().display()), entry.path())));
     }
     let read = |(name, directory): (String, PathBuf)| {
-        let mut files = Files::new();
+        let mut files = FileContentsByPath::new();
         source_snapshot::read(&directory.join("src"), "src/", &mut files)
             .map_err(|error| format!("cannot read the sources of {name}: {error}"))?;
         files.retain(|path, _| is_included(&directory.join(path)));
@@ -80,21 +83,21 @@ pub fn sources(packages: &[(&str, PathBuf)], is_included: impl Fn(&Path) -> bool
 
 /// Returns the digest of each crate's code, keyed by crate name.
 #[doc(hidden)]
-pub fn crates(sources: &Sources) -> Result<BTreeMap<String, String>, String> {
+pub fn digests_by_crate(sources: &SourcesByCrate) -> Result<BTreeMap<String, String>, String> {
     let mut digests = BTreeMap::new();
     for (name, mut files) in sources.clone() {
         for (path, content) in files.iter_mut().filter(|(path, _)| path.ends_with(".rs")) {
             let text = str::from_utf8(content).map_err(|_| format!("{name}: {path} is not UTF-8"))?;
             *content = code::code(text).map_err(|error| format!("{name}: {path}: {error}"))?.into_bytes();
         }
-        digests.insert(name, sha256(&files));
+        digests.insert(name, sha256_of_named_parts(&files));
     }
     Ok(digests)
 }
 
 /// Returns the SHA-256 digest of named byte strings, in hexadecimal.
 #[doc(hidden)]
-pub fn sha256(parts: &BTreeMap<String, impl AsRef<[u8]>>) -> String {
+pub fn sha256_of_named_parts(parts: &BTreeMap<String, impl AsRef<[u8]>>) -> String {
     let mut digest = Sha256::new();
     for (name, content) in parts {
         // Hash the length before each name and content. Otherwise different inputs, such as `ab`,

@@ -1,7 +1,7 @@
 //! Determines whether the protocol being built has passed the model check, by comparing a digest of
 //! its sources with the digest that the last successful check recorded.
 
-use super::{MODEL, compiler, crates, sha256, sources};
+use super::{MODEL, compiler, digests_by_crate, read_crate_sources, sha256_of_named_parts};
 use std::ffi::OsString;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -48,7 +48,7 @@ pub fn scopes(record: &Path) -> Option<Scopes> {
 
 /// Returns the model's dependencies as listed in the file `record`, each as `NAME VERSION`.
 #[doc(hidden)]
-pub fn dependencies(record: &Path) -> Vec<String> {
+pub fn read_recorded_dependencies(record: &Path) -> Vec<String> {
     serde_json::from_value(read_model_check_record(record)["dependencies"].clone()).unwrap_or_default()
 }
 
@@ -72,7 +72,7 @@ pub fn watched_packages() -> [(&'static str, PathBuf); 2] {
 /// reported as unchecked. A compiler that differs from the recorded one is mentioned in the
 /// verdict, but does not make the protocol unchecked.
 pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString>) -> Judged {
-    let crates = match sources(packages, |_| true).and_then(|sources| crates(&sources)) {
+    let crates = match read_crate_sources(packages, |_| true).and_then(|sources| digests_by_crate(&sources)) {
         Ok(crates) => crates,
         Err(why) => {
             let verdict = format!("NOT checked as far as this binary can tell: {}", why.replace('\n', " "));
@@ -88,7 +88,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
         });
         format!("{checked} of {total} scopes, {}", methods.unwrap_or_default())
     });
-    let digest = sha256(&crates);
+    let digest = sha256_of_named_parts(&crates);
     let checked = record["protocol"] == digest;
     let verdict = if checked {
         let note = match (compiler(rustc), record["compiler"].as_str()) {
@@ -126,5 +126,5 @@ fn compiler_version_and_host(compiler: &str) -> String {
 /// implement the protocol. The parameter `_compiler` is ignored. On failure, returns a one-line
 /// message.
 pub fn protocol(packages: &[(&str, PathBuf)], _compiler: &str) -> Result<String, String> {
-    Ok(sha256(&crates(&sources(packages, |_| true)?)?))
+    Ok(sha256_of_named_parts(&digests_by_crate(&read_crate_sources(packages, |_| true)?)?))
 }

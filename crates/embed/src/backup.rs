@@ -32,11 +32,11 @@ impl<M: Hosted> Handle<M> {
     /// as [`Handle::state`].
     pub async fn backup(&self) -> Result<Backup<M>, Error> {
         loop {
-            let level = self.level();
+            let level = self.feature_level();
             let state = self.state().await?;
             // Retry if the cluster's feature level was raised during the read, because the level
             // that was read before might then not match the state.
-            if level == self.level() {
+            if level == self.feature_level() {
                 return Ok(Backup { state, level });
             }
         }

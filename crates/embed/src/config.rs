@@ -4,7 +4,7 @@ use crate::Ticket;
 use paxos_model::identity::lineage::{have_common_ancestor_cluster, recovered_cluster_name};
 use paxos_runtime::config;
 use paxos_runtime::machine::Hosted;
-use paxos_runtime::options::{CLUSTER_NAME_MAX, NodeConfig, Options};
+use paxos_runtime::options::{CLUSTER_NAME_BYTES_MAX, NodeConfig, Options};
 use std::path::{Path, PathBuf};
 
 /// How long the leader waits before it raises the cluster's feature level (protocol version), in
@@ -128,10 +128,10 @@ fn check_name_length(name: &str) -> Result<(), String> {
     let error = || {
         format!(
             "the combined name of the cluster and the state machine, `{name}`, has {length} bytes, but \
-             the limit is {CLUSTER_NAME_MAX}"
+             the limit is {CLUSTER_NAME_BYTES_MAX}"
         )
     };
-    if length > CLUSTER_NAME_MAX { Err(error()) } else { Ok(()) }
+    if length > CLUSTER_NAME_BYTES_MAX { Err(error()) } else { Ok(()) }
 }
 
 fn node_config(address: &str, data: PathBuf) -> NodeConfig {

@@ -1,14 +1,14 @@
 //! The [`Handle`] through which an application writes to, reads from and subscribes to an embedded
 //! node. `members.rs` and `backup.rs` have the handle's other methods.
 
-use crate::session::write_outcome_into_reply;
+use crate::session::reply_from_write_outcome;
 use crate::shared::{Answer, ProcessLocal, Query, SharedMachine, SizedCommand};
 use crate::{Error, Health, NodeState, Session};
 use paxos_model::replica::message::{Act, Outcome, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::Members;
 use paxos_runtime::machine::Hosted;
-use paxos_runtime::machine::readable::check_command;
+use paxos_runtime::machine::readable::check_command_is_allowed_and_decodable;
 use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{NodeHandle, Status};
 use paxos_runtime::options::Options;
@@ -53,7 +53,7 @@ impl<M: Hosted> Handle<M> {
     pub async fn write(&self, command: M::Command) -> Result<M::Reply, Error> {
         // This write has no session, so the cluster would apply a repeated attempt twice. Retry
         // only after a refusal, never after an unknown outcome.
-        write_outcome_into_reply::<M>(
+        reply_from_write_outcome::<M>(
             self.submit_with_retries(
                 Request::Write { session: None, act: self.prepare_command(command).await? },
                 |_| false,
@@ -109,7 +109,7 @@ impl<M: Hosted> Handle<M> {
         self.book.me.from
     }
 
-    pub(crate) fn level(&self) -> u32 {
+    pub(crate) fn feature_level(&self) -> u32 {
         self.node.common().borrow().settings.as_ref().map_or(0, |settings| settings.level)
     }
 
@@ -117,7 +117,7 @@ impl<M: Hosted> Handle<M> {
     /// not decode it, if it adds values while the log is full, or if the cluster does not reach the
     /// feature level that it needs in time.
     pub(crate) async fn prepare_command(&self, command: M::Command) -> Result<Act<SizedCommand<M::Command>>, Error> {
-        check_command::<M>(&command).map_err(Error::NotDone)?;
+        check_command_is_allowed_and_decodable::<M>(&command).map_err(Error::NotDone)?;
         let snapshot_failure = self.node.health_samples().snapshot_failure.borrow().clone();
         if let Some(failure) = snapshot_failure.filter(|failure| failure.is_log_full && M::brings_values(&command)) {
             let remedy = "If this command repairs the state, make `Hosted::brings_values` return false for it";
@@ -127,14 +127,14 @@ impl<M: Hosted> Handle<M> {
             )));
         }
         let level = M::command_level(&command);
-        if level > 0 && level > self.level() {
+        if level > 0 && level > self.feature_level() {
             let wait_max = self.timeout.for_request(self.node.timeouts(), 0);
             let mut status = self.node.status();
             if timeout(wait_max, status.wait_for(|status| status.level >= level)).await.is_err() {
                 let remedy = "The feature level is raised once all members are up and run a version that supports it";
                 return Err(Error::NotDone(format!(
                     "the command needs feature level {level}, but this node is at level {}. {remedy}",
-                    self.level()
+                    self.feature_level()
                 )));
             }
         }
@@ -150,7 +150,7 @@ impl<M: Hosted> Handle<M> {
         }
     }
 
-    pub(crate) fn ended_message(&self) -> String {
+    pub(crate) fn node_ended_message(&self) -> String {
         let state = &self.health.borrow().state;
         if state.has_ended() {
             format!("this node has ended and accepts no more requests: {state}")
@@ -190,7 +190,7 @@ impl<M: Hosted> States<M> {
     pub async fn changed(&mut self) -> Result<u64, Error> {
         let applied =
             self.status.wait_for(|status| status.applied > self.last_applied).await.map(|status| status.applied);
-        self.last_applied = applied.map_err(|_| Error::NotDone(self.handle.ended_message()))?;
+        self.last_applied = applied.map_err(|_| Error::NotDone(self.handle.node_ended_message()))?;
         Ok(self.last_applied)
     }
 

@@ -4,7 +4,7 @@ use crate::Handle;
 use crate::shared::SharedMachine;
 use paxos_model::replica::message::Act;
 use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
-use paxos_runtime::cluster::maintenance::submit;
+use paxos_runtime::cluster::maintenance::submit_in_shared_session;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::gauges;
@@ -136,7 +136,7 @@ impl<M: Hosted> HealthMonitor<M> {
 
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::select! {
-            final_state = self.publish_health_until_node_ends() => self.stop_and_publish(final_state).await,
+            final_state = self.publish_health_until_node_ends() => self.stop_and_publish_final_state(final_state).await,
             never = self.discard_stored_replies() => match never {},
         }
     }
@@ -153,7 +153,7 @@ impl<M: Hosted> HealthMonitor<M> {
         loop {
             let _ = health.wait_for(|health| health.warnings.contains(&Warning::LogFull)).await;
             let applied = node.status().borrow().applied;
-            submit(node, Act::ExpireUnused(applied)).await;
+            submit_in_shared_session(node, Act::ExpireUnused(applied)).await;
             sleep(DISCARD_REPLIES_RETRY_INTERVAL).await;
         }
     }
@@ -171,7 +171,7 @@ impl<M: Hosted> HealthMonitor<M> {
                 _ if status.role == "leader" => NodeState::Leading,
                 (None, leader) => leader.map_or(NodeState::NoLeader, |id| NodeState::Following(usize::from(id) as u64)),
             };
-            self.publish(Health { state, warnings: self.warnings(status.full) });
+            self.publish_health(Health { state, warnings: self.warnings(status.full) });
             let _ = timeout(HEALTH_REFRESH_INTERVAL, node.health_samples().leader_changed.notified()).await;
         }
     }
@@ -196,7 +196,7 @@ impl<M: Hosted> HealthMonitor<M> {
         own_warnings.into_iter().flatten().chain(silent).collect()
     }
 
-    fn publish(&self, health: Health) {
+    fn publish_health(&self, health: Health) {
         let node = &self.handle.node;
         let number = self.handle.number();
         let mut status = node.status().borrow().clone();
@@ -205,7 +205,7 @@ impl<M: Hosted> HealthMonitor<M> {
             status.leader = None;
         }
         group::within(Some(self.group.clone()), || {
-            gauges::set_node_gauges(number, &status, node.queued(), Some(node.health_samples().space().0.used));
+            gauges::set_node_gauges(number, &status, node.queued(), Some(node.health_samples().disk_space().0.used));
             metrics::tell_fenced(number, node.fenced().is_some());
         });
         self.health.send_if_modified(|published| {
@@ -215,7 +215,7 @@ impl<M: Hosted> HealthMonitor<M> {
 
     /// Stops the node, and only then publishes `state` or the node's failure. So a caller that sees
     /// the final state can immediately start a new node in its place.
-    async fn stop_and_publish(&self, state: NodeState) {
+    async fn stop_and_publish_final_state(&self, state: NodeState) {
         let mut slot = self.running.lock().await;
         let Some(running) = slot.as_mut() else { return };
         let ended = running.shut_down().await;
@@ -226,20 +226,20 @@ impl<M: Hosted> HealthMonitor<M> {
         if let NodeState::Failed(why) = &state {
             tracing::error!(why, "the node has failed");
         }
-        self.publish(Health { state, warnings: Vec::new() });
+        self.publish_health(Health { state, warnings: Vec::new() });
     }
 
-    pub(crate) async fn stop(&self) -> Result<(), String> {
-        self.stop_and_publish(NodeState::Stopped).await;
+    pub(crate) async fn stop_node(&self) -> Result<(), String> {
+        self.stop_and_publish_final_state(NodeState::Stopped).await;
         if let NodeState::Failed(why) = &self.health.borrow().state { Err(why.clone()) } else { Ok(()) }
     }
 
     /// Tells the node to stop, without waiting for it. If `running` is locked, the monitor's task
     /// is already stopping the node.
-    pub(crate) fn stop_without_waiting(&self) {
+    pub(crate) fn stop_node_without_waiting(&self) {
         self.running.try_lock().ok().and_then(|mut slot| slot.take()).iter().for_each(Running::end);
         if !self.health.borrow().state.has_ended() {
-            self.publish(Health { state: NodeState::Stopped, warnings: Vec::new() });
+            self.publish_health(Health { state: NodeState::Stopped, warnings: Vec::new() });
         }
     }
 }

@@ -8,7 +8,7 @@ use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, cast_operation_command_type, voters_after_operation};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
-use paxos_runtime::options::{check_advertised_address, split};
+use paxos_runtime::options::{check_advertised_address, split_host_port};
 use paxos_runtime::transport::has_quorum;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -72,7 +72,7 @@ impl<M: Hosted> Handle<M> {
 
     async fn add_member(&self, address: &str, promotion: Promotion) -> Result<Ticket, Error> {
         check_advertised_address(address).map_err(Error::NotDone)?;
-        if self.members().iter().any(|member| split(&member.address).is_some_and(|(_, port)| port == 0)) {
+        if self.members().iter().any(|member| split_host_port(&member.address).is_some_and(|(_, port)| port == 0)) {
             return Err(Error::NotDone(
                 "cannot add a member, because the new member could not connect to this node's configured port 0: \
                  restart this node with a fixed port first"
@@ -89,8 +89,9 @@ impl<M: Hosted> Handle<M> {
                  `Handle::replace`"
             )));
         }
-        let host =
-            |(number, member): (u64, paxos_runtime::cluster::Member)| Some((number, split(&member.rpc)?.0.to_owned()));
+        let host = |(number, member): (u64, paxos_runtime::cluster::Member)| {
+            Some((number, split_host_port(&member.rpc)?.0.to_owned()))
+        };
         Ok(Ticket {
             cluster: self.book.me.cluster.clone(),
             machine: M::NAME.into(),
@@ -107,7 +108,7 @@ impl<M: Hosted> Handle<M> {
         // Catch up with a linearizable read first. Otherwise this node's outdated view of the
         // membership could suggest that the change is already complete.
         self.read(M::probe()).await?;
-        let time_max = MEMBERSHIP_CHANGE_TIMEOUT_FACTOR * self.timeout.for_admin(self.node.timeouts());
+        let time_max = MEMBERSHIP_CHANGE_TIMEOUT_FACTOR * self.timeout.for_admin_change(self.node.timeouts());
         let mut has_begun = false;
         let result = timeout(time_max, self.run_membership_change_steps(desired, &mut has_begun)).await;
         let result =
@@ -130,7 +131,7 @@ impl<M: Hosted> Handle<M> {
             match desired.step(&settings, is_complete, |node| format!("Handle::remove({node})")) {
                 Step::Done(node) => return Ok((node, settings)),
                 Step::Refused(why) => return Err(why),
-                Step::Wait => changes.changed().await.map_err(|_| self.ended_message())?,
+                Step::Wait => changes.changed().await.map_err(|_| self.node_ended_message())?,
                 Step::Act(act) => {
                     if let Some(voters) = voters_after_operation(&settings, &act)
                         && !has_quorum(&voters, &self.book, &self.pins).await

@@ -6,7 +6,9 @@
 //! interruption never leaves two directories that can both start. If the survivor's disk is
 //! read-only, its directory cannot be retired, and a warning is logged.
 
-use crate::node::{listen, refuse_retired_directory, start_error_from_inspection, start_error_from_open_error};
+use crate::node::{
+    bind_node_sockets, refuse_retired_directory, start_error_from_inspection_error, start_error_from_open_error,
+};
 use crate::shared::SharedMachine;
 use crate::ticket::replace_file_with_line;
 use crate::{Backup, Config, Node, StartError, Ticket};
@@ -17,7 +19,7 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
-use paxos_model::storage::planner::{HostState, Refusal, Request, plan};
+use paxos_model::storage::planner::{DataDirectoryState, Refusal, Request, plan};
 use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::Options;
@@ -82,9 +84,12 @@ impl<M: Hosted> Node<M> {
         refuse_retired_directory(survivor)?;
         let initial_members = if joined_existing_cluster(survivor) == Ok(true) { 0 } else { config.addresses.len() };
         let read = || OldStore::<SharedMachine<M>>::read(survivor, initial_members, &Options::from(&config.options));
-        let old = (!is_in_use).then(read).transpose().map_err(start_error_from_inspection)?;
-        let facts =
-            HostState { is_in_use, survivor: old.as_ref().map(|old| old.facts.clone()), ..HostState::default() };
+        let old = (!is_in_use).then(read).transpose().map_err(start_error_from_inspection_error)?;
+        let facts = DataDirectoryState {
+            is_in_use,
+            survivor: old.as_ref().map(|old| old.facts.clone()),
+            ..DataDirectoryState::default()
+        };
         let old = match (plan(Request::Recover { accepts_loss: true }, &facts), old) {
             (Ok(_), Some(old)) => old,
             (Err(Refusal::InUse), _) => return Err(start_error_from_open_error(OpenError::InUse(survivor.into()))),
@@ -135,7 +140,7 @@ impl<M: Hosted> Node<M> {
             .snapshot
             .settings
             .iter_mut()
-            .for_each(|settings| Arc::make_mut(settings).prepare_new_cluster(ticket.cluster_id, &[]));
+            .for_each(|settings| Arc::make_mut(settings).prepare_recovered_cluster(ticket.cluster_id, &[]));
 
         let options = config.joining_options::<M>(&ticket, directory).map_err(StartError::Config)?;
         if !has_no_earlier_store_files(directory) {
@@ -154,7 +159,7 @@ impl<M: Hosted> Node<M> {
             .iter()
             .try_for_each(|files| tls::open(&options, files, Default::default(), number, address).map(drop))
             .map_err(StartError::Launch)?;
-        let sockets = listen(config, &options, 0).await?;
+        let sockets = bind_node_sockets(config, &options, 0).await?;
 
         let build = || -> Result<(), Box<dyn std::error::Error>> {
             let mut store = DiskStore::<SharedMachine<M>>::of_machine(

@@ -6,12 +6,12 @@ use crate::{Config, Error, Handle, Session, Ticket};
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::Member;
-use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, retired_for};
+use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, retirement_marker_checksum};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
 use paxos_runtime::options::{Options, TlsMode};
-use paxos_runtime::running::{NodeIdentity, PeerSockets, Running, open_directory};
-use paxos_runtime::storage::disk::peek_locked;
+use paxos_runtime::running::{NodeIdentity, PeerSockets, Running, open_data_directory};
+use paxos_runtime::storage::disk::peek_with_optional_lock;
 use paxos_runtime::storage::{OpenError, STORE_FILE, identity_in, is_in_use, lock_for_reading};
 use paxos_runtime::telemetry::group;
 use std::fmt;
@@ -62,7 +62,7 @@ impl<M: Hosted> Node<M> {
     /// empty directories bootstrap a new cluster, so prefer [`Node::open`] for later starts.
     pub async fn start(config: &Config, number: usize, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let options = config.initial_member_options::<M>(number, &directory.into()).map_err(StartError::Config)?;
-        let sockets = listen(config, &options, number).await?;
+        let sockets = bind_node_sockets(config, &options, number).await?;
         Node::launch(config, options, number, sockets, None)
     }
 
@@ -70,7 +70,7 @@ impl<M: Hosted> Node<M> {
     /// new member fetches the state from the others, and votes once it has caught up.
     pub async fn join(config: &Config, ticket: Ticket, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let options = config.joining_options::<M>(&ticket, &directory.into()).map_err(StartError::Config)?;
-        let sockets = listen(config, &options, 0).await?;
+        let sockets = bind_node_sockets(config, &options, 0).await?;
         Node::launch(config, options, 0, sockets, Some(&ticket))
     }
 
@@ -129,10 +129,11 @@ impl<M: Hosted> Node<M> {
         let name = Arc::<str>::from(config.full_cluster_name::<M>());
         let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = number).entered();
         let running = group::within(Some(name.clone()), || {
-            let (store, pins) = open_directory::<SharedMachine<M>>(&options, index, number, ticket.is_some(), false)
-                .map_err(|failure| StartError::Storage(describe_failure(failure)))?;
+            let (store, pins) =
+                open_data_directory::<SharedMachine<M>>(&options, index, number, ticket.is_some(), false)
+                    .map_err(|failure| StartError::Storage(describe_failure(failure)))?;
             ticket.map_or(Ok(()), |ticket| ticket.save(directory)).map_err(StartError::Storage)?;
-            let mut setup = NodeSetup::unknown(number);
+            let mut setup = NodeSetup::with_placeholders(number);
             setup.is_embedded = true;
             pins.refused.setup.get_or_init(|| setup);
             Running::launch(
@@ -194,18 +195,22 @@ impl<M: Hosted> Node<M> {
 
     /// Stops the node. Its directory and its port are free when this returns.
     pub async fn stop(self) -> Result<(), StartError> {
-        self.monitor.stop().await.map_err(StartError::Failed)
+        self.monitor.stop_node().await.map_err(StartError::Failed)
     }
 }
 
 impl<M: Hosted> Drop for Node<M> {
     fn drop(&mut self) {
         self.task.abort();
-        self.monitor.stop_without_waiting();
+        self.monitor.stop_node_without_waiting();
     }
 }
 
-pub(crate) async fn listen(config: &Config, options: &Options, index: usize) -> Result<NodeSockets, StartError> {
+pub(crate) async fn bind_node_sockets(
+    config: &Config,
+    options: &Options,
+    index: usize,
+) -> Result<NodeSockets, StartError> {
     let sockets = NodeSockets::bind_without_port_zero_warning(options, index).await.map_err(StartError::Listen)?;
     let is_encrypted = options.tls.as_ref().is_some_and(|tls| tls.peers == TlsMode::Required);
     if !sockets.peers.are_on_loopback() && !is_encrypted && !config.insecure {
@@ -222,7 +227,7 @@ pub(crate) fn start_error_from_open_error(error: OpenError) -> StartError {
 /// Converts an error from a read-only inspection of a data directory. An inspection accepts the
 /// data of any node, so [`OpenError::Foreign`] can only mean that the data was written by a state
 /// machine with a different encoding.
-pub(crate) fn start_error_from_inspection(error: OpenError) -> StartError {
+pub(crate) fn start_error_from_inspection_error(error: OpenError) -> StartError {
     let OpenError::Foreign { path, why } = error else { return start_error_from_open_error(error) };
     let remedy = "Nothing was changed. Run the version of your program that wrote the data, or a version whose \
                   types have the same encoding";
@@ -234,8 +239,8 @@ pub(crate) fn start_error_from_inspection(error: OpenError) -> StartError {
 /// because they may come from a crash, and opening the directory repairs those.
 fn refuse_undecodable_data<M: Hosted>(directory: &Path) -> Result<(), StartError> {
     let lock = lock_for_reading(directory).filter(|_| !M::IS_BUILT_IN);
-    match lock.map(|lock| peek_locked::<SharedMachine<M>>(directory, Some(&lock))) {
-        Some(Err(error @ OpenError::Foreign { .. })) => Err(start_error_from_inspection(error)),
+    match lock.map(|lock| peek_with_optional_lock::<SharedMachine<M>>(directory, Some(&lock))) {
+        Some(Err(error @ OpenError::Foreign { .. })) => Err(start_error_from_inspection_error(error)),
         _ => Ok(()),
     }
 }
@@ -243,7 +248,7 @@ fn refuse_undecodable_data<M: Hosted>(directory: &Path) -> Result<(), StartError
 /// Fails if `directory` is retired, that is, if [`Node::recover`] has replaced its cluster with a
 /// new one.
 pub(crate) fn refuse_retired_directory(directory: &Path) -> Result<(), StartError> {
-    let Some(_) = retired_for(directory) else { return Ok(()) };
+    let Some(_) = retirement_marker_checksum(directory) else { return Ok(()) };
     Err(StartError::Storage(format!(
         "`Node::recover` has replaced the cluster of {}: use the new directory, whose path is in the old directory's \
          file `{RETIREMENT_MARKER_FILE}`. To return to the old cluster instead, stop the new cluster permanently, and move \

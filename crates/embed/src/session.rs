@@ -4,7 +4,7 @@ use crate::Handle;
 use crate::shared::SharedMachine;
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
-use paxos_runtime::cluster::maintenance::submit;
+use paxos_runtime::cluster::maintenance::submit_in_shared_session;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::ClientAnswer;
 use paxos_runtime::{OutcomeOf, RequestOf};
@@ -67,14 +67,15 @@ impl<M: Hosted> Handle<M> {
             let left = deadline.saturating_duration_since(Instant::now());
             let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
             let answer =
-                match node.queue_request_for_waiter(default_timeout.waiter(), true, request.clone(), left_ms.max(1)) {
+                match node.queue_with_wait_mode(default_timeout.deadline_kind(), true, request.clone(), left_ms.max(1))
+                {
                     Ok(answer) => default_timeout
-                        .waiter()
+                        .deadline_kind()
                         .wait(answer, deadline + RESPONSE_GRACE_PERIOD, || node.timeouts())
                         .await
                         .ok_or(()),
                     Err(_) if node.has_ended() => {
-                        let why = self.ended_message();
+                        let why = self.node_ended_message();
                         return Err(if may_have_executed { Error::Unknown(why) } else { Error::NotDone(why) });
                     }
                     Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
@@ -164,7 +165,7 @@ impl<M: Hosted> Session<M> {
         let act = self.handle.prepare_command(command).await?;
         if self.needs_reopening || self.last_used.elapsed() >= self.handle.session_idle_max {
             // End the old session first, so that its last write cannot be applied after this one.
-            if submit(&self.handle.node, Act::ExpireSession(self.id)).await.is_none() {
+            if submit_in_shared_session(&self.handle.node, Act::ExpireSession(self.id)).await.is_none() {
                 return Err(Error::NotDone(
                     "the write needs a new session, but the previous session could not be closed yet: try again".into(),
                 ));
@@ -185,26 +186,26 @@ impl<M: Hosted> Session<M> {
         let outcome = self.handle.submit_with_retries(request, may_repeat).await;
         self.last_used = Instant::now();
         self.needs_reopening = !matches!(outcome, Ok(_) | Err(Error::NotDone(_)));
-        write_outcome_into_reply::<M>(outcome?).inspect(|_| self.next_sequence += 1)
+        reply_from_write_outcome::<M>(outcome?).inspect(|_| self.next_sequence += 1)
     }
 
     /// Asks the cluster to forget the session, which would otherwise expire after a while.
-    fn end(&self) {
+    fn expire_in_background(&self) {
         let node = self.handle.node.clone();
         let id = self.id;
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { submit(&node, Act::ExpireSession(id)).await });
+            runtime.spawn(async move { submit_in_shared_session(&node, Act::ExpireSession(id)).await });
         }
     }
 }
 
 impl<M: Hosted> Drop for Session<M> {
     fn drop(&mut self) {
-        self.end();
+        self.expire_in_background();
     }
 }
 
-pub(crate) fn write_outcome_into_reply<M: Hosted>(outcome: OutcomeOf<SharedMachine<M>>) -> Result<M::Reply, Error> {
+pub(crate) fn reply_from_write_outcome<M: Hosted>(outcome: OutcomeOf<SharedMachine<M>>) -> Result<M::Reply, Error> {
     match outcome {
         Outcome::Done(Done::Applied(reply)) => Ok(reply),
         other => Err(Error::Unknown(format!("unexpected outcome of a write: {other:?}"))),

@@ -10,7 +10,7 @@ use paxos_model::encoding::{EncodingFormat, encoded_bytes};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Done;
-use paxos_runtime::machine::readable::{check_item_is_decodable, check_reply};
+use paxos_runtime::machine::readable::{check_item_is_decodable, check_reply_is_decodable};
 use paxos_runtime::machine::{Hosted, RequestConstraints};
 use paxos_runtime::node::kept_log::BYTES_COUNTED_AS_ONE_SLOT;
 use serde::{Deserialize, Serialize};
@@ -116,7 +116,7 @@ impl<M: Hosted> SharedMachine<M> {
     /// Returns `state` with the machine unwrapped from this adapter, for the [`Hosted`] methods
     /// that only the built-in key-value store implements. Returns `None` for any other state
     /// machine.
-    fn state_if_built_in_store(state: &Executor<Self>) -> Option<Executor<M>> {
+    fn unwrap_state_if_built_in(state: &Executor<Self>) -> Option<Executor<M>> {
         let machine = M::IS_BUILT_IN.then(|| M::clone(&state.machine.0))?;
         Some(Executor {
             applied: state.applied,
@@ -179,7 +179,7 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
             .flat_map(|session| session.done.values())
         {
             if let Done::Applied(reply) = done {
-                check_reply::<M>(reply)?;
+                check_reply_is_decodable::<M>(reply)?;
             }
         }
         let initial = BTreeSet::from_iter(M::default().items(None).map(|(place, _)| place));
@@ -249,9 +249,9 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
         fn is_allowed(sized: &Self::Command) -> bool = M::is_allowed(&sized.command);
         fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
         fn memory(sized: &Self::Command) -> usize = Self::cached_command_sizes(sized).in_memory;
-        fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::state_if_built_in_store(state).as_ref().map(M::request_constraints).unwrap_or_default();
+        fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::unwrap_state_if_built_in(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
-            Self::state_if_built_in_store(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
+            Self::unwrap_state_if_built_in(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
         fn deduplicate_snapshot_item(&self, item: &mut M::Item) = self.0.deduplicate_snapshot_item(item);
         fn history_bytes(&self) -> u64 = self.0.history_bytes();
         fn state_bytes(&self) -> Option<u64> = self.0.state_bytes();

@@ -23,7 +23,7 @@ pub fn overflow_checks(_: TokenStream) -> TokenStream {
 /// `"imbl 7.0.2,serde 1.0.229"`. Crates of unknown version are left out.
 #[doc(hidden)]
 #[proc_macro]
-pub fn dependencies(name: TokenStream) -> TokenStream {
+pub fn linked_crate_versions(name: TokenStream) -> TokenStream {
     let linked = dependencies::linked_crates(&compiler_flags(), &name.to_string()).unwrap_or_default();
     let known: Vec<_> = linked.into_iter().filter_map(|(name, version)| Some(format!("{name} {}", version?))).collect();
     TokenTree::from(Literal::string(&known.join(","))).into()

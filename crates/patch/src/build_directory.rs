@@ -6,7 +6,7 @@
 
 use super::{
     Change,
-    mirror::mirror,
+    mirror::mirror_directory,
     process::{cargo, run},
     write_changes,
 };
@@ -55,12 +55,12 @@ impl Workshop {
     /// Resets the copy of the workspace to the original sources, which undoes any mutant's changes.
     pub fn restore(&self) -> Result<(), String> {
         let failed = |error| format!("cannot copy the workspace to {BUILD_DIRECTORY}: {error}");
-        mirror(&self.root, &self.copy, true).map_err(failed)
+        mirror_directory(&self.root, &self.copy, true).map_err(failed)
     }
 
     /// Resets the copy of the workspace to the original sources, and then applies `changes` to it.
     #[doc(hidden)]
-    pub fn mutate(&self, changes: &[Change]) -> Result<(), String> {
+    pub fn restore_and_apply_changes(&self, changes: &[Change]) -> Result<(), String> {
         self.restore()?;
         write_changes(changes, &self.copy)
     }

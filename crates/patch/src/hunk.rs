@@ -40,9 +40,11 @@ impl Hunk {
         }
         places.sort_by_key(|place| (place.shift - shift).abs());
         match &places[..] {
-            [nearest, next, ..] if (nearest.shift - shift).abs() == (next.shift - shift).abs() => {
-                Err(format!("fits equally well at lines {} and {}", nearest.line(), next.line()))
-            }
+            [nearest, next, ..] if (nearest.shift - shift).abs() == (next.shift - shift).abs() => Err(format!(
+                "fits equally well at lines {} and {}",
+                nearest.first_line_number(),
+                next.first_line_number()
+            )),
             _ => Ok(places.into_iter().next()),
         }
     }
@@ -148,7 +150,7 @@ impl Hunk {
 
 impl HunkMatch {
     /// Returns the line number at which the match begins, counted from 1.
-    pub(super) fn line(&self) -> usize {
+    pub(super) fn first_line_number(&self) -> usize {
         self.matched_lines.iter().flatten().next().map_or(0, |partner| partner.start + 1)
     }
 

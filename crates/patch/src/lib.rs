@@ -66,7 +66,7 @@ pub struct Change {
 pub fn changes(patch: &str, root: &Path) -> Result<Vec<Change>, String> {
     let mut sources = PatchedSources { root, changed: BTreeMap::new() };
     for diff in diff::parse(patch)? {
-        sources.apply(&diff)?;
+        sources.apply_file_diff(&diff)?;
     }
     sources.changes()
 }
@@ -112,14 +112,14 @@ impl PatchedSources<'_> {
         if changes.is_empty() { Err("changes nothing".into()) } else { Ok(changes) }
     }
 
-    fn text(&self, file: &Path) -> Result<Option<String>, String> {
+    fn current_file_text(&self, file: &Path) -> Result<Option<String>, String> {
         match self.changed.get(file) {
             Some(text) => Ok((!text.is_empty()).then(|| text.clone())),
             None => read_if_exists(self.root, file),
         }
     }
 
-    fn apply(&mut self, diff: &FileDiff) -> Result<(), String> {
+    fn apply_file_diff(&mut self, diff: &FileDiff) -> Result<(), String> {
         let Some(path_in_patch) = diff.new.as_deref().or(diff.old.as_deref()).map(names::renamed_file) else {
             return Ok(());
         };
@@ -127,18 +127,18 @@ impl PatchedSources<'_> {
         if let Some(old) = diff.old.as_deref().map(|old| names::current_path(old, self.root))
             && old != file
         {
-            let text = self.text(&old)?.ok_or_else(|| format!("{} does not exist", old.display()))?;
+            let text = self.current_file_text(&old)?.ok_or_else(|| format!("{} does not exist", old.display()))?;
             self.changed.insert(old, String::new());
             self.changed.insert(file.clone(), text);
         }
         let mut shift = 0;
         for (index, hunk) in diff.hunks.iter().enumerate() {
-            let source = self.text(&file)?.unwrap_or_default();
+            let source = self.current_file_text(&file)?.unwrap_or_default();
             let mut hunk =
                 renamed::hunk_with_current_names(&hunk.with_current_identifiers(&path_in_patch), &file, &source);
             let mut found = self.locate_hunk(&hunk, &file, shift);
             if let (Err(_), Some(imports)) =
-                (&found, self.text(&file)?.and_then(|text| hunk.to_import_insertion(&text)))
+                (&found, self.current_file_text(&file)?.and_then(|text| hunk.to_import_insertion(&text)))
             {
                 found = self.locate_hunk(&imports, &file, 0);
                 hunk = imports;
@@ -156,7 +156,7 @@ impl PatchedSources<'_> {
     /// Finds where `hunk` applies: in `file` if possible, otherwise in another file of the same
     /// crate.
     fn locate_hunk(&self, hunk: &Hunk, file: &Path, shift: isize) -> Result<HunkLocation, String> {
-        let text = self.text(file)?;
+        let text = self.current_file_text(file)?;
         if text.is_none() && hunk.only_adds_lines() {
             return Ok(HunkLocation { file: file.to_path_buf(), text: String::new(), place: HunkMatch::default() });
         }
@@ -190,9 +190,9 @@ impl PatchedSources<'_> {
     fn sibling_sources(&self, file: &Path) -> Result<BTreeMap<PathBuf, String>, String> {
         let mut others = BTreeMap::new();
         let sources = file.ancestors().skip(1).find(|directory| directory.ends_with("src"));
-        for other in sources.map_or(Ok(vec![]), |sources| files(self.root, sources))? {
+        for other in sources.map_or(Ok(vec![]), |sources| list_files_recursively(self.root, sources))? {
             if other != file && is_rust_file(&other) {
-                others.extend(self.text(&other)?.map(|text| (other, text)));
+                others.extend(self.current_file_text(&other)?.map(|text| (other, text)));
             }
         }
         Ok(others)
@@ -223,9 +223,9 @@ fn find_unique_match(
     match &found[..] {
         [first, second, ..] => Err(format!(
             "is ambiguous: it fits at line {} of {} and at line {} of {}",
-            first.place.line(),
+            first.place.first_line_number(),
             first.file.display(),
-            second.place.line(),
+            second.place.first_line_number(),
             second.file.display()
         )),
         _ => Ok(found.pop()),
@@ -244,7 +244,7 @@ fn read_if_exists(root: &Path, file: &Path) -> Result<Option<String>, String> {
 }
 
 /// Lists the files below `directory` recursively, sorted, with paths relative to `root`.
-fn files(root: &Path, directory: &Path) -> Result<Vec<PathBuf>, String> {
+fn list_files_recursively(root: &Path, directory: &Path) -> Result<Vec<PathBuf>, String> {
     let failed = |error| format!("cannot read {}: {error}", directory.display());
     if !root.join(directory).is_dir() {
         return Ok(vec![]);
@@ -253,7 +253,7 @@ fn files(root: &Path, directory: &Path) -> Result<Vec<PathBuf>, String> {
     for entry in fs::read_dir(root.join(directory)).map_err(failed)? {
         let path = directory.join(entry.map_err(failed)?.file_name());
         if root.join(&path).is_dir() {
-            found.extend(files(root, &path)?);
+            found.extend(list_files_recursively(root, &path)?);
         } else {
             found.push(path);
         }

@@ -21,23 +21,23 @@ fn entry_names(directory: &Path, is_root: bool) -> io::Result<BTreeSet<OsString>
 /// Makes the directory `to` a copy of `from`, writing only files whose content differs. If
 /// `is_root` is set, `from` is the root of a workspace, and its entries that are not sources are
 /// skipped.
-pub(super) fn mirror(from: &Path, to: &Path, is_root: bool) -> io::Result<()> {
+pub(super) fn mirror_directory(from: &Path, to: &Path, is_root: bool) -> io::Result<()> {
     fs::create_dir_all(to)?;
     let wanted = entry_names(from, is_root)?;
     for name in entry_names(to, is_root)?.difference(&wanted) {
-        remove(&to.join(name))?;
+        remove_file_or_directory(&to.join(name))?;
     }
     for name in &wanted {
         let source = from.join(name);
         let target = to.join(name);
         if source.is_dir() {
             if target.is_file() {
-                remove(&target)?;
+                remove_file_or_directory(&target)?;
             }
-            mirror(&source, &target, false)?;
+            mirror_directory(&source, &target, false)?;
         } else if source.is_file() {
             if target.is_dir() {
-                remove(&target)?;
+                remove_file_or_directory(&target)?;
             }
             let content = fs::read(&source)?;
             if fs::read(&target).ok().as_ref() != Some(&content) {
@@ -48,13 +48,13 @@ pub(super) fn mirror(from: &Path, to: &Path, is_root: bool) -> io::Result<()> {
     Ok(())
 }
 
-fn remove(path: &Path) -> io::Result<()> {
+fn remove_file_or_directory(path: &Path) -> io::Result<()> {
     if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::mirror;
+    use super::mirror_directory;
     use std::fs;
 
     #[test]
@@ -71,7 +71,7 @@ mod tests {
             let sources = ["Cargo.toml", "model/src/lib.rs", "model/target/kept"];
             sources.iter().all(|file| copied(file).as_deref() == Some(*file))
         };
-        mirror(from.path(), to.path(), true).unwrap();
+        mirror_directory(from.path(), to.path(), true).unwrap();
         assert!(is_equal() && !["target", ".git", "data"].iter().any(|name| to.path().join(name).exists()));
         let time = |file: &str| fs::metadata(to.path().join(file)).unwrap().modified().unwrap();
         let before = time("Cargo.toml");
@@ -79,7 +79,7 @@ mod tests {
         fs::write(to.path().join("model/src/lib.rs"), "changed").unwrap();
         fs::write(to.path().join("model/src/added.rs"), "added by a mutant").unwrap();
         fs::create_dir(to.path().join("target")).unwrap();
-        mirror(from.path(), to.path(), true).unwrap();
+        mirror_directory(from.path(), to.path(), true).unwrap();
         assert!(is_equal() && copied("model/src/added.rs").is_none());
         assert_eq!(time("Cargo.toml"), before);
         assert!(to.path().join("target").exists(), "the copy's build output is kept");

@@ -7,7 +7,7 @@
 use super::{
     CONTEXT_LINES, Change, PatchedSources, changes,
     diff::{self, Hunk, LineKind},
-    files,
+    list_files_recursively,
     table::is_mutant_table_file,
 };
 use std::{
@@ -35,7 +35,7 @@ pub struct Stale {
 pub fn stale(root: &Path) -> Result<Vec<Stale>, String> {
     let mut stale = Vec::new();
     for directory in MUTANT_DIRECTORIES {
-        let mut patches = files(root, Path::new(directory))?;
+        let mut patches = list_files_recursively(root, Path::new(directory))?;
         let has_tables = patches.iter().any(|file| is_mutant_table_file(file));
         patches.retain(|file| file.extension().is_some_and(|extension| extension == "patch"));
         if patches.is_empty() && !has_tables {
@@ -44,7 +44,7 @@ pub fn stale(root: &Path) -> Result<Vec<Stale>, String> {
         for file in patches {
             let patch = fs::read_to_string(root.join(&file));
             let patch = patch.map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-            stale.extend(refreshed(&patch, root).transpose().map(|refreshed| Stale { file, refreshed }));
+            stale.extend(refresh_patch_if_stale(&patch, root).transpose().map(|refreshed| Stale { file, refreshed }));
         }
     }
     Ok(stale)
@@ -52,7 +52,7 @@ pub fn stale(root: &Path) -> Result<Vec<Stale>, String> {
 
 /// Rewrites `patch` so that `git apply` accepts it for the sources below `root`. Returns `None` if
 /// `git apply` already applies it correctly.
-pub(super) fn refreshed(patch: &str, root: &Path) -> Result<Option<String>, String> {
+pub(super) fn refresh_patch_if_stale(patch: &str, root: &Path) -> Result<Option<String>, String> {
     let mutant = changes(patch, root)?;
     let is_fresh = |patch: &str| changes_by_git_apply(patch, root).as_ref() == Some(&mutant);
     if is_fresh(patch) {
@@ -88,7 +88,7 @@ fn changes_by_git_apply(patch: &str, root: &Path) -> Option<Vec<Change>> {
     let mut sources = PatchedSources { root, changed: BTreeMap::new() };
     for diff in diff::parse(patch).ok()? {
         let file = diff.new.or(diff.old)?;
-        let text = sources.text(&file).ok()?.unwrap_or_default();
+        let text = sources.current_file_text(&file).ok()?.unwrap_or_default();
         let mut lines: Vec<&str> = text.lines().collect();
         for hunk in &diff.hunks {
             apply_hunk_without_fuzz(hunk, &mut lines)?;

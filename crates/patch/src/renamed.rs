@@ -1,7 +1,7 @@
 //! Applies the renames of `renamed.txt`, so that a patch written for release 0.5 still applies.
 
 use super::diff::{Hunk, LineKind};
-use super::tokens::tokens;
+use super::tokens::tokenize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -33,7 +33,7 @@ pub(super) fn renames() -> Vec<Rename> {
 /// patches `file`, whose current text is `source`. An identifier that still occurs in `source` is
 /// kept.
 pub(super) fn hunk_with_current_names(hunk: &Hunk, file: &Path, source: &str) -> Hunk {
-    let identifiers = |text| tokens(text).into_iter().map(|token| token.text);
+    let identifiers = |text| tokenize(text).into_iter().map(|token| token.text);
     let in_source = BTreeSet::from_iter(identifiers(source));
     let lines_before = hunk.lines.iter().filter(|(kind, _)| *kind != LineKind::Added);
     let in_hunk_before = BTreeSet::from_iter(lines_before.flat_map(|(_, line)| identifiers(line)));
@@ -52,9 +52,9 @@ pub(super) fn hunk_with_current_names(hunk: &Hunk, file: &Path, source: &str) ->
 fn replace_identifiers_in_line(line: &str, new_names: &BTreeMap<&str, &str>) -> String {
     let mut renamed = line.to_owned();
     // Replace the tokens from last to first, so that the offsets of the earlier tokens stay valid.
-    for token in tokens(line).into_iter().rev() {
+    for token in tokenize(line).into_iter().rev() {
         if let Some(new) = new_names.get(token.text) {
-            renamed.replace_range(token.start..token.end(), new);
+            renamed.replace_range(token.start..token.end_offset(), new);
         }
     }
     renamed

@@ -7,8 +7,8 @@
 //! quotes changes.
 
 use super::{
-    Change, files, read_if_exists,
-    tokens::{Token, matches, tokens},
+    Change, list_files_recursively, read_if_exists,
+    tokens::{Token, find_matching_token_ranges, tokenize},
 };
 use serde::Deserialize;
 use std::{
@@ -53,7 +53,7 @@ pub struct Entry {
     /// tool runs its usual fault injection.
     pub run: Option<Run>,
     /// The mutant's edits; there is at least one. If the TOML file gives `find` and `replace`
-    /// directly in the `[[mutant]]` section, `read_table` moves them here.
+    /// directly in the `[[mutant]]` section, `read_mutant_table` moves them here.
     #[serde(default, rename = "edit")]
     pub edits: Vec<Edit>,
     find: Option<String>,
@@ -84,10 +84,10 @@ pub struct Edit {
 
 /// Reads the mutants of all TOML files below `directory` of the workspace at `root`, sorted by
 /// name.
-pub fn read_all(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
+pub fn read_all_mutant_tables(root: &Path, directory: &str) -> Result<Vec<Entry>, String> {
     let mut entries = Vec::new();
-    for table in files(root, Path::new(directory))?.iter().filter(|file| is_mutant_table_file(file)) {
-        entries.extend(read_table(root, table)?);
+    for table in list_files_recursively(root, Path::new(directory))?.iter().filter(|file| is_mutant_table_file(file)) {
+        entries.extend(read_mutant_table(root, table)?);
     }
     entries.sort_by(|a, b| a.name.cmp(&b.name));
     match entries.windows(2).find(|pair| pair[0].name == pair[1].name) {
@@ -103,7 +103,7 @@ pub fn is_mutant_table_file(file: &Path) -> bool {
 
 /// Reads the mutants that the TOML file `table` defines. An error message is a single line that
 /// includes the file's path.
-pub fn read_table(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
+pub fn read_mutant_table(root: &Path, table: &Path) -> Result<Vec<Entry>, String> {
     let text = read_source(root, table)?;
     let MutantTable { file, mutant: mut entries } = toml::from_str(&text).map_err(|error| {
         let line = line_number_at_byte(&text, error.span().map_or(0, |span| span.start));
@@ -150,7 +150,7 @@ impl Edit {
     /// the workspace root.
     pub fn line(&self, root: &Path) -> Result<usize, String> {
         let text = read_source(root, &self.file)?;
-        Ok(line_number_at_byte(&text, self.locate_replacement(&text, &tokens(&text))?.0.start))
+        Ok(line_number_at_byte(&text, self.locate_replacement(&text, &tokenize(&text))?.0.start))
     }
 
     /// Returns the byte range to remove from `text`, and its replacement. `source` holds the tokens
@@ -160,7 +160,7 @@ impl Edit {
             let find: Vec<&str> = self.find.split_whitespace().collect();
             format!("{why} of {}: `{}`", self.file.display(), find.join(" "))
         };
-        let old = match &matches(source, &tokens(&self.find))[..] {
+        let old = match &find_matching_token_ranges(source, &tokenize(&self.find))[..] {
             [] => return Err(failed("`find` matches no code")),
             [only] => &source[only.clone()],
             several => {
@@ -172,7 +172,7 @@ impl Edit {
         // Replace only the tokens in which `find` and `replace` differ. `find` may quote a function
         // signature just to locate the edit. If that signature counted as changed, the mutant could
         // not be compiled in one build with other mutants.
-        let new = tokens(&self.replace);
+        let new = tokenize(&self.replace);
         let is_same = |(old, new): &(&Token<'_>, &Token<'_>)| old.text == new.text;
         let head = old.iter().zip(&new).take_while(is_same).count();
         let tail = old[head..].iter().rev().zip(new[head..].iter().rev()).take_while(is_same).count();
@@ -188,7 +188,7 @@ impl Edit {
 
 fn apply_edits(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, String> {
     let before = read_source(root, file)?;
-    let source = tokens(&before);
+    let source = tokenize(&before);
     let mut splices =
         edits.iter().map(|edit| edit.locate_replacement(&before, &source)).collect::<Result<Vec<_>, _>>()?;
     splices.sort_by_key(|(bytes, _)| bytes.start);
@@ -212,8 +212,8 @@ fn apply_edits(root: &Path, file: &Path, edits: &[&Edit]) -> Result<Change, Stri
 /// Returns the byte range between the first `head` tokens and the last `tail` tokens.
 fn byte_range_without_outer_tokens(tokens: &[Token<'_>], head: usize, tail: usize) -> Range<usize> {
     let (Some(first), Some(last)) = (tokens.first(), tokens.last()) else { return 0..0 };
-    let start = tokens[..head].last().map_or(first.start, Token::end);
-    start..tokens[tokens.len() - tail..].first().map_or(last.end(), |token| token.start)
+    let start = tokens[..head].last().map_or(first.start, Token::end_offset);
+    start..tokens[tokens.len() - tail..].first().map_or(last.end_offset(), |token| token.start)
 }
 
 fn read_source(root: &Path, file: &Path) -> Result<String, String> {

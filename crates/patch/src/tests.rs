@@ -1,4 +1,4 @@
-use super::{Change, changes, files, names, refresh::refreshed, renamed, stale};
+use super::{Change, changes, list_files_recursively, names, refresh::refresh_patch_if_stale, renamed, stale};
 use std::{fs, path::Path};
 
 const LEADER_SOURCE: &str = "\
@@ -242,7 +242,7 @@ fn a_stale_patch_is_rewritten_below_its_header() {
     let lines = "     // The old comment.\n-    if ballot < self.promised {\n+    if false {\n         return;\n";
     let header = "Mutant: votes always\nScope: one-slot\n\n";
     let old = format!("{header}{}", patch_with_hunk("leader.rs", 4, lines));
-    let new = refreshed(&old, root.path()).unwrap().unwrap();
+    let new = refresh_patch_if_stale(&old, root.path()).unwrap().unwrap();
     let diff = "\
 diff --git a/model/src/leader.rs b/model/src/leader.rs
 --- a/model/src/leader.rs
@@ -258,15 +258,17 @@ diff --git a/model/src/leader.rs b/model/src/leader.rs
      self.vote();
 ";
     assert_eq!(new, format!("{header}{diff}"));
-    assert_eq!(refreshed(&new, root.path()), Ok(None));
-    let lost = refreshed(&old.replace("ballot <", "ballot >"), root.path());
+    assert_eq!(refresh_patch_if_stale(&new, root.path()), Ok(None));
+    let lost = refresh_patch_if_stale(&old.replace("ballot <", "ballot >"), root.path());
     assert_eq!(lost, Err("hunk 1 of model/src/leader.rs fits nowhere: `-if ballot > self.promised {`".into()));
 }
 
 #[test]
 fn a_patch_is_stale_only_if_git_refuses_it_or_must_choose_a_place() {
     let root = workspace_with_files(&[("leader.rs", LEADER_SOURCE)]);
-    let is_stale = |line, lines| refreshed(&patch_with_hunk("leader.rs", line, lines), root.path()).unwrap().is_some();
+    let is_stale = |line, lines| {
+        refresh_patch_if_stale(&patch_with_hunk("leader.rs", line, lines), root.path()).unwrap().is_some()
+    };
     let unique = "     }\n-    self.vote();\n }\n";
     assert!(!is_stale(8, unique) && !is_stale(30, unique));
     assert!(is_stale(1, unique), "bound to the start of the file");
@@ -279,7 +281,7 @@ fn a_patch_is_stale_only_if_git_refuses_it_or_must_choose_a_place() {
 #[test]
 fn a_renamed_file_is_refreshed_as_removed_and_added() {
     let root = workspace_with_files(&[("old", "1\n")]);
-    let new = refreshed("diff --git\nrename from model/src/old\nrename to model/src/new\n", root.path());
+    let new = refresh_patch_if_stale("diff --git\nrename from model/src/old\nrename to model/src/new\n", root.path());
     let expected = "\
         diff --git a/model/src/new b/model/src/new\nnew file mode 100644\n\
         --- /dev/null\n+++ b/model/src/new\n@@ -0,0 +1 @@\n+1\n\
@@ -296,7 +298,7 @@ fn old_names_are_no_longer_in_use() {
     for (old, new) in names::RENAMED_FILES {
         assert!(root.join(names::current_path(Path::new(old), root)).exists(), "{old} is {new}");
     }
-    for file in files(root, Path::new("model/consensus/src")).unwrap() {
+    for file in list_files_recursively(root, Path::new("model/consensus/src")).unwrap() {
         // This file keeps the old paths of public items on purpose.
         if file.ends_with("released_names.rs") {
             continue;

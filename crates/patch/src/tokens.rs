@@ -13,13 +13,13 @@ pub(super) struct Token<'a> {
 }
 
 impl Token<'_> {
-    pub(super) fn end(&self) -> usize {
+    pub(super) fn end_offset(&self) -> usize {
         self.start + self.text.len()
     }
 }
 
 /// Returns the tokens of `text`, without whitespace and comments.
-pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
+pub(super) fn tokenize(text: &str) -> Vec<Token<'_>> {
     let mut found = Vec::new();
     let mut start = 0;
     while start < text.len() {
@@ -43,7 +43,7 @@ pub(super) fn tokens(text: &str) -> Vec<Token<'_>> {
 /// Returns the ranges of `source` that match the tokens of `wanted`. A comma before a closing
 /// bracket may be missing in either `source` or `wanted`, since `rustfmt` adds and removes such
 /// commas.
-pub(super) fn matches(source: &[Token<'_>], wanted: &[Token<'_>]) -> Vec<Range<usize>> {
+pub(super) fn find_matching_token_ranges(source: &[Token<'_>], wanted: &[Token<'_>]) -> Vec<Range<usize>> {
     let is_closing = |index: usize| source.get(index).is_some_and(|token| matches!(token.text, ")" | "]" | "}"));
     let starting_at = |start: usize| {
         let mut end = start;
@@ -105,11 +105,11 @@ fn block_comment_length(text: &str) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::tokens;
+    use super::tokenize;
 
     #[test]
     fn literals_are_single_tokens_and_comments_are_skipped() {
-        let texts = |text| tokens(text).iter().map(|token| token.text).collect::<Vec<_>>();
+        let texts = |text| tokenize(text).iter().map(|token| token.text).collect::<Vec<_>>();
         assert_eq!(texts("größe<=1 // a \"\n/* b /* É */ */}"), ["größe", "<", "=", "1", "}"]);
         assert_eq!(texts(r#""a // \" b" '"' '\'' &'a 'é'"#), [r#""a // \" b""#, "'\"'", r"'\''", "&", "'", "a", "'é'"]);
         assert_eq!(texts(r##"r#"a " \"# r#type br"\" r"##), [r##"r#"a " \"#"##, "r", "#", "type", r#"br"\""#, "r"]);

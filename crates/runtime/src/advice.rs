@@ -83,7 +83,7 @@ impl Default for NodeSetup {
 impl NodeSetup {
     /// Returns the settings of node `node` with placeholders, such as `HOST:PORT`, for all its
     /// addresses and paths.
-    pub fn unknown(node: u64) -> NodeSetup {
+    pub fn with_placeholders(node: u64) -> NodeSetup {
         NodeSetup { node, ..NodeSetup::default() }
     }
 
@@ -156,19 +156,19 @@ impl NodeSetup {
     }
 
     /// Returns instructions for the operator to initialize this node's data directory.
-    pub fn init_steps(&self) -> String {
+    pub fn init_instructions(&self) -> String {
         format!("stop this node, run `node init {}`, and start the node again", self.node_arguments())
     }
 
     /// Returns the steps that force this node to vote and serve again after it was fenced (barred
     /// from doing so).
-    pub fn unfence_steps(&self) -> String {
+    pub fn unfence_instructions(&self) -> String {
         format!("stop this node, run `node init {} --force`, and start it", shell_quote(&self.data))
     }
 
     /// Returns the command that renames the data directory, so that the node starts with an empty
     /// one.
-    pub fn move_aside_command(&self) -> String {
+    pub fn move_data_aside_command(&self) -> String {
         let from = format!("{}{}", self.data, if self.is_paxos_etcd() { "/member" } else { "" });
         format!("`mv {} {}`", shell_quote(&from), shell_quote(&self.unused_directory_path("aside")))
     }
@@ -189,22 +189,22 @@ impl NodeSetup {
 
     /// Returns instructions for the operator to remove this member and add the node as a new
     /// member.
-    pub fn replace_member_steps(&self) -> String {
-        self.join_steps(true)
+    pub fn replace_member_instructions(&self) -> String {
+        self.join_instructions(true)
     }
 
     /// Returns the steps that add this node to the cluster as a new member. No current member may
     /// have this node's addresses.
-    pub fn add_member_steps(&self) -> String {
-        self.join_steps(false)
+    pub fn add_member_instructions(&self) -> String {
+        self.join_instructions(false)
     }
 
     /// Returns the steps by which this node joins as a new member. If `replaces` is set, the steps
     /// also remove the node's old membership. The data directory is moved aside last, so that it
     /// stays in place if no quorum agrees to the membership change.
-    fn join_steps(&self, replaces: bool) -> String {
+    fn join_instructions(&self, replaces: bool) -> String {
         let endpoints_argument = shell_quote(&self.endpoints);
-        let move_aside_command = self.move_aside_command();
+        let move_aside_command = self.move_data_aside_command();
         let Some((name, urls)) = &self.etcd else {
             let verb = if replaces { format!("replace {}", self.node) } else { "add".into() };
             let change = format!(
@@ -232,7 +232,7 @@ impl NodeSetup {
 
     /// Returns instructions for the operator to give this node a new disk while it keeps its node
     /// number, so that no membership change is needed.
-    pub fn replace_disk_steps(&self) -> String {
+    pub fn replace_disk_instructions(&self) -> String {
         let file = shell_quote(self.file.as_deref().unwrap_or("CONFIG"));
         let node = self.node;
         let peers = (0..self.nodes_in_file).filter(|peer| *peer != node);
@@ -241,7 +241,7 @@ impl NodeSetup {
         format!(
             "stop this node, run {}, and start it; then stop each other node in turn, run that node's \
              command from this list, and start that node again: {}",
-            self.move_aside_command(),
+            self.move_data_aside_command(),
             command_list.unwrap_or_else(|| format!("`node replace {file} INDEX {node}`"))
         )
     }
@@ -250,16 +250,16 @@ impl NodeSetup {
     /// used.
     pub fn lost_disk_advice(&self, may_be_level_0: bool) -> String {
         let alternative = match self.nodes_in_file {
-            2 => format!(" If there are only two voters, {}.", self.replace_disk_steps()),
+            2 => format!(" If there are only two voters, {}.", self.replace_disk_instructions()),
             3.. if may_be_level_0 => {
-                format!(" If the cluster has feature level 0, instead {}.", self.replace_disk_steps())
+                format!(" If the cluster has feature level 0, instead {}.", self.replace_disk_instructions())
             }
             _ => String::new(),
         };
         format!(
             "If the cluster serves your data without this node, {}.{alternative} If most voters are lost or fenced, \
              replace none: run `kv doctor`, which names the node on which to run `node recover`",
-            self.replace_member_steps()
+            self.replace_member_instructions()
         )
     }
 }

@@ -4,7 +4,7 @@
 //! The image's working directory is `/var/lib/etcd`, as in etcd's image. The image of 0.3.0 used
 //! `/`, so manifests written for that release keep their data, volumes and certificates below `/`.
 
-use crate::storage::{STORE_FILE, data_directory};
+use crate::storage::{STORE_FILE, resolve_data_directory};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
 
@@ -26,7 +26,7 @@ fn file_id(path: impl AsRef<Path>) -> Option<DeviceAndInode> {
 
 /// Returns the device and inode numbers of the database file in `directory`, if there is one.
 fn database_file_id(directory: &Path) -> Option<DeviceAndInode> {
-    file_id(data_directory(directory).join(STORE_FILE))
+    file_id(resolve_data_directory(directory).join(STORE_FILE))
 }
 
 /// Resolves `path` against `/`, which was the working directory of the container image of release
@@ -48,7 +48,7 @@ pub(crate) fn legacy_path_below_root(path: &Path) -> Option<PathBuf> {
 /// Fails if the relative data directory `path` is ambiguous, because one database exists below `/`
 /// and a different one below the working directory. Logs a warning if the directory below `/` is
 /// used.
-pub fn check_data_directory(path: &Path) -> Result<(), String> {
+pub fn check_data_directory_is_unambiguous(path: &Path) -> Result<(), String> {
     let Some(legacy) = legacy_path_below_root(path) else { return Ok(()) };
     if database_file_id(path).is_some_and(|store| Some(store) != database_file_id(&legacy)) {
         return Err(format!(

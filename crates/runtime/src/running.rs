@@ -17,14 +17,14 @@ use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::health::differing_state;
 use crate::node::health_samples::HealthMeasurements;
-use crate::node::{self, Admission, Ended, NodeHandle, Peers, Settings, Status};
+use crate::node::{self, Ended, NodeHandle, ParticipationStatus, Peers, Settings, Status};
 use crate::options::{Options, TlsMode};
 use crate::storage::disk::DiskStore;
 use crate::storage::{Store, refuse_network};
 use crate::telemetry::trace::Trace;
 use crate::tls::{self, Tls};
 use crate::transport::thread::PeerThread;
-use crate::transport::{self, AddressBook, Network, OwnNodeProperties, Roster, tcp, udp};
+use crate::transport::{self, AddressBook, Network, OwnNodeProperties, PeerRoster, tcp, udp};
 use crate::wire::codec::{Hello, PROTOCOL};
 use crate::wire::versions::state_digest_kind;
 use paxos_model::identity::Opened;
@@ -63,7 +63,7 @@ pub struct NodeIdentity {
 /// IDs. `joins` is true if the node joins an existing cluster. Such a node takes the list of
 /// members from the log instead of from `config`.
 #[doc(hidden)]
-pub fn open_directory<M: Hosted>(
+pub fn open_data_directory<M: Hosted>(
     config: &Options,
     index: usize,
     number: u64,
@@ -72,29 +72,33 @@ pub fn open_directory<M: Hosted>(
 ) -> Result<(DiskStore<M>, Pins), Failure> {
     let data = &config.nodes[index].data;
     let open = || {
-        differing_state::check(data)?;
+        differing_state::check_no_state_differs_marker(data)?;
         refuse_network(data, allow_network_disk)?;
         let bytes_max = config.store_max_mib << 20;
-        repair::finish::<M>(config, index, number, joins)?;
+        repair::finish_pending_repair::<M>(config, index, number, joins)?;
         let store =
             DiskStore::open_with_options(data, &config.cluster_of::<M>(), number, bytes_max, config.storage_options());
         let mut store = store?;
         let is_store_used = store.is_used()?;
-        let is_first_start = !joins && level::mark_store_if_first_start(&mut store, data, config.initial_level())?;
+        let is_first_start =
+            !joins && level::mark_store_if_first_start(&mut store, data, config.effective_initial_feature_level())?;
         let nodes = config.nodes.len();
         let (pins, is_edited) = match joins {
-            true => (Pins::read(Some(data), 0, is_store_used, true)?, false),
-            false => match Pins::read(Some(data), nodes as u64, is_store_used && !is_first_start, false) {
+            true => (Pins::load_from_directory(Some(data), 0, is_store_used, true)?, false),
+            false => match Pins::load_from_directory(Some(data), nodes as u64, is_store_used && !is_first_start, false)
+            {
                 // The cluster size saved in the data directory may differ from the number of nodes
                 // in the configuration file, because that file was edited. Tolerate this if the log
                 // already defines the membership.
-                Err(_) if store.names_members()? => (Pins::read(Some(data), 0, is_store_used, true)?, true),
+                Err(_) if store.names_members()? => {
+                    (Pins::load_from_directory(Some(data), 0, is_store_used, true)?, true)
+                }
                 pins => (pins?, false),
             },
         };
         let stored = store.load_for_startup_checks()?;
         pins.bind_to_store(number, store.identity().store, Opened::of(&stored, joins))?;
-        if is_edited && !pins.has_met_majority_of(nodes) {
+        if is_edited && !pins.knows_at_least_half_of_disk_ids(nodes) {
             return Err(format!(
                 "the configuration has {nodes} nodes, and this node has never met most of them: the members of a \
                 cluster cannot be changed by editing its configuration. Restore the original list of nodes, and add \
@@ -196,17 +200,18 @@ impl<M: Hosted> Running<M> {
         // empty placeholder store. Give it no peer addresses, so that no peer ever sees that store.
         let stays_out = config.stays_out;
         let addresses = member_addresses.chain(config.details(index).peers).filter(|_| !stays_out).collect();
-        pins.roster = Roster::new(OwnNodeProperties {
+        pins.roster = PeerRoster::new(OwnNodeProperties {
             joins: file.is_empty(),
             follows_log: true,
             number,
             address: own.rpc.clone(),
-            snapshot_every_max: config.snapshot_every_max(),
+            snapshot_every_max: config.snapshot_interval_slots_max(),
             peer_hosts: config.peer_hosts.clone(),
             founders: serving.initial_members_digest,
             leaves_address_to_operator: serving.is_like_etcd,
         });
-        pins.versions.update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_every_max()));
+        pins.versions
+            .update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_interval_slots_max()));
         pins.versions.update_capabilities(number, |it| it.digests = state_digest_kind::<M>());
         pins.versions.set_supported_feature_level(M::highest_level(), M::draft());
         // Load the store before `record_node_start` records this start of the node. A start on a
@@ -223,7 +228,10 @@ impl<M: Hosted> Running<M> {
         let datagrams = datagrams.map_err(|error| format!("cannot listen for UDP datagrams from peers: {error}"))?;
         let peer_runtime = peer_thread.runtime.clone();
         let entered = peer_runtime.enter();
-        let queues = [tcp::queues(&book, &pins, config.memory), udp::queues(&book, (&datagrams).into(), config.memory)];
+        let queues = [
+            tcp::start_peer_queues(&book, &pins, config.memory),
+            udp::start_peer_queues(&book, (&datagrams).into(), config.memory),
+        ];
         drop(entered);
         let [tcp_queues, udp_queues] = queues.clone();
         let network = Network::of_machine(transport_kind, tcp_queues, udp_queues).with_handshake_results(&pins);
@@ -234,11 +242,19 @@ impl<M: Hosted> Running<M> {
         let file_settings = Arc::new(CommonSettings::of_file(&configuration, &options));
         let id = Id::from(number as usize);
         let settings = Settings { id, configuration, options, inputs_max: INPUT_QUEUE_CAPACITY };
-        let admission =
-            if stays_out { watch::channel(Admission::for_insufficient_memory()).1 } else { pins.admission.subscribe() };
-        let (node, thread) =
-            node::launch(settings, Some(configured), node::NodeIo { store, stored, peers, trace }, admission, config)?;
-        pins.follow(node.view.clone());
+        let admission = if stays_out {
+            watch::channel(ParticipationStatus::for_insufficient_memory()).1
+        } else {
+            pins.admission.subscribe()
+        };
+        let (node, thread) = node::spawn_node_threads(
+            settings,
+            Some(configured),
+            node::NodeIo { store, stored, peers, trace },
+            admission,
+            config,
+        )?;
+        pins.subscribe_to_replica_view(node.view.clone());
         pins.timeouts.set_source(node.health_samples());
         let remedy = if M::IS_EMBEDDED { EMBEDDED_LOST_DISK_ADVICE } else { "`kv doctor` says what to do" };
         let scrubbing =
@@ -256,16 +272,22 @@ impl<M: Hosted> Running<M> {
         let refused = pins.refused.clone();
         let node_for_counting = node.clone();
         let mut background = vec![
-            spawn(async move { refused.other_clusters.count_keys(node_for_counting).await }),
-            spawn(transport::keep_identity_record_updated(pins.clone())),
-            spawn(register::run(node.clone(), id, registration, pins.clone())),
-            spawn(promote::run(node.clone(), book.clone(), pins.clone())),
-            spawn(removal::run(node.clone(), pins.versions.clone(), pins.refused.removed())),
-            spawn(replacement::run(pins.clone(), node.clone())),
-            spawn(repair::run(pins.clone(), node.clone())),
-            spawn(config.memory.poll_cgroup_limit()),
-            spawn(slow_disk::run(node.clone(), number)),
-            spawn(maintenance::run(node.clone(), config.limits())),
+            spawn_in_current_span(async move {
+                refused.other_clusters.serve_data_summary_requests(node_for_counting).await
+            }),
+            spawn_in_current_span(transport::keep_identity_record_updated(pins.clone())),
+            spawn_in_current_span(register::register_own_node(node.clone(), id, registration, pins.clone())),
+            spawn_in_current_span(promote::run_learner_promotion(node.clone(), book.clone(), pins.clone())),
+            spawn_in_current_span(removal::interrupt_requests_on_removal(
+                node.clone(),
+                pins.versions.clone(),
+                pins.refused.removed(),
+            )),
+            spawn_in_current_span(replacement::run_replacement_disk_admission(pins.clone(), node.clone())),
+            spawn_in_current_span(repair::serve_repair_requests(pins.clone(), node.clone())),
+            spawn_in_current_span(config.memory.poll_cgroup_limit()),
+            spawn_in_current_span(slow_disk::run_slow_disk_monitor(node.clone(), number)),
+            spawn_in_current_span(maintenance::run(node.clone(), config.limits())),
         ];
         if !stays_out {
             let follow_cluster_settings = transport::follow_cluster_settings(
@@ -278,10 +300,11 @@ impl<M: Hosted> Running<M> {
             background.push(peer_runtime.spawn(follow_cluster_settings));
             background.push(peer_runtime.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
         }
-        background.extend(tls.iter().chain(&peer_tls).map(|tls| spawn(tls::reload_on_change(tls.clone()))));
+        background
+            .extend(tls.iter().chain(&peer_tls).map(|tls| spawn_in_current_span(tls::reload_on_change(tls.clone()))));
         if config.raise_level_after_ms > 0 {
             let delay = Duration::from_millis(config.raise_level_after_ms);
-            background.push(spawn(level::run(
+            background.push(spawn_in_current_span(level::run_feature_level_upgrades(
                 node.clone(),
                 pins.versions.clone(),
                 number,
@@ -293,7 +316,7 @@ impl<M: Hosted> Running<M> {
         for socket in datagrams.into_iter().filter(|_| accepts_datagrams && !stays_out) {
             background.push(peer_runtime.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
         }
-        let ended = watch_thread_end(thread, node.status(), own.data.clone());
+        let ended = watch_node_thread_exit(thread, node.status(), own.data.clone());
         Ok(Running {
             node,
             members,
@@ -312,7 +335,7 @@ impl<M: Hosted> Running<M> {
 
     /// Runs `task` until the node stops.
     pub fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
-        self.background.push(spawn(task));
+        self.background.push(spawn_in_current_span(task));
     }
 
     /// Waits for the node loop to end, and returns its result.
@@ -344,7 +367,7 @@ impl<M: Hosted> Running<M> {
 
     /// Hands the leadership over before this node stops, so that clients of the other nodes need
     /// not wait for an election timeout.
-    async fn hand_over(&self) {
+    async fn hand_over_leadership(&self) {
         let mut status = self.node.status();
         let is_leader = |status: &Status| status.role == "leader";
         let can_hand_over = self.members.all().len() > 1 && status.borrow().level > 0;
@@ -365,7 +388,8 @@ impl<M: Hosted> Running<M> {
             let retry_time = 2 * Duration::from_millis(resend_ms as u64) + 3 * round_trips.max().unwrap_or_default();
             // Cap the wait, because a longer wait would delay clients more than an ordinary
             // election does.
-            let wait_max = LEADERSHIP_TRANSFER_TIMEOUT + timeouts.extend(retry_time).min(2 * timeouts.election);
+            let wait_max =
+                LEADERSHIP_TRANSFER_TIMEOUT + timeouts.add_request_latency(retry_time).min(2 * timeouts.election);
             let _ = timeout(wait_max, status.wait_for(has_successor)).await;
         }
     }
@@ -381,7 +405,7 @@ impl<M: Hosted> Running<M> {
     /// Waits until no task uses the ports or the data directory. Call this after [`Running::stop`].
     #[doc(hidden)]
     pub async fn close(self) {
-        self.peer_thread.close().await;
+        self.peer_thread.shut_down().await;
         for task in self.background {
             let _ = timeout(STORE_CLOSE_TIMEOUT, task).await;
         }
@@ -396,9 +420,9 @@ impl<M: Hosted> Running<M> {
     /// Unlike [`Running::stop`], reports an error as a [`Failure`].
     #[doc(hidden)]
     pub async fn shut_down(&mut self) -> Result<(), Failure> {
-        self.hand_over().await;
+        self.hand_over_leadership().await;
         self.end();
-        let close_timeout = self.node.timeouts().extend(STORE_CLOSE_TIMEOUT);
+        let close_timeout = self.node.timeouts().add_request_latency(STORE_CLOSE_TIMEOUT);
         match timeout(close_timeout, self.wait_for_result()).await {
             Ok(ended) => ended,
             Err(_) => Err(format!(
@@ -412,7 +436,7 @@ impl<M: Hosted> Running<M> {
 /// Returns a channel that receives the result of the node loop's `thread` when the thread ends. If
 /// the node's state was found to differ from that of the majority of nodes, this is first recorded
 /// in a marker file in the data directory `data`.
-fn watch_thread_end(
+fn watch_node_thread_exit(
     thread: JoinHandle<Result<(), Failure>>,
     status: watch::Receiver<Status>,
     data: PathBuf,
@@ -433,6 +457,6 @@ fn watch_thread_end(
 }
 
 /// Spawns `task` in the current tracing span.
-fn spawn(task: impl Future<Output = ()> + Send + 'static) -> Task<()> {
+fn spawn_in_current_span(task: impl Future<Output = ()> + Send + 'static) -> Task<()> {
     tokio::spawn(task.in_current_span())
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// A unit of time.
 #[derive(Clone, Copy, Debug)]
-pub struct Unit {
+pub struct TimeUnit {
     /// Either the unit's full name, such as `seconds`, or its suffix in a duration, such as `s`.
     pub name: &'static str,
     /// The unit's length in seconds.
@@ -21,32 +21,32 @@ pub struct Unit {
 }
 
 /// The unit for options that are counted in milliseconds.
-pub const MILLISECONDS: Unit = Unit { name: "milliseconds", seconds: 1e-3 };
+pub const MILLISECONDS: TimeUnit = TimeUnit { name: "milliseconds", seconds: 1e-3 };
 /// The unit for options that are counted in seconds.
-pub const SECONDS: Unit = Unit { name: "seconds", seconds: 1.0 };
+pub const SECONDS: TimeUnit = TimeUnit { name: "seconds", seconds: 1.0 };
 /// The unit for options that are counted in days of 24 hours.
-pub const DAYS: Unit = Unit { name: "days", seconds: 86400.0 };
+pub const DAYS: TimeUnit = TimeUnit { name: "days", seconds: 86400.0 };
 
 /// The units that Go's `time.ParseDuration` accepts.
-const GO_DURATION_UNITS: [Unit; 7] = [
-    Unit { name: "ns", seconds: 1e-9 },
-    Unit { name: "us", seconds: 1e-6 },
-    Unit { name: "µs", seconds: 1e-6 },
-    Unit { name: "ms", seconds: 1e-3 },
-    Unit { name: "s", seconds: 1.0 },
-    Unit { name: "m", seconds: 60.0 },
-    Unit { name: "h", seconds: 3600.0 },
+const GO_DURATION_UNITS: [TimeUnit; 7] = [
+    TimeUnit { name: "ns", seconds: 1e-9 },
+    TimeUnit { name: "us", seconds: 1e-6 },
+    TimeUnit { name: "µs", seconds: 1e-6 },
+    TimeUnit { name: "ms", seconds: 1e-3 },
+    TimeUnit { name: "s", seconds: 1.0 },
+    TimeUnit { name: "m", seconds: 60.0 },
+    TimeUnit { name: "h", seconds: 3600.0 },
 ];
 /// The units that [`duration`] accepts in addition to Go's.
-const NON_GO_DURATION_UNITS: [Unit; 3] = [
-    Unit { name: "sec", seconds: 1.0 },
-    Unit { name: "min", seconds: 60.0 },
-    Unit { name: "d", seconds: DAYS.seconds },
+const NON_GO_DURATION_UNITS: [TimeUnit; 3] = [
+    TimeUnit { name: "sec", seconds: 1.0 },
+    TimeUnit { name: "min", seconds: 60.0 },
+    TimeUnit { name: "d", seconds: DAYS.seconds },
 ];
 
 /// Parses a sequence of numbers with units, such as `1h30m`, into seconds. Accepts Go's units and
 /// those in `extra_units`.
-fn parse_duration_as_seconds(mut text: &str, extra_units: &[Unit]) -> Option<f64> {
+fn parse_duration_as_seconds(mut text: &str, extra_units: &[TimeUnit]) -> Option<f64> {
     let mut seconds = (!text.is_empty()).then_some(0.0)?;
     while !text.is_empty() && text != "0" {
         let is_number = |it: char| it.is_ascii_digit() || it == '.';
@@ -65,7 +65,7 @@ pub fn parse_go_duration(text: &str) -> Option<Duration> {
 }
 
 /// Returns the error message for a malformed duration, with examples that are within `range`.
-fn malformed_duration_message(unit: Unit, range: &RangeInclusive<u64>) -> String {
+fn malformed_duration_message(unit: TimeUnit, range: &RangeInclusive<u64>) -> String {
     let name = unit.name;
     let fits = |seconds: f64| seconds >= unit.seconds && range.contains(&((seconds / unit.seconds).round() as u64));
     let mut examples = vec!["500ms", "90s", "5m", "1h30m", "7d"];
@@ -77,7 +77,10 @@ fn malformed_duration_message(unit: Unit, range: &RangeInclusive<u64>) -> String
 /// Returns a parser that converts a duration to a whole number of `unit`, which must be within
 /// `range`. For example, with the unit `SECONDS`, both `2m` and `120` give 120. A duration that
 /// would need rounding is an error.
-pub fn duration<T: TryFrom<u64>>(unit: Unit, range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<T, String> + Clone {
+pub fn duration<T: TryFrom<u64>>(
+    unit: TimeUnit,
+    range: RangeInclusive<u64>,
+) -> impl Fn(&str) -> Result<T, String> + Clone {
     let name = unit.name;
     move |text| {
         let with_units = || {
@@ -99,8 +102,11 @@ pub fn duration<T: TryFrom<u64>>(unit: Unit, range: RangeInclusive<u64>) -> impl
 
 /// Deserializes a duration from JSON, and returns it as a whole number of the time unit `unit`. The
 /// JSON value is either that number, or a string such as `"90s"` (see [`duration`]).
-pub fn deserialize_duration<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Unit, json: D) -> Result<T, D::Error> {
-    struct DurationVisitor(Unit);
+pub fn deserialize_duration<'de, D: Deserializer<'de>, T: TryFrom<u64>>(
+    unit: TimeUnit,
+    json: D,
+) -> Result<T, D::Error> {
+    struct DurationVisitor(TimeUnit);
 
     impl de::Visitor<'_> for DurationVisitor {
         type Value = u64;
@@ -124,7 +130,7 @@ pub fn deserialize_duration<'de, D: Deserializer<'de>, T: TryFrom<u64>>(unit: Un
 
 /// Parses a lease ID. It is read as hexadecimal if it begins with `0x`, contains a letter, or is
 /// padded with zeros to the 16 characters that etcdctl prints. Otherwise it is read as decimal.
-pub fn lease_id(text: &str) -> Result<i64, String> {
+pub fn parse_lease_id(text: &str) -> Result<i64, String> {
     let text = text.trim();
     let (sign, digits) = text.strip_prefix('-').map_or(("", text), |digits| ("-", digits));
     let is_padded = text.len() == 16 && digits.starts_with('0');
@@ -140,7 +146,7 @@ pub fn lease_id(text: &str) -> Result<i64, String> {
 }
 
 /// Parses `text` as the 16 hexadecimal digits that etcdctl prints for a lease ID. Unlike
-/// [`lease_id`], this function reads the digits as hexadecimal even if none of them is a letter.
+/// [`parse_lease_id`], this function reads the digits as hexadecimal even if none of them is a letter.
 pub fn parse_etcdctl_lease_id(text: &str) -> Option<i64> {
     // etcdctl pads an ID with zeros to 16 characters, including any minus sign. So a negative ID
     // has 15 digits, or 16 if its value needs them all.
@@ -206,10 +212,10 @@ mod tests {
             ("694d7a3c5e1b2f04", 0x694d_7a3c_5e1b_2f04),
             ("-0x8000000000000000", i64::MIN),
         ] {
-            assert_eq!(lease_id(text), Ok(id), "{text}");
+            assert_eq!(parse_lease_id(text), Ok(id), "{text}");
         }
         for text in ["", "0x", "0x-1", "--1", "seven", "1.0", "ffffffffffffffff", "9223372036854775808"] {
-            assert!(lease_id(text).is_err(), "{text}");
+            assert!(parse_lease_id(text).is_err(), "{text}");
         }
     }
 }

@@ -16,14 +16,14 @@ use std::{env, fs, io};
 
 /// The contents of files, by relative path.
 #[doc(hidden)]
-pub type Files = BTreeMap<String, Vec<u8>>;
+pub type FileContentsByPath = BTreeMap<String, Vec<u8>>;
 
 /// Copies the sources of the calling build script's package and of its dependencies to `OUT_DIR`,
 /// in the layout of the workspace. `directory` is the package's path in the workspace. Cargo passes
 /// the location of the copy to the build scripts of dependent packages, provided that the package's
 /// manifest has a `links` key.
 #[doc(hidden)]
-pub fn export(directory: &str) -> io::Result<()> {
+pub fn export_sources(directory: &str) -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");
     let mut files = dependency_sources()?;
     read(Path::new("src"), &format!("{directory}/src/"), &mut files)?;
@@ -42,8 +42,8 @@ pub fn export(directory: &str) -> io::Result<()> {
 
 /// Returns the files that the dependencies of the calling build script's package have exported.
 #[doc(hidden)]
-pub fn dependency_sources() -> io::Result<Files> {
-    let mut files = Files::new();
+pub fn dependency_sources() -> io::Result<FileContentsByPath> {
+    let mut files = FileContentsByPath::new();
     for (name, snapshot) in env::vars_os() {
         if name.to_str().is_some_and(|name| name.starts_with("DEP_") && name.ends_with("_SOURCE_SNAPSHOT")) {
             read(snapshot.as_ref(), "", &mut files)?;
@@ -55,7 +55,7 @@ pub fn dependency_sources() -> io::Result<Files> {
 /// Adds the files below `directory` to `files`, and prepends `prefix` to their paths. Skips hidden
 /// files and editor backups.
 #[doc(hidden)]
-pub fn read(directory: &Path, prefix: &str, files: &mut Files) -> io::Result<()> {
+pub fn read(directory: &Path, prefix: &str, files: &mut FileContentsByPath) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy();

@@ -12,7 +12,7 @@ use std::cell::Cell;
 mod later;
 
 #[doc(hidden)]
-pub use later::LaterPoint;
+pub use later::AddedCoveragePoint;
 
 /// Declares an enum of coverage points, each with its description.
 #[doc(hidden)]
@@ -23,7 +23,7 @@ macro_rules! coverage_points {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $points { $($(#[doc = $doc])+ $name,)+ }
 
-        static REACHED: [std::sync::atomic::AtomicBool; $points::ALL.len()] =
+        static REACHED_POINTS: [std::sync::atomic::AtomicBool; $points::ALL.len()] =
             [const { std::sync::atomic::AtomicBool::new(false) }; $points::ALL.len()];
 
         impl $points {
@@ -39,7 +39,7 @@ macro_rules! coverage_points {
             #[inline]
             pub fn hit(self) {
                 if !self.reached() && $crate::coverage::is_recording() {
-                    REACHED[self as usize].store(true, std::sync::atomic::Ordering::Relaxed);
+                    REACHED_POINTS[self as usize].store(true, std::sync::atomic::Ordering::Relaxed);
                 }
             }
 
@@ -57,7 +57,7 @@ macro_rules! coverage_points {
             /// Whether this point was reached since the process started.
             #[inline]
             pub fn reached(self) -> bool {
-                REACHED[self as usize].load(std::sync::atomic::Ordering::Relaxed)
+                REACHED_POINTS[self as usize].load(std::sync::atomic::Ordering::Relaxed)
             }
         }
     };

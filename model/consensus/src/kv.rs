@@ -210,7 +210,7 @@ impl Kv {
         Versioned { val: Arc::from(""), ver: self.floor }
     }
 
-    fn write(&mut self, put: &Put) -> Written {
+    fn apply_put(&mut self, put: &Put) -> Written {
         let present = self.get(&put.key);
         let ver = match put.ver {
             Some(ver) if ver <= present.ver || ver > VERSION_MAX => return Written::Conflict(present),
@@ -234,7 +234,7 @@ impl Kv {
     /// Removing a tombstone raises the version of all absent keys to its version. So tombstones
     /// above [`FLOOR_MAX`] are kept: otherwise few higher versions would be left for writes to
     /// absent keys.
-    fn collect(&mut self, keep: u64) {
+    fn purge_tombstones(&mut self, keep: u64) {
         while self.tombstones.len() as u64 > keep
             && let Some(((ver, key), ())) = self.tombstones.get_min().cloned()
             && ver <= FLOOR_MAX
@@ -270,7 +270,7 @@ impl Kv {
     }
 
     /// Raises the version of every absent key to `to`: see [`Command::RaiseFloor`].
-    pub fn raise_floor(&mut self, to: u64) {
+    pub fn raise_version_floor(&mut self, to: u64) {
         self.apply(&Command::RaiseFloor { to });
     }
 
@@ -306,7 +306,7 @@ impl StateMachine for Kv {
                 // the clone, because while it exists each change must copy the part of the map that
                 // it touches.
                 let before = atomic.then(|| self.clone());
-                let written: Vec<Written> = puts.iter().map(|put| self.write(put)).collect();
+                let written: Vec<Written> = puts.iter().map(|put| self.apply_put(put)).collect();
                 if let Some(before) = before
                     && written.iter().any(|result| matches!(result, Written::Conflict(_)))
                 {
@@ -316,7 +316,7 @@ impl StateMachine for Kv {
                 Reply::Written(written)
             }
             Command::Collect { keep } => {
-                self.collect(*keep);
+                self.purge_tombstones(*keep);
                 Reply::Collected(self.floor)
             }
             Command::RaiseFloor { to } => {

@@ -41,7 +41,7 @@ pub(crate) enum SnapshotWriteMode {
 /// replica. Tracks how the state on disk therefore differs from the state that the replica asked to
 /// save.
 #[derive(Clone, Debug, Hash)]
-pub(crate) struct Compaction<S: StateMachine> {
+pub(crate) struct LogCompactor<S: StateMachine> {
     /// The cluster configurations, which are needed to apply entries.
     configurations: Configurations,
     /// The last committed durable state, exactly as the replica asked to save it. The state on disk
@@ -62,9 +62,9 @@ struct GradualSnapshot {
     step: u64,
 }
 
-impl<S: StateMachine> Compaction<S> {
-    pub(crate) fn new(configurations: Configurations, saved: Option<Stored<S>>) -> Compaction<S> {
-        Compaction { configurations, saved, gradual: None }
+impl<S: StateMachine> LogCompactor<S> {
+    pub(crate) fn new(configurations: Configurations, saved: Option<Stored<S>>) -> LogCompactor<S> {
+        LogCompactor { configurations, saved, gradual: None }
     }
 
     /// Records the durable state that the replica has last saved, or that it has loaded at its
@@ -137,14 +137,14 @@ impl<S: StateMachine> Compaction<S> {
     /// that pace. The caller must have passed `value` through [`Self::durable_state_to_write`].
     pub(crate) fn with_advanced_snapshot(&self, value: &Stored<S>, pace: SnapshotWriteMode) -> Option<Stored<S>> {
         match (pace, &self.gradual) {
-            (SnapshotWriteMode::Compacting(bytes), _) => self.compacted(value, bytes),
+            (SnapshotWriteMode::Compacting(bytes), _) => self.with_compacted_log(value, bytes),
             (SnapshotWriteMode::InParts, Some(GradualSnapshot { to, step })) if value.snapshot.applied < *to => {
-                let next = self.apply(value, *to, *step);
+                let next = self.with_entries_applied(value, *to, *step);
                 // The replica has checked that its own snapshot can be stored, but not this
                 // intermediate state. If the intermediate state cannot be stored, apply all
                 // remaining entries at once.
                 let is_storable = S::check_snapshot(&next.snapshot, &value.snapshot).is_ok();
-                Some(Arc::new(if is_storable { next } else { self.apply(value, *to, u64::MAX) }))
+                Some(Arc::new(if is_storable { next } else { self.with_entries_applied(value, *to, u64::MAX) }))
             }
             (SnapshotWriteMode::InParts | SnapshotWriteMode::AtOnce, _) => None,
         }
@@ -153,11 +153,11 @@ impl<S: StateMachine> Compaction<S> {
     /// Returns a compacted copy of the durable state `value`: applies about `bytes` bytes of
     /// decided entries to the snapshot, then drops the entries that the snapshot covers. Returns
     /// `None` if the log has no decided entry, or if that snapshot cannot be stored.
-    pub(crate) fn compacted(&self, value: &Stored<S>, bytes: u64) -> Option<Stored<S>> {
+    pub(crate) fn with_compacted_log(&self, value: &Stored<S>, bytes: u64) -> Option<Stored<S>> {
         if value.first() == value.decided {
             return None;
         }
-        let mut next = self.apply(value, value.decided, bytes);
+        let mut next = self.with_entries_applied(value, value.decided, bytes);
         S::check_snapshot(&next.snapshot, &value.snapshot).ok()?;
         let applied = next.snapshot.applied;
         drop_log_entries_before(&mut next, applied);
@@ -166,7 +166,7 @@ impl<S: StateMachine> Compaction<S> {
 
     /// Returns a copy of the durable state `value` with log entries applied to its snapshot. Stops
     /// when the snapshot reaches slot `to`, or after about `bytes` bytes of entries.
-    fn apply(&self, value: &Durable<S>, to: Slot, bytes: u64) -> Durable<S> {
+    fn with_entries_applied(&self, value: &Durable<S>, to: Slot, bytes: u64) -> Durable<S> {
         let mut next = value.clone();
         let mut moved = 0;
         while next.snapshot.applied < to && moved < bytes {

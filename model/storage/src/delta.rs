@@ -51,7 +51,7 @@ impl<S: StateMachine> Delta<S> {
     }
 
     /// Applies this delta to the durable state `value`.
-    pub(crate) fn apply(self, value: &mut Durable<S>) {
+    pub(crate) fn apply_to(self, value: &mut Durable<S>) {
         let Delta { promised, promised_at, decided, incarnation, log, votes } = self;
         value.promised = promised;
         value.promised_at = promised_at;

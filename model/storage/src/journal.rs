@@ -15,7 +15,7 @@
 //! - The sectors after the last record are erased, or hold only records from before the start.
 
 use crate::recovery::{JournalScan, SectorContent};
-use crate::sector::{ERASED_HEADER, Header, SectorCodec};
+use crate::sector::{ERASED_HEADER, SectorCodec, SectorHeader};
 use crate::{Disk, Event, Fault};
 use paxos_consensus::machine::StateMachine;
 use std::ops::Range;
@@ -42,7 +42,7 @@ impl Start {
     }
 
     /// Returns the index in the file of the sector that is `offset` sectors after the start.
-    pub(crate) fn index(self, offset: usize) -> usize {
+    pub(crate) fn sector_index_at(self, offset: usize) -> usize {
         (self.sector + offset) % self.sectors
     }
 }
@@ -99,7 +99,7 @@ impl Journal {
         let to_erase: Vec<usize> =
             (end..start.sectors).filter(|at| scan.contents[*at] != SectorContent::Older).collect();
         let whole_records = scan.records;
-        for at in to_erase.into_iter().map(|offset| start.index(offset)) {
+        for at in to_erase.into_iter().map(|offset| start.sector_index_at(offset)) {
             file[at * sectors.bytes..][..sectors.bytes].copy_from_slice(&erased_sectors(sectors, at..at + 1));
         }
         let refuses_appends = match disk.write(0, &file[..start.sectors * sectors.bytes]) {
@@ -114,8 +114,8 @@ impl Journal {
     }
 
     /// Returns the space that `record` takes in the file, in bytes.
-    pub(crate) fn bytes_on_disk(&self, record: &[u8]) -> usize {
-        record.len().div_ceil(self.sectors.payload()) * self.sectors.bytes
+    pub(crate) fn record_bytes_on_disk(&self, record: &[u8]) -> usize {
+        record.len().div_ceil(self.sectors.payload_capacity_bytes()) * self.sectors.bytes
     }
 
     /// Appends `record`, which must not be empty, and syncs it. Returns false if it does not fit
@@ -127,19 +127,26 @@ impl Journal {
         record: &[u8],
         spare: usize,
     ) -> Result<bool, Fault> {
-        let bytes = self.bytes_on_disk(record);
-        if self.refuses_appends || self.used_bytes() + bytes + spare > self.capacity() || self.next_record == u32::MAX {
+        let bytes = self.record_bytes_on_disk(record);
+        if self.refuses_appends
+            || self.used_bytes() + bytes + spare > self.capacity_bytes()
+            || self.next_record == u32::MAX
+        {
             return Ok(false);
         }
         let mut buffer = Vec::with_capacity(bytes);
         let count = bytes / self.sectors.bytes;
-        for (index, payload) in record.chunks(self.sectors.payload()).enumerate() {
-            let header =
-                Header { base: self.start.base, record: self.next_record, index: index as u32, sectors: count as u32 };
-            self.sectors.write(self.start.index(self.end + index), header, payload, &mut buffer);
+        for (index, payload) in record.chunks(self.sectors.payload_capacity_bytes()).enumerate() {
+            let header = SectorHeader {
+                base: self.start.base,
+                record: self.next_record,
+                index: index as u32,
+                sectors: count as u32,
+            };
+            self.sectors.encode(self.start.sector_index_at(self.end + index), header, payload, &mut buffer);
         }
-        let at = self.start.index(self.end) * self.sectors.bytes;
-        let (head, wrapped) = buffer.split_at(bytes.min(self.capacity() - at));
+        let at = self.start.sector_index_at(self.end) * self.sectors.bytes;
+        let (head, wrapped) = buffer.split_at(bytes.min(self.capacity_bytes() - at));
         match disk.write(at, head).and_then(|()| disk.write(0, wrapped)) {
             Err(Fault::Full(_)) => {
                 self.refuses_appends = true;
@@ -150,7 +157,7 @@ impl Journal {
         disk.sync()?;
         self.end += count;
         self.next_record += 1;
-        if at + bytes >= self.capacity() {
+        if at + bytes >= self.capacity_bytes() {
             disk.note(Event::Wrapped);
         }
         Ok(true)
@@ -158,7 +165,11 @@ impl Journal {
 
     /// Extends the file with empty sectors at the indexes `sectors`, and syncs it. The journal uses
     /// the new sectors only after the next commit to the database.
-    pub(crate) fn extend<S: StateMachine>(&self, disk: &mut dyn Disk<S>, sectors: Range<usize>) -> Result<(), Fault> {
+    pub(crate) fn extend_file<S: StateMachine>(
+        &self,
+        disk: &mut dyn Disk<S>,
+        sectors: Range<usize>,
+    ) -> Result<(), Fault> {
         let at = sectors.start * self.sectors.bytes;
         let synced = disk.write(at, &erased_sectors(self.sectors, sectors)).and_then(|()| disk.sync());
         synced.or_else(|fault| disk.truncate(at).and(Err(fault)))
@@ -175,17 +186,17 @@ impl Journal {
     }
 
     /// Returns the size of the ring, in bytes.
-    pub(crate) fn capacity(&self) -> usize {
+    pub(crate) fn capacity_bytes(&self) -> usize {
         self.start.sectors * self.sectors.bytes
     }
 
     /// Returns the position at which the next record will begin.
-    pub(crate) fn next(&self) -> Start {
-        Start { record: self.next_record, sector: self.start.index(self.end), ..self.start }
+    pub(crate) fn next_record_position(&self) -> Start {
+        Start { record: self.next_record, sector: self.start.sector_index_at(self.end), ..self.start }
     }
 
     /// Discards the records before `start`. The database must have synced all their changes.
-    pub(crate) fn advance(&mut self, start: Start) {
+    pub(crate) fn discard_records_before(&mut self, start: Start) {
         if start.base != self.start.base {
             self.next_record = start.record;
             self.refuses_appends = false;
@@ -198,6 +209,6 @@ impl Journal {
 
 fn erased_sectors(sectors: SectorCodec, indexes: Range<usize>) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(indexes.len() * sectors.bytes);
-    indexes.for_each(|at| sectors.write(at, ERASED_HEADER, &[], &mut bytes));
+    indexes.for_each(|at| sectors.encode(at, ERASED_HEADER, &[], &mut bytes));
     bytes
 }

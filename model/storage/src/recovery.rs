@@ -16,7 +16,7 @@
 //! records and, in formats before [`Format::Checksummed`], a disk that returns zeros for them.
 
 use crate::delta::Delta;
-use crate::sector::{Header, SectorCodec};
+use crate::sector::{SectorCodec, SectorHeader};
 use crate::{Format, Start, Stored};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
@@ -26,7 +26,7 @@ use std::sync::Arc;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SectorContent<'a> {
     /// A part of a record that is not yet in the database.
-    Part(Header, &'a [u8]),
+    Part(SectorHeader, &'a [u8]),
     /// A part of a record that is already in the database, or an erased sector.
     Older,
     /// Only zeros, in a journal format in which zeros mean that the sector was never written.
@@ -71,10 +71,10 @@ impl<'a> JournalScan<'a> {
             ));
         }
         let mut scan = JournalScan { start, contents: Vec::new(), records: Vec::new(), end: 0 };
-        for at in (0..start.sectors).map(|offset| start.index(offset)) {
+        for at in (0..start.sectors).map(|offset| start.sector_index_at(offset)) {
             let sector = &file[at * sectors.bytes..][..sectors.bytes];
-            scan.contents.push(match sectors.read(at, sector) {
-                Some((Header { base, .. }, _)) if base > start.base => {
+            scan.contents.push(match sectors.decode(at, sector) {
+                Some((SectorHeader { base, .. }, _)) if base > start.base => {
                     return Err(format!(
                         "a journal record is newer than the database: the record follows commit {base}, but the last \
                          commit of the database is {}",
@@ -127,7 +127,7 @@ impl<'a> JournalScan<'a> {
         let SectorContent::Part(first, _) = self.contents.get(self.end)? else { return None };
         let part = |index: u32| match self.contents.get(self.end + index as usize)? {
             SectorContent::Part(header, payload)
-                if *header == Header { record: self.next_record_number(), index, ..*first } =>
+                if *header == SectorHeader { record: self.next_record_number(), index, ..*first } =>
             {
                 Some(*payload)
             }
@@ -138,8 +138,8 @@ impl<'a> JournalScan<'a> {
 
     /// Checks the `header` of the sector that is `offset` sectors after the last complete record.
     /// Fails unless that sector is the part of the next record that belongs at this position.
-    fn check_belongs_to_next_record(&self, offset: usize, header: Header) -> Result<(), String> {
-        let at = self.start.index(self.end + offset);
+    fn check_belongs_to_next_record(&self, offset: usize, header: SectorHeader) -> Result<(), String> {
+        let at = self.start.sector_index_at(self.end + offset);
         let number = self.next_record_number();
         if (header.record, header.index as usize) != (number, offset) {
             return Err(format!(
@@ -151,7 +151,7 @@ impl<'a> JournalScan<'a> {
     }
 
     fn unreadable_sector_error(&self, offset: usize) -> String {
-        let at = self.start.index(self.end + offset);
+        let at = self.start.sector_index_at(self.end + offset);
         let number = self.next_record_number();
         format!(
             "the checksum of sector {at} does not match, so record {number} is not whole and may have been committed"
@@ -171,7 +171,7 @@ pub fn replay<S: StateMachine>(
     }
     let mut value = Arc::unwrap_or_clone(stored.unwrap_or_default());
     for (number, record) in records.iter().enumerate() {
-        decode(record).map_err(|why| format!("record {number}: {why}"))?.apply(&mut value);
+        decode(record).map_err(|why| format!("record {number}: {why}"))?.apply_to(&mut value);
     }
     check_durable_state(&value)?;
     Ok(Some(Arc::new(value)))

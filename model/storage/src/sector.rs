@@ -17,7 +17,7 @@ const HEADER_BYTES: usize = 28;
 
 /// The header of a journal sector. The table at the top of this file explains the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Header {
+pub(crate) struct SectorHeader {
     pub(crate) base: u64,
     pub(crate) record: u32,
     pub(crate) index: u32,
@@ -25,7 +25,7 @@ pub(crate) struct Header {
 }
 
 /// The header of an unused sector.
-pub(crate) const ERASED_HEADER: Header = Header { base: 0, record: 0, index: 0, sectors: 1 };
+pub(crate) const ERASED_HEADER: SectorHeader = SectorHeader { base: 0, record: 0, index: 0, sectors: 1 };
 
 /// Encodes and decodes the sectors of one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -39,12 +39,12 @@ pub struct SectorCodec {
 
 impl SectorCodec {
     /// Returns the number of record bytes that fit in one sector.
-    pub(crate) fn payload(self) -> usize {
+    pub(crate) fn payload_capacity_bytes(self) -> usize {
         self.bytes - HEADER_BYTES
     }
 
     /// Encodes the sector with the index `sector_index`, and appends it to `buffer`.
-    pub(crate) fn write(self, sector_index: usize, header: Header, payload: &[u8], buffer: &mut Vec<u8>) {
+    pub(crate) fn encode(self, sector_index: usize, header: SectorHeader, payload: &[u8], buffer: &mut Vec<u8>) {
         let begin = buffer.len();
         buffer.extend_from_slice(&[0; 4]);
         buffer.extend_from_slice(&header.base.to_le_bytes());
@@ -58,10 +58,10 @@ impl SectorCodec {
     }
 
     /// Decodes a sector into its header and payload. Returns `None` if it is not intact.
-    pub(crate) fn read(self, sector_index: usize, sector: &[u8]) -> Option<(Header, &[u8])> {
+    pub(crate) fn decode(self, sector_index: usize, sector: &[u8]) -> Option<(SectorHeader, &[u8])> {
         let number = |offset: usize| u32::from_le_bytes(sector[offset..offset + 4].try_into().expect("four bytes"));
         let base = u64::from_le_bytes(sector[4..12].try_into().expect("eight bytes"));
-        let header = Header { base, record: number(12), index: number(16), sectors: number(20) };
+        let header = SectorHeader { base, record: number(12), index: number(16), sectors: number(20) };
         let payload = sector[HEADER_BYTES..].get(..number(24) as usize)?;
         // Comparing the index with the sector count rejects a sector of all zeros, even if its
         // checksum happens to be 0.
@@ -72,7 +72,7 @@ impl SectorCodec {
     /// Whether the header and the checksum of `sector` are valid. `sector_index` is its position in
     /// the journal file, which the checksum also covers.
     pub fn is_intact(self, sector_index: usize, sector: &[u8]) -> bool {
-        self.read(sector_index, sector).is_some()
+        self.decode(sector_index, sector).is_some()
     }
 
     fn checksum(self, sector_index: usize, sector: &[u8]) -> [u8; 4] {

@@ -18,7 +18,7 @@
 //! permanently.
 
 use crate::checkpoint::{EarlySnapshots, with_shortened_log};
-use crate::compaction::{Compaction, SnapshotWriteMode};
+use crate::compaction::{LogCompactor, SnapshotWriteMode};
 use crate::delta::{Delta, changes_snapshots};
 use crate::journal::{Journal, journal_damage_fault};
 use crate::recovery::replay;
@@ -45,7 +45,7 @@ pub struct Storage<S: StateMachine> {
     /// The state of log compaction, by which storage saves space: it applies decided entries to the
     /// stored snapshot and drops them from the stored log. `None` until
     /// [`Storage::allow_compaction`] is called.
-    compaction: Option<Compaction<S>>,
+    compaction: Option<LogCompactor<S>>,
     early_snapshots: EarlySnapshots<S>,
     /// Whether a checkpoint has begun whose result has not been collected yet.
     is_checkpoint_pending: bool,
@@ -70,7 +70,7 @@ impl<S: StateMachine> Storage<S> {
     /// Opens the storage of the disk with the ID `store`, and recovers its journal.
     pub fn open(disk: &mut dyn Disk<S>, store: u128, limits: Limits) -> Result<Self, Fault> {
         let (journal, records) = Journal::open(disk, SectorCodec { store, bytes: limits.sector }, false)?;
-        let ring = if disk.format() == Format::Linear { limits.ring } else { journal.capacity() };
+        let ring = if disk.format() == Format::Linear { limits.ring } else { journal.capacity_bytes() };
         Ok(Storage {
             limits,
             journal,
@@ -89,7 +89,7 @@ impl<S: StateMachine> Storage<S> {
     /// Returns the state from which the replica starts, or `None` if nothing was ever committed.
     /// Call it after [`Storage::open`], and after a commit has run out of space.
     pub fn load(&mut self, disk: &mut dyn Disk<S>) -> Result<Option<Stored<S>>, Fault> {
-        match self.read(disk) {
+        match self.read_committed_state(disk) {
             // It is still unknown whether the failed commit reached the disk. The replica resumes
             // from the state before that commit, and can save nothing until the outcome is known.
             Err(Fault::Full(_)) if self.is_unsettled => {}
@@ -114,11 +114,11 @@ impl<S: StateMachine> Storage<S> {
         let written = if self.is_unsettled {
             // Try to find out whether the previous commit reached the disk. The current commit
             // fails in any case, because it may be based on a different state than the disk has.
-            self.read(disk).and(Err(Fault::Full(
+            self.read_committed_state(disk).and(Err(Fault::Full(
                 "the commit to disk was refused, because the outcome of the previous commit was unknown".into(),
             )))
         } else {
-            self.write(disk, value)
+            self.write_to_journal_or_database(disk, value)
         };
         written.map_err(|fault| self.record_fault(fault))?;
         if let Some(compaction) = &mut self.compaction {
@@ -143,7 +143,7 @@ impl<S: StateMachine> Storage<S> {
     /// This is safe because a starting replica applies all decided entries, and so reaches the same
     /// state from either form.
     pub fn allow_compaction(&mut self, configurations: Configurations) {
-        self.compaction = Some(Compaction::new(configurations, self.committed.clone()));
+        self.compaction = Some(LogCompactor::new(configurations, self.committed.clone()));
     }
 
     /// Whether the journal has grown so much since the last snapshot that storage wants to take an
@@ -161,7 +161,7 @@ impl<S: StateMachine> Storage<S> {
     }
 
     /// Whether the store is nearly full, and committing the same state again would free space.
-    pub fn can_free_space(&self, disk: &dyn Disk<S>) -> bool {
+    pub fn should_compact_to_free_space(&self, disk: &dyn Disk<S>) -> bool {
         let has_decided_entries = self.committed.as_ref().is_some_and(|stored| stored.first() < stored.decided);
         self.compaction.is_some()
             && has_decided_entries
@@ -186,7 +186,7 @@ impl<S: StateMachine> Storage<S> {
     }
 
     /// Returns the state stored by the last commit, which may differ from what the replica saved.
-    pub fn committed(&self) -> Option<&Stored<S>> {
+    pub fn committed_state(&self) -> Option<&Stored<S>> {
         self.committed.as_ref()
     }
 
@@ -198,7 +198,7 @@ impl<S: StateMachine> Storage<S> {
         }
         match disk.end_checkpoint() {
             Ok(()) => {
-                self.journal.advance(disk.start());
+                self.journal.discard_records_before(disk.start());
                 disk.note(Event::Checkpointed);
             }
             Err(Fault::Full(_)) => self.needs_database_commit = true,
@@ -224,7 +224,7 @@ impl<S: StateMachine> Storage<S> {
 
     /// Reads the committed state from the disk. If it was unknown whether the last failed commit
     /// reached the disk, a successful read resolves that.
-    fn read(&mut self, disk: &mut dyn Disk<S>) -> Result<(), Fault> {
+    fn read_committed_state(&mut self, disk: &mut dyn Disk<S>) -> Result<(), Fault> {
         if let Err(fault @ (Fault::Damaged(_) | Fault::Failed(_))) = self.end_checkpoint(disk) {
             return Err(fault);
         }
@@ -249,7 +249,7 @@ impl<S: StateMachine> Storage<S> {
 
     /// Commits `value` to the journal if possible, and otherwise to the database. If the database
     /// is full, tries several fallbacks that need less space.
-    fn write(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<(), Fault> {
+    fn write_to_journal_or_database(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<(), Fault> {
         self.unread_records = None;
         if !disk.is_writing() {
             self.end_checkpoint(disk)?;
@@ -281,7 +281,7 @@ impl<S: StateMachine> Storage<S> {
             .as_ref()
             .and_then(|compaction| compaction.with_advanced_snapshot(&next, self.snapshot_write_mode(disk)));
         let mut written = self.write_to_database(disk, class, advanced.as_ref().unwrap_or(&next));
-        if is_out_of_space(&written) && self.compact(disk)? {
+        if is_out_of_space(&written) && self.compact_log(disk)? {
             next = self.durable_state_to_write(disk, value);
             written = self.write_to_database(disk, class, &next);
         }
@@ -300,7 +300,7 @@ impl<S: StateMachine> Storage<S> {
         if is_out_of_space(&written)
             && class <= SpaceClass::Entries
             && let Some(record) = self.encode_journal_record(disk, &next)
-            && self.append(disk, &record)?
+            && self.append_to_journal(disk, &record)?
         {
             self.committed = Some(next);
             return Ok(());
@@ -312,7 +312,7 @@ impl<S: StateMachine> Storage<S> {
     /// caller must then write `value` to the database.
     fn write_to_journal(&mut self, disk: &mut dyn Disk<S>, value: &Stored<S>) -> Result<bool, Fault> {
         let Some(record) = self.encode_journal_record(disk, value) else { return Ok(false) };
-        if self.is_journal_half_full(self.journal.bytes_on_disk(&record.bytes)) && self.try_grow_journal(disk)? {
+        if self.is_journal_half_full(self.journal.record_bytes_on_disk(&record.bytes)) && self.try_grow_journal(disk)? {
             return Ok(false);
         }
         Ok(self.append_if_database_has_space(disk, &record)?
@@ -337,14 +337,14 @@ impl<S: StateMachine> Storage<S> {
     /// space for them.
     fn append_if_database_has_space(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
         let (records, bytes) = self.journal_records_and_bytes();
-        let bytes = bytes + self.journal.bytes_on_disk(&record.bytes);
+        let bytes = bytes + self.journal.record_bytes_on_disk(&record.bytes);
         let database_has_space = disk.space((records + 1, bytes)) != Space::NearlyFull
-            && (bytes <= self.limits.linear || self.try_reserve_for_full_journal(disk, self.journal.capacity()));
-        Ok(database_has_space && self.append(disk, record)?)
+            && (bytes <= self.limits.linear || self.try_reserve_for_full_journal(disk, self.journal.capacity_bytes()));
+        Ok(database_has_space && self.append_to_journal(disk, record)?)
     }
 
     /// Appends `record` to the journal and syncs it. Returns false if there is no space for it.
-    fn append(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
+    fn append_to_journal(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
         let spare = if record.has_entries { self.limits.for_marks } else { 0 };
         match self.journal.append(disk, &record.bytes, spare) {
             Ok(true) => {
@@ -365,13 +365,14 @@ impl<S: StateMachine> Storage<S> {
     /// the current commit must then go to the database, because only such a commit makes the
     /// journal use the new size.
     fn try_grow_journal(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
-        let bytes = (self.limits.growth * self.journal.capacity()).min(self.limits.ring_max).min(disk.journal_max());
+        let bytes =
+            (self.limits.growth * self.journal.capacity_bytes()).min(self.limits.ring_max).min(disk.journal_max());
         let sectors = bytes / self.limits.sector;
         if sectors <= self.next_sectors || !self.try_reserve_for_full_journal(disk, bytes) {
             return Ok(false);
         }
         disk.note(Event::LongCommit);
-        match self.journal.extend(disk, self.next_sectors..sectors) {
+        match self.journal.extend_file(disk, self.next_sectors..sectors) {
             Ok(()) => {
                 self.next_sectors = sectors;
                 disk.note(Event::Grown);
@@ -394,7 +395,7 @@ impl<S: StateMachine> Storage<S> {
     }
 
     fn is_journal_half_full(&self, extra_bytes: usize) -> bool {
-        2 * (self.journal.used_bytes() + extra_bytes) >= self.journal.capacity()
+        2 * (self.journal.used_bytes() + extra_bytes) >= self.journal.capacity_bytes()
     }
 
     fn begin_checkpoint_if_due(&mut self, disk: &mut dyn Disk<S>) {
@@ -403,7 +404,7 @@ impl<S: StateMachine> Storage<S> {
         if is_due && self.can_checkpoint(disk) {
             let value =
                 if self.compaction.is_some() { with_shortened_log(value, self.limits.tail) } else { value.clone() };
-            self.is_checkpoint_pending = disk.begin_checkpoint(&value, self.journal.next());
+            self.is_checkpoint_pending = disk.begin_checkpoint(&value, self.journal.next_record_position());
             self.committed = Some(value);
         }
     }
@@ -418,7 +419,7 @@ impl<S: StateMachine> Storage<S> {
             return Err(Fault::Full("no disk space to rewrite the journal in the new store format".into()));
         }
         disk.commit(value, class, self.next_sectors)?;
-        self.journal.advance(disk.start());
+        self.journal.discard_records_before(disk.start());
         self.committed = Some(value.clone());
         Ok(())
     }
@@ -438,7 +439,7 @@ impl<S: StateMachine> Storage<S> {
     /// Returns `value` with all its decided entries moved into the snapshot, or `None` if it has
     /// none or compaction is not possible.
     fn fully_compacted_state(&self, value: &Stored<S>) -> Option<Stored<S>> {
-        self.compaction.as_ref()?.compacted(value, u64::MAX)
+        self.compaction.as_ref()?.with_compacted_log(value, u64::MAX)
     }
 
     fn snapshot_write_mode(&self, disk: &dyn Disk<S>) -> SnapshotWriteMode {
@@ -459,12 +460,12 @@ impl<S: StateMachine> Storage<S> {
     /// first transaction needs almost no space: it only drops entries that the snapshot already
     /// covers. Each later transaction applies entries up to a byte limit, which doubles after each
     /// success.
-    fn compact(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
+    fn compact_log(&mut self, disk: &mut dyn Disk<S>) -> Result<bool, Fault> {
         let mut bytes = 0;
         let mut has_failed = false;
         let mut has_dropped = false;
         while let (Some(compaction), Some(stored)) = (&self.compaction, self.committed.clone())
-            && let Some(next) = compaction.compacted(&stored, bytes)
+            && let Some(next) = compaction.with_compacted_log(&stored, bytes)
         {
             let mut written = self.write_to_database(disk, SpaceClass::Snapshot, &next);
             if written.is_ok() {

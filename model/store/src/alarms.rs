@@ -37,7 +37,7 @@ impl Mvcc {
         &self.alarms
     }
 
-    pub(super) fn set_alarm(&mut self, alarm: Alarm, is_raised: bool) -> Result<(), Error> {
+    pub(super) fn raise_or_clear_alarm(&mut self, alarm: Alarm, is_raised: bool) -> Result<(), Error> {
         if !is_raised {
             Arc::make_mut(&mut self.alarms).retain(|raised| *raised != alarm);
         } else if !self.alarms.contains(&alarm) {

@@ -5,7 +5,7 @@
 use super::record::Revision;
 use super::retention::RevisionSample;
 use super::{Maintenance, Mvcc};
-use crate::coverage::StorePoint;
+use crate::coverage::StoreCoveragePoint;
 use std::collections::VecDeque;
 
 /// The interval between compactions under [`HistoryRetention::Revisions`], in milliseconds.
@@ -41,7 +41,7 @@ impl AutoCompaction {
     /// time, the result is the newest sampled revision that is old enough, or 0 if there is none
     /// yet.
     pub fn oldest_revision_to_keep(&self, now_ms: u64, store: &Mvcc) -> Revision {
-        StorePoint::OldestWanted.hit();
+        StoreCoveragePoint::OldestWanted.hit();
         match self.retention {
             HistoryRetention::Time(ms) => {
                 self.samples.iter().rfind(|sample| now_ms - sample.at_ms >= ms).map_or(0, |sample| sample.revision)

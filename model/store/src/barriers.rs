@@ -4,7 +4,7 @@
 //! It can therefore serve all reads that arrived before it began. A later read must wait for the
 //! next barrier, because another write may have been acknowledged in between.
 
-use crate::coverage::StorePoint;
+use crate::coverage::StoreCoveragePoint;
 use std::collections::BTreeMap;
 
 /// The reads that wait for a read barrier, which confirms that the node's state is up to date.
@@ -46,7 +46,7 @@ impl<R> ReadBarrierQueue<R> {
     /// Removes the read barrier `number`, and returns the reads that were waiting for it. Call this
     /// once, when the barrier has passed or failed.
     pub fn end(&mut self, number: u64) -> Vec<R> {
-        StorePoint::ThirdBarrier.hit_if(self.in_progress.len() >= 3);
+        StoreCoveragePoint::ThirdBarrier.hit_if(self.in_progress.len() >= 3);
         self.in_progress.remove(&number).unwrap_or_default()
     }
 }

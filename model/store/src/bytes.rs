@@ -18,15 +18,15 @@ pub struct Bytes(BytesRepr);
 enum BytesRepr {
     /// A short string that is stored in place: its length, and its bytes padded with zeros. It
     /// needs no allocation, and no reference count for threads to contend on.
-    Inline(u8, Inline),
+    Inline(u8, InlineBytes),
     Shared(Arc<[u8]>),
 }
 
-type Inline = [u8; size_of::<usize>() - 1];
+type InlineBytes = [u8; size_of::<usize>() - 1];
 
 /// Packs an inline string into an integer that sorts in the same order as the string.
 #[inline]
-fn inline_sort_key(length: u8, bytes: &Inline) -> usize {
+fn inline_sort_key(length: u8, bytes: &InlineBytes) -> usize {
     let mut number = [length; size_of::<usize>()];
     number[..bytes.len()].copy_from_slice(bytes);
     usize::from_be_bytes(number)
@@ -41,7 +41,7 @@ impl Bytes {
 
 impl Default for Bytes {
     fn default() -> Bytes {
-        Bytes(BytesRepr::Inline(0, Inline::default()))
+        Bytes(BytesRepr::Inline(0, InlineBytes::default()))
     }
 }
 
@@ -101,7 +101,7 @@ impl Hash for Bytes {
 
 impl From<&[u8]> for Bytes {
     fn from(bytes: &[u8]) -> Bytes {
-        let mut inline = Inline::default();
+        let mut inline = InlineBytes::default();
         let Some(start) = inline.get_mut(..bytes.len()) else { return Bytes(BytesRepr::Shared(bytes.into())) };
         start.copy_from_slice(bytes);
         Bytes(BytesRepr::Inline(bytes.len() as u8, inline))

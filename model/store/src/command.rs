@@ -3,11 +3,11 @@
 //! Each enum begins with the variants of its counterpart in [`paxos_consensus::kv`], so that these
 //! keep their legacy binary and JSON encodings.
 
-use super::labels::Label;
+use super::labels::MemberLabel;
 use super::lease::Expiry;
-use super::lease_ages::Age;
+use super::lease_ages::LeaseAge;
 use super::permission::Caller;
-use super::quotas::Declaration;
+use super::quotas::DeclaredNodeLimits;
 use super::record::Revision;
 use super::request::{Call, Read, Returned};
 use super::users::FirstToken;
@@ -65,14 +65,14 @@ pub enum Maintenance {
     FirstToken(FirstToken),
     /// Reports to the other nodes how long ago leases were last renewed. Needs feature level 3.
     #[doc(hidden)]
-    Ages(Vec<Age>),
+    Ages(Vec<LeaseAge>),
     /// Records a node's memory quota and request size limit. The first field is the node's number.
     /// Needs feature level 3.
     #[doc(hidden)]
-    Declare(u64, Declaration),
+    Declare(u64, DeclaredNodeLimits),
     /// Records names and URLs of members. Needs feature level 3.
     #[doc(hidden)]
-    Label(Vec<Label>),
+    Label(Vec<MemberLabel>),
 }
 
 /// The reply to a command.

@@ -2,7 +2,7 @@
 
 paxos_consensus::coverage_points! {
     /// A branch of the store's code that the model check (`check`) must execute at least once.
-    pub enum StorePoint;
+    pub enum StoreCoveragePoint;
 
     /// A read barrier (the wait that makes a read linearizable) ends while three or more barriers,
     /// including this one, are in progress.
@@ -18,7 +18,7 @@ paxos_consensus::coverage_points! {
     /// the current keys but unused.
     RetentionTakesUnused,
     /// The size of the data at the compacted revision is computed, by
-    /// [`Mvcc::compacted_revision_bytes`](crate::Mvcc::compacted_revision_bytes).
+    /// [`Mvcc::unreadable_bytes_at_compacted_revision`](crate::Mvcc::unreadable_bytes_at_compacted_revision).
     CompactedRevisionCounted,
     /// Another node reports lease timers that lag behind this node's. This node does not correct
     /// them, because slow links or disks explain the lag.

@@ -32,17 +32,17 @@ pub struct Ticket {
 /// The lease renewals that a member has passed to its leader, and whose outcome has not arrived
 /// yet. `W` is the type by which the waiting client is answered.
 #[derive(Clone, Debug, Hash)]
-pub struct Delegations<W> {
+pub struct ForwardedLeaseRenewals<W> {
     last: Ticket,
     waiting: BTreeMap<Ticket, W>,
 }
 
-impl<W> Delegations<W> {
+impl<W> ForwardedLeaseRenewals<W> {
     /// Creates an empty set of pending renewals. `run` becomes part of each ticket. Pass a new
     /// number after each restart of the member, so that a late outcome from before the restart
     /// matches no new ticket.
     pub fn new(run: u64) -> Self {
-        Delegations { last: Ticket { run, ..Ticket::default() }, waiting: BTreeMap::new() }
+        ForwardedLeaseRenewals { last: Ticket { run, ..Ticket::default() }, waiting: BTreeMap::new() }
     }
 
     /// Records that the client behind `waiter` awaits a lease renewal that is passed to the leader.

@@ -106,6 +106,6 @@ impl Poll {
 /// argument has the [`Batch::progress`] of each watch, or `None` for a watch that has failed or was
 /// not polled. Returns `None` unless all watches are at the same revision, because a client resumes
 /// all of them from the reported revision.
-pub fn stream_progress(progress_of_watches: impl IntoIterator<Item = Option<Revision>>) -> Option<Revision> {
+pub fn common_progress_revision(progress_of_watches: impl IntoIterator<Item = Option<Revision>>) -> Option<Revision> {
     progress_of_watches.into_iter().reduce(|all, one| all.filter(|_| all == one)).flatten()
 }

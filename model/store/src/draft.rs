@@ -1,6 +1,6 @@
 //! Evaluates a request without changing the store.
 //!
-//! A [`Draft`] collects the writes of a request, and its reads see those writes on top of the
+//! A [`RequestEvaluator`] collects the writes of a request, and its reads see those writes on top of the
 //! store. The result is a list of records whose commit cannot fail. A request is therefore applied
 //! completely or not at all, whichever error it runs into.
 
@@ -25,9 +25,9 @@ const SCAN_BUDGET_PER_STORED_KEY: usize = 4;
 
 /// The kind of request that a draft evaluates, which determines the limits that apply.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum DraftMode {
+enum EvaluationMode {
     /// The request fails if it examines too many keys or if its reply is too large. This mode is
-    /// used for writes below feature level 3, and also by [`Draft::for_bounded_read`].
+    /// used for writes below feature level 3, and also by [`RequestEvaluator::for_bounded_read`].
     Write,
     /// A write from feature level 3 on. If the reply is too large or its ranges visit too many
     /// keys, the write succeeds and the reply omits the records.
@@ -40,7 +40,7 @@ enum DraftMode {
 }
 
 /// The uncommitted writes of one request, layered over the store.
-pub(super) struct Draft<'a> {
+pub(super) struct RequestEvaluator<'a> {
     store: &'a Mvcc,
     /// The records written so far, in order.
     pub(super) records: Vec<Record>,
@@ -51,12 +51,12 @@ pub(super) struct Draft<'a> {
     indexed: usize,
     /// The net change that the writes make to each lease's number of keys.
     lease_key_changes: BTreeMap<LeaseId, isize>,
-    mode: DraftMode,
+    mode: EvaluationMode,
     /// How many more records the request may examine, counting both current keys and their older
     /// revisions.
     keys_left: Cell<usize>,
     /// The number of keys that the transaction's range reads may still examine, in the mode
-    /// [`DraftMode::WriteAnySize`]. `None` once the limit is exceeded; later range reads are then
+    /// [`EvaluationMode::WriteAnySize`]. `None` once the limit is exceeded; later range reads are then
     /// skipped, and the reply omits the records.
     range_keys_left: Option<usize>,
     /// The size of the records in the responses so far, in bytes.
@@ -105,15 +105,17 @@ pub(super) fn next_http_key_version(present: &Record) -> u64 {
     present.ver.saturating_add(1).min(VERSION_MAX)
 }
 
-impl<'a> Draft<'a> {
+impl<'a> RequestEvaluator<'a> {
     /// Creates a draft for a write request that is being applied from the log.
-    pub(super) fn for_write(store: &'a Mvcc) -> Draft<'a> {
+    pub(super) fn for_write(store: &'a Mvcc) -> RequestEvaluator<'a> {
         let (mode, more_keys) = match store.hard_request_limits() {
-            Some(_) => (DraftMode::WriteAnySize, SCAN_BUDGET_PER_STORED_KEY * store.keyspace.key_count_upper_bound()),
-            None => (DraftMode::Write, 0),
+            Some(_) => {
+                (EvaluationMode::WriteAnySize, SCAN_BUDGET_PER_STORED_KEY * store.keyspace.key_count_upper_bound())
+            }
+            None => (EvaluationMode::Write, 0),
         };
         let keys_left = (KEYS_MAX + more_keys).into();
-        Draft {
+        RequestEvaluator {
             store,
             records: Vec::new(),
             written: BTreeMap::new(),
@@ -129,19 +131,24 @@ impl<'a> Draft<'a> {
 
     /// Creates a draft for a read without a limit on visited keys. Such a read runs on a clone of
     /// the store, so it delays no other request.
-    pub(super) fn for_read(store: &'a Mvcc) -> Draft<'a> {
-        Draft { mode: DraftMode::Read, ..Draft::for_bounded_read(store, usize::MAX) }
+    pub(super) fn for_read(store: &'a Mvcc) -> RequestEvaluator<'a> {
+        RequestEvaluator { mode: EvaluationMode::Read, ..RequestEvaluator::for_bounded_read(store, usize::MAX) }
     }
 
     /// Creates a draft for a read that fails if it examines too many records. `visits` is the
     /// limit, and counts both current keys and their older revisions.
-    pub(super) fn for_bounded_read(store: &'a Mvcc, visits: usize) -> Draft<'a> {
+    pub(super) fn for_bounded_read(store: &'a Mvcc, visits: usize) -> RequestEvaluator<'a> {
         let keys_left = visits.into();
-        Draft { mode: DraftMode::Write, keys_left, reply_bytes_max: ANSWER_BYTES_MAX, ..Draft::for_write(store) }
+        RequestEvaluator {
+            mode: EvaluationMode::Write,
+            keys_left,
+            reply_bytes_max: ANSWER_BYTES_MAX,
+            ..RequestEvaluator::for_write(store)
+        }
     }
 
-    pub(super) fn for_paged_read(store: &'a Mvcc) -> Draft<'a> {
-        Draft { mode: DraftMode::PagedRead, ..Draft::for_read(store) }
+    pub(super) fn for_paged_read(store: &'a Mvcc) -> RequestEvaluator<'a> {
+        RequestEvaluator { mode: EvaluationMode::PagedRead, ..RequestEvaluator::for_read(store) }
     }
 
     /// Converts the `response` of a transaction to a [`Response`]. If its records are too large, or
@@ -156,7 +163,7 @@ impl<'a> Draft<'a> {
     }
 
     /// Returns the revision that the store would have after the writes so far.
-    fn revision(&self) -> Revision {
+    fn revision_after_writes(&self) -> Revision {
         self.store.revision() + Revision::from(!self.records.is_empty())
     }
 
@@ -193,23 +200,23 @@ impl<'a> Draft<'a> {
     /// Counts `records` towards the size of the reply.
     fn count_reply_bytes<'r>(&mut self, records: impl IntoIterator<Item = &'r Record>) -> Result<(), Error> {
         self.reply_bytes += records.into_iter().map(Record::size).sum::<usize>();
-        let is_refused = self.reply_bytes > self.reply_bytes_max && self.mode != DraftMode::WriteAnySize;
+        let is_refused = self.reply_bytes > self.reply_bytes_max && self.mode != EvaluationMode::WriteAnySize;
         if is_refused { Err(Error::ReplyTooLarge(self.reply_bytes_max as u64)) } else { Ok(()) }
     }
 
-    pub(super) fn range(&mut self, range: &Range) -> Result<RangeResponse, Error> {
+    pub(super) fn execute_range(&mut self, range: &Range) -> Result<RangeResponse, Error> {
         let revision = Some(range.revision).filter(|revision| *revision > 0);
-        revision.map_or(Ok(()), |revision| self.store.check_revision(revision))?;
-        let outline = RangeResponse { revision: self.revision(), ..RangeResponse::default() };
+        revision.map_or(Ok(()), |revision| self.store.check_revision_is_readable(revision))?;
+        let outline = RangeResponse { revision: self.revision_after_writes(), ..RangeResponse::default() };
         match (self.mode, self.range_keys_left) {
-            (DraftMode::PagedRead, _) | (_, None) => Ok(outline),
-            (DraftMode::WriteAnySize, Some(left)) => {
+            (EvaluationMode::PagedRead, _) | (_, None) => Ok(outline),
+            (EvaluationMode::WriteAnySize, Some(left)) => {
                 let other_keys_left = self.keys_left.replace(left);
                 let found = self.read_range(range, revision).ok();
                 self.range_keys_left = Some(self.keys_left.replace(other_keys_left)).filter(|_| found.is_some());
                 Ok(found.unwrap_or(outline))
             }
-            (DraftMode::Write | DraftMode::Read, _) => self.read_range(range, revision),
+            (EvaluationMode::Write | EvaluationMode::Read, _) => self.read_range(range, revision),
         }
     }
 
@@ -217,9 +224,9 @@ impl<'a> Draft<'a> {
         // Only a read may count the keys separately and stop its scan early. A write must scan them
         // all: each key counts towards its limit on visited keys, and its own earlier operations
         // may have added or deleted keys.
-        let count = (self.mode == DraftMode::Read && range.can_stop_early())
-            .then(|| self.store.keyspace.count(&range.keys, self.last_visible_position(revision)));
-        let response = range.build_response(self.revision(), self.scan(&range.keys, revision), count)?;
+        let count = (self.mode == EvaluationMode::Read && range.can_stop_scan_early())
+            .then(|| self.store.keyspace.count_keys_at_position(&range.keys, self.last_visible_position(revision)));
+        let response = range.build_response(self.revision_after_writes(), self.scan(&range.keys, revision), count)?;
         self.count_reply_bytes(&response.records)?;
         Ok(response)
     }
@@ -228,11 +235,11 @@ impl<'a> Draft<'a> {
         let mut is_empty = true;
         for record in self.scan(&compare.keys, None) {
             is_empty = false;
-            if !compare.holds(&record?) {
+            if !compare.holds_for(&record?) {
                 return Ok(false);
             }
         }
-        Ok(!is_empty || compare.holds(&Record::default()))
+        Ok(!is_empty || compare.holds_for(&Record::default()))
     }
 
     fn choose_branch<'t>(&self, txn: &'t Txn) -> Result<ChosenBranch<'t>, Error> {
@@ -250,7 +257,7 @@ impl<'a> Draft<'a> {
 
     /// Evaluates a validated transaction. If the transaction has several errors, returns the error
     /// that etcd would return.
-    pub(super) fn txn(&mut self, txn: &Txn) -> Result<TxnResponse, Error> {
+    pub(super) fn execute_txn(&mut self, txn: &Txn) -> Result<TxnResponse, Error> {
         let chosen = self.choose_branch(txn)?;
         let store = self.store;
         chosen.check_each_operation(&|operation| match operation {
@@ -261,7 +268,7 @@ impl<'a> Draft<'a> {
             _ => Ok(()),
         })?;
         chosen.check_each_operation(&|operation| match operation {
-            Operation::Range(range) if range.revision != 0 => store.check_revision(range.revision),
+            Operation::Range(range) if range.revision != 0 => store.check_revision_is_readable(range.revision),
             _ => Ok(()),
         })?;
         self.execute_branch(&chosen)
@@ -275,9 +282,9 @@ impl<'a> Draft<'a> {
             self.written.extend(unindexed.map(|(index, record)| (record.key.clone(), index)));
             self.indexed = self.records.len();
             responses.extend(match operation {
-                Operation::Range(range) => Some(OperationResponse::Range(self.range(range)?)),
-                Operation::Put(put) => Some(self.put(put)?),
-                Operation::Delete(delete) => Some(self.delete(delete)?),
+                Operation::Range(range) => Some(OperationResponse::Range(self.execute_range(range)?)),
+                Operation::Put(put) => Some(self.execute_put(put)?),
+                Operation::Delete(delete) => Some(self.execute_delete(delete)?),
                 Operation::Txn(_) => {
                     nested.next().map(|it| self.execute_branch(it)).transpose()?.map(OperationResponse::Txn)
                 }
@@ -286,7 +293,7 @@ impl<'a> Draft<'a> {
         Ok(TxnResponse { succeeded: chosen.succeeded, responses })
     }
 
-    fn put(&mut self, put: &Put) -> Result<OperationResponse, Error> {
+    fn execute_put(&mut self, put: &Put) -> Result<OperationResponse, Error> {
         let present = match self.written.get(&put.key) {
             Some(index) => self.records[*index].clone(),
             None => self.store.get(&put.key),
@@ -311,7 +318,7 @@ impl<'a> Draft<'a> {
         Ok(OperationResponse::Put { revision, previous: previous.map(Box::new) })
     }
 
-    fn delete(&mut self, delete: &Delete) -> Result<OperationResponse, Error> {
+    fn execute_delete(&mut self, delete: &Delete) -> Result<OperationResponse, Error> {
         let mut previous = self.scan(&delete.keys, None).collect::<Result<Vec<_>, _>>()?;
         for record in &previous {
             self.push_record(
@@ -324,6 +331,6 @@ impl<'a> Draft<'a> {
             previous = Vec::new();
         }
         self.count_reply_bytes(&previous)?;
-        Ok(OperationResponse::Delete { revision: self.revision(), deleted, previous })
+        Ok(OperationResponse::Delete { revision: self.revision_after_writes(), deleted, previous })
     }
 }

@@ -5,7 +5,7 @@
 
 use super::keyspace::KeyCountAndSize;
 use super::{Mvcc, Record};
-use crate::coverage::StorePoint;
+use crate::coverage::StoreCoveragePoint;
 
 /// The estimated memory of one lease, in bytes.
 const MEMORY_BYTES_PER_LEASE: u64 = 448;
@@ -24,8 +24,8 @@ const RESERVED_MEMORY_BYTES: u64 = 128 << 20;
 
 /// Returns how many more bytes of memory are needed to delete `key` than to delete a key of at most
 /// 32 bytes.
-pub fn long_key_deletion_bytes(key: &[u8]) -> u64 {
-    StorePoint::LongKey.hit_if(key.len() > SHORT_KEY_BYTES_MAX);
+pub fn extra_memory_to_delete_key(key: &[u8]) -> u64 {
+    StoreCoveragePoint::LongKey.hit_if(key.len() > SHORT_KEY_BYTES_MAX);
     DELETION_MEMORY_PER_KEY_BYTE * key.len().saturating_sub(SHORT_KEY_BYTES_MAX) as u64
 }
 
@@ -57,7 +57,7 @@ impl MemoryFootprint {
     /// at once.
     pub fn data_memory_max(self, quota: u64) -> u64 {
         let working = RESERVED_MEMORY_BYTES.min(quota.saturating_mul(3) / 8);
-        StorePoint::DeletionLimitsData.hit_if((quota - working).saturating_sub(self.deletion) < quota / 2);
+        StoreCoveragePoint::DeletionLimitsData.hit_if((quota - working).saturating_sub(self.deletion) < quota / 2);
         (quota / 2).min((quota - working).saturating_sub(self.deletion))
     }
 
@@ -82,7 +82,7 @@ impl MemoryFootprint {
     pub fn history_memory_max(self, quota: u64, has_retention: bool) -> u64 {
         let unused = if has_retention { (quota / 2).saturating_sub(self.data) } else { 0 };
         let beside_deletion = quota.saturating_sub(self.data + self.deletion);
-        StorePoint::RetentionTakesUnused.hit_if(unused > quota / 4);
+        StoreCoveragePoint::RetentionTakesUnused.hit_if(unused > quota / 4);
         (quota / 4).max(unused).min(beside_deletion).max(MemoryFootprint::history_memory_min(quota))
     }
 
@@ -96,7 +96,7 @@ impl Mvcc {
     /// Estimates the memory of the current keys and leases. Keys last written before feature level
     /// 2 are not included.
     #[doc(hidden)]
-    pub fn footprint(&self) -> MemoryFootprint {
+    pub fn memory_footprint(&self) -> MemoryFootprint {
         let mut footprint = MemoryFootprint { data: MEMORY_BYTES_PER_LEASE * self.leases.len() as u64, deletion: 0 };
         footprint.add_memory_of_keys(self.keyspace.totals);
         footprint
@@ -104,7 +104,7 @@ impl Mvcc {
 
     /// Returns the memory of the current keys and leases in bytes: see [`MemoryFootprint::data`].
     #[doc(hidden)]
-    pub fn data_bytes(&self) -> u64 {
-        self.footprint().data
+    pub fn data_memory_bytes(&self) -> u64 {
+        self.memory_footprint().data
     }
 }

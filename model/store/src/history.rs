@@ -10,7 +10,7 @@
 //! - No page is empty. A page's key is at most its first position, and above all positions in
 //!   earlier pages.
 //! - Page boundaries depend on the order of the changes, so they must not affect equality, the hash
-//!   or [`History::changes`].
+//!   or [`History::changes_since`].
 
 use super::record::{Position, Record};
 use imbl::OrdMap;
@@ -83,20 +83,20 @@ impl History {
     }
 
     /// Returns the key of the page that contains or would contain `position`, and that page.
-    fn page(&self, position: Position) -> Option<(Position, &HistoryPage)> {
+    fn page_for_position(&self, position: Position) -> Option<(Position, &HistoryPage)> {
         let last = self.pages.get_max().filter(|(key, _)| *key <= position).map(|(key, page)| (key, page));
         last.or_else(|| self.pages.get_prev(&position)).map(|(key, page)| (*key, page))
     }
 
     pub(super) fn get(&self, position: Position) -> Option<&SharedRecordVersion> {
-        let (_, page) = self.page(position)?;
+        let (_, page) = self.page_for_position(position)?;
         page.get(search_page_for_position(page, position).ok()?)
     }
 
     /// Returns the records at and after position `first`, in order.
-    pub(super) fn since(&self, first: Position) -> impl Iterator<Item = &SharedRecordVersion> {
+    pub(super) fn iter_from(&self, first: Position) -> impl Iterator<Item = &SharedRecordVersion> {
         let in_page = self
-            .page(first)
+            .page_for_position(first)
             .map(|(_, page)| &page[search_page_for_position(page, first).unwrap_or_else(|index| index)..]);
         // Search for the later pages lazily, because most callers stop within the first page.
         let later = std::iter::once_with(move || self.pages.range((Excluded(first), Unbounded))).flatten();
@@ -115,7 +115,7 @@ impl History {
     /// Inserts `version`, replacing any record at the same position.
     pub(super) fn insert(&mut self, version: SharedRecordVersion) {
         let position = version.position();
-        let key = self.page(position).map(|(key, _)| key);
+        let key = self.page_for_position(position).map(|(key, _)| key);
         let is_last = key == self.pages.get_max().map(|(last, _)| *last);
         let Some(page) = key.and_then(|key| self.pages.get_mut(&key)).map(Arc::make_mut) else {
             self.pages.insert(Position::LOWEST, Arc::new(vec![version]));
@@ -149,7 +149,7 @@ impl History {
         position: Position,
         predicate: impl FnOnce(&RecordVersion) -> bool,
     ) -> Option<SharedRecordVersion> {
-        let (key, page) = self.page(position)?;
+        let (key, page) = self.page_for_position(position)?;
         let index = search_page_for_position(page, position).ok().filter(|index| predicate(&page[*index]))?;
         let page = Arc::make_mut(self.pages.get_mut(&key)?);
         let removed = page.remove(index);
@@ -181,7 +181,7 @@ impl History {
 
     /// Returns the positions whose records differ from `before`, in order, each with its new record
     /// or `None` if it was removed. Skips the pages that both histories share.
-    pub(super) fn changes<'a>(
+    pub(super) fn changes_since<'a>(
         &'a self,
         before: &'a History,
     ) -> impl Iterator<Item = (Position, Option<&'a SharedRecordVersion>)> {
@@ -213,14 +213,14 @@ impl History {
         })
     }
 
-    pub(super) fn all(&self) -> impl Iterator<Item = &SharedRecordVersion> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = &SharedRecordVersion> {
         self.pages.values().flat_map(|page| page.iter())
     }
 }
 
 impl PartialEq for History {
     fn eq(&self, other: &History) -> bool {
-        self.len == other.len && self.changes(other).next().is_none()
+        self.len == other.len && self.changes_since(other).next().is_none()
     }
 }
 
@@ -228,13 +228,13 @@ impl PartialEq for History {
 /// included, so the caller must hash [`History::len`] separately.
 impl Hash for History {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        self.all().for_each(|version| (version.position(), &version.record).hash(state));
+        self.iter().for_each(|version| (version.position(), &version.record).hash(state));
     }
 }
 
 impl fmt::Debug for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_map().entries(self.all().map(|version| (version.position(), version))).finish()
+        f.debug_map().entries(self.iter().map(|version| (version.position(), version))).finish()
     }
 }
 
@@ -290,14 +290,14 @@ mod tests {
                     history.last_record_up_to_position(position),
                     map.range(..=position).next_back().map(|it| it.1)
                 );
-                assert!(history.since(position).take(40).eq(map.range(position..).take(40).map(|it| it.1)));
+                assert!(history.iter_from(position).take(40).eq(map.range(position..).take(40).map(|it| it.1)));
             }
-            assert!(history.all().eq(map.values()) && history_before.all().eq(map_before.values()));
+            assert!(history.iter().eq(map.values()) && history_before.iter().eq(map_before.values()));
             let positions = BTreeSet::from_iter(map.keys().chain(map_before.keys()));
             let differing = positions.into_iter().filter(|it| map.get(it) != map_before.get(it));
             let expected = Vec::from_iter(differing.map(|it| (*it, map.get(it))));
             for before in [&history_before, &history_of(map_before.values().rev().cloned())] {
-                assert_eq!(Vec::from_iter(history.changes(before)), expected);
+                assert_eq!(Vec::from_iter(history.changes_since(before)), expected);
                 assert_eq!(history == *before, expected.is_empty());
             }
             assert_eq!(history, history_of(map.values().cloned()));

@@ -40,7 +40,7 @@ pub struct Remembered {
 }
 
 impl Remembered {
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         self.response.size() + 48
     }
 }

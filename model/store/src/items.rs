@@ -8,15 +8,15 @@ use super::alarms::Alarm;
 use super::history::SharedRecordVersion;
 use super::idempotency::Remembered;
 use super::keyspace::{HistoryCounters, HistoryLimitExemption};
-use super::labels::{self, Label};
+use super::labels::{self, MemberLabel};
 use super::lease::Lease;
-use super::lease_ages::AgeReport;
+use super::lease_ages::LeaseAgeReport;
 use super::lease_owners::LeaseOwnership;
 use super::quotas::Quotas;
 use super::record::{LeaseId, Position, Record};
 use super::roles::Roles;
 use super::users::Users;
-use super::{Bytes, Head, Mvcc};
+use super::{Bytes, Mvcc, StoreMetadata};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use paxos_consensus::kv::{Kv, StoreKey, Versioned};
@@ -110,7 +110,7 @@ pub enum TableItem {
     Ownership(LeaseOwnership),
     /// The last report of how long ago each lease was renewed.
     #[doc(hidden)]
-    AgeReport(Arc<AgeReport>),
+    AgeReport(Arc<LeaseAgeReport>),
     /// The cluster's request limits and each node's memory quota.
     #[doc(hidden)]
     Quotas(Arc<Quotas>),
@@ -119,7 +119,7 @@ pub enum TableItem {
     Spared(HistoryLimitExemption),
     /// The names and URLs of the members.
     #[doc(hidden)]
-    Labels(Arc<Vec<Label>>),
+    Labels(Arc<Vec<MemberLabel>>),
     /// The cluster's active alarms, such as etcd's `NOSPACE`.
     #[doc(hidden)]
     Alarms(Arc<Vec<Alarm>>),
@@ -130,7 +130,7 @@ pub enum TableItem {
 
 /// The snapshot item that holds the store's feature level, revision and other counters.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct HeadItem(Head, HistoryCounters);
+pub struct HeadItem(StoreMetadata, HistoryCounters);
 
 /// The value of the field `ver` that marks an encoded [`Item`] as a [`TableItem`]. All items are
 /// encoded like the legacy struct [`Versioned`], which has no enum tag that could tell them apart.
@@ -208,18 +208,18 @@ impl ItemKey {
     }
 }
 
-pub(super) fn size(place: &ItemKey, item: &Item) -> usize {
+pub(super) fn encoded_item_size(place: &ItemKey, item: &Item) -> usize {
     let item = match item {
         Item::Released(item) => return Kv::item_size(&place.released().unwrap_or(StoreKey::Floor), item),
         Item::Table(TableItem::Head(_)) => 96,
-        Item::Table(TableItem::Users(users)) => users.size(),
+        Item::Table(TableItem::Users(users)) => users.encoded_size(),
         Item::Table(TableItem::Record(record)) => record.size(),
-        Item::Table(TableItem::Remembered(request)) => request.size(),
+        Item::Table(TableItem::Remembered(request)) => request.encoded_size(),
         Item::Table(TableItem::AgeReport(report)) => 24 + 24 * report.ages.len(),
         Item::Table(TableItem::Quotas(quotas)) => 24 + 32 * quotas.declared.len(),
-        Item::Table(TableItem::Labels(all)) => labels::size(all),
+        Item::Table(TableItem::Labels(all)) => labels::encoded_labels_size(all),
         Item::Table(TableItem::Alarms(alarms)) => 16 * alarms.len(),
-        Item::Table(TableItem::Roles(roles)) => roles.size(),
+        Item::Table(TableItem::Roles(roles)) => roles.encoded_size(),
         Item::Table(TableItem::Deleted(_) | TableItem::Lease(_) | TableItem::Ownership(_) | TableItem::Spared(_)) => 24,
     };
     item + 32 + if let ItemKey::Deleted(key) = place { key.len() } else { 0 }
@@ -276,7 +276,7 @@ impl Mvcc {
     /// Returns the two items that precede the records in a snapshot: [`ItemKey::Head`] and
     /// [`ItemKey::Users`]. Below feature level 2, both are `None`.
     fn leading_snapshot_items(&self) -> [(ItemKey, Option<Item>); 2] {
-        let exists = self.check_level().is_ok();
+        let exists = self.require_feature_level_2().is_ok();
         let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.counters)));
         let users = || match *self.users.roles == Roles::default() {
             true => self.users.clone(),
@@ -304,7 +304,7 @@ impl Mvcc {
     }
 
     /// Returns the snapshot items whose keys come after `after`, in order.
-    pub(super) fn items_after(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
+    pub(super) fn snapshot_items_after(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
         let in_base = after.map_or(Some(None), |after| after.released().map(Some));
         let base = in_base.map(|after| self.keyspace.base.items_after(after)).into_iter().flatten();
         let leading = self.leading_snapshot_items().into_iter().filter(move |(place, _)| Some(place) > after);
@@ -315,7 +315,7 @@ impl Mvcc {
             _ => (None, None, None),
         };
         let first = if let Some(ItemKey::Record(position)) = after { *position } else { Position::LOWEST };
-        let records = (after <= Some(&ItemKey::Record(first))).then(|| self.keyspace.history.since(first));
+        let records = (after <= Some(&ItemKey::Record(first))).then(|| self.keyspace.history.iter_from(first));
         let records = records
             .into_iter()
             .flatten()
@@ -336,7 +336,7 @@ impl Mvcc {
     /// cost depends on the number of changes, not on the size of the store.
     pub fn changes<'a>(&'a self, before: &'a Mvcc) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
         let base = self.keyspace.base.changes(&before.keyspace.base);
-        let records = self.keyspace.history.changes(&before.keyspace.history);
+        let records = self.keyspace.history.changes_since(&before.keyspace.history);
         let leading = self.leading_snapshot_items().into_iter().zip(before.leading_snapshot_items());
         let trailing = self.trailing_snapshot_items().into_iter().zip(before.trailing_snapshot_items());
         base.map(|(key, item)| (key.into(), item.map(Item::Released)))

@@ -9,13 +9,13 @@
 //! A write therefore searches only one tree, and a read of an old revision follows the links.
 //!
 //! A compaction only raises the oldest readable revision. The records that became unreadable are
-//! freed afterwards, in bounded steps: see [`Keyspace::sweep`].
+//! freed afterwards, in bounded steps: see [`Keyspace::sweep_compacted_records`].
 
-use super::footprint::long_key_deletion_bytes;
+use super::footprint::extra_memory_to_delete_key;
 use super::history::{History, RecordVersion, SharedRecordVersion};
 use super::record::{KeyRange, LeaseId, Position, Record, Revision};
 use super::{Bytes, limits};
-use crate::coverage::StorePoint;
+use crate::coverage::StoreCoveragePoint;
 use imbl::{OrdMap, OrdSet};
 use paxos_consensus::kv::{FLOOR_MAX, Kv, Versioned};
 use serde::{Deserialize, Serialize};
@@ -40,7 +40,7 @@ pub(super) struct HistoryCounters {
     pub(super) compacted: Revision,
     /// The highest revision that a client has compacted to.
     pub(super) compacted_by_client: Revision,
-    /// The position in the history at which [`Keyspace::sweep`] continues to free compacted
+    /// The position in the history at which [`Keyspace::sweep_compacted_records`] continues to free compacted
     /// records. All earlier records have been processed.
     pub(super) swept: Position,
     /// The total size of the records that are not the current value of a key, in bytes.
@@ -75,7 +75,7 @@ pub struct HistoryLimitExemption {
 struct LatestRecord {
     version: SharedRecordVersion,
     /// The record's revision, or `None` if the record is a deletion. The revision is duplicated
-    /// here so that [`Keyspace::count`] need not load the record itself.
+    /// here so that [`Keyspace::count_keys_at_position`] need not load the record itself.
     exists_since: Option<NonZero<Revision>>,
 }
 
@@ -88,7 +88,7 @@ pub(super) struct Keyspace {
     pub(super) base: Kv,
     pub(super) history: History,
     /// The tombstones: the last version ([`Record::ver`]) of each deleted key. Compaction does not
-    /// remove them; only [`Keyspace::collect_tombstones`] does.
+    /// remove them; only [`Keyspace::garbage_collect_tombstones`] does.
     pub(super) deleted: OrdMap<Bytes, u64>,
     latest: OrdMap<Bytes, LatestRecord>,
     tombstones_by_ver: OrdSet<(u64, Bytes)>,
@@ -114,7 +114,7 @@ impl KeyCountAndSize {
         KeyCountAndSize {
             keys: 1,
             bytes: record_memory_bytes(record),
-            long_key_deletion_bytes: long_key_deletion_bytes(&record.key),
+            long_key_deletion_bytes: extra_memory_to_delete_key(&record.key),
         }
     }
 }
@@ -197,7 +197,7 @@ impl Keyspace {
 
     /// Returns the older records of the key whose record is at `position`, newest first. Each
     /// record links to the one that it replaced.
-    fn older_records(&self, position: Position) -> impl Iterator<Item = &SharedRecordVersion> {
+    fn older_records_of_key(&self, position: Position) -> impl Iterator<Item = &SharedRecordVersion> {
         let versions = std::iter::successors(self.history.get(position), |version| {
             self.history.get(version.previous).filter(|older| version.is_successor_of(older))
         });
@@ -208,7 +208,7 @@ impl Keyspace {
     /// there are more than [`LINKED_RECORDS_MAX`].
     pub(super) fn records_of_key_since(&self, key: &Bytes, first: Position) -> Option<Vec<&SharedRecordVersion>> {
         let latest = self.latest.get(key).map(|latest| &latest.version).into_iter();
-        let all = latest.flat_map(|latest| std::iter::once(latest).chain(self.older_records(latest.position())));
+        let all = latest.flat_map(|latest| std::iter::once(latest).chain(self.older_records_of_key(latest.position())));
         let mut found =
             Vec::from_iter(all.take_while(|version| version.position() >= first).take(LINKED_RECORDS_MAX + 1));
         found.reverse();
@@ -225,7 +225,7 @@ impl Keyspace {
         until: Position,
         visit: impl Fn(),
     ) -> Record {
-        let found = self.older_records(position).inspect(|_| visit()).find(|older| older.position() <= until);
+        let found = self.older_records_of_key(position).inspect(|_| visit()).find(|older| older.position() <= until);
         let found = found.map(|older| older.record.clone()).or_else(|| self.legacy_record(key));
         found.unwrap_or_else(|| Record { key: key.clone(), ..Record::default() })
     }
@@ -249,12 +249,16 @@ impl Keyspace {
 
     /// Returns the record that each key in `range` had at `revision`. The result may include keys
     /// that did not exist at that revision, so callers filter it with [`Record::exists`].
-    pub(super) fn scan<'a>(&'a self, range: &'a KeyRange, revision: Revision) -> impl Iterator<Item = Record> + 'a {
+    pub(super) fn scan_at_revision<'a>(
+        &'a self,
+        range: &'a KeyRange,
+        revision: Revision,
+    ) -> impl Iterator<Item = Record> + 'a {
         self.scan_at_position(range, Position::last_in_revision(revision), || ())
     }
 
     /// Returns the record that each key in `range` had at the history position `until`, which may
-    /// lie within a revision. Like [`Keyspace::scan`], it may include keys that did not exist then.
+    /// lie within a revision. Like [`Keyspace::scan_at_revision`], it may include keys that did not exist then.
     /// Calls `visit` for each superseded record that it examines.
     pub(super) fn scan_at_position<'a>(
         &'a self,
@@ -285,7 +289,7 @@ impl Keyspace {
     /// Counts the keys in `range` that existed at the history position `until`. It avoids loading
     /// records where it can, because a paginated list counts all remaining keys again for every
     /// page.
-    pub(super) fn count(&self, range: &KeyRange, until: Position) -> usize {
+    pub(super) fn count_keys_at_position(&self, range: &KeyRange, until: Position) -> usize {
         let has_indexed_keys = || self.latest.get_next(&range.key).is_some_and(|(key, _)| range.contains(key));
         if range.is_one() || !has_indexed_keys() || self.legacy_records(range).next().is_some() {
             return self.scan_at_position(range, until, || ()).filter(Record::exists).count();
@@ -304,8 +308,9 @@ impl Keyspace {
         // because a deletion can stay in the history after its tombstone was removed. Keep the keys
         // that were deleted before feature level 2 (`mod_revision` 0), because their only tombstone
         // is their entry in the legacy store (`base`).
-        let found =
-            self.scan(range, self.counters.revision).filter(|record| record.exists() || record.mod_revision == 0);
+        let found = self
+            .scan_at_revision(range, self.counters.revision)
+            .filter(|record| record.exists() || record.mod_revision == 0);
         let deleted = self.deleted.range::<_, Bytes>((Included(&range.key), Unbounded));
         let deleted = deleted.take_while(|(key, _)| range.contains(key));
         merge_by_key(found, deleted.map(|(key, ver)| Record { key: key.clone(), ver: *ver, ..Record::default() }))
@@ -318,7 +323,7 @@ impl Keyspace {
 
     /// Applies `records`, whose `mod_revision` must be the current revision plus one. If `records`
     /// is empty, the revision is unchanged.
-    pub(super) fn commit(&mut self, records: Vec<Record>) {
+    pub(super) fn commit_revision(&mut self, records: Vec<Record>) {
         for (index, record) in (0..).zip(records) {
             self.counters.revision = record.mod_revision;
             let key = record.key.clone();
@@ -332,7 +337,7 @@ impl Keyspace {
                 None => self.legacy_record(&key).filter(Record::exists).map(|replaced| record_memory_bytes(&replaced)),
             };
             self.counters.history_bytes += replaced.unwrap_or(0);
-            self.set_tombstone(&key, (!exists).then_some(ver));
+            self.set_or_clear_tombstone(&key, (!exists).then_some(ver));
         }
     }
 
@@ -380,7 +385,11 @@ impl Keyspace {
         };
         self.update_key_totals(&version.record, 1);
         replaced.iter().for_each(|replaced| self.update_key_totals(&replaced.version.record, -1));
-        self.move_to_lease(&key, replaced.as_ref().map_or(0, |replaced| replaced.version.record.lease), lease);
+        self.move_key_between_leases(
+            &key,
+            replaced.as_ref().map_or(0, |replaced| replaced.version.record.lease),
+            lease,
+        );
         replaced.map(|replaced| replaced.version)
     }
 
@@ -390,8 +399,11 @@ impl Keyspace {
     /// Only the records in `history` get the new links. The index `self.latest` may keep an
     /// outdated link, so always read links from `history`.
     fn insert_older_record(&mut self, latest: Position, position: Position, record: Record) {
-        let next =
-            self.older_records(latest).map(|older| older.position()).take_while(|older| *older > position).last();
+        let next = self
+            .older_records_of_key(latest)
+            .map(|older| older.position())
+            .take_while(|older| *older > position)
+            .last();
         let mut previous = Position::default();
         if let Some(mut next) = self.history.get(next.unwrap_or(latest)).cloned() {
             previous = std::mem::replace(&mut SharedRecordVersion::make_mut(&mut next).previous, position);
@@ -401,7 +413,7 @@ impl Keyspace {
     }
 
     /// Moves `key` from one lease to another in the index of leased keys.
-    fn move_to_lease(&mut self, key: &Bytes, from: LeaseId, to: LeaseId) {
+    fn move_key_between_leases(&mut self, key: &Bytes, from: LeaseId, to: LeaseId) {
         if from == to {
             return;
         }
@@ -418,7 +430,7 @@ impl Keyspace {
 
     /// Records that `key` was deleted at version `ver` ([`Record::ver`]). If `ver` is `None`,
     /// removes the key's tombstone instead.
-    pub(super) fn set_tombstone(&mut self, key: &Bytes, ver: Option<u64>) {
+    pub(super) fn set_or_clear_tombstone(&mut self, key: &Bytes, ver: Option<u64>) {
         if self.base.tombstones() > 0 && self.legacy_record(key).is_some_and(|record| !record.exists()) {
             self.remove_legacy_entry(key);
         }
@@ -445,19 +457,19 @@ impl Keyspace {
 
     /// Returns the number of tombstones: deleted keys whose last version ([`Record::ver`]) is
     /// remembered.
-    pub(super) fn tombstones(&self) -> usize {
+    pub(super) fn tombstone_count(&self) -> usize {
         self.base.tombstones() + self.deleted.len()
     }
 
     /// Removes tombstones, those with the lowest version ([`Record::ver`]) first, until at most
     /// `keep` remain. See [`paxos_consensus::kv::Command::Collect`].
-    pub(super) fn collect_tombstones(&mut self, keep: u64) {
-        while self.tombstones() as u64 > keep {
+    pub(super) fn garbage_collect_tombstones(&mut self, keep: u64) {
+        while self.tombstone_count() as u64 > keep {
             let legacy_record = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
             let lowest = legacy_record.into_iter().chain(self.tombstones_by_ver.get_min().cloned()).min();
             let Some((ver, key)) = lowest.filter(|(ver, _)| *ver <= FLOOR_MAX) else { return };
-            self.set_tombstone(&key, None);
-            self.base.raise_floor(ver);
+            self.set_or_clear_tombstone(&key, None);
+            self.base.raise_version_floor(ver);
         }
     }
 
@@ -468,7 +480,7 @@ impl Keyspace {
         self.counters.revision = self.counters.revision.max(revision);
     }
 
-    /// Returns the next record that [`Keyspace::sweep`] should process to free old history, if any.
+    /// Returns the next record that [`Keyspace::sweep_compacted_records`] should process to free old history, if any.
     /// Normally only records below the compacted revision qualify. While the history exceeds its
     /// size limit, every record below the current revision qualifies.
     pub(super) fn next_record_to_sweep(&self) -> Option<SharedRecordVersion> {
@@ -478,7 +490,7 @@ impl Keyspace {
         if swept.revision >= end {
             return None;
         }
-        self.history.since(swept).next().filter(|version| version.position().revision < end).cloned()
+        self.history.iter_from(swept).next().filter(|version| version.position().revision < end).cloned()
     }
 
     /// Frees compacted history. Processes at most `budget` records, oldest first, and for each one
@@ -486,7 +498,7 @@ impl Keyspace {
     ///
     /// The processed record itself is freed only if it is a deletion. Any other record may still be
     /// the key's current value, or the previous value of an event that can still be watched.
-    pub(super) fn sweep(&mut self, budget: usize) {
+    pub(super) fn sweep_compacted_records(&mut self, budget: usize) {
         for _ in 0..budget {
             let Some(version) = self.next_record_to_sweep() else { return };
             let position = version.position();
@@ -495,7 +507,7 @@ impl Keyspace {
             self.counters.swept = Position { index: position.index.saturating_add(1), ..position };
             self.free_older_records(version.clone());
             if !record.exists() {
-                self.free_and_unindex(&record.key, position);
+                self.free_record_and_index_entry(&record.key, position);
             }
         }
     }
@@ -504,7 +516,8 @@ impl Keyspace {
     /// result is at most `last`.
     pub(super) fn compaction_revision_for_bytes(&self, bytes: u64, last: Revision) -> Revision {
         let mut freed = 0;
-        let mut next = self.history.since(self.counters.swept).take_while(|version| version.position().revision < last);
+        let mut next =
+            self.history.iter_from(self.counters.swept).take_while(|version| version.position().revision < last);
         let enough = next.find(|version| {
             freed += self.bytes_freed_by_sweeping(version);
             freed >= bytes
@@ -512,19 +525,20 @@ impl Keyspace {
         enough.map_or(last, |version| version.position().revision)
     }
 
-    /// Returns the number of bytes that [`Keyspace::sweep`] frees when it visits the record
+    /// Returns the number of bytes that [`Keyspace::sweep_compacted_records`] frees when it visits the record
     /// `version`.
     fn bytes_freed_by_sweeping(&self, version: &SharedRecordVersion) -> u64 {
         let record = &version.record;
-        let older = self.older_records(version.position()).next().map(|older| older.record.clone());
+        let older = self.older_records_of_key(version.position()).next().map(|older| older.record.clone());
         let replaced = older.or_else(|| self.legacy_record(&record.key)).filter(Record::exists);
         replaced.as_ref().map_or(0, record_memory_bytes) + if record.exists() { 0 } else { record_memory_bytes(record) }
     }
 
-    pub(super) fn compacted_revision_bytes(&self) -> u64 {
-        StorePoint::CompactedRevisionCounted.hit();
+    pub(super) fn unreadable_bytes_at_compacted_revision(&self) -> u64 {
+        StoreCoveragePoint::CompactedRevisionCounted.hit();
         let first = Position { revision: self.counters.compacted, index: 0 };
-        let versions = self.history.since(first).take_while(|version| version.position().revision == first.revision);
+        let versions =
+            self.history.iter_from(first).take_while(|version| version.position().revision == first.revision);
         versions.map(|version| self.bytes_freed_by_sweeping(version)).sum()
     }
 
@@ -558,7 +572,7 @@ impl Keyspace {
 
     /// Frees the record at `position`. If it was the latest record of `key`, also removes `key`
     /// from the index `latest`.
-    fn free_and_unindex(&mut self, key: &Bytes, position: Position) {
+    fn free_record_and_index_entry(&mut self, key: &Bytes, position: Position) {
         self.free_record_if_matching(position, |_| true);
         if self.latest.get(key).is_some_and(|latest| latest.version.position() == position) {
             self.latest.remove(key);
@@ -568,7 +582,7 @@ impl Keyspace {
     /// Replaces all records of a key with `record`, which keeps its `create_revision` and
     /// `mod_revision`. These revisions must already be compacted, or a read of an old revision
     /// could return different data than before.
-    pub(super) fn replace_all_records(&mut self, record: &Record) {
+    pub(super) fn replace_history_of_key(&mut self, record: &Record) {
         let key = &record.key;
         if let Some(version) =
             self.latest.get(key).and_then(|entry| self.history.get(entry.version.position())).cloned()
@@ -580,11 +594,11 @@ impl Keyspace {
                 self.counters.history_bytes += record_memory_bytes(latest);
             }
             self.update_key_totals(latest, -1);
-            self.move_to_lease(key, latest.lease, 0);
-            self.free_and_unindex(key, position);
+            self.move_key_between_leases(key, latest.lease, 0);
+            self.free_record_and_index_entry(key, position);
         }
         self.remove_legacy_entry(key);
-        self.set_tombstone(key, (!record.exists()).then_some(record.ver));
+        self.set_or_clear_tombstone(key, (!record.exists()).then_some(record.ver));
         if record.exists() {
             let last = self
                 .history

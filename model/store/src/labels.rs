@@ -13,7 +13,7 @@ const MEMBER_LABELS_MAX: usize = 256;
 /// The maximum length of a label's text, in bytes. A longer label is ignored.
 pub const LABEL_BYTES_MAX: usize = 2048;
 
-/// Which attribute of a member a [`Label`] holds. A list of URLs is stored as one comma-separated
+/// Which attribute of a member a [`MemberLabel`] holds. A list of URLs is stored as one comma-separated
 /// text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MemberLabelKind {
@@ -27,7 +27,7 @@ pub enum MemberLabelKind {
 
 /// One attribute of one member: its name, its peer URLs or its client URLs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Label {
+pub struct MemberLabel {
     /// The member's number.
     pub node: u64,
     /// Whether the label holds the member's name, peer URLs or client URLs.
@@ -37,7 +37,7 @@ pub struct Label {
 }
 
 /// Returns an upper bound on the encoded size of `labels`, in bytes.
-pub(super) fn size(labels: &[Label]) -> usize {
+pub(super) fn encoded_labels_size(labels: &[MemberLabel]) -> usize {
     labels.iter().map(|label| label.text.len() + 16).sum::<usize>() + 8
 }
 
@@ -48,7 +48,7 @@ impl Mvcc {
         self.labels.iter().find(|label| (label.node, label.kind) == (node, kind)).map(|label| &label.text)
     }
 
-    pub(super) fn set_labels(&mut self, labels: &[Label]) {
+    pub(super) fn set_member_labels(&mut self, labels: &[MemberLabel]) {
         let stored = Arc::make_mut(&mut self.labels);
         for label in labels.iter().filter(|label| label.text.len() <= LABEL_BYTES_MAX) {
             stored.retain(|old| (old.node, old.kind) != (label.node, label.kind));

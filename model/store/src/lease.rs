@@ -78,14 +78,14 @@ impl Mvcc {
     }
 
     /// Grants a lease, and returns its ID and TTL. If `id` is 0, the store assigns the ID.
-    pub(super) fn grant(&mut self, mut id: LeaseId, ttl: i64) -> Result<GrantedLease, Error> {
+    pub(super) fn grant_lease(&mut self, mut id: LeaseId, ttl: i64) -> Result<GrantedLease, Error> {
         if ttl > TTL_MAX {
             return Err(Error::TtlTooLarge);
         }
         if self.leases.contains_key(&id) {
             return Err(Error::LeaseExists);
         }
-        if !self.make_space_for_lease() {
+        if !self.try_make_space_for_lease() {
             return Err(Error::TooManyLeases);
         }
         let mut serial = self.allocate_serial_number();
@@ -99,7 +99,7 @@ impl Mvcc {
     }
 
     /// Renews a lease. Returns its TTL, or `None` if there is no such lease.
-    pub(super) fn renew(&mut self, id: LeaseId) -> Option<i64> {
+    pub(super) fn renew_lease(&mut self, id: LeaseId) -> Option<i64> {
         let ttl = self.lease(id)?.ttl;
         let serial = self.allocate_serial_number();
         self.leases.insert(id, Lease { ttl, serial });
@@ -114,28 +114,28 @@ impl Mvcc {
     }
 
     /// Revokes a lease, and deletes all its keys in one revision.
-    pub(super) fn revoke(&mut self, id: LeaseId) -> Result<(), Error> {
+    pub(super) fn revoke_lease(&mut self, id: LeaseId) -> Result<(), Error> {
         self.remove_lease_entry(id).ok_or(Error::LeaseNotFound)?;
         let revision = self.revision() + 1;
         let delete = |key: Bytes| deletion_record(key.clone(), revision, next_http_key_version(&self.get(&key)));
-        self.commit(self.keys_of(id).into_iter().map(delete).collect());
+        self.commit_revision(self.keys_of(id).into_iter().map(delete).collect());
         Ok(())
     }
 
     /// Revokes each lease in `expiries`, unless it has been renewed since its expiry was proposed.
     /// Stops once it has deleted [`KEYS_MAX`] keys; the nodes then propose the remaining expiries
     /// again.
-    pub(super) fn expire(&mut self, expiries: &[Expiry]) {
+    pub(super) fn expire_leases(&mut self, expiries: &[Expiry]) {
         let mut keys = 0;
         for Expiry { lease, serial } in expiries {
             if keys < KEYS_MAX && self.lease(*lease).is_some_and(|present| present.serial == *serial) {
                 // Clients cannot renew during a restore, so renew the lease for them.
                 if self.check_no_unfinished_restore().is_err() {
-                    self.renew(*lease);
+                    self.renew_lease(*lease);
                     continue;
                 }
                 keys += self.keyspace.keys_attached_to_lease(*lease).len();
-                let _ = self.revoke(*lease);
+                let _ = self.revoke_lease(*lease);
             }
         }
     }

@@ -9,13 +9,13 @@
 
 use super::lease::Lease;
 use super::lease_timers::{Contact, LeaseTimers};
-use super::{LEVEL_3, Maintenance, Mvcc};
-use crate::coverage::StorePoint;
+use super::{FEATURE_LEVEL_3, Maintenance, Mvcc};
+use crate::coverage::StoreCoveragePoint;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
 /// The maximum number of entries in a node's report of how long ago the leases were renewed.
-pub const AGES_PER_REPORT_MAX: usize = 1 << 14;
+pub const LEASE_AGES_PER_REPORT_MAX: usize = 1 << 14;
 /// How far a node's lease timers may fall behind, in milliseconds. A node whose timers have missed
 /// this much time reports them through the log. A node whose timers are this far ahead of a report
 /// answers with its own report.
@@ -34,7 +34,7 @@ const LEASES_EXAMINED_PER_MS: u64 = 64;
 /// States that every lease grant and renewal with a serial number up to `serial` happened at least
 /// `ms` milliseconds ago.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Age {
+pub struct LeaseAge {
     /// The serial number of the newest lease grant or renewal that this age applies to.
     pub serial: u64,
     /// The minimum time since those grants and renewals, in milliseconds. As in the lease timers,
@@ -44,14 +44,14 @@ pub struct Age {
 
 /// The most recent report in the log in which a node states how long ago the leases were renewed.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct AgeReport {
+pub struct LeaseAgeReport {
     /// A serial number that distinguishes this report from earlier ones.
     pub(super) serial: u64,
     /// The reported times since the leases' renewals, ordered by the renewals' serial numbers.
-    pub(super) ages: Vec<Age>,
+    pub(super) ages: Vec<LeaseAge>,
 }
 
-impl AgeReport {
+impl LeaseAgeReport {
     /// Returns the most time that `lease` can have left according to this report, in milliseconds.
     fn remaining_ms(&self, lease: Lease) -> u64 {
         let age = self.ages.get(self.ages.partition_point(|age| age.serial < lease.serial));
@@ -73,7 +73,7 @@ pub(super) struct LeaseAgeExchangeState {
     must_report: bool,
     /// `Some` while this node postpones its answer to a report of lease ages that lagged behind its
     /// own timers, because slow links or disks can explain the lag
-    /// ([`LeaseTimers::set_allowance`]). Holds the lag in milliseconds, minus the lag that is
+    /// ([`LeaseTimers::set_latency_allowance_ms`]). Holds the lag in milliseconds, minus the lag that is
     /// always tolerated.
     tolerated_lag_ms: Option<u64>,
     /// The time on the lease timers' clock at which the node stops waiting for other nodes to
@@ -87,10 +87,10 @@ pub(super) struct LeaseAgeExchangeState {
 impl Mvcc {
     /// Stores a node's report of how long ago the leases were renewed, so that the lease timers of
     /// all nodes can read it.
-    pub(super) fn store_age_report(&mut self, ages: &[Age]) {
+    pub(super) fn store_age_report(&mut self, ages: &[LeaseAge]) {
         let mut ages = ages.to_vec();
         ages.sort();
-        self.age_report = Some(Arc::new(AgeReport { serial: self.allocate_serial_number(), ages }));
+        self.age_report = Some(Arc::new(LeaseAgeReport { serial: self.allocate_serial_number(), ages }));
     }
 }
 
@@ -99,7 +99,7 @@ impl LeaseTimers {
     /// the time that passed during the last tick but did not count towards lease expiry.
     pub(super) fn exchange_lease_ages(&mut self, missed_ms: u64, contact: Contact, store: &Mvcc) {
         let exchange = &mut self.exchange;
-        exchange.is_enabled = store.head.level >= LEVEL_3;
+        exchange.is_enabled = store.head.level >= FEATURE_LEVEL_3;
         // A read barrier has confirmed that the cluster has no leases, so this node has no lease
         // timer that could be behind those of other nodes.
         if contact == Contact::Quorum && store.leases.is_empty() {
@@ -121,8 +121,8 @@ impl LeaseTimers {
     /// Shortens each lease timer that has more time left than the lease ages in `report` allow. If
     /// instead the report lags far behind this node's timers, schedules this node's own report, so
     /// that the reporting node can catch up.
-    fn align_timers_with_age_report(&mut self, report: &AgeReport) {
-        let lag_ms_max = TIMER_LAG_MS_MAX.saturating_add(resolution_ms(&self.ages()));
+    fn align_timers_with_age_report(&mut self, report: &LeaseAgeReport) {
+        let lag_ms_max = TIMER_LAG_MS_MAX.saturating_add(age_resolution_ms(&self.lease_ages()));
         let mut lag_ms = 0;
         for (id, lease) in self.leases.clone() {
             let own = self.remaining_ms(id, lease);
@@ -137,20 +137,20 @@ impl LeaseTimers {
     }
 
     /// Schedules a report of this node's lease timers if another node's last report lagged behind
-    /// them by more than slow links or disks can explain ([`LeaseTimers::set_allowance`]).
+    /// them by more than slow links or disks can explain ([`LeaseTimers::set_latency_allowance_ms`]).
     ///
     /// Every report is somewhat out of date when it is applied, so without this tolerance, slow
     /// nodes would answer each other for ever. But a single stall can raise the tolerance far too
     /// much, and the lagging node does not report a second time. The answer is therefore only
     /// postponed, and is sent once the tolerance has fallen again.
     pub(super) fn schedule_report_if_peer_lags(&mut self) {
-        StorePoint::LagExcused.hit_if(self.exchange.tolerated_lag_ms.is_some_and(|ms| ms < self.allowance_ms));
+        StoreCoveragePoint::LagExcused.hit_if(self.exchange.tolerated_lag_ms.is_some_and(|ms| ms < self.allowance_ms));
         self.exchange.must_report |= self.exchange.tolerated_lag_ms.take_if(|ms| *ms >= self.allowance_ms).is_some();
     }
 
     /// Returns how long ago each lease was last renewed, with the most recent renewal first.
-    fn ages(&self) -> Vec<Age> {
-        let age = |(id, lease): (&_, &Lease)| Age {
+    fn lease_ages(&self) -> Vec<LeaseAge> {
+        let age = |(id, lease): (&_, &Lease)| LeaseAge {
             serial: lease.serial,
             ms: lease.ttl_ms().saturating_sub(self.remaining_ms(*id, *lease)),
         };
@@ -160,7 +160,7 @@ impl LeaseTimers {
     }
 
     /// Returns the report of lease ages that this node must propose, if one is due. The caller must
-    /// pass the outcome to [`LeaseTimers::reported`] before calling this method again.
+    /// pass the outcome to [`LeaseTimers::record_report_outcome`] before calling this method again.
     #[doc(hidden)]
     pub fn take_report(&mut self) -> Option<Maintenance> {
         let exchange = &mut self.exchange;
@@ -173,8 +173,8 @@ impl LeaseTimers {
             exchange.ms_until_report = TIMER_LAG_MS_MAX;
             exchange.answer_deadline_ms = None;
         }
-        let mut ages = self.ages();
-        let resolution_ms = resolution_ms(&ages);
+        let mut ages = self.lease_ages();
+        let resolution_ms = age_resolution_ms(&ages);
         ages.dedup_by(|older, kept| older.ms < kept.ms.saturating_add(resolution_ms));
         Some(Maintenance::Ages(ages))
     }
@@ -182,7 +182,7 @@ impl LeaseTimers {
     /// Records whether the report from [`LeaseTimers::take_report`] was applied. If it was not, the
     /// node must report again.
     #[doc(hidden)]
-    pub fn reported(&mut self, is_applied: bool) {
+    pub fn record_report_outcome(&mut self, is_applied: bool) {
         if is_applied {
             let wait_ms =
                 AGE_REPORT_ANSWER_WAIT_MS + self.allowance_ms / 2 + self.leases.len() as u64 / LEASES_EXAMINED_PER_MS;
@@ -196,19 +196,19 @@ impl LeaseTimers {
     /// missed time and the other nodes have not yet reported theirs. `since_tick_ms` is the time
     /// since the last tick, and `level` is the cluster's feature level.
     #[doc(hidden)]
-    pub fn is_catching_up(&self, since_tick_ms: u64, level: u32) -> bool {
+    pub fn may_overstate_remaining_ttl(&self, since_tick_ms: u64, level: u32) -> bool {
         let LeaseAgeExchangeState { ms_until_report, answer_deadline_ms, .. } = self.exchange;
         let may_have_missed =
             self.unconfirmed_ms.saturating_add(since_tick_ms) >= ms_until_report.saturating_add(AGE_RESOLUTION_MS);
-        level >= LEVEL_3
+        level >= FEATURE_LEVEL_3
             && (ms_until_report == 0 || may_have_missed || answer_deadline_ms.is_none_or(|at| self.lease_clock_ms < at))
     }
 }
 
 /// Returns the granularity of a report of lease ages, in milliseconds: ages that are closer
-/// together share one entry. It is chosen so that the report has at most [`AGES_PER_REPORT_MAX`]
+/// together share one entry. It is chosen so that the report has at most [`LEASE_AGES_PER_REPORT_MAX`]
 /// entries.
-fn resolution_ms(ages: &[Age]) -> u64 {
-    let oldest = ages.iter().map(|age| age.ms).max().filter(|_| ages.len() > AGES_PER_REPORT_MAX);
-    AGE_RESOLUTION_MS.max(oldest.unwrap_or(0) / AGES_PER_REPORT_MAX as u64 + 1)
+fn age_resolution_ms(ages: &[LeaseAge]) -> u64 {
+    let oldest = ages.iter().map(|age| age.ms).max().filter(|_| ages.len() > LEASE_AGES_PER_REPORT_MAX);
+    AGE_RESOLUTION_MS.max(oldest.unwrap_or(0) / LEASE_AGES_PER_REPORT_MAX as u64 + 1)
 }

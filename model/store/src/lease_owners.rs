@@ -25,7 +25,7 @@ use super::restore::Restore;
 use super::txn::Operation;
 use super::users::User;
 use super::write::{WithLease, Write};
-use super::{Bytes, LEVEL_3, Mvcc};
+use super::{Bytes, FEATURE_LEVEL_3, Mvcc};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -120,7 +120,7 @@ fn lease_attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
 impl Mvcc {
     /// Records `caller` as the owner of a new lease.
     pub(super) fn set_lease_owner(&mut self, id: LeaseId, caller: &Caller, origin: LeaseOrigin) {
-        if self.head.level >= LEVEL_3 {
+        if self.head.level >= FEATURE_LEVEL_3 {
             let owner = self.users.user_of(caller).map(|user| user.serial);
             self.owners.set(id, LeaseOwnership { owner, is_lent: false, origin });
         }
@@ -134,7 +134,7 @@ impl Mvcc {
     /// - permissions are not enforced;
     /// - the caller is the owner or an administrator;
     /// - the owner is unknown, or is a user managed through etcd's API.
-    fn users_of_foreign_lease(&self, id: LeaseId, caller: &Caller) -> Option<LeaseOwnerAndRequester<'_>> {
+    fn owner_and_restricted_requester(&self, id: LeaseId, caller: &Caller) -> Option<LeaseOwnerAndRequester<'_>> {
         let serial = self.owners.get(id).owner.filter(|_| self.users.are_enforced())?;
         let is_non_owner = |user: &&User| user.serial != serial && !self.users.allow(user, &Required::Admin);
         let non_owner = self.users.user_of(caller).filter(is_non_owner)?;
@@ -152,14 +152,15 @@ impl Mvcc {
         request: &Request,
     ) -> Result<Vec<(LeaseId, Bytes)>, Error> {
         if let Request::Revoke(id) = *request
-            && let Some(LeaseOwnerAndRequester { non_owner, .. }) = self.users_of_foreign_lease(id, caller)
+            && let Some(LeaseOwnerAndRequester { non_owner, .. }) = self.owner_and_restricted_requester(id, caller)
             && (self.owners.get(id).is_lent || self.keyspace.keys_attached_to_lease(id).is_empty())
         {
             return Err(Error::LeaseOfAnotherUser(non_owner.name.clone(), id));
         }
         let mut borrowed = Vec::new();
         for (id, key) in lease_attachments(request) {
-            let Some(LeaseOwnerAndRequester { non_owner, owner }) = self.users_of_foreign_lease(id, caller) else {
+            let Some(LeaseOwnerAndRequester { non_owner, owner }) = self.owner_and_restricted_requester(id, caller)
+            else {
                 continue;
             };
             if !Required::Write(KeyRange::one(key.clone())).is_granted_by(&owner.permissions) {
@@ -212,7 +213,7 @@ impl Mvcc {
 
     /// Returns whether the store can take another lease. If it already has [`LEASES_MAX`] leases,
     /// first tries to remove an unused one ([`LeaseOrigin::Abandoned`]).
-    pub(super) fn make_space_for_lease(&mut self) -> bool {
+    pub(super) fn try_make_space_for_lease(&mut self) -> bool {
         self.leases.len() < LEASES_MAX || self.evict_oldest_abandoned_lease()
     }
 }

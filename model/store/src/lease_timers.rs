@@ -20,7 +20,7 @@ use super::lease::{Expiry, Lease};
 use super::lease_ages::LeaseAgeExchangeState;
 use super::limits::LEASE_BATCH_MAX;
 use super::record::LeaseId;
-use crate::coverage::StorePoint;
+use crate::coverage::StoreCoveragePoint;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use paxos_consensus::replica::ballot::Slot;
@@ -87,7 +87,7 @@ impl LeaseTimers {
     /// Sets the extra time, in milliseconds, that requests currently need because links or disks
     /// are slow. The lease timers extend their time limits accordingly.
     #[doc(hidden)]
-    pub fn set_allowance(&mut self, ms: u32) {
+    pub fn set_latency_allowance_ms(&mut self, ms: u32) {
         self.allowance_ms = ms.into();
         self.schedule_report_if_peer_lags();
     }
@@ -106,7 +106,7 @@ impl LeaseTimers {
     /// because no client can renew a lease without a quorum.
     pub fn tick(&mut self, elapsed_ms: u64, has_quorum: bool, store: &Mvcc) {
         if has_quorum {
-            StorePoint::LongTickCounts.hit_if(elapsed_ms > TICK_MS_MAX && self.allowance_ms > 0);
+            StoreCoveragePoint::LongTickCounts.hit_if(elapsed_ms > TICK_MS_MAX && self.allowance_ms > 0);
             self.lease_clock_ms = self.lease_clock_ms.saturating_add(elapsed_ms.min(TICK_MS_MAX + self.allowance_ms));
         }
         // A node whose disk has filled up can revert to an older applied state. Ignore such a
@@ -138,7 +138,7 @@ impl LeaseTimers {
         } else {
             let before = self.lease_clock_ms;
             let has_quorum = contact != Contact::NoLeader && silence_ms <= QUORUM_SILENCE_MS_MAX + self.allowance_ms;
-            StorePoint::LongSilenceCounts.hit_if(has_quorum && silence_ms > QUORUM_SILENCE_MS_MAX);
+            StoreCoveragePoint::LongSilenceCounts.hit_if(has_quorum && silence_ms > QUORUM_SILENCE_MS_MAX);
             self.tick(silence_ms, has_quorum, &state.machine);
             self.exchange_lease_ages(silence_ms - (self.lease_clock_ms - before), contact, &state.machine);
         }
@@ -151,7 +151,7 @@ impl LeaseTimers {
     /// Second, the timers may have missed some time, for example in a restart, so that the node may
     /// not know all leases.
     #[doc(hidden)]
-    pub fn needs_barrier(&self) -> bool {
+    pub fn needs_read_barrier(&self) -> bool {
         self.unconfirmed_ms > 0 || self.exchange.is_enabled && self.exchange.ms_until_report == 0
     }
 
@@ -171,7 +171,7 @@ impl LeaseTimers {
     /// Returns the lease expiries that this node must propose now. `leads` says whether the node is
     /// the leader. Later calls return the same expiries until they are applied.
     pub fn due(&self, leads: bool) -> Vec<Expiry> {
-        StorePoint::ExpiryDelayed.hit_if(self.allowance_ms > 0 && !self.deadlines.is_empty());
+        StoreCoveragePoint::ExpiryDelayed.hit_if(self.allowance_ms > 0 && !self.deadlines.is_empty());
         // A renewal that was sent in time may still be on its way to the leader.
         let delay = self.allowance_ms / 2 + if leads { 0 } else { FOLLOWER_DELAY_MS };
         let due =

@@ -73,17 +73,17 @@ pub use barriers::ReadBarrierQueue;
 pub use bytes::Bytes;
 pub use command::{Answer, Command, Maintenance, Query, Reply};
 #[doc(hidden)]
-pub use coverage::StorePoint;
+pub use coverage::StoreCoveragePoint;
 pub use error::Error;
 #[doc(hidden)]
-pub use footprint::{MemoryFootprint, long_key_deletion_bytes};
+pub use footprint::{MemoryFootprint, extra_memory_to_delete_key};
 pub use idempotency::{IdempotencyKey, Remembered};
 pub use items::{HeadItem, Item, ItemKey, TableItem};
 #[doc(hidden)]
-pub use labels::{LABEL_BYTES_MAX, Label, MemberLabelKind};
+pub use labels::{LABEL_BYTES_MAX, MemberLabel, MemberLabelKind};
 pub use lease::{Expiry, Lease};
 #[doc(hidden)]
-pub use lease_ages::{AGES_PER_REPORT_MAX, Age, AgeReport};
+pub use lease_ages::{LEASE_AGES_PER_REPORT_MAX, LeaseAge, LeaseAgeReport};
 #[doc(hidden)]
 pub use lease_owners::LeaseOwnership;
 #[doc(hidden)]
@@ -97,19 +97,19 @@ pub use login_ages::{LoginAgeEstimator, ReadBarrierTimes};
 pub use password::{LoginLifetime, PasswordHash};
 pub use permission::{Caller, Permission, Required};
 #[doc(hidden)]
-pub use quotas::{Declaration, Quotas, REQUEST_OVERHEAD_BYTES_MAX, RequestLimits};
+pub use quotas::{DeclaredNodeLimits, Quotas, REQUEST_OVERHEAD_BYTES_MAX, RequestLimits};
 pub use range::{Range, RangeResponse, SortOrder, SortTarget};
 pub use record::{KeyRange, LeaseId, Position, Record, Revision};
 pub use request::{Call, Read, Request, Response, Returned};
 pub use restore::Restore;
 #[doc(hidden)]
-pub use restore::{RestoreBeginFields, RevisionJump};
+pub use restore::{RestoreBeginFields, RevisionBumpOptions};
 #[doc(hidden)]
-pub use retention::{RETAIN_BY_AGE, Retention};
+pub use retention::{HistoryTrimScheduler, RETAIN_BY_AGE};
 #[doc(hidden)]
 pub use role_change::{RoleChange, RoleError};
 #[doc(hidden)]
-pub use roles::{Access, Grant, ROOT, Role, Roles, UserRolesAndPassword};
+pub use roles::{Grant, KeyAccessKind, ROOT_NAME, Role, Roles, UserRolesAndPassword};
 #[doc(hidden)]
 pub use seed::{EtcdDirectory, EtcdWal};
 pub use txn::{Compare, Delete, Operation, OperationResponse, Put, Relation, Target, Txn, TxnResponse};
@@ -118,7 +118,7 @@ pub use waiting::Waiting;
 pub use watch::{Batch, Cursor, Event};
 pub use write::{Versions, WithLease, Write};
 
-use draft::Draft;
+use draft::RequestEvaluator;
 use imbl::OrdMap;
 use keyspace::Keyspace;
 use lease_owners::LeaseOrigin;
@@ -137,17 +137,17 @@ pub const LEVEL: u32 = 2;
 /// - member labels, alarms, roles and passwords;
 /// - the refusal of client requests while a restore is unfinished.
 #[doc(hidden)]
-pub const LEVEL_3: u32 = 3;
+pub const FEATURE_LEVEL_3: u32 = 3;
 /// From this feature level on, automatically assigned lease IDs depend on the cluster ID.
-const LEVEL_4: u32 = 4;
+const FEATURE_LEVEL_4: u32 = 4;
 /// The highest feature level.
 #[doc(hidden)]
-pub const NEWEST_LEVEL: u32 = LEVEL_4;
+pub const NEWEST_LEVEL: u32 = FEATURE_LEVEL_4;
 /// A version number for the unreleased feature level, returned by [`StateMachine::draft`]. It tells
 /// apart development builds that implement that level differently. While [`NEWEST_LEVEL`] is
 /// unreleased, increment this number whenever the level's behaviour or stored data changes.
 #[doc(hidden)]
-pub const DRAFT: u32 = 0;
+pub const FEATURE_LEVEL_DRAFT_VERSION: u32 = 0;
 /// Whether integer overflow panics in this crate. See `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
@@ -159,13 +159,13 @@ const RECORDS_PER_SWEEP: usize = 4096;
 /// The multi-version key-value store, as a replicated state machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mvcc {
-    head: Head,
+    head: StoreMetadata,
     keyspace: Keyspace,
     leases: OrdMap<LeaseId, Lease>,
     owners: lease_owners::LeaseOwnershipTable,
-    age_report: Option<Arc<AgeReport>>,
+    age_report: Option<Arc<LeaseAgeReport>>,
     quotas: Arc<Quotas>,
-    labels: Arc<Vec<Label>>,
+    labels: Arc<Vec<MemberLabel>>,
     alarms: Arc<Vec<Alarm>>,
     remembered: idempotency::IdempotencyTable,
     users: Arc<Users>,
@@ -176,7 +176,7 @@ pub struct Mvcc {
 
 /// The store's feature level, serial number counter and restore flag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-struct Head {
+struct StoreMetadata {
     /// The store's feature level. It is 0 until the cluster reaches feature level 2 ([`LEVEL`]).
     level: u32,
     /// The latest value of a counter that numbers lease grants, lease renewals, reports of lease
@@ -216,7 +216,7 @@ impl Mvcc {
         (self.head.level < LEVEL).then_some(&self.keyspace.base)
     }
 
-    fn check_level(&self) -> Result<(), Error> {
+    fn require_feature_level_2(&self) -> Result<(), Error> {
         self.released().map_or(Ok(()), |_| Err(Error::LevelTooLow))
     }
 
@@ -239,7 +239,7 @@ impl Mvcc {
 
     /// Returns the highest revision that a client has compacted to, or -1 if there is none.
     #[doc(hidden)]
-    pub fn compacted_by_client(&self) -> Revision {
+    pub fn client_compacted_revision(&self) -> Revision {
         self.keyspace.counters.compacted_by_client
     }
 
@@ -248,8 +248,8 @@ impl Mvcc {
     /// more, but they stay in memory until the next compaction. The call takes time proportional to
     /// the number of records in that revision.
     #[doc(hidden)]
-    pub fn compacted_revision_bytes(&self) -> u64 {
-        self.keyspace.compacted_revision_bytes()
+    pub fn unreadable_bytes_at_compacted_revision(&self) -> u64 {
+        self.keyspace.unreadable_bytes_at_compacted_revision()
     }
 
     /// Returns the history size in bytes above which the store compacts automatically. `u64::MAX`
@@ -273,7 +273,7 @@ impl Mvcc {
     /// Returns the number of tombstones: deleted keys whose last version ([`Record::ver`]) is
     /// remembered.
     pub fn tombstones(&self) -> usize {
-        self.keyspace.tombstones()
+        self.keyspace.tombstone_count()
     }
 
     /// Returns the last serial number assigned to a lease grant, a renewal or an idempotency key.
@@ -295,7 +295,7 @@ impl Mvcc {
     /// Returns the records of the existing keys in a range, in key order, without checking
     /// permissions.
     pub fn records<'a>(&'a self, keys: &'a KeyRange) -> impl Iterator<Item = Record> + 'a {
-        self.keyspace.scan(keys, self.revision()).filter(Record::exists)
+        self.keyspace.scan_at_revision(keys, self.revision()).filter(Record::exists)
     }
 
     /// Like [`Mvcc::records`], but also returns the deleted keys whose last version
@@ -323,7 +323,7 @@ impl Mvcc {
         self.users = Arc::new(users);
     }
 
-    fn check_revision(&self, revision: Revision) -> Result<(), Error> {
+    fn check_revision_is_readable(&self, revision: Revision) -> Result<(), Error> {
         if revision > self.revision() {
             return Err(Error::FutureRevision);
         }
@@ -332,17 +332,17 @@ impl Mvcc {
 
     /// Stores `records` as the changes of a new revision. Then compacts the history if it has grown
     /// too large.
-    fn commit(&mut self, records: Vec<Record>) {
+    fn commit_revision(&mut self, records: Vec<Record>) {
         let count = records.len();
         let implicit_leases_touched =
             records.iter().flat_map(|record| self.implicit_leases_touched_by(&record.key, record.lease)).collect();
         let history_bytes_before = self.history_bytes();
-        self.keyspace.commit(records);
-        if self.head.level >= LEVEL_3 {
+        self.keyspace.commit_revision(records);
+        if self.head.level >= FEATURE_LEVEL_3 {
             self.keyspace.exempt_write_from_history_limit(self.history_bytes() - history_bytes_before);
         }
         self.update_abandoned_leases(implicit_leases_touched);
-        self.keyspace.sweep(2 * count);
+        self.keyspace.sweep_compacted_records(2 * count);
     }
 
     fn check_all_permissions(&self, caller: &Caller, required: &[Required]) -> Result<(), Error> {
@@ -362,22 +362,22 @@ impl Mvcc {
 
     /// Answers a read from this state, after checking the permissions of `caller`.
     pub fn read(&self, caller: &Caller, read: &Read) -> Returned {
-        self.answer_read_using_draft(caller, read, Draft::for_read(self))
+        self.answer_read_with_evaluator(caller, read, RequestEvaluator::for_read(self))
     }
 
-    fn answer_read_using_draft(&self, caller: &Caller, read: &Read, mut draft: Draft<'_>) -> Returned {
+    fn answer_read_with_evaluator(&self, caller: &Caller, read: &Read, mut draft: RequestEvaluator<'_>) -> Returned {
         let required =
             if self.users.are_enforced() { self.permissions_needed_for_read(caller, read) } else { Vec::new() };
-        let allowed = self.check_level().and_then(|()| self.check_all_permissions(caller, &required));
+        let allowed = self.require_feature_level_2().and_then(|()| self.check_all_permissions(caller, &required));
         let allowed = allowed.and_then(|()| self.check_no_unfinished_restore());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
         let allowed =
             allowed.and_then(|()| if reads_keys { self.fail_if_alarm_is_active(AlarmKind::Corrupt) } else { Ok(()) });
-        let valid = allowed.and_then(|()| read.validate_within(self.hard_request_limits()));
+        let valid = allowed.and_then(|()| read.validate_with_limits(self.hard_request_limits()));
         self.make_reply(valid.and_then(|()| match read {
             Read::Get(key) => Ok(Response::Record(self.get(key))),
-            Read::Range(range) => draft.range(range).map(Response::Range),
-            Read::Txn(txn) if txn.is_read_only() => draft.txn(txn).map(Response::Txn),
+            Read::Range(range) => draft.execute_range(range).map(Response::Range),
+            Read::Txn(txn) if txn.is_read_only() => draft.execute_txn(txn).map(Response::Txn),
             Read::Txn(_) => Err(Error::WriteInRead),
             Read::Lease { id, keys } => {
                 Ok(Response::Lease(self.lease(*id), if *keys { self.keys_of(*id) } else { Vec::new() }))
@@ -396,10 +396,10 @@ impl Mvcc {
         let needs_permissions = self.users.are_enforced() || *attempt != 0;
         let required =
             if needs_permissions { self.permissions_needed_for_request(caller, request) } else { Vec::new() };
-        let allowed = self.check_level().and_then(|()| self.check_initial_member_request(caller, request));
+        let allowed = self.require_feature_level_2().and_then(|()| self.check_initial_member_request(caller, request));
         let allowed = allowed.and_then(|()| self.check_all_permissions(caller, &required));
         let allowed = allowed.and_then(|()| self.check_allowed_during_restore(request));
-        let valid = allowed.and_then(|()| request.validate_within(self.hard_request_limits()));
+        let valid = allowed.and_then(|()| request.validate_with_limits(self.hard_request_limits()));
         let earlier_attempt = valid.and_then(|()| match idempotency_key {
             Some(key) => self.find_earlier_attempt(caller, key, request),
             None => Ok(None),
@@ -426,23 +426,23 @@ impl Mvcc {
         self.fail_if_alarm_blocks_request(request)?;
         let borrowed = self.check_lease_ownership(caller, request)?;
         let result = match request {
-            Request::Write(write) => self.write(caller, write),
+            Request::Write(write) => self.apply_write(caller, write),
             Request::Txn(txn) => {
-                let mut draft = Draft::for_write(self);
-                let response = draft.txn(txn).map(|response| draft.build_bounded_response(response))?;
-                self.commit(draft.records);
+                let mut draft = RequestEvaluator::for_write(self);
+                let response = draft.execute_txn(txn).map(|response| draft.build_bounded_response(response))?;
+                self.commit_revision(draft.records);
                 Ok(response)
             }
             Request::Compact(revision) => self.compact(*revision).map(|()| Response::Done),
             Request::Grant { id, ttl } => {
-                let lease::GrantedLease { id, ttl } = self.grant(*id, *ttl)?;
+                let lease::GrantedLease { id, ttl } = self.grant_lease(*id, *ttl)?;
                 self.set_lease_owner(id, caller, LeaseOrigin::Explicit);
                 Ok(Response::Granted { id, ttl })
             }
-            Request::Renew(ids) => Ok(Response::Renewed(ids.iter().map(|id| self.renew(*id)).collect())),
-            Request::Revoke(id) => self.revoke(*id).map(|()| Response::Done),
+            Request::Renew(ids) => Ok(Response::Renewed(ids.iter().map(|id| self.renew_lease(*id)).collect())),
+            Request::Revoke(id) => self.revoke_lease(*id).map(|()| Response::Done),
             Request::Users { change, takes_certificates } => {
-                self.check_administrator(caller)?;
+                self.require_administrator(caller)?;
                 self.set_users(
                     self.users.next_version_with_change(|users| users.apply_change(change, *takes_certificates))?,
                 );
@@ -456,31 +456,35 @@ impl Mvcc {
                 self.keyspace.counters.history_bytes_max = *bytes;
                 Ok(Response::Done)
             }
-            Request::LimitRequests(_) | Request::Alarm { .. } if self.head.level < LEVEL_3 => Err(Error::LevelTooLow),
-            Request::Roles { .. } | Request::Restore(Restore::Roles { .. }) if self.head.level < LEVEL_3 => {
+            Request::LimitRequests(_) | Request::Alarm { .. } if self.head.level < FEATURE_LEVEL_3 => {
+                Err(Error::LevelTooLow)
+            }
+            Request::Roles { .. } | Request::Restore(Restore::Roles { .. }) if self.head.level < FEATURE_LEVEL_3 => {
                 Err(Error::LevelTooLow)
             }
             Request::Roles { change, takes_certificates, is_open, secret } => {
                 if !is_open {
-                    self.check_administrator(caller)?;
+                    self.require_administrator(caller)?;
                 }
                 self.set_users(self.users.next_version_with_change(|users| {
                     users.set_secret_if_empty(secret);
-                    users.change_roles(change)?;
+                    users.apply_role_change(change)?;
                     if users.are_enforced() { users.check_an_admin_can_log_in(*takes_certificates) } else { Ok(()) }
                 })?);
                 Ok(Response::Done)
             }
-            Request::Alarm { alarm, is_raised } => self.set_alarm(*alarm, *is_raised).map(|()| Response::Done),
+            Request::Alarm { alarm, is_raised } => {
+                self.raise_or_clear_alarm(*alarm, *is_raised).map(|()| Response::Done)
+            }
             Request::LimitRequests(limits) => {
                 Arc::make_mut(&mut self.quotas).requests = *limits;
                 Ok(Response::Done)
             }
             Request::Restore(part) => {
                 if part.contains_users() && !(self.head.is_restoring && self.users.all().is_empty()) {
-                    self.check_administrator(caller)?;
+                    self.require_administrator(caller)?;
                 }
-                self.restore(part)
+                self.apply_restore_part(part)
             }
         };
         self.mark_leases_used_by_others(borrowed);
@@ -490,7 +494,7 @@ impl Mvcc {
     /// Fails unless `caller` is an administrator, even while permissions are not enforced. Without
     /// this check, anybody who can reach a cluster that does not enforce permissions could change
     /// its users and take it over.
-    fn check_administrator(&self, caller: &Caller) -> Result<(), Error> {
+    fn require_administrator(&self, caller: &Caller) -> Result<(), Error> {
         if self.users.all().is_empty() {
             Err(Error::NoUsers)
         } else {
@@ -509,29 +513,31 @@ impl Mvcc {
         }
         self.keyspace.counters.compacted_by_client = revision;
         self.keyspace.compact(revision);
-        self.keyspace.sweep(RECORDS_PER_SWEEP);
+        self.keyspace.sweep_compacted_records(RECORDS_PER_SWEEP);
         Ok(())
     }
 
     fn apply_maintenance(&mut self, maintenance: &Maintenance) -> Result<Response, Error> {
-        self.check_level()?;
+        self.require_feature_level_2()?;
         match maintenance {
-            Maintenance::Expire(expiries) => self.expire(expiries),
-            Maintenance::Sweep => self.keyspace.sweep(RECORDS_PER_SWEEP),
+            Maintenance::Expire(expiries) => self.expire_leases(expiries),
+            Maintenance::Sweep => self.keyspace.sweep_compacted_records(RECORDS_PER_SWEEP),
             Maintenance::Trim(revision) => {
                 self.keyspace.compact(self.revision().min(*revision).saturating_add(1));
-                self.keyspace.sweep(RECORDS_PER_SWEEP);
+                self.keyspace.sweep_compacted_records(RECORDS_PER_SWEEP);
             }
             Maintenance::Forget(serial) => self.remembered.forget_requests_up_to_serial(*serial),
-            Maintenance::FirstToken(token) if self.users.has_applied_token(token) => {}
+            Maintenance::FirstToken(token) if self.users.has_applied_bootstrap_token(token) => {}
             Maintenance::FirstToken(token) => {
-                self.set_users(self.users.next_version_with_change(|users| users.add_first_token(token))?)
+                self.set_users(self.users.next_version_with_change(|users| users.add_bootstrap_token(token))?)
             }
-            Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_) if self.head.level < LEVEL_3 => {
+            Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_)
+                if self.head.level < FEATURE_LEVEL_3 =>
+            {
                 return Err(Error::LevelTooLow);
             }
             Maintenance::Declare(node, declaration) => self.record_declared_node_limits(*node, *declaration),
-            Maintenance::Label(labels) => self.set_labels(labels),
+            Maintenance::Label(labels) => self.set_member_labels(labels),
             Maintenance::Ages(ages) => self.store_age_report(ages),
         }
         Ok(Response::Done)
@@ -554,7 +560,7 @@ impl StateMachine for Mvcc {
                 Reply::Returned(Arc::new(self.make_reply(result)))
             }
             Command::Collect { keep } if self.released().is_none() => {
-                self.keyspace.collect_tombstones(*keep);
+                self.keyspace.garbage_collect_tombstones(*keep);
                 Reply::Collected(self.floor())
             }
             _ => match self.released().and_then(|_| command.released()) {
@@ -566,7 +572,7 @@ impl StateMachine for Mvcc {
 
     fn size(command: &Command) -> usize {
         match command {
-            Command::Call(call) => call.size(),
+            Command::Call(call) => call.encoded_size(),
             Command::Maintain(maintenance) => match &**maintenance {
                 Maintenance::Expire(expiries) => 8 + 24 * expiries.len(),
                 Maintenance::Ages(ages) => 8 + 24 * ages.len(),
@@ -574,7 +580,7 @@ impl StateMachine for Mvcc {
                     32 + number.len() + name.len() + hash.len() + secret.len()
                 }
                 Maintenance::Declare(..) => 40,
-                Maintenance::Label(labels) => labels::size(labels),
+                Maintenance::Label(labels) => labels::encoded_labels_size(labels),
                 Maintenance::Sweep | Maintenance::Trim(_) | Maintenance::Forget(_) => 16,
             },
             Command::Write { puts, .. } => Kv::size_of_puts(puts),
@@ -598,7 +604,7 @@ impl StateMachine for Mvcc {
     }
 
     fn items(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
-        self.items_after(after)
+        self.snapshot_items_after(after)
     }
 
     fn put(&mut self, place: ItemKey, item: Item) {
@@ -607,13 +613,13 @@ impl StateMachine for Mvcc {
 
     fn reply_size(reply: &Reply) -> usize {
         match reply {
-            Reply::Returned(returned) => returned.size(),
+            Reply::Returned(returned) => returned.encoded_size(),
             _ => reply.released().as_ref().map_or(8, Kv::reply_size),
         }
     }
 
     fn item_size(place: &ItemKey, item: &Item) -> usize {
-        items::size(place, item)
+        items::encoded_item_size(place, item)
     }
 
     fn highest_level() -> u32 {
@@ -625,7 +631,7 @@ impl StateMachine for Mvcc {
     }
 
     fn draft() -> u32 {
-        DRAFT
+        FEATURE_LEVEL_DRAFT_VERSION
     }
 
     fn command_level(command: &Command) -> u32 {
@@ -633,9 +639,9 @@ impl StateMachine for Mvcc {
             Command::Maintain(maintenance)
                 if matches!(**maintenance, Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_)) =>
             {
-                LEVEL_3
+                FEATURE_LEVEL_3
             }
-            Command::Call(call) if call.needs_feature_level_3() => LEVEL_3,
+            Command::Call(call) if call.needs_feature_level_3() => FEATURE_LEVEL_3,
             Command::Call(_) | Command::Maintain(_) => LEVEL,
             Command::Write { .. } | Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
         }
@@ -654,11 +660,11 @@ impl StateMachine for Mvcc {
             self.keyspace.base.remove("");
             self.head.level = LEVEL;
         }
-        if level >= LEVEL_3 && self.head.level < LEVEL_3 {
+        if level >= FEATURE_LEVEL_3 && self.head.level < FEATURE_LEVEL_3 {
             // From level 3 on, clients are refused while `is_restoring` is set. Level 2 does not
             // refuse them, so a cluster with an unfinished restore may already be in use. Clear the
             // flag, so that the upgrade does not lock those clients out.
-            self.head.level = LEVEL_3;
+            self.head.level = FEATURE_LEVEL_3;
             self.head.is_restoring = false;
             Arc::make_mut(&mut self.quotas).is_upgraded =
                 self.revision() > 1 || self.keyspace.key_count_upper_bound() > 0;
@@ -666,8 +672,8 @@ impl StateMachine for Mvcc {
                 self.keyspace.counters.history_bytes_max = RETAIN_BY_AGE;
             }
         }
-        if level >= LEVEL_4 {
-            self.head.level = LEVEL_4;
+        if level >= FEATURE_LEVEL_4 {
+            self.head.level = FEATURE_LEVEL_4;
         }
     }
 
@@ -675,8 +681,8 @@ impl StateMachine for Mvcc {
     /// Lease IDs are derived from this counter. If a cluster is lost and rebuilt, the lease IDs
     /// that clients still hold therefore match no lease of the new cluster.
     fn set_cluster_id(&mut self, cluster_id: u64) {
-        if self.head.level >= LEVEL_4 {
-            StorePoint::SerialsSeeded.hit();
+        if self.head.level >= FEATURE_LEVEL_4 {
+            StoreCoveragePoint::SerialsSeeded.hit();
             // The modulus keeps a new cluster's lease IDs within 14 digits, the most that Lua's
             // JSON library preserves.
             self.head.last_serial = self.head.last_serial.saturating_add(cluster_id % (1 << 46));

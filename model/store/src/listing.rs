@@ -5,7 +5,7 @@
 //! only one page, whatever its size.
 
 use super::Mvcc;
-use super::draft::Draft;
+use super::draft::RequestEvaluator;
 use super::error::Error;
 use super::keyspace::Keyspace;
 use super::permission::{Caller, Required};
@@ -50,19 +50,19 @@ impl From<Vec<Record>> for Listing {
 
 impl Listing {
     /// Returns the number of records that remain to be read.
-    pub fn left(&self) -> usize {
+    pub fn remaining_records(&self) -> usize {
         self.left
     }
 
-    /// Returns the memory that [`Listing::sort`] will need, in bytes.
-    pub fn sort_bytes(&self) -> usize {
+    /// Returns the memory that [`Listing::load_and_sort_if_needed`] will need, in bytes.
+    pub fn sort_memory_bytes(&self) -> usize {
         let is_unsorted = self.pending_scan.as_ref().is_some_and(|pending_scan| !pending_scan.range.is_in_key_order());
         if is_unsorted { 2 * self.left * size_of::<Record>() } else { 0 }
     }
 
     /// Loads and sorts all records, if the range asks for an order other than ascending keys.
     /// [`Listing::next_page`] does this itself if it has not been done.
-    pub fn sort(&mut self) {
+    pub fn load_and_sort_if_needed(&mut self) {
         if let Some(pending_scan) = self.pending_scan.take_if(|pending_scan| !pending_scan.range.is_in_key_order()) {
             let found = pending_scan
                 .keyspace
@@ -77,7 +77,7 @@ impl Listing {
     /// `visits` bounds the work for one page: it is the number of records, current or historical,
     /// after which the scan pauses. A page can therefore be empty although more pages follow.
     pub fn next_page(&mut self, visits: usize) -> Option<Vec<Record>> {
-        self.sort();
+        self.load_and_sort_if_needed();
         if self.left == 0 {
             return None;
         }
@@ -126,7 +126,7 @@ impl PendingScan {
 }
 
 impl TxnResponse {
-    /// Removes all key-value records from the response. [`Mvcc::expand`] can later read them again
+    /// Removes all key-value records from the response. [`Mvcc::read_omitted_records`] can later read them again
     /// from the store's history.
     pub(super) fn drop_records(&mut self) {
         for response in &mut self.responses {
@@ -168,14 +168,16 @@ impl ListingBuilder<'_> {
         self.listings.push(Listing { left, loaded_records: None, pending_scan });
     }
 
-    fn range(&mut self, range: &Range, response: &mut RangeResponse) -> Result<(), Error> {
+    fn add_range_listing(&mut self, range: &Range, response: &mut RangeResponse) -> Result<(), Error> {
         let until = match range.revision {
             ..=0 => self.last_visible_position(response.revision, false),
-            revision => self.store.check_revision(revision).map(|()| Position::last_in_revision(revision))?,
+            revision => {
+                self.store.check_revision_is_readable(revision).map(|()| Position::last_in_revision(revision))?
+            }
         };
         let keyspace = &self.store.keyspace;
         let limit = range.result_records_max();
-        let count = keyspace.count(&range.keys, until);
+        let count = keyspace.count_keys_at_position(&range.keys, until);
         let found = match (range.count_only, range.has_filter()) {
             (true, _) => 0,
             (false, false) => count,
@@ -193,7 +195,7 @@ impl ListingBuilder<'_> {
         Ok(())
     }
 
-    fn txn(&mut self, txn: &Txn, response: &mut TxnResponse) -> Result<(), Error> {
+    fn add_txn_listings(&mut self, txn: &Txn, response: &mut TxnResponse) -> Result<(), Error> {
         let operations = if response.succeeded { &txn.success } else { &txn.failure };
         // The response may belong to a different transaction: if a client retries with a changed
         // request, its session returns the cached response to the original one.
@@ -202,7 +204,9 @@ impl ListingBuilder<'_> {
         }
         for step in operations.iter().zip(&mut response.responses) {
             match step {
-                (Operation::Range(range), OperationResponse::Range(response)) => self.range(range, response)?,
+                (Operation::Range(range), OperationResponse::Range(response)) => {
+                    self.add_range_listing(range, response)?
+                }
                 (Operation::Put(put), OperationResponse::Put { revision, previous }) => {
                     let keys = KeyRange::one(put.key.clone());
                     let until = self.last_visible_position(*revision, true);
@@ -219,7 +223,9 @@ impl ListingBuilder<'_> {
                     );
                     self.writes += *deleted as u32;
                 }
-                (Operation::Txn(nested), OperationResponse::Txn(response)) => self.txn(nested, response)?,
+                (Operation::Txn(nested), OperationResponse::Txn(response)) => {
+                    self.add_txn_listings(nested, response)?
+                }
                 _ => return Err(Error::IdempotencyKeyReused),
             }
         }
@@ -235,14 +241,14 @@ impl Mvcc {
     /// Counts the current keys in `keys`, without checking permissions.
     #[doc(hidden)]
     pub fn count(&self, keys: &KeyRange) -> usize {
-        self.keyspace.count(keys, Position::last_in_revision(self.revision()))
+        self.keyspace.count_keys_at_position(keys, Position::last_in_revision(self.revision()))
     }
 
     /// Like [`Mvcc::read`], but gives up and returns `None` if the read is too expensive. `visits`
     /// is the maximum number of records, current or historical, that the read may examine.
     #[doc(hidden)]
     pub fn read_with_visit_limit(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
-        Some(self.answer_read_using_draft(caller, read, Draft::for_bounded_read(self, visits)))
+        Some(self.answer_read_with_evaluator(caller, read, RequestEvaluator::for_bounded_read(self, visits)))
             .filter(|returned| returned.result != Err(Error::TooManyKeys))
     }
 
@@ -251,11 +257,11 @@ impl Mvcc {
     /// any size.
     #[doc(hidden)]
     pub fn read_with_paged_listings(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
-        let mut returned = self.answer_read_using_draft(caller, read, Draft::for_paged_read(self));
+        let mut returned = self.answer_read_with_evaluator(caller, read, RequestEvaluator::for_paged_read(self));
         let mut listing_builder = self.listing_builder();
         let expanded = match (read, &mut returned.result) {
-            (Read::Range(range), Ok(Response::Range(response))) => listing_builder.range(range, response),
-            (Read::Txn(txn), Ok(Response::Txn(response))) => listing_builder.txn(txn, response),
+            (Read::Range(range), Ok(Response::Range(response))) => listing_builder.add_range_listing(range, response),
+            (Read::Txn(txn), Ok(Response::Txn(response))) => listing_builder.add_txn_listings(txn, response),
             _ => Ok(()),
         };
         (Returned { result: expanded.and(returned.result), ..returned }, listing_builder.listings)
@@ -267,22 +273,22 @@ impl Mvcc {
     /// First checks that `caller` still has the necessary permissions. `revision` is the revision
     /// of the response. The call fails if that revision has been compacted.
     #[doc(hidden)]
-    pub fn expand(
+    pub fn read_omitted_records(
         &self,
         caller: &Caller,
         txn: &Txn,
         revision: Revision,
         response: &mut TxnResponse,
     ) -> Result<Vec<Listing>, Error> {
-        let mut required = txn.required();
+        let mut required = txn.required_permissions();
         // Skip the permission checks on leases. A lease may have expired since the transaction, and
         // the records do not depend on it.
         required.retain(|required| !matches!(required, Required::Lease(_)));
         required.extend(txn.permissions_for_previous_records());
         self.check_all_permissions(caller, &required)?;
-        self.check_revision(revision)?;
+        self.check_revision_is_readable(revision)?;
         let mut listing_builder = self.listing_builder();
-        listing_builder.txn(txn, response)?;
+        listing_builder.add_txn_listings(txn, response)?;
         Ok(listing_builder.listings)
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! Each contender puts the key `NAME/LEASE`. The key that was created first holds the lock, and its
 //! `create_revision` is the fencing token. A contender runs
-//! [`join_queue_txn`], and then repeats [`read_predecessor_txn`] until [`status_from_response`]
-//! says that it has won. To give up, it runs [`stop_waiting_txn`].
+//! [`join_lock_queue_txn`], and then repeats [`read_predecessor_txn`] until [`status_from_response`]
+//! says that it has won. To give up, it runs [`leave_lock_queue_txn`].
 //!
 //! A client may retry with the same lease while an earlier call is still running or has already
 //! won. All these calls share one key.
@@ -32,7 +32,7 @@ pub fn contender_keys(name: &[u8]) -> KeyRange {
 }
 
 /// Builds a read of the key that holds the lock.
-pub fn read_lock_holder_range(name: &[u8]) -> Range {
+pub fn lock_holder_query(name: &[u8]) -> Range {
     Range {
         limit: 1,
         sort_order: SortOrder::Ascend,
@@ -47,25 +47,25 @@ fn txn_if_equal(key: &Bytes, target: Target, operation: Operation) -> Txn {
     Txn { compares: vec![compare], ..Txn::of(vec![operation]) }
 }
 
-fn put(key: &Bytes, lease: LeaseId, value: Bytes) -> Operation {
+fn put_operation(key: &Bytes, lease: LeaseId, value: Bytes) -> Operation {
     Operation::Put(Put { key: key.clone(), value, lease, ..Put::default() })
 }
 
-fn delete(key: &Bytes) -> Operation {
+fn delete_operation(key: &Bytes) -> Operation {
     Operation::Delete(Delete { keys: KeyRange::one(key.clone()), previous: false })
 }
 
 /// Builds a transaction that joins the queue for the lock `name`: it puts the key `NAME/LEASE` and
-/// reads it back. Get the record from the response with [`last_read_record`]. If the key
+/// reads it back. Get the record from the response with [`first_record_of_last_range`]. If the key
 /// already exists, it keeps its place in the queue.
-pub fn join_queue_txn(name: &[u8], lease: LeaseId, value: Bytes) -> Txn {
+pub fn join_lock_queue_txn(name: &[u8], lease: LeaseId, value: Bytes) -> Txn {
     let sign = if lease.is_negative() { "-" } else { "" };
     let key = Bytes::from([name, format!("/{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
-    Txn::of(vec![put(&key, lease, value), Operation::Range(Range::of(KeyRange::one(key)).into())])
+    Txn::of(vec![put_operation(&key, lease, value), Operation::Range(Range::of(KeyRange::one(key)).into())])
 }
 
 /// Returns the first record that the last operation of a transaction has read.
-pub fn last_read_record(mut response: TxnResponse) -> Option<Record> {
+pub fn first_record_of_last_range(mut response: TxnResponse) -> Option<Record> {
     match response.responses.pop()? {
         OperationResponse::Range(range) => range.records.into_iter().next(),
         _ => None,
@@ -79,7 +79,7 @@ pub fn read_predecessor_txn(name: &[u8], own: &Record) -> Txn {
     let predecessor = Range {
         max_create_revision: own.create_revision - 1,
         sort_order: SortOrder::Descend,
-        ..read_lock_holder_range(name)
+        ..lock_holder_query(name)
     };
     txn_if_equal(&own.key, Target::Create(own.create_revision), Operation::Range(predecessor.into()))
 }
@@ -90,7 +90,7 @@ pub fn status_from_response(own: &Record, response: TxnResponse) -> LockStatus {
     if !response.succeeded {
         return LockStatus::Lost;
     }
-    last_read_record(response)
+    first_record_of_last_range(response)
         .map_or(LockStatus::Won, |predecessor| LockStatus::Wait([predecessor.key, own.key.clone()]))
 }
 
@@ -100,25 +100,26 @@ pub fn status_from_response(own: &Record, response: TxnResponse) -> LockStatus {
 /// Retried lock requests with the same lease share that key, and one of them may still need it. So
 /// the transaction keeps the key if a later request has put it again, or if an earlier request may
 /// have acquired the lock with it.
-pub fn stop_waiting_txn(name: &[u8], own: &Record) -> Txn {
+pub fn leave_lock_queue_txn(name: &[u8], own: &Record) -> Txn {
     let operation = if own.version > 1 {
         let target = Target::Create(own.create_revision - 1);
         let is_first = Compare { keys: contender_keys(name), relation: Relation::Greater, target };
-        let unless_first = Txn { compares: vec![is_first], success: Vec::new(), failure: vec![delete(&own.key)] };
+        let unless_first =
+            Txn { compares: vec![is_first], success: Vec::new(), failure: vec![delete_operation(&own.key)] };
         Operation::Txn(unless_first.into())
     } else {
-        delete(&own.key)
+        delete_operation(&own.key)
     };
     txn_if_equal(&own.key, Target::Mod(own.mod_revision), operation)
 }
 
 /// Builds a transaction that changes the value of `key`, the key that holds the lock. The
 /// transaction changes nothing if the lock is no longer held with this fencing `token`.
-pub fn proclaim(key: &Bytes, token: Revision, lease: LeaseId, value: Bytes) -> Txn {
-    txn_if_equal(key, Target::Create(token), put(key, lease, value))
+pub fn proclaim_txn(key: &Bytes, token: Revision, lease: LeaseId, value: Bytes) -> Txn {
+    txn_if_equal(key, Target::Create(token), put_operation(key, lease, value))
 }
 
 /// Builds a transaction that releases the lock, if it is still held with this fencing `token`.
-pub fn resign(key: &Bytes, token: Revision) -> Txn {
-    txn_if_equal(key, Target::Create(token), delete(key))
+pub fn resign_txn(key: &Bytes, token: Revision) -> Txn {
+    txn_if_equal(key, Target::Create(token), delete_operation(key))
 }

@@ -8,7 +8,7 @@
 //! these bounds.
 
 use super::LoginLifetime;
-use crate::coverage::StorePoint;
+use crate::coverage::StoreCoveragePoint;
 use paxos_consensus::replica::ballot::Slot;
 use std::collections::VecDeque;
 
@@ -34,7 +34,7 @@ impl LoginAgeEstimator {
     /// `lifetime`, except the newest of them.
     pub fn record_barrier(&mut self, barrier: ReadBarrierTimes, lifetime: LoginLifetime) {
         let expired = self.0.partition_point(|old| !lifetime.is_token_valid(barrier.passed - old.passed, None));
-        StorePoint::OldBarriersDropped.hit_if(expired > 1);
+        StoreCoveragePoint::OldBarriersDropped.hit_if(expired > 1);
         self.0.drain(..expired.saturating_sub(1));
         self.0.push_back(barrier);
     }
@@ -42,12 +42,12 @@ impl LoginAgeEstimator {
     /// Returns the age of a login token, in milliseconds. `by_wall_clocks` is the age according to
     /// the nodes' wall clocks, which may be wrong. So it is clamped to the period in which this
     /// node saw the login's log entry appear. `slot` is the slot after that entry.
-    pub fn age(&self, now: u64, slot: Slot, by_wall_clocks: u64) -> u64 {
+    pub fn token_age_ms(&self, now: u64, slot: Slot, by_wall_clocks: u64) -> u64 {
         let earlier = self.0.partition_point(|barrier| barrier.applied < slot);
         let least = self.0.get(earlier).map_or(0, |next| now - next.passed);
         let most = earlier.checked_sub(1).map_or(u64::MAX, |last| now - self.0[last].began);
-        StorePoint::LoginOlderThanClocks.hit_if(by_wall_clocks < least);
-        StorePoint::LoginYoungerThanClocks.hit_if(by_wall_clocks > most);
+        StoreCoveragePoint::LoginOlderThanClocks.hit_if(by_wall_clocks < least);
+        StoreCoveragePoint::LoginYoungerThanClocks.hit_if(by_wall_clocks > most);
         by_wall_clocks.min(most).max(least)
     }
 }

@@ -33,7 +33,7 @@ impl PasswordHash {
 
     /// Returns the secret bytes of the hash. They are empty if this value was deserialized from
     /// JSON, which holds only the hash's checksum.
-    pub fn reveal(&self) -> &Bytes {
+    pub fn expose_secret(&self) -> &Bytes {
         &self.bytes
     }
 
@@ -42,7 +42,7 @@ impl PasswordHash {
     }
 
     /// Returns an upper bound on the encoded size of an optional hash, in bytes.
-    pub(super) fn size(hash: Option<&PasswordHash>) -> usize {
+    pub(super) fn encoded_size(hash: Option<&PasswordHash>) -> usize {
         hash.map_or(1, |_| PASSWORD_HASH_BYTES_MAX + 12)
     }
 }

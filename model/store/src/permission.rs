@@ -4,7 +4,7 @@ use super::error::Error;
 use super::record::{KeyRange, LeaseId, prefix_end};
 use super::request::{Read, Request};
 use super::restore::Restore;
-use super::roles::{Access, KeyInterval, ROOT};
+use super::roles::{KeyAccessKind, KeyInterval, ROOT_NAME};
 use super::users::Users;
 use super::{Bytes, Mvcc};
 use serde::{Deserialize, Serialize};
@@ -35,7 +35,7 @@ pub enum Caller {
     #[doc(hidden)]
     Login(Arc<str>, u64),
     /// An initial member of a new cluster, while it restores the etcd snapshot in its data
-    /// directory: see [`Mvcc::is_seeded`]. Needs feature level 3.
+    /// directory: see [`Mvcc::has_finished_initial_load`]. Needs feature level 3.
     #[doc(hidden)]
     #[serde(rename = "Founder")]
     InitialMember,
@@ -115,9 +115,9 @@ impl Required {
         *self == Required::User || permissions.iter().any(|permission| permission.grants(self))
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         match self {
-            Required::Read(keys) | Required::Write(keys) => keys.size() + 16,
+            Required::Read(keys) | Required::Write(keys) => keys.encoded_size() + 16,
             _ => 16,
         }
     }
@@ -152,21 +152,23 @@ impl Users {
     /// can also set passwords. Anybody may see the hashes if the cluster has no users. With
     /// `is_open` set, anybody may also see them while permissions are not enforced.
     #[doc(hidden)]
-    pub fn authorize_password_hashes(&self, caller: &Caller, is_open: bool) -> Result<(), Error> {
+    pub fn authorize_reading_password_hashes(&self, caller: &Caller, is_open: bool) -> Result<(), Error> {
         let is_public = self.all().is_empty() || is_open && !self.are_enforced();
         if is_public { Ok(()) } else { self.require_permission(caller, &Required::Admin) }
     }
 
     /// Whether `caller` is a user of etcd's API who has no permissions apart from its roles.
     fn has_only_role_permissions(&self, caller: &Caller) -> bool {
-        self.role_holder_for_caller(caller).and(self.user_of(caller)).is_some_and(|user| user.permissions.is_empty())
+        self.roles_and_password_of_caller(caller)
+            .and(self.user_of(caller))
+            .is_some_and(|user| user.permissions.is_empty())
     }
 
     /// Fails unless `caller` may ask `paxos-etcd` for a hash of the data. Any user may ask, with
     /// one exception: a user who has etcd's roles and no other permissions needs the role `root`,
     /// even if its roles allow it to read all keys.
     #[doc(hidden)]
-    pub fn authorize_hash(&self, caller: &Caller) -> Result<(), Error> {
+    pub fn authorize_data_hash_request(&self, caller: &Caller) -> Result<(), Error> {
         self.authorize(caller, if self.has_only_role_permissions(caller) { &Required::Admin } else { &Required::User })
     }
 
@@ -181,8 +183,8 @@ impl Mvcc {
     /// store must be at feature level 2 or higher.
     pub fn authorize(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
         let (id, access, required_for_key): (_, _, fn(KeyRange) -> Required) = match required {
-            Required::Lease(id) if self.users.are_enforced() => (*id, Access::Write, Required::Write),
-            Required::ReadLease(id) if self.users.are_enforced() => (*id, Access::Read, Required::Read),
+            Required::Lease(id) if self.users.are_enforced() => (*id, KeyAccessKind::Write, Required::Write),
+            Required::ReadLease(id) if self.users.are_enforced() => (*id, KeyAccessKind::Read, Required::Read),
             _ => return self.users.authorize(caller, required),
         };
         if matches!(required, Required::Lease(_)) {
@@ -190,9 +192,9 @@ impl Mvcc {
         }
         let (name, permissions) = self.users.identify(caller)?;
         let keys = self.keyspace.keys_attached_to_lease(id);
-        let spans = match self.users.role_holder_for_caller(caller) {
-            Some(holder) if holder.has_role(ROOT) => return Ok(()),
-            Some(holder) => self.users.roles.spans(holder, access, &KeyRange::all()),
+        let spans = match self.users.roles_and_password_of_caller(caller) {
+            Some(holder) if holder.has_role(ROOT_NAME) => return Ok(()),
+            Some(holder) => self.users.roles.permitted_intervals(holder, access, &KeyRange::all()),
             None => Vec::new(),
         };
         // A permission covers all keys with its prefix, so skip to the end of that prefix instead
@@ -205,7 +207,7 @@ impl Mvcc {
                     prefix_end(prefix.as_bytes()).and_then(|end| keys.get_next(&Bytes::from(end)))
                 }
                 Some(Permission::Health | Permission::Admin) => None,
-                None => match KeyInterval::find(&spans, key) {
+                None => match KeyInterval::find_containing(&spans, key) {
                     Some(span) => span.end.as_ref().and_then(|end| keys.get_next(end)),
                     // The error must not name a key that the caller may not see.
                     None => return Err(Error::Denied(name.into(), required.clone())),
@@ -230,8 +232,10 @@ impl Mvcc {
     /// user with roles, this method therefore adds the missing requirements.
     pub(super) fn permissions_needed_for_request(&self, caller: &Caller, request: &Request) -> Vec<Required> {
         let mut required = request.required();
-        let Some(user) =
-            self.users.role_holder_for_caller(caller).and_then(|holder| self.users.find_user_by_name(&holder.name))
+        let Some(user) = self
+            .users
+            .roles_and_password_of_caller(caller)
+            .and_then(|holder| self.users.find_user_by_name(&holder.name))
         else {
             return required;
         };

@@ -122,7 +122,7 @@ impl Range {
 
     /// Whether the scan can stop before the end of the range, provided that the caller counts the
     /// keys for [`RangeResponse::count`] separately.
-    pub(super) fn can_stop_early(&self) -> bool {
+    pub(super) fn can_stop_scan_early(&self) -> bool {
         self.count_only || self.limit > 0 && self.needs_only_first_keys()
     }
 

@@ -109,7 +109,7 @@ impl KeyRange {
         self.key.starts_with(prefix) && (self.is_one() || prefix_end(prefix).is_none_or(ends_within))
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         self.key.len() + self.end.len() + 8
     }
 }

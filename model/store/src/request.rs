@@ -13,7 +13,7 @@ use super::range::{Range, RangeResponse};
 use super::record::{KeyRange, LeaseId, Record, Revision};
 use super::restore::Restore;
 use super::role_change::RoleChange;
-use super::txn::{Operation, Txn, TxnResponse, check_key};
+use super::txn::{Operation, Txn, TxnResponse, check_key_length};
 use super::users::{Account, TokenChange, UserChange};
 use super::write::{WithLease, Write};
 use serde::{Deserialize, Serialize};
@@ -204,7 +204,7 @@ impl Call {
         Call { caller, attempt: 0, idempotency_key: None, request }
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         let caller = match &self.caller {
             Caller::Token(text) | Caller::Certificate(text) => text.len(),
             Caller::Login(name, _) => name.len() + 10,
@@ -229,8 +229,8 @@ impl Request {
     pub fn size(&self) -> usize {
         CALL_OVERHEAD_BYTES
             + match self {
-                Request::Write(write) => write.size(),
-                Request::Txn(txn) => txn.size(),
+                Request::Write(write) => write.encoded_size(),
+                Request::Txn(txn) => txn.encoded_size(),
                 Request::Renew(leases) => 16 * leases.len(),
                 Request::Users { change: UserChange::Set { name, permissions, token }, .. } => {
                     let tokens = match token {
@@ -239,11 +239,12 @@ impl Request {
                         }
                         TokenChange::DropOld | TokenChange::None => Vec::new(),
                     };
-                    Account { name: name.clone(), permissions: permissions.clone().unwrap_or_default(), tokens }.size()
+                    Account { name: name.clone(), permissions: permissions.clone().unwrap_or_default(), tokens }
+                        .encoded_size()
                 }
                 Request::Users { change: UserChange::Remove(name), .. } => name.len(),
-                Request::Restore(part) => part.size(),
-                Request::Roles { change, secret, .. } => change.size() + secret.len(),
+                Request::Restore(part) => part.encoded_size(),
+                Request::Roles { change, secret, .. } => change.encoded_size() + secret.len(),
                 Request::Users { change: UserChange::RemoveAll | UserChange::Enforce(_), .. }
                 | Request::Compact(_)
                 | Request::Grant { .. }
@@ -256,17 +257,17 @@ impl Request {
 
     /// Runs the checks that do not depend on the store's state, with the limits of feature level 2.
     pub fn validate(&self) -> Result<(), Error> {
-        self.validate_within(None)
+        self.validate_with_limits(None)
     }
 
     /// Like [`Request::validate`], but with the given `limits`; `None` means those of level 2. A
     /// node checks a request before proposing it, and the store checks it again when applying it.
     #[doc(hidden)]
-    pub fn validate_within(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
+    pub fn validate_with_limits(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
         let mut framing = CALL_OVERHEAD_BYTES;
         match self {
-            Request::Write(write) => check_key(&write.key)?,
-            Request::Txn(txn) => framing += txn.validate(limits.unwrap_or_default())?,
+            Request::Write(write) => check_key_length(&write.key)?,
+            Request::Txn(txn) => framing += txn.validate_and_measure_overhead(limits.unwrap_or_default())?,
             Request::LimitRequests(limits) if !limits.are_valid() => return Err(Error::RequestTooLarge),
             Request::Renew(leases) if leases.len() > LEASE_BATCH_MAX => return Err(Error::RequestTooLarge),
             Request::Users { change: UserChange::Set { permissions: Some(permissions), .. }, .. } => {
@@ -292,7 +293,7 @@ impl Request {
                 vec![Required::Write(KeyRange::one(key.clone())), Required::Lease(*lease)]
             }
             Request::Write(write) => vec![Required::Write(KeyRange::one(write.key.clone()))],
-            Request::Txn(txn) => txn.required(),
+            Request::Txn(txn) => txn.required_permissions(),
             Request::Compact(_) => vec![Required::Write(KeyRange::all())],
             Request::Grant { .. } => vec![Required::WriteAny],
             Request::Renew(leases) => leases.iter().copied().map(Required::Lease).collect(),
@@ -301,7 +302,7 @@ impl Request {
                 vec![Required::Admin]
             }
             Request::Roles { .. } => vec![Required::Admin],
-            Request::Restore(part) => part.required(),
+            Request::Restore(part) => part.required_permissions(),
         };
         // Even a request that touches no key reveals the store's revision, so its caller must at
         // least be a known user.
@@ -338,16 +339,18 @@ fn check_request_size(size: usize, framing: usize, limits: Option<RequestLimits>
 impl Read {
     /// Runs the checks that do not depend on the store's state, with the limits of feature level 2.
     pub fn validate(&self) -> Result<(), Error> {
-        self.validate_within(None)
+        self.validate_with_limits(None)
     }
 
     /// Like [`Read::validate`], but with the given `limits`; `None` means those of level 2.
     #[doc(hidden)]
-    pub fn validate_within(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
+    pub fn validate_with_limits(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
         let (size, framing) = match self {
-            Read::Get(key) => return check_key(key),
-            Read::Range(range) => check_key(&range.keys.key).map(|()| (range.keys.size(), 0))?,
-            Read::Txn(txn) => txn.validate(limits.unwrap_or_default()).map(|framing| (txn.size(), framing))?,
+            Read::Get(key) => return check_key_length(key),
+            Read::Range(range) => check_key_length(&range.keys.key).map(|()| (range.keys.encoded_size(), 0))?,
+            Read::Txn(txn) => txn
+                .validate_and_measure_overhead(limits.unwrap_or_default())
+                .map(|framing| (txn.encoded_size(), framing))?,
             Read::Lease { .. } | Read::Leases => (0, 0),
         };
         check_request_size(size, framing, limits)
@@ -358,7 +361,7 @@ impl Read {
         match self {
             Read::Get(key) => vec![Required::Read(KeyRange::one(key.clone()))],
             Read::Range(range) => vec![Required::Read(range.keys.clone())],
-            Read::Txn(txn) => [Required::User].into_iter().chain(txn.required()).collect(),
+            Read::Txn(txn) => [Required::User].into_iter().chain(txn.required_permissions()).collect(),
             Read::Lease { id, keys: true } => vec![Required::ReadLease(*id)],
             Read::Lease { keys: false, .. } | Read::Leases => vec![Required::User],
         }
@@ -373,9 +376,9 @@ impl Response {
             | Response::Conflict(record)
             | Response::ConditionFailed(record)
             | Response::Record(record) => record.size(),
-            Response::Txn(txn) | Response::Abridged(txn) => txn.size(),
+            Response::Txn(txn) | Response::Abridged(txn) => txn.encoded_size(),
             Response::Renewed(ttls) => 16 * ttls.len(),
-            Response::User(account) => account.size(),
+            Response::User(account) => account.encoded_size(),
             Response::Range(range) => range.records.iter().map(Record::size).sum(),
             Response::Lease(_, keys) => keys.iter().map(|key| key.len() + 16).sum(),
             Response::Leases(ids) => 16 * ids.len(),
@@ -393,13 +396,13 @@ impl Returned {
         self.attempt != attempt
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         let result = match &self.result {
             Ok(response) => response.size(),
-            Err(Error::Denied(name, required)) => name.len() + required.size(),
+            Err(Error::Denied(name, required)) => name.len() + required.encoded_size(),
             Err(Error::LeaseOfAnotherUser(name, _)) => name.len() + 16,
             Err(_) => 0,
         };
-        32 + result + self.required.iter().map(Required::size).sum::<usize>()
+        32 + result + self.required.iter().map(Required::encoded_size).sum::<usize>()
     }
 }

@@ -14,10 +14,10 @@ use super::permission::{Permission, Required};
 use super::record::{KeyRange, LeaseId, Record, Revision};
 use super::request::{Request, Response};
 use super::roles::Roles;
-use super::txn::check_key;
+use super::txn::check_key_length;
 use super::users::Account;
-use super::{Bytes, LEVEL_3, Mvcc};
-use crate::coverage::StorePoint;
+use super::{Bytes, FEATURE_LEVEL_3, Mvcc};
+use crate::coverage::StoreCoveragePoint;
 use paxos_consensus::kv::{Entry, VERSION_MAX};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::Replica;
@@ -34,7 +34,7 @@ const LOST_REVISIONS_MAX: Revision = 1 << 30;
 /// earlier time is assumed to be wrong.
 const PLAUSIBLE_CLOCK_US_MIN: i64 = 1 << 50;
 /// January 1, 2025, in microseconds since 1970. A revision that must have at most 14 digits is
-/// derived from the time since this date: see [`RevisionJump::ticks_since_2025`].
+/// derived from the time since this date: see [`RevisionBumpOptions::revision_from_time_since_2025`].
 const START_OF_2025_US: i64 = 1_735_689_600_000_000;
 /// The number of microseconds per revision, when a restore derives a revision of at most 14 digits
 /// from the time. This allows for 100,000 revisions a second, more than any cluster creates on
@@ -102,20 +102,22 @@ impl Restore {
         matches!(self, Restore::Roles { .. }) || matches!(self, Restore::Users { accounts, .. } if !accounts.is_empty())
     }
 
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         match self {
             Restore::Begin { .. } | Restore::Floor(_) => 0,
             Restore::Leases(leases) => 24 * leases.len(),
             Restore::Records(records) => records.iter().map(Record::size).sum(),
             Restore::Entries(entries) => entries.iter().map(|entry| entry.key.len() + entry.val.len() + 24).sum(),
-            Restore::Users { accounts, secret, .. } => secret.len() + accounts.iter().map(Account::size).sum::<usize>(),
+            Restore::Users { accounts, secret, .. } => {
+                secret.len() + accounts.iter().map(Account::encoded_size).sum::<usize>()
+            }
             Restore::Roles { accounts, secret, roles, .. } => {
-                accounts.iter().map(Account::size).chain([secret.len(), roles.size()]).sum()
+                accounts.iter().map(Account::encoded_size).chain([secret.len(), roles.encoded_size()]).sum()
             }
         }
     }
 
-    pub(super) fn required(&self) -> Vec<Required> {
+    pub(super) fn required_permissions(&self) -> Vec<Required> {
         match self {
             Restore::Entries(entries) if !entries.is_empty() => {
                 entries.iter().map(|entry| Required::Write(KeyRange::one(entry.key.clone().into()))).collect()
@@ -126,7 +128,7 @@ impl Restore {
     }
 
     pub(super) fn validate(&self) -> Result<(), Error> {
-        let is_valid_entry = |key: &[u8], ver| check_key(key).is_ok() && (1..=VERSION_MAX).contains(&ver);
+        let is_valid_entry = |key: &[u8], ver| check_key_length(key).is_ok() && (1..=VERSION_MAX).contains(&ver);
         let is_valid_record = |record: &Record| {
             let Record { key, value, create_revision, mod_revision, version, lease, ver } = record;
             let is_consistent = match version {
@@ -186,7 +188,7 @@ fn key_needs_restore(present: &Record, value: Option<&Bytes>, ver: u64) -> Optio
 /// the time. Every cluster that is restored later therefore starts higher, whichever backup it
 /// comes from. A result above `clock` would break this guarantee, so it is returned only if the
 /// clock is evidently wrong.
-fn first_safe_revision(known: Revision, clock: i64) -> Revision {
+fn first_revision_after_restore(known: Revision, clock: i64) -> Revision {
     if clock > known.max(PLAUSIBLE_CLOCK_US_MIN) { clock } else { revision_above_lost_revisions(known, clock) }
 }
 
@@ -199,9 +201,9 @@ fn revision_above_lost_revisions(known: Revision, clock: i64) -> Revision {
 /// before it proposes a log entry, so replicas with different options still apply each entry in the
 /// same way.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct RevisionJump {
+pub struct RevisionBumpOptions {
     /// Whether to choose a revision of at most 14 digits if possible, for clients that cannot
-    /// handle longer numbers. The revision is then derived from [`Self::ticks_since_2025`] instead
+    /// handle longer numbers. The revision is then derived from [`Self::revision_from_time_since_2025`] instead
     /// of from the microseconds since 1970.
     pub prefers_14_digits: bool,
     /// A revision that the new cluster's first revision must exceed. The operator sets it if
@@ -218,37 +220,37 @@ pub struct RestoreBeginFields {
     pub clock: i64,
 }
 
-impl RevisionJump {
+impl RevisionBumpOptions {
     /// The lowest revision with 15 digits. Clients that use Lua's JSON library preserve only 14
     /// digits of a number.
     pub const FIRST_15_DIGIT_REVISION: Revision = 100_000_000_000_000;
 
     /// Returns the highest value that is allowed for a backup's revision, and for the operator's
     /// minimum revision [`Self::floor`].
-    pub fn known_revision_max() -> Revision {
+    pub fn backup_revision_max() -> Revision {
         JUMP_MAX - LOST_REVISIONS_MAX
     }
 
     /// Converts `clock`, in microseconds since 1970, to the number of 10-microsecond ticks since
     /// January 1, 2025. Until 2056, the result has at most 14 digits.
-    pub fn ticks_since_2025(clock: i64) -> Revision {
+    pub fn revision_from_time_since_2025(clock: i64) -> Revision {
         clock.saturating_sub(START_OF_2025_US) / MICROSECONDS_PER_14_DIGIT_REVISION
     }
 
     /// Returns the values for the fields of [`Restore::Begin`]. `known` is the revision of the data
     /// to restore, and `clock` is the current time in microseconds since 1970.
-    pub fn restore_begin_fields(self, known: Revision, clock: i64) -> RestoreBeginFields {
-        StorePoint::JumpFromFloor.hit_if(self.floor > known);
+    pub fn restore_begin_revision_and_clock(self, known: Revision, clock: i64) -> RestoreBeginFields {
+        StoreCoveragePoint::JumpFromFloor.hit_if(self.floor > known);
         let known = known.max(self.floor);
-        let short = Self::ticks_since_2025(clock);
+        let short = Self::revision_from_time_since_2025(clock);
         // `short` is the revision of at most 14 digits that is derived from the time. The restored
         // data may already have a higher revision, for example after `--bump-revision`. Then add a
         // whole multiple of `LOST_REVISIONS_MAX` to `short`. The sum still grows with the time, so
         // a later restore starts higher, unless that restore needs a smaller multiple.
         let gaps = if short > known { 0 } else { known.saturating_sub(short).min(JUMP_MAX) / LOST_REVISIONS_MAX + 2 };
         let target = short + gaps * LOST_REVISIONS_MAX;
-        StorePoint::ShortJumpAhead.hit_if(self.prefers_14_digits && gaps > 0);
-        StorePoint::ShortJumpTooHigh.hit_if(self.prefers_14_digits && target >= Self::FIRST_15_DIGIT_REVISION);
+        StoreCoveragePoint::ShortJumpAhead.hit_if(self.prefers_14_digits && gaps > 0);
+        StoreCoveragePoint::ShortJumpTooHigh.hit_if(self.prefers_14_digits && target >= Self::FIRST_15_DIGIT_REVISION);
         // To make the store raise its revision to exactly `target`, pass 0 as the backup's revision
         // and `target` as the time. This works at every feature level.
         if self.prefers_14_digits && target < Self::FIRST_15_DIGIT_REVISION {
@@ -269,16 +271,16 @@ impl Mvcc {
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
         // Feature level 2 must behave as in older releases, which use `clock` only if it is at
         // least `LOST_REVISIONS_MAX` above `known`.
-        let to = if self.head.level >= LEVEL_3 {
-            first_safe_revision(known, clock)
+        let to = if self.head.level >= FEATURE_LEVEL_3 {
+            first_revision_after_restore(known, clock)
         } else {
             revision_above_lost_revisions(known, clock)
         };
-        self.jump_to_revision(to);
+        self.bump_revision_to(to);
     }
 
-    fn jump_to_revision(&mut self, to: Revision) {
-        if self.check_level().is_ok() {
+    fn bump_revision_to(&mut self, to: Revision) {
+        if self.require_feature_level_2().is_ok() {
             let to = to.min(JUMP_MAX);
             self.keyspace.compact(to.max(self.revision() + 1));
             self.head.last_serial = self.head.last_serial.max(to.unsigned_abs());
@@ -295,7 +297,7 @@ impl Mvcc {
         stored: Arc<Durable<Mvcc>>,
         cluster_id: u64,
         added: &[[Arc<str>; 2]],
-        jump: RevisionJump,
+        jump: RevisionBumpOptions,
         clock: i64,
     ) -> Durable<Mvcc> {
         let mut recovered = replica.recover(id.into(), replica.treat_votes_as_decided(id.into(), stored));
@@ -310,20 +312,20 @@ impl Mvcc {
         recovered: &mut Durable<Mvcc>,
         cluster_id: u64,
         added: &[[Arc<str>; 2]],
-        jump: RevisionJump,
+        jump: RevisionBumpOptions,
         clock: i64,
     ) {
         let Executor { settings, machine, .. } = &mut recovered.snapshot;
-        settings.iter_mut().for_each(|settings| Arc::make_mut(settings).prepare_new_cluster(cluster_id, added));
+        settings.iter_mut().for_each(|settings| Arc::make_mut(settings).prepare_recovered_cluster(cluster_id, added));
         let RestoreBeginFields { revision: known, clock: target } =
-            jump.restore_begin_fields(machine.revision(), clock);
-        machine.jump_to_revision(first_safe_revision(known, target));
+            jump.restore_begin_revision_and_clock(machine.revision(), clock);
+        machine.bump_revision_to(first_revision_after_restore(known, target));
         // New lease IDs are derived from the counter `last_serial`, and must differ from those of
         // the lost cluster. Normally the counter was just set to the current time in microseconds,
         // which ensures that. But if the clock is wrong, or the revision was limited to 14 digits,
         // the counter has another value. Then add an offset taken from the new cluster ID.
         if machine.last_serial() != clock.unsigned_abs() {
-            StorePoint::RecoverySeeded.hit();
+            StoreCoveragePoint::RecoverySeeded.hit();
             machine.set_cluster_id(cluster_id);
         }
     }
@@ -338,7 +340,11 @@ impl Mvcc {
     /// whole data.
     #[doc(hidden)]
     pub fn check_no_unfinished_restore(&self) -> Result<(), Error> {
-        if self.head.is_restoring && self.head.level >= LEVEL_3 { Err(Error::RestoreUnfinished) } else { Ok(()) }
+        if self.head.is_restoring && self.head.level >= FEATURE_LEVEL_3 {
+            Err(Error::RestoreUnfinished)
+        } else {
+            Ok(())
+        }
     }
 
     /// Like [`Mvcc::check_no_unfinished_restore`], but allows the requests that a restore itself
@@ -351,7 +357,7 @@ impl Mvcc {
         }
     }
 
-    pub(super) fn restore(&mut self, part: &Restore) -> Result<Response, Error> {
+    pub(super) fn apply_restore_part(&mut self, part: &Restore) -> Result<Response, Error> {
         match part {
             Restore::Begin { revision, clock } => {
                 let is_empty = self.records(&KeyRange::all()).next().is_none();
@@ -364,12 +370,12 @@ impl Mvcc {
                 if self.leases.len() + missing.len() > LEASES_MAX {
                     return Err(Error::TooManyLeases);
                 }
-                missing.into_iter().try_for_each(|(id, ttl)| self.grant(id, ttl).map(drop))?;
+                missing.into_iter().try_for_each(|(id, ttl)| self.grant_lease(id, ttl).map(drop))?;
             }
             Restore::Records(records) => return self.restore_records(records),
             Restore::Entries(entries) => return Ok(self.restore_entries(entries)),
             Restore::Floor(floor) => {
-                self.keyspace.base.raise_floor(*floor);
+                self.keyspace.base.raise_version_floor(*floor);
                 return Ok(Response::Floor(self.floor()));
             }
             Restore::Users { accounts, enforced, secret } => {
@@ -394,7 +400,7 @@ impl Mvcc {
         // Restart the TTL of every lease, because no client could renew during the restore.
         if self.check_no_unfinished_restore().is_err() {
             for id in Vec::from_iter(self.leases.keys().copied()) {
-                self.renew(id);
+                self.renew_lease(id);
             }
         }
         self.head.is_restoring = false;
@@ -431,7 +437,7 @@ impl Mvcc {
         }
         let implicit =
             to_write.iter().flat_map(|record| self.implicit_leases_touched_by(&record.key, record.lease)).collect();
-        to_write.iter().for_each(|record| self.keyspace.replace_all_records(record));
+        to_write.iter().for_each(|record| self.keyspace.replace_history_of_key(record));
         self.update_abandoned_leases(implicit);
         Ok(Response::Restored { written: to_write.len() as u64, present: (records.len() - to_write.len()) as u64 })
     }
@@ -456,8 +462,8 @@ impl Mvcc {
         }
         let (changes, absent): (Vec<_>, Vec<_>) =
             to_write.into_values().partition(|record| record.exists() || self.get(&record.key).exists());
-        absent.iter().for_each(|record| self.keyspace.set_tombstone(&record.key, Some(record.ver)));
-        self.commit(changes);
+        absent.iter().for_each(|record| self.keyspace.set_or_clear_tombstone(&record.key, Some(record.ver)));
+        self.commit_revision(changes);
         Response::Restored { written: count, present: entries.len() as u64 - count }
     }
 }

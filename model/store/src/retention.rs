@@ -35,18 +35,18 @@ pub(super) struct RevisionSample {
 
 /// Decides when one node proposes to trim the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Retention {
+pub struct HistoryTrimScheduler {
     /// When the node first saw each revision, oldest first.
     samples: VecDeque<RevisionSample>,
     is_by_size_only: bool,
 }
 
-impl Retention {
-    /// Creates a `Retention` that trims the history only when it is too large, never because it is
+impl HistoryTrimScheduler {
+    /// Creates a `HistoryTrimScheduler` that trims the history only when it is too large, never because it is
     /// old. Use it on a node where an [`AutoCompaction`](super::AutoCompaction) decides how long
     /// revisions are kept.
-    pub fn by_size_only() -> Retention {
-        Retention { is_by_size_only: true, ..Retention::default() }
+    pub fn by_size_only() -> HistoryTrimScheduler {
+        HistoryTrimScheduler { is_by_size_only: true, ..HistoryTrimScheduler::default() }
     }
 
     /// Records that the store had reached `revision` by the time `now_ms`. The caller must read the
@@ -93,7 +93,7 @@ impl Retention {
             let last = self
                 .newest_revision_at_time(now_ms.checked_sub(TRIM_GRACE_FOR_WATCHERS_MS))
                 .min(Some(store.revision() - 1));
-            let quota_share = store.footprint().history_memory_max(quota, self.is_by_size_only);
+            let quota_share = store.memory_footprint().history_memory_max(quota, self.is_by_size_only);
             revision_to_trim(if limit == RETAIN_BY_AGE { quota_share } else { limit }, last)
         };
         // Keep the revision that was current `REVISION_AGE_BEFORE_TRIM_MS` (five minutes) ago

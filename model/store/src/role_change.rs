@@ -5,7 +5,7 @@ use super::limits::KEY_BYTES_MAX;
 use super::password::PasswordHash;
 use super::permission::{Caller, Required};
 use super::record::KeyRange;
-use super::roles::{Grant, ROOT, Role, Roles, UserRolesAndPassword};
+use super::roles::{Grant, ROOT_NAME, Role, Roles, UserRolesAndPassword};
 use super::users::{Account, Users};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -86,14 +86,16 @@ fn check_user_or_role_name(name: &str, empty: RoleError) -> Result<(), Error> {
 
 impl RoleChange {
     /// Returns an upper bound on the encoded size, in bytes.
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         match self {
             RoleChange::AddUser(name, hash) | RoleChange::SetPassword(name, hash) => {
-                name.len() + PasswordHash::size(hash.as_ref())
+                name.len() + PasswordHash::encoded_size(hash.as_ref())
             }
             RoleChange::GiveRole(user, role) | RoleChange::TakeRole(user, role) => user.len() + role.len(),
             RoleChange::RemoveUser(name) | RoleChange::AddRole(name) | RoleChange::RemoveRole(name) => name.len(),
-            RoleChange::Grant(name, Grant { keys, .. }) | RoleChange::Revoke(name, keys) => name.len() + keys.size(),
+            RoleChange::Grant(name, Grant { keys, .. }) | RoleChange::Revoke(name, keys) => {
+                name.len() + keys.encoded_size()
+            }
             RoleChange::Enforce(_) => 0,
         }
     }
@@ -133,8 +135,8 @@ impl Users {
         self.get_or_create_user_role_entry(&name).map(|holder| holder.has_no_password = has_no_password)
     }
 
-    pub(super) fn change_roles(&mut self, change: &RoleChange) -> Result<(), Error> {
-        let is_protected_root = |name: &str| self.are_enforced() && name == ROOT;
+    pub(super) fn apply_role_change(&mut self, change: &RoleChange) -> Result<(), Error> {
+        let is_protected_root = |name: &str| self.are_enforced() && name == ROOT_NAME;
         match change {
             RoleChange::AddUser(name, password) => {
                 let account = Account { name: name.clone(), permissions: Vec::new(), tokens: Vec::new() };
@@ -147,7 +149,7 @@ impl Users {
             }
             RoleChange::SetPassword(name, password) => self.set_password(name, password.as_ref())?,
             RoleChange::GiveRole(user, role) => {
-                let exists = **role == *ROOT || self.roles.role(role).is_some();
+                let exists = **role == *ROOT_NAME || self.roles.role(role).is_some();
                 let roles = &mut self.get_or_create_user_role_entry(user)?.roles;
                 fail_with_role_error_if(!exists, RoleError::NoSuchRole)?;
                 if let Err(at) = roles.binary_search(role) {
@@ -193,9 +195,9 @@ impl Users {
             }
             RoleChange::Enforce(enforced) => {
                 if *enforced && !self.are_enforced() {
-                    fail_with_role_error_if(self.find_user_by_name(ROOT).is_none(), RoleError::NoRootUser)?;
+                    fail_with_role_error_if(self.find_user_by_name(ROOT_NAME).is_none(), RoleError::NoRootUser)?;
                     fail_with_role_error_if(
-                        !self.roles.holder(ROOT).is_some_and(|root| root.has_role(ROOT)),
+                        !self.roles.holder(ROOT_NAME).is_some_and(|root| root.has_role(ROOT_NAME)),
                         RoleError::NoRootRole,
                     )?;
                 }
@@ -216,10 +218,10 @@ impl Users {
     pub(super) fn restore_roles(&mut self, accounts: &[Account], restored: &Roles) -> Result<(), Error> {
         for Role { name, grants } in &restored.roles {
             if self.roles.role(name).is_none() {
-                self.change_roles(&RoleChange::AddRole(name.clone()))?;
+                self.apply_role_change(&RoleChange::AddRole(name.clone()))?;
                 grants
                     .iter()
-                    .try_for_each(|grant| self.change_roles(&RoleChange::Grant(name.clone(), grant.clone())))?;
+                    .try_for_each(|grant| self.apply_role_change(&RoleChange::Grant(name.clone(), grant.clone())))?;
             }
         }
         for account in accounts {
@@ -231,7 +233,7 @@ impl Users {
             self.add_user_with_role_entry(account.clone(), holder.has_no_password)?;
             self.set_password(&holder.name, holder.password.as_ref())?;
             for role in &holder.roles {
-                self.change_roles(&RoleChange::GiveRole(holder.name.clone(), role.clone()))?;
+                self.apply_role_change(&RoleChange::GiveRole(holder.name.clone(), role.clone()))?;
             }
         }
         Ok(())
@@ -249,7 +251,7 @@ impl Users {
     /// Returns the permissions of the role `name`. The caller must have that role or be an
     /// administrator.
     pub fn grants_of(&self, caller: &Caller, name: &str) -> Result<&[Grant], Error> {
-        if !self.role_holder_for_caller(caller).is_some_and(|holder| holder.has_role(name)) {
+        if !self.roles_and_password_of_caller(caller).is_some_and(|holder| holder.has_role(name)) {
             self.authorize(caller, &Required::Admin)?;
         }
         self.roles.role(name).map(|role| &role.grants[..]).ok_or(Error::Roles(RoleError::NoSuchRole))

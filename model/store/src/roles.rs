@@ -22,11 +22,11 @@ use std::sync::Arc;
 
 /// The name of the role that allows everything, even if no such role was ever added. It is also the
 /// name of the user who must have this role before permissions can be enforced through etcd's API.
-pub const ROOT: &str = "root";
+pub const ROOT_NAME: &str = "root";
 
 /// The kind of access that a role has to a key range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Access {
+pub enum KeyAccessKind {
     /// The keys may be read.
     Read,
     /// The keys may be written, but not read.
@@ -35,9 +35,9 @@ pub enum Access {
     ReadWrite,
 }
 
-impl Access {
+impl KeyAccessKind {
     /// All variants, in the order of their numbers in etcd's API.
-    pub const ALL: [Access; 3] = [Access::Read, Access::Write, Access::ReadWrite];
+    pub const ALL: [KeyAccessKind; 3] = [KeyAccessKind::Read, KeyAccessKind::Write, KeyAccessKind::ReadWrite];
 }
 
 /// A permission of a role.
@@ -46,7 +46,7 @@ pub struct Grant {
     /// The range of keys to which the permission applies.
     pub keys: KeyRange,
     /// The access that the role has to these keys.
-    pub access: Access,
+    pub access: KeyAccessKind,
 }
 
 /// A named set of permissions that can be granted to users.
@@ -103,7 +103,7 @@ impl KeyInterval {
     }
 
     /// Returns the interval in `spans` that contains `key`, if any. `spans` must be sorted.
-    pub(super) fn find<'a>(spans: &'a [KeyInterval], key: &Bytes) -> Option<&'a KeyInterval> {
+    pub(super) fn find_containing<'a>(spans: &'a [KeyInterval], key: &Bytes) -> Option<&'a KeyInterval> {
         let last = spans[..spans.partition_point(|span| span.start <= *key)].last();
         last.filter(|span| span.end.as_ref().is_none_or(|end| key < end))
     }
@@ -128,20 +128,27 @@ impl Roles {
     }
 
     /// Returns an upper bound on the encoded size, in bytes.
-    pub(super) fn size(&self) -> usize {
-        let grants = self.roles.iter().flat_map(|role| &role.grants).map(|grant| grant.keys.size());
+    pub(super) fn encoded_size(&self) -> usize {
+        let grants = self.roles.iter().flat_map(|role| &role.grants).map(|grant| grant.keys.encoded_size());
         let held = self.holders.iter().flat_map(|holder| &holder.roles);
         let names = held.chain(self.roles.iter().map(|role| &role.name)).map(|name| name.len() + 6);
-        let holders = self.holders.iter().map(|it| it.name.len() + 16 + PasswordHash::size(it.password.as_ref()));
+        let holders =
+            self.holders.iter().map(|it| it.name.len() + 16 + PasswordHash::encoded_size(it.password.as_ref()));
         grants.chain(names).chain(holders).sum()
     }
 
     /// Returns the key intervals for which the roles of `holder` grant this `access`, sorted and
     /// merged. Only permissions whose range overlaps `keys` are considered.
-    pub(super) fn spans(&self, holder: &UserRolesAndPassword, access: Access, keys: &KeyRange) -> Vec<KeyInterval> {
+    pub(super) fn permitted_intervals(
+        &self,
+        holder: &UserRolesAndPassword,
+        access: KeyAccessKind,
+        keys: &KeyRange,
+    ) -> Vec<KeyInterval> {
         let grants = holder.roles.iter().filter_map(|name| self.role(name)).flat_map(|role| &role.grants);
         let overlaps = |own: &KeyRange| own.contains(&keys.key) || keys.contains(&own.key);
-        let grants = grants.filter(|it| (it.access == access || it.access == Access::ReadWrite) && overlaps(&it.keys));
+        let grants =
+            grants.filter(|it| (it.access == access || it.access == KeyAccessKind::ReadWrite) && overlaps(&it.keys));
         let mut spans = Vec::from_iter(grants.map(|grant| KeyInterval::from_key_range(&grant.keys)));
         spans.sort_by(|one, other| one.start.cmp(&other.start));
         spans.dedup_by(|next, last| {
@@ -160,15 +167,15 @@ impl Roles {
     pub fn allow(&self, name: &str, required: &Required) -> bool {
         let Some(holder) = self.holder(name) else { return false };
         let covers = |access, keys: &KeyRange| {
-            let spans = self.spans(holder, access, keys);
-            KeyInterval::find(&spans, &keys.key)
+            let spans = self.permitted_intervals(holder, access, keys);
+            KeyInterval::find_containing(&spans, &keys.key)
                 .is_some_and(|span| !span.ends_before_bound(KeyInterval::from_key_range(keys).end.as_ref()))
         };
-        holder.has_role(ROOT)
+        holder.has_role(ROOT_NAME)
             || match required {
                 Required::User | Required::WriteAny => true,
-                Required::Read(keys) => covers(Access::Read, keys),
-                Required::Write(keys) => covers(Access::Write, keys),
+                Required::Read(keys) => covers(KeyAccessKind::Read, keys),
+                Required::Write(keys) => covers(KeyAccessKind::Write, keys),
                 Required::Lease(_) | Required::ReadLease(_) | Required::Health | Required::Admin => false,
             }
     }

@@ -6,7 +6,7 @@ use super::error::Error;
 use super::permission::Caller;
 use super::request::Request;
 use super::restore::Restore;
-use crate::coverage::StorePoint;
+use crate::coverage::StoreCoveragePoint;
 
 /// A summary of the write-ahead log (WAL) that is stored beside a snapshot in an etcd data
 /// directory.
@@ -59,7 +59,7 @@ impl EtcdDirectory {
     /// result is also false if `db` has applied more entries than the WAL has, because the two
     /// files then do not belong together.
     pub fn db_has_all_acked_writes(&self) -> bool {
-        StorePoint::EtcdLacksWrites.hit_if(self.applied < self.last_write);
+        StoreCoveragePoint::EtcdLacksWrites.hit_if(self.applied < self.last_write);
         self.is_single_member_cluster() && (self.last_write..=self.last).contains(&self.applied)
     }
 }
@@ -70,7 +70,7 @@ impl Mvcc {
     /// only while this is false. Otherwise a slow member could bring back keys that a client has
     /// deleted since a faster member finished.
     #[doc(hidden)]
-    pub fn is_seeded(&self) -> bool {
+    pub fn has_finished_initial_load(&self) -> bool {
         !self.head.is_restoring && (self.revision() > 1 || self.keyspace.key_count_upper_bound() > 0)
     }
 
@@ -78,10 +78,10 @@ impl Mvcc {
     /// not begun to restore that snapshot. Requests of an initial member pass.
     ///
     /// A node checks this before it proposes a request. Otherwise a single client write would make
-    /// the store non-empty ([`Mvcc::is_seeded`]), and the snapshot would never be restored.
+    /// the store non-empty ([`Mvcc::has_finished_initial_load`]), and the snapshot would never be restored.
     #[doc(hidden)]
     pub fn check_initial_restore_begun(&self, caller: &Caller) -> Result<(), Error> {
-        let has_begun = self.head.is_restoring || self.is_seeded();
+        let has_begun = self.head.is_restoring || self.has_finished_initial_load();
         if has_begun || *caller == Caller::InitialMember { Ok(()) } else { Err(Error::RestoreUnfinished) }
     }
 
@@ -89,7 +89,7 @@ impl Mvcc {
     /// the store has never had data, and send requests while a restore is in progress. All
     /// other callers pass this check.
     pub(super) fn check_initial_member_request(&self, caller: &Caller, request: &Request) -> Result<(), Error> {
-        let begins = matches!(request, Request::Restore(Restore::Begin { .. })) && !self.is_seeded();
+        let begins = matches!(request, Request::Restore(Restore::Begin { .. })) && !self.has_finished_initial_load();
         if *caller != Caller::InitialMember || begins || self.head.is_restoring { Ok(()) } else { Err(Error::Seeded) }
     }
 }

@@ -150,7 +150,7 @@ pub enum OperationResponse {
 /// values and records, in bytes.
 const OPERATION_OVERHEAD_BYTES: usize = 80;
 
-pub(super) fn check_key(key: &[u8]) -> Result<(), Error> {
+pub(super) fn check_key_length(key: &[u8]) -> Result<(), Error> {
     match key.len() {
         0 => Err(Error::EmptyKey),
         1..=KEY_BYTES_MAX => Ok(()),
@@ -160,7 +160,7 @@ pub(super) fn check_key(key: &[u8]) -> Result<(), Error> {
 
 impl Compare {
     /// Whether `record` meets the condition.
-    pub(super) fn holds(&self, record: &Record) -> bool {
+    pub(super) fn holds_for(&self, record: &Record) -> bool {
         let order = match &self.target {
             Target::Version(version) => record.version.cmp(version),
             Target::Create(revision) => record.create_revision.cmp(revision),
@@ -216,20 +216,20 @@ impl Txn {
         self.all_operations().all(|operation| matches!(operation, Operation::Range(_) | Operation::Txn(_)))
     }
 
-    pub(super) fn size(&self) -> usize {
-        self.self_and_nested_txns().map(|(txn, _)| txn.size_without_nested()).sum()
+    pub(super) fn encoded_size(&self) -> usize {
+        self.self_and_nested_txns().map(|(txn, _)| txn.encoded_size_without_nested()).sum()
     }
 
     /// Returns the encoded size without the contents of nested transactions.
-    fn size_without_nested(&self) -> usize {
+    fn encoded_size_without_nested(&self) -> usize {
         let compares = self.compares.iter().map(|compare| match &compare.target {
-            Target::Value(value) => compare.keys.size() + value.len(),
-            Target::Version(_) | Target::Create(_) | Target::Mod(_) | Target::Lease(_) => compare.keys.size(),
+            Target::Value(value) => compare.keys.encoded_size() + value.len(),
+            Target::Version(_) | Target::Create(_) | Target::Mod(_) | Target::Lease(_) => compare.keys.encoded_size(),
         });
         let operations = self.success.iter().chain(&self.failure).map(|operation| match operation {
-            Operation::Range(range) => range.keys.size(),
+            Operation::Range(range) => range.keys.encoded_size(),
             Operation::Put(put) => put.key.len() + put.value.len(),
-            Operation::Delete(delete) => delete.keys.size(),
+            Operation::Delete(delete) => delete.keys.encoded_size(),
             Operation::Txn(_) => 0,
         });
         compares.chain(operations).map(|bytes| bytes + OPERATION_OVERHEAD_BYTES).sum()
@@ -237,7 +237,7 @@ impl Txn {
 
     /// Returns the permissions that the caller needs. They cover every branch, not only the one
     /// that will be executed.
-    pub(super) fn required(&self) -> Vec<Required> {
+    pub(super) fn required_permissions(&self) -> Vec<Required> {
         let mut required: Vec<_> = self.all_compares().map(|compare| Required::Read(compare.keys.clone())).collect();
         for operation in self.all_operations() {
             match operation {
@@ -264,7 +264,7 @@ impl Txn {
 
     /// Fails if any branch is invalid. Otherwise returns how many bytes of the transaction's
     /// encoded size are overhead, that is, neither keys nor values.
-    pub(super) fn validate(&self, limits: RequestLimits) -> Result<usize, Error> {
+    pub(super) fn validate_and_measure_overhead(&self, limits: RequestLimits) -> Result<usize, Error> {
         let mut steps = 0;
         for (txn, depth) in self.self_and_nested_txns() {
             if depth > DEPTH_MAX {
@@ -279,10 +279,10 @@ impl Txn {
         for operations in [&self.success, &self.failure] {
             // Most requests are a single put, which needs no check for duplicate keys.
             if !matches!(operations[..], [Operation::Put(_)]) {
-                WriteSet::collect(operations)?;
+                WriteSet::try_from_operations(operations)?;
             }
         }
-        Ok(steps * (OPERATION_OVERHEAD_BYTES + KeyRange::default().size()))
+        Ok(steps * (OPERATION_OVERHEAD_BYTES + KeyRange::default().encoded_size()))
     }
 
     /// Checks the keys and flags of all compares and operations. Also fails if the list of
@@ -290,15 +290,15 @@ impl Txn {
     fn validate_compares_and_operations(&self, allowed: usize) -> Result<(), Error> {
         let longest = self.compares.len().max(self.success.len()).max(self.failure.len());
         let left = allowed.checked_sub(longest).ok_or(Error::TooManyOperations)?;
-        self.compares.iter().try_for_each(|compare| check_key(&compare.keys.key))?;
+        self.compares.iter().try_for_each(|compare| check_key_length(&compare.keys.key))?;
         self.success.iter().chain(&self.failure).try_for_each(|operation| match operation {
-            Operation::Range(range) => check_key(&range.keys.key),
-            Operation::Put(put) => check_key(&put.key).and(match put {
+            Operation::Range(range) => check_key_length(&range.keys.key),
+            Operation::Put(put) => check_key_length(&put.key).and(match put {
                 Put { ignore_value: true, value, .. } if !value.is_empty() => Err(Error::ValueProvided),
                 Put { ignore_lease: true, lease, .. } if *lease != 0 => Err(Error::LeaseProvided),
                 _ => Ok(()),
             }),
-            Operation::Delete(delete) => check_key(&delete.keys.key),
+            Operation::Delete(delete) => check_key_length(&delete.keys.key),
             Operation::Txn(nested) => nested.validate_compares_and_operations(left),
         })
     }
@@ -318,7 +318,7 @@ impl<'a> WriteSet<'a> {
     /// deleted. This reproduces etcd's check, so it misses the same two conflicts as etcd: a put
     /// within a deleted range that has no end, and a put in one nested transaction whose key a
     /// later nested transaction deletes.
-    fn collect(operations: &'a [Operation]) -> Result<WriteSet<'a>, Error> {
+    fn try_from_operations(operations: &'a [Operation]) -> Result<WriteSet<'a>, Error> {
         let mut writes = WriteSet::default();
         for operation in operations {
             if let Operation::Delete(delete) = operation
@@ -329,8 +329,8 @@ impl<'a> WriteSet<'a> {
         }
         for operation in operations {
             if let Operation::Txn(nested) = operation {
-                let success = WriteSet::collect(&nested.success)?;
-                let failure = WriteSet::collect(&nested.failure)?;
+                let success = WriteSet::try_from_operations(&nested.success)?;
+                let failure = WriteSet::try_from_operations(&nested.failure)?;
                 success.puts.union(&failure.puts).try_for_each(|key| writes.add_put(key))?;
                 success
                     .deletes
@@ -376,12 +376,12 @@ impl<'a> WriteSet<'a> {
 
 impl TxnResponse {
     /// Returns an upper bound on the encoded size, in bytes.
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         let sizes = self.responses.iter().map(|response| match response {
             OperationResponse::Range(RangeResponse { records, .. })
             | OperationResponse::Delete { previous: records, .. } => records.iter().map(Record::size).sum(),
             OperationResponse::Put { previous, .. } => previous.as_deref().map_or(0, Record::size),
-            OperationResponse::Txn(nested) => nested.size(),
+            OperationResponse::Txn(nested) => nested.encoded_size(),
         });
         sizes.map(|bytes| bytes + OPERATION_OVERHEAD_BYTES).sum()
     }

@@ -133,7 +133,7 @@ pub struct FirstToken {
 }
 
 impl Account {
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         let permissions = self.permissions.iter().map(|permission| permission.to_string().len() + 2);
         self.name.len() + 8 + permissions.chain(self.tokens.iter().map(|hash| hash.len() + 2)).sum::<usize>()
     }
@@ -200,7 +200,7 @@ impl Users {
         Users { roles, ..self }
     }
 
-    pub(super) fn role_holder_for_caller(&self, caller: &Caller) -> Option<&UserRolesAndPassword> {
+    pub(super) fn roles_and_password_of_caller(&self, caller: &Caller) -> Option<&UserRolesAndPassword> {
         self.user_of(caller).and_then(|user| self.roles.holder(&user.name))
     }
 
@@ -221,8 +221,8 @@ impl Users {
     }
 
     /// Returns an upper bound on the encoded size, in bytes.
-    pub(super) fn size(&self) -> usize {
-        let users = self.users.iter().chain(&self.former).map(|user| user.size() + user.owner.len() + 16);
+    pub(super) fn encoded_size(&self) -> usize {
+        let users = self.users.iter().chain(&self.former).map(|user| user.encoded_size() + user.owner.len() + 16);
         let first_tokens = self.first_tokens.iter().map(|(_, number)| number.len() + 16);
         self.secret.len() + 48 + users.chain(first_tokens).sum::<usize>()
     }
@@ -235,7 +235,7 @@ impl Users {
     ) -> Result<Users, Error> {
         let mut next = Users { version: self.version.saturating_add(1), ..self.clone() };
         change(&mut next)?;
-        let bytes = next.users.iter().map(|user| user.size()).sum::<usize>() + next.roles.size();
+        let bytes = next.users.iter().map(|user| user.encoded_size()).sum::<usize>() + next.roles.encoded_size();
         // Users of etcd's API do not count towards `USERS_MAX`. Only the size limit applies to
         // them.
         if next.users.len() > USERS_MAX + next.roles.holders.len()
@@ -319,11 +319,11 @@ impl Users {
 
     /// Whether `token`, an administrator token created with `node token`, has already been added to
     /// the user table.
-    pub(super) fn has_applied_token(&self, token: &FirstToken) -> bool {
+    pub(super) fn has_applied_bootstrap_token(&self, token: &FirstToken) -> bool {
         self.first_tokens.iter().any(|(node, number)| *node == token.node && *number == token.number)
     }
 
-    pub(super) fn add_first_token(&mut self, token: &FirstToken) -> Result<(), Error> {
+    pub(super) fn add_bootstrap_token(&mut self, token: &FirstToken) -> Result<(), Error> {
         if token.number.len() > NAME_OR_SECRET_BYTES_MAX {
             return Err(Error::InvalidUser);
         }
@@ -368,7 +368,7 @@ impl Users {
         if *self.roles == Roles::default() {
             return users.into();
         }
-        let hashes = Vec::from_iter(self.roles.holders.iter().flat_map(|it| &it.password).map(|it| it.reveal()));
+        let hashes = Vec::from_iter(self.roles.holders.iter().flat_map(|it| &it.password).map(|it| it.expose_secret()));
         format!(
             "{users}\n{}",
             serde_json::to_string(&(&self.roles, hashes)).expect("serializing the roles as JSON should not fail")

@@ -109,7 +109,7 @@ impl Waiting {
         if self.cursors.is_empty() {
             return BTreeSet::new();
         }
-        let records = store.keyspace.history.since(Position::first_in_revision(self.checked_revision + 1));
+        let records = store.keyspace.history.iter_from(Position::first_in_revision(self.checked_revision + 1));
         let keys: BTreeSet<&Bytes> = records.map(|version| &version.record.key).collect();
         let prefixes =
             keys.iter().flat_map(|key| self.watches_per_prefix_length.keys().map_while(|length| key.get(..*length)));

@@ -79,7 +79,7 @@ impl Mvcc {
         budget: usize,
         events_max: usize,
     ) -> Result<Batch, Error> {
-        self.check_level()?;
+        self.require_feature_level_2()?;
         self.authorize(caller, &Required::Read(cursor.keys.clone()))?;
         if cursor.next < self.compacted() {
             return Err(Error::Compacted(self.compacted()));
@@ -96,7 +96,7 @@ impl Mvcc {
         let first = Position::first_in_revision(cursor.next);
         let keys = &cursor.keys;
         let of_one_key = keys.is_one().then(|| self.keyspace.records_of_key_since(&keys.key, first)).flatten();
-        let of_all_keys = of_one_key.is_none().then(|| self.keyspace.history.since(first));
+        let of_all_keys = of_one_key.is_none().then(|| self.keyspace.history.iter_from(first));
         for version in of_one_key.into_iter().flatten().chain(of_all_keys.into_iter().flatten()) {
             let position = &version.position();
             if bytes >= budget && last.is_some_and(|last| last != position.revision) {
@@ -128,7 +128,7 @@ impl Mvcc {
         batch.events.clear();
         let Some(first) = batch.rest else { return };
         let mut records =
-            self.keyspace.history.since(first).take_while(|version| version.position().revision == first.revision);
+            self.keyspace.history.iter_from(first).take_while(|version| version.position().revision == first.revision);
         let page = records.by_ref().take(visits);
         batch.events.extend(
             page.filter_map(|version| self.event_for_record(&batch.cursor, version.position(), &version.record)),
@@ -151,7 +151,7 @@ impl Mvcc {
         let revision = record.mod_revision;
         revision == self.keyspace.counters.compacted_by_client
             && record.exists()
-            && !self.keyspace.scan(&KeyRange::one(record.key.clone()), revision).any(|last| last.exists())
+            && !self.keyspace.scan_at_revision(&KeyRange::one(record.key.clone()), revision).any(|last| last.exists())
     }
 
     fn previous_record(&self, position: Position, record: &Record) -> Option<Record> {

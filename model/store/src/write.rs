@@ -64,7 +64,7 @@ impl Versions {
 }
 
 impl Write {
-    pub(super) fn size(&self) -> usize {
+    pub(super) fn encoded_size(&self) -> usize {
         let listed = [&self.one_of, &self.none_of].map(|versions| match versions {
             Some(Versions::Listed(versions)) => 16 * versions.len(),
             Some(Versions::Any) | None => 0,
@@ -84,7 +84,7 @@ impl Write {
 }
 
 impl Mvcc {
-    pub(super) fn write(&mut self, caller: &Caller, write: &Write) -> Result<Response, Error> {
+    pub(super) fn apply_write(&mut self, caller: &Caller, write: &Write) -> Result<Response, Error> {
         let present = self.get(&write.key);
         if write.one_of.as_ref().is_some_and(|versions| !versions.include(&present))
             || write.none_of.as_ref().is_some_and(|versions| versions.include(&present))
@@ -96,7 +96,7 @@ impl Mvcc {
         if write.value.is_empty() && !present.exists() {
             // Deleting an absent key only raises the key's version (`ver`). The delete creates no
             // revision and no watch event.
-            self.keyspace.set_tombstone(&write.key, Some(ver));
+            self.keyspace.set_or_clear_tombstone(&write.key, Some(ver));
             return Ok(Response::Written(Record { ver, ..present }));
         }
         let record = if write.value.is_empty() {
@@ -107,14 +107,14 @@ impl Mvcc {
                 WithLease::Existing(lease) if lease == 0 || lease == present.lease => lease,
                 WithLease::Existing(lease) => self.check_lease_capacity(lease, 0).map(|()| lease)?,
                 WithLease::New(ttl) => {
-                    let id = self.grant(0, ttl)?.id;
+                    let id = self.grant_lease(0, ttl)?.id;
                     self.set_lease_owner(id, caller, LeaseOrigin::Implicit);
                     id
                 }
             };
             record_after_put(&present, write.value.clone(), lease, revision, ver)
         };
-        self.commit(vec![record.clone()]);
+        self.commit_revision(vec![record.clone()]);
         Ok(Response::Written(record))
     }
 }

@@ -73,7 +73,7 @@ pub(crate) struct ThreadLookupCache {
 impl ThreadLookupCache {
     /// Returns the step for this local state and input, if this thread has cached it.
     #[inline]
-    pub(crate) fn step(&self, local: u32, input: InputNumber) -> Option<CachedStep> {
+    pub(crate) fn get_step(&self, local: u32, input: InputNumber) -> Option<CachedStep> {
         self.steps.get(local as usize)?.get(&input).copied()
     }
 
@@ -90,7 +90,7 @@ impl ThreadLookupCache {
 }
 
 thread_local! {
-    static CACHE: RefCell<ThreadLookupCache> = RefCell::default();
+    static THREAD_CACHE: RefCell<ThreadLookupCache> = RefCell::default();
 }
 
 /// Calls `f` with this thread's cache for the `Universe` (the checker's shared tables) with the ID
@@ -100,7 +100,7 @@ thread_local! {
 pub(crate) fn with_thread_cache<T>(universe: u32, f: impl FnOnce(&mut ThreadLookupCache) -> T) -> T {
     // Use `LocalKey::try_with` for speed: unlike `LocalKey::with`, it is inlined across codegen
     // units.
-    let result = CACHE.try_with(|cache| {
+    let result = THREAD_CACHE.try_with(|cache| {
         let cache = &mut *cache.borrow_mut();
         if cache.universe != universe {
             reset_for_universe(cache, universe);

@@ -87,7 +87,7 @@ struct EndSearchGuard<'a, A: Subject, G: Ghost<A>>(&'a Search<A, G>);
 
 impl<A: Subject, G: Ghost<A>> Drop for EndSearchGuard<'_, A, G> {
     fn drop(&mut self) {
-        self.0.end();
+        self.0.signal_stop();
         self.0.lock_pool().working -= 1;
     }
 }
@@ -191,7 +191,7 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
         witnessed.for_each(|name| self.record_discovery(name, &work.path));
         if !holds {
             self.record_discovery(COMBINED_PROPERTY_NAME, &work.path);
-            return self.end();
+            return self.signal_stop();
         }
         self.system.actions(state, actions);
         let mut generated = 0;
@@ -222,7 +222,7 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
         // If every thread is idle and the pool is empty, all states have been visited.
         if pool.waiting == pool.working && pool.donated.is_empty() {
             drop(pool);
-            self.end();
+            self.signal_stop();
             return None;
         }
         loop {
@@ -254,7 +254,7 @@ impl<A: Subject, G: Ghost<A>> Search<A, G> {
         self.needs_work.store(pool.waiting > pool.donated.len(), Ordering::Relaxed);
     }
 
-    fn end(&self) {
+    fn signal_stop(&self) {
         // The lock is needed: a thread that is just about to wait would otherwise miss the signal.
         let _pool = self.lock_pool();
         self.has_ended.store(true, Ordering::Relaxed);

@@ -63,7 +63,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Later calls with the same arguments return the first call's result, even if more steps have
     /// been explored since. So replaying a path finds the same violation at the same step.
     #[inline]
-    pub(crate) fn record_dead_message(&self, local: u32, message: u32) -> bool {
+    pub(crate) fn record_drop_and_detect_violation(&self, local: u32, message: u32) -> bool {
         *self.step(self.find_or_run_step(local, message)).violates_dead_stays_dead.get_or_init(|| {
             let DeliveryEffect::Quiet(outputs) = self.delivery_effect(local, message) else {
                 unreachable!("a dropped message should have no effect, because the search drops only such messages")
@@ -78,7 +78,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// message that was dropped as ineffective before the step has an effect after the step, or
     /// after further steps that are already known.
     #[inline]
-    pub(crate) fn record_step(&self, step: u32) -> bool {
+    pub(crate) fn record_step_and_detect_violation(&self, step: u32) -> bool {
         *self.step(step).violates_dead_stays_dead.get_or_init(|| {
             let tables = &mut *self.lock_dropped_messages();
             let local = self.step(step).local;
@@ -162,7 +162,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     #[cold]
     fn describe_violation(&self, step: u32, message: u32, new_output: Option<u32>) -> String {
         let describe = |message: &A::Msg| self.ghost.tell_message(message);
-        let cause = match self.input(self.step(step).input) {
+        let cause = match self.decode_input(self.step(step).input) {
             Input::Start => "restarts".to_string(),
             Input::Timeout(timer) => format!("handles its {} timer", self.ghost.tell_timer(&timer)),
             Input::Deliver { src, msg } => format!("receives {} from {}", describe(&msg), node_name(self, src.into())),

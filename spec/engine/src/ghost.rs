@@ -375,7 +375,7 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
 
     /// Returns the local state of a node.
     pub fn local(&self, node: usize) -> &'a Local<A> {
-        self.universe.local(self.state.locals[node])
+        self.universe.local_state(self.state.locals[node])
     }
 
     /// Returns the ID under which the engine stores the local state of `node`. Equal local states
@@ -387,12 +387,12 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
     /// Returns the local states of all nodes, in the order of their IDs.
     pub fn locals(&self) -> impl Iterator<Item = &'a Local<A>> + use<'a, A, G> {
         let universe = self.universe;
-        self.state.locals.iter().map(move |local| universe.local(*local))
+        self.state.locals.iter().map(move |local| universe.local_state(*local))
     }
 
     /// Returns the recorded history.
     pub fn record(&self) -> &'a G::Record {
-        self.universe.record(self.state.ghost)
+        self.universe.history_record(self.state.ghost)
     }
 
     /// Returns the extracts of this state (*facts*) on which the predicates that declare
@@ -401,7 +401,7 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
     pub fn facts_by_topic(&self) -> Vec<(G::Topic, Vec<&'a G::Facts>)> {
         let universe = self.universe;
         let mut all = Vec::new();
-        universe.for_each_topic(&universe.facts_of_state(self.state), |topic, numbers| {
+        universe.for_each_fact_set(&universe.fact_ids_of_state(self.state), |topic, numbers| {
             all.push((topic, numbers.iter().map(|number| &universe.facts.get(*number).facts).collect()));
         });
         all

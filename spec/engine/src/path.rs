@@ -51,7 +51,11 @@ pub struct StepRecord<A: Subject> {
 /// details of each step. Stops before the first action that has no successor state.
 pub fn replay<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]) -> Vec<StepRecord<A>> {
     let states = walk(system, actions);
-    states.windows(2).zip(actions).map(|(pair, action)| step_record(system, &pair[0], *action, &pair[1])).collect()
+    states
+        .windows(2)
+        .zip(actions)
+        .map(|(pair, action)| build_step_record(system, &pair[0], *action, &pair[1]))
+        .collect()
 }
 
 /// Applies `actions` from the state in which the search begins (`System::start`). Returns that
@@ -69,7 +73,7 @@ pub fn walk<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]) 
 }
 
 /// Collects the details of the step that `action` takes from `state` to `next`.
-pub(crate) fn step_record<A: Subject, G: Ghost<A>>(
+pub(crate) fn build_step_record<A: Subject, G: Ghost<A>>(
     system: &System<A, G>,
     state: &State,
     action: Action,
@@ -90,10 +94,10 @@ pub(crate) fn step_record<A: Subject, G: Ghost<A>>(
     StepRecord {
         action,
         node: step.node,
-        input: universe.input(step.input),
+        input: universe.decode_input(step.input),
         restart: step.input == RESTART_INPUT,
-        before: universe.local(step.local).clone(),
-        after: universe.local(step.next).clone(),
+        before: universe.local_state(step.local).clone(),
+        after: universe.local_state(step.next).clone(),
         sends: sent.map(|(envelope, new)| (envelope.dst, envelope.msg.clone(), new)).collect(),
         timers_set: timers(&step.timers_set),
         timers_cancelled: timers(&step.timers_cancelled),

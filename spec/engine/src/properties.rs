@@ -28,7 +28,7 @@ pub const PREDICATES_MAX: usize = 48;
 
 /// The bit in `State::broken` that is set if a message that was dropped as having no effect would
 /// have had one later (the rule [`DEAD_STAYS_DEAD`]).
-pub(crate) const DROPPED_MESSAGE_MATTERS_BIT: u32 = 1 << 31;
+pub(crate) const DROPPED_MESSAGE_VIOLATION_BIT: u32 = 1 << 31;
 /// The bit in `State::broken` that is set if a handler has panicked (the rule [`NO_PANIC`]).
 pub(crate) const PANIC_BIT: u32 = 1 << 30;
 /// A bit in `State::broken`, set if the step into the state exceeded the bounds of the search. The
@@ -133,13 +133,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let mut true_predicates =
             if wanted_among(Depends::Each) == 0 { 0 } else { self.true_per_node_predicates(state) };
         if wanted_among(Depends::Record) | wanted_among(Depends::Locals) | wanted_among(Depends::Both) != 0 {
-            true_predicates |= self.true_component_predicates(state, wanted);
+            true_predicates |= self.true_node_and_history_predicates(state, wanted);
         }
         if wanted_among(Depends::Facts) != 0 {
             true_predicates |= self.true_fact_predicates(state);
         }
         if wanted_among(Depends::All) != 0 {
-            true_predicates |= self.evaluate(state, Depends::All);
+            true_predicates |= self.evaluate_predicate_group(state, Depends::All);
         }
         true_predicates & wanted
     }
@@ -154,7 +154,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                     cache::with_thread_cache(self.universe.number, |cache| cache.predicate_results.get(local).copied());
                 true_predicates
                     & known.unwrap_or_else(|| {
-                        let true_predicates = self.evaluate_at(*local);
+                        let true_predicates = self.evaluate_node_predicates(*local);
                         cache::with_thread_cache(self.universe.number, |cache| {
                             cache.predicate_results.insert(*local, true_predicates)
                         });
@@ -165,8 +165,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     }
 
     #[inline]
-    fn evaluate_at(&self, local: u32) -> u64 {
-        let holds = |index: &usize| self.universe.ghost.evaluate_at(*index, self.universe.local(local));
+    fn evaluate_node_predicates(&self, local: u32) -> u64 {
+        let holds = |index: &usize| self.universe.ghost.evaluate_at(*index, self.universe.local_state(local));
         set_bit_indexes(self.property_tables.masks_by_dependency[Depends::Each as usize])
             .filter(holds)
             .fold(0, |true_predicates, index| true_predicates | 1 << index)
@@ -176,15 +176,15 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// returns a bit mask of those that hold in `state`. Uses cached results where possible.
     #[inline]
     fn true_fact_predicates(&self, state: &State) -> u64 {
-        let items = self.universe.facts_of_state(state);
+        let items = self.universe.fact_ids_of_state(state);
         if let Some(true_predicates) = self.property_tables.results_by_state_facts.get(&items[..]) {
             return *true_predicates;
         }
         let mut true_predicates = self.property_tables.masks_by_dependency[Depends::Facts as usize];
-        self.universe.for_each_topic(&items, |topic, facts| {
+        self.universe.for_each_fact_set(&items, |topic, facts| {
             let known = self.property_tables.results_by_topic_facts.get(facts).map(|known| *known);
             true_predicates &= known.unwrap_or_else(|| {
-                let true_predicates = self.evaluate_facts(topic, facts);
+                let true_predicates = self.evaluate_topic_predicates(topic, facts);
                 self.property_tables.results_by_topic_facts.insert(facts.into(), true_predicates);
                 true_predicates
             });
@@ -198,7 +198,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// `Universe::facts`. Returns a bit mask of the predicates that hold.
     #[cold]
     #[inline]
-    fn evaluate_facts(&self, topic: G::Topic, numbers: &[u32]) -> u64 {
+    fn evaluate_topic_predicates(&self, topic: G::Topic, numbers: &[u32]) -> u64 {
         let universe = &*self.universe;
         let facts = || numbers.iter().map(|number| &universe.facts.get(*number).facts);
         let holds = |index: &usize| universe.ghost.evaluate_facts(*index, topic, facts());
@@ -211,7 +211,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// and returns a bit mask of those that hold. Reuses this thread's previous result if it was
     /// for the same local states and history, and covers `wanted`.
     #[inline]
-    fn true_component_predicates(&self, state: &State, wanted: u64) -> u64 {
+    fn true_node_and_history_predicates(&self, state: &State, wanted: u64) -> u64 {
         let matches_state = |((locals, ghost), known): (&PredicateCacheKey, u64)| {
             *ghost == state.ghost && locals[..] == state.locals[..] && wanted & !known == 0
         };
@@ -224,7 +224,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         });
         last_result.unwrap_or_else(|| {
             let key: PredicateCacheKey = (SmallVec::from_slice(&state.locals), state.ghost);
-            let true_predicates = self.look_up_shared_results(state, &key, wanted);
+            let true_predicates = self.true_predicates_via_shared_cache(state, &key, wanted);
             cache::with_thread_cache(self.universe.number, |cache| {
                 cache.last_evaluation = Some(CachedPredicates { key, wanted, true_predicates })
             });
@@ -232,10 +232,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         })
     }
 
-    /// The slow path of `true_component_predicates`: looks in the caches that all threads share,
+    /// The slow path of `true_node_and_history_predicates`: looks in the caches that all threads share,
     /// and evaluates the predicates on a miss.
     #[inline]
-    fn look_up_shared_results(&self, state: &State, key: &PredicateCacheKey, wanted: u64) -> u64 {
+    fn true_predicates_via_shared_cache(&self, state: &State, key: &PredicateCacheKey, wanted: u64) -> u64 {
         let mut true_predicates = 0;
         for depends in [Depends::Record, Depends::Locals, Depends::Both] {
             if self.property_tables.masks_by_dependency[depends as usize] & wanted == 0 {
@@ -249,7 +249,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             let shared_cache = &self.property_tables.predicate_results[depends as usize];
             let known = shared_cache.get(&part).map(|true_predicates| *true_predicates);
             true_predicates |= known.unwrap_or_else(|| {
-                let true_predicates = self.evaluate(state, depends);
+                let true_predicates = self.evaluate_predicate_group(state, depends);
                 shared_cache.insert(part, true_predicates);
                 true_predicates
             });
@@ -260,7 +260,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Evaluates one group of predicates: those that read the part of a state that `depends` names.
     /// Returns a bit mask of those that hold in `state`.
     #[inline]
-    fn evaluate(&self, state: &State, depends: Depends) -> u64 {
+    fn evaluate_predicate_group(&self, state: &State, depends: Depends) -> u64 {
         let view = View { universe: &*self.universe, state };
         let holds = |index: &usize| self.universe.ghost.evaluate(*index, &view);
         set_bit_indexes(self.property_tables.masks_by_dependency[depends as usize])

@@ -61,14 +61,14 @@ pub(crate) struct DeliveryEffectsInState {
 
 impl DeliveryEffectsInState {
     #[inline]
-    fn matches(&self, state: &State) -> bool {
+    fn is_for_state(&self, state: &State) -> bool {
         self.locals[..] == state.locals[..] && self.network[..] == state.network[..]
     }
 
     /// Returns the index in `Universe::steps` of the step that delivers `message`, or `None` if the
     /// message is not in flight.
     #[inline]
-    pub(crate) fn delivery(&self, message: u32) -> Option<u32> {
+    pub(crate) fn delivery_step_index(&self, message: u32) -> Option<u32> {
         let index = self.network.iter().position(|present| *present == message)?;
         Some(self.deliveries[index])
     }
@@ -86,9 +86,9 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// Looks up the effect of delivering each message in flight in `state`. All successors of the
     /// state need this data, so the thread caches it until it expands another state.
     #[inline]
-    pub(crate) fn expand(&self, state: &State) -> Rc<DeliveryEffectsInState> {
+    pub(crate) fn delivery_effects_in_state(&self, state: &State) -> Rc<DeliveryEffectsInState> {
         let cached = cache::with_thread_cache(self.number, |cache| {
-            cache.expansion.as_ref().filter(|expansion| expansion.matches(state)).map(Rc::clone)
+            cache.expansion.as_ref().filter(|expansion| expansion.is_for_state(state)).map(Rc::clone)
         });
         cached.unwrap_or_else(|| {
             let mut expansion = DeliveryEffectsInState {
@@ -98,8 +98,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 live: SmallVec::new(),
             };
             for message in &state.network {
-                let dst = self.destination(*message);
-                let (step, outputs) = self.delivery(state.locals[dst], *message);
+                let dst = self.destination_node(*message);
+                let (step, outputs) = self.delivery_step_and_replies(state.locals[dst], *message);
                 expansion.deliveries.push(step);
                 if outputs.is_none() {
                     expansion.live.push((dst, *message));
@@ -115,8 +115,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// step's ID, and the messages that the node may send in response. Returns `None` in place of
     /// these messages if the delivery changes the node or breaks a rule.
     #[inline]
-    fn delivery(&self, local: u32, message: u32) -> (u32, Option<&InternedNumbers>) {
-        let cached = cache::with_thread_cache(self.number, |cache| cache.step(local, message));
+    fn delivery_step_and_replies(&self, local: u32, message: u32) -> (u32, Option<&InternedNumbers>) {
+        let cached = cache::with_thread_cache(self.number, |cache| cache.get_step(local, message));
         if let Some(CachedStep { step, delivery_kind: DeliveryLiveness::Live }) = cached {
             return (step, None);
         }
@@ -124,7 +124,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         match self.step(step).delivery_effect.get_or_init(|| self.classify_delivery(local, message)) {
             DeliveryEffect::Quiet(outputs) => (step, Some(outputs)),
             DeliveryEffect::Live => {
-                self.cache_delivery_kind(local, message, step, DeliveryLiveness::Live);
+                self.cache_delivery_liveness(local, message, step, DeliveryLiveness::Live);
                 (step, None)
             }
         }
@@ -132,7 +132,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 
     #[cold]
     #[inline]
-    fn cache_delivery_kind(&self, local: u32, message: u32, step: u32, delivery_kind: DeliveryLiveness) {
+    fn cache_delivery_liveness(&self, local: u32, message: u32, step: u32, delivery_kind: DeliveryLiveness) {
         cache::with_thread_cache(self.number, |cache| {
             cache.insert_step(local, message, CachedStep { step, delivery_kind })
         });
@@ -161,7 +161,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let is_quiet = |step: &NodeLocalStep| {
             (step.next, step.breaks) == (step.local, 0)
                 && step.panicked.is_none()
-                && self.ghost.may_remove(self.local(step.local), &envelope.msg, envelope.reducible)
+                && self.ghost.may_remove(self.local_state(step.local), &envelope.msg, envelope.reducible)
                 && self.distinct_variants(step).is_empty()
         };
         if !is_quiet(now) {
@@ -197,10 +197,12 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         while done < closure.len() {
             let member = closure[done];
             done += 1;
-            let (step, Some(outputs)) = self.delivery(state.locals[self.destination(member)], member) else {
+            let (step, Some(outputs)) =
+                self.delivery_step_and_replies(state.locals[self.destination_node(member)], member)
+            else {
                 return false;
             };
-            if self.observe(state.ghost, self.step(step).effect) != HistoryUpdate::unchanged(state.ghost) {
+            if self.update_history(state.ghost, self.step(step).effect) != HistoryUpdate::unchanged(state.ghost) {
                 return false;
             }
             for output in outputs {
@@ -234,20 +236,21 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
                 kept.push(*message);
                 continue;
             }
-            let local = state.locals[self.destination(*message)];
-            let cached = cache::with_thread_cache(self.number, |cache| cache.step(local, *message));
+            let local = state.locals[self.destination_node(*message)];
+            let cached = cache::with_thread_cache(self.number, |cache| cache.get_step(local, *message));
             match cached.map_or(DeliveryLiveness::Unknown, |cached| cached.delivery_kind) {
                 DeliveryLiveness::Live => kept.push(*message),
                 DeliveryLiveness::Ignored(effect)
-                    if self.observe(state.ghost, effect) == HistoryUpdate::unchanged(state.ghost) => {}
+                    if self.update_history(state.ghost, effect) == HistoryUpdate::unchanged(state.ghost) => {}
                 DeliveryLiveness::Ignored(_) => kept.push(*message),
                 DeliveryLiveness::Unknown if !self.is_dead_message(state, *message, &mut closure) => {
                     kept.push(*message)
                 }
                 DeliveryLiveness::Unknown => {
                     for member in &closure {
-                        if self.record_dead_message(state.locals[self.destination(*member)], *member) {
-                            broken |= properties::DROPPED_MESSAGE_MATTERS_BIT;
+                        if self.record_drop_and_detect_violation(state.locals[self.destination_node(*member)], *member)
+                        {
+                            broken |= properties::DROPPED_MESSAGE_VIOLATION_BIT;
                         }
                     }
                     self.cache_message_as_ignored(local, *message);
@@ -265,11 +268,11 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// depends on the other messages in flight, which differ from state to state.
     #[inline]
     fn cache_message_as_ignored(&self, local: u32, message: u32) {
-        if let (number, Some(outputs)) = self.delivery(local, message)
+        if let (number, Some(outputs)) = self.delivery_step_and_replies(local, message)
             && outputs.is_empty()
-            && !self.record_dead_message(local, message)
+            && !self.record_drop_and_detect_violation(local, message)
         {
-            self.cache_delivery_kind(local, message, number, DeliveryLiveness::Ignored(self.step(number).effect));
+            self.cache_delivery_liveness(local, message, number, DeliveryLiveness::Ignored(self.step(number).effect));
         }
     }
 }

@@ -77,13 +77,13 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// the node's state before the step, or `None` at the node's first start.
     #[inline(never)]
     pub(crate) fn run_handler(&self, node: usize, local: Option<u32>, input: InputNumber) -> NodeLocalStep {
-        let before = local.map(|local| self.local(local));
+        let before = local.map(|local| self.local_state(local));
         let restart = input == RESTART_INPUT;
         // A restart loses the actor's state and its timers.
         let running = before.filter(|_| !restart);
         let stored = before.map_or(&None, |before| &before.stored);
         let state = running.map(|running| &running.state);
-        let decoded_input = self.input(input);
+        let decoded_input = self.decode_input(input);
         let mut step = NodeLocalStep {
             node,
             input,
@@ -116,7 +116,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         };
         step.local = local.unwrap_or(step.next);
 
-        let after = self.local(step.next);
+        let after = self.local_state(step.next);
         let sent = step.sends_all.iter().map(|send| self.envelope(*send));
         let sends: SmallVec<[(Id, &A::Msg); 8]> = sent.map(|envelope| (envelope.dst, &envelope.msg)).collect();
         let view = StepView {

@@ -4,7 +4,7 @@
 use crate::arena::SharedMap;
 use crate::path::StepRecord;
 use crate::properties::{
-    DEAD_STAYS_DEAD, DROPPED_MESSAGE_MATTERS_BIT, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX,
+    DEAD_STAYS_DEAD, DROPPED_MESSAGE_VIOLATION_BIT, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX,
 };
 use crate::reduction::DeliveryEffectsInState;
 use crate::state::{Action, PredicateCacheKey, State};
@@ -27,7 +27,7 @@ pub type Svg<A, G> = fn(&System<A, G>, &[StepRecord<A>]) -> Option<String>;
 pub struct System<A: Subject, G: Ghost<A>> {
     pub(crate) universe: Arc<Universe<A, G>>,
     pub(crate) property_tables: Arc<PropertyTables>,
-    pub(crate) control: Arc<SearchOptionsAndFlags>,
+    pub(crate) control: Arc<SearchControl>,
     pub(crate) initial: Arc<State>,
     prefix: Arc<Vec<Action>>,
     pub(crate) start: Arc<State>,
@@ -51,7 +51,7 @@ pub(crate) struct PropertyTables {
     pub(crate) predicate_results: [SharedMap<PredicateCacheKey, u64>; 3],
     /// Cached results of the predicates that read only *facts*: small extracts of a state, such as
     /// its votes (see `facts.rs`). The key identifies all facts of one state, as
-    /// [`Universe::facts_of_state`] returns them. The value has a bit set for each predicate that
+    /// [`Universe::fact_ids_of_state`] returns them. The value has a bit set for each predicate that
     /// holds.
     pub(crate) results_by_state_facts: SharedMap<Box<[u32]>, u64>,
     /// A finer-grained cache of predicate results, used after a miss in `results_by_state_facts`.
@@ -62,7 +62,7 @@ pub(crate) struct PropertyTables {
 
 /// The options and flags of one search, shared by all its threads.
 #[derive(Default)]
-pub(crate) struct SearchOptionsAndFlags {
+pub(crate) struct SearchControl {
     /// Whether all invariants are combined into one property, which makes a search faster. If
     /// false, each property is listed under its own name, as stateright's web interface (the
     /// Explorer) needs.
@@ -101,7 +101,7 @@ pub(crate) struct PropertyFilter {
 
 impl PropertyFilter {
     /// Selects no property at all, so that no violation ends the search.
-    const NOTHING: PropertyFilter = PropertyFilter { name: "", rule_mask: 0, invariant_mask: 0, witness_mask: 0 };
+    const NO_PROPERTIES: PropertyFilter = PropertyFilter { name: "", rule_mask: 0, invariant_mask: 0, witness_mask: 0 };
 }
 
 impl<A: Subject, G: Ghost<A>> Clone for System<A, G> {
@@ -140,10 +140,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             );
             used | rule.bit
         });
-        assert!(used & (DROPPED_MESSAGE_MATTERS_BIT | PANIC_BIT | OUT_OF_BOUNDS_BIT) == 0);
+        assert!(used & (DROPPED_MESSAGE_VIOLATION_BIT | PANIC_BIT | OUT_OF_BOUNDS_BIT) == 0);
         rules.push(Rule { name: NO_PANIC, bit: PANIC_BIT });
         if settings.reduce {
-            rules.push(Rule { name: DEAD_STAYS_DEAD, bit: DROPPED_MESSAGE_MATTERS_BIT });
+            rules.push(Rule { name: DEAD_STAYS_DEAD, bit: DROPPED_MESSAGE_VIOLATION_BIT });
         }
         let predicates = ghost.predicates();
         assert!(predicates.len() <= PREDICATES_MAX, "the engine supports at most {PREDICATES_MAX} predicates");
@@ -220,7 +220,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns a clone of this system with its own search options and stop flags, given by
     /// `control`.
     #[inline]
-    pub(crate) fn with_search_control(&self, control: SearchOptionsAndFlags) -> Self {
+    pub(crate) fn with_search_control(&self, control: SearchControl) -> Self {
         System { control: Arc::new(control), ..self.clone() }
     }
 
@@ -228,9 +228,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// counterexample needs this, because the path may violate other properties on the way.
     #[inline]
     pub fn past_violations(&self) -> Self {
-        self.with_search_control(SearchOptionsAndFlags {
-            focus: Some(PropertyFilter::NOTHING),
-            ..SearchOptionsAndFlags::default()
+        self.with_search_control(SearchControl {
+            focus: Some(PropertyFilter::NO_PROPERTIES),
+            ..SearchControl::default()
         })
     }
 
@@ -305,7 +305,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     #[inline]
     pub(crate) fn cached_step_index(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
-            Action::Deliver(message) => (self.universe.destination(message & !VARIANT_MASK), message),
+            Action::Deliver(message) => (self.universe.destination_node(message & !VARIANT_MASK), message),
             Action::Timeout(node, timer) => (node as usize, INPUT_IS_TIMER_BIT | timer),
             Action::Restart(node) => (node as usize, RESTART_INPUT),
         };
@@ -319,7 +319,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let first = actions.len();
         actions.extend(state.network.iter().map(|message| Action::Deliver(*message)));
         for (node, local) in state.locals.iter().enumerate() {
-            let timers = &self.universe.local(*local).timer_numbers;
+            let timers = &self.universe.local_state(*local).timer_numbers;
             actions.extend(timers.iter().map(|timer| Action::Timeout(node as u32, *timer)));
         }
         let settings = &self.universe.settings;
@@ -328,7 +328,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             actions.extend(nodes.map(|node| Action::Restart(node as u32)));
         }
         if self.universe.has_variants {
-            self.list_variants(state, actions, first);
+            self.append_variant_actions(state, actions, first);
         }
     }
 
@@ -339,7 +339,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         match action {
             Action::Deliver(message) if message & VARIANT_MASK == 0 => state.network.contains(&message),
             Action::Timeout(node, timer) if timer & VARIANT_MASK == 0 => {
-                self.universe.local(state.locals[node as usize]).timer_numbers.contains(&timer)
+                self.universe.local_state(state.locals[node as usize]).timer_numbers.contains(&timer)
             }
             _ => {
                 let mut actions = Vec::new();
@@ -357,7 +357,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         actions: impl Iterator<Item = Action>,
         mut each: impl FnMut(Action, State),
     ) {
-        let expansion = self.universe.settings.reduce.then(|| self.universe.expand(state));
+        let expansion = self.universe.settings.reduce.then(|| self.universe.delivery_effects_in_state(state));
         for action in actions {
             if let Some(next) = self.successor(state, expansion.as_deref(), action) {
                 each(action, next);
@@ -374,13 +374,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
         let universe = &*self.universe;
         let number = match (expansion, action) {
-            (Some(expansion), Action::Deliver(message)) => expansion.delivery(message),
+            (Some(expansion), Action::Deliver(message)) => expansion.delivery_step_index(message),
             _ => None,
         };
         let number = number.unwrap_or_else(|| self.cached_step_index(state, action));
         let step = universe.step(number);
         let action = action.plain();
-        let HistoryUpdate { record: ghost, mut broken } = universe.observe(state.ghost, step.effect);
+        let HistoryUpdate { record: ghost, mut broken } = universe.update_history(state.ghost, step.effect);
         broken |= step.breaks;
         if step.panicked.is_some() {
             broken |= PANIC_BIT;
@@ -424,8 +424,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             insert_message(universe, &mut next.network, *send);
         }
         if let Some(expansion) = expansion {
-            if changes_node && universe.record_step(number) {
-                broken |= DROPPED_MESSAGE_MATTERS_BIT;
+            if changes_node && universe.record_step_and_detect_violation(number) {
+                broken |= DROPPED_MESSAGE_VIOLATION_BIT;
             }
             broken |= universe.remove_dead_messages(
                 &mut next,
@@ -451,7 +451,7 @@ pub(crate) fn insert_message<A: Subject, G: Ghost<A>>(
     message: u32,
 ) {
     if !network.contains(&message) {
-        let index = network.partition_point(|present| universe.order(*present, message).is_lt());
+        let index = network.partition_point(|present| universe.compare_messages(*present, message).is_lt());
         network.insert(index, message);
     }
 }
@@ -474,7 +474,7 @@ fn initial_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
         let step = universe.step(number);
         state.locals.push(step.next);
         state.broken |= step.breaks;
-        let HistoryUpdate { record: ghost, broken } = universe.observe(state.ghost, step.effect);
+        let HistoryUpdate { record: ghost, broken } = universe.update_history(state.ghost, step.effect);
         state.ghost = ghost;
         state.broken |= broken;
         for send in &step.sends {
@@ -512,7 +512,7 @@ impl<A: Subject, G: Ghost<A>> Model for System<A, G> {
 
     #[inline]
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
-        let expansion = self.universe.settings.reduce.then(|| self.universe.expand(state));
+        let expansion = self.universe.settings.reduce.then(|| self.universe.delivery_effects_in_state(state));
         self.successor(state, expansion.as_deref(), action)
     }
 
@@ -529,7 +529,7 @@ impl<A: Subject, G: Ghost<A>> Model for System<A, G> {
     #[inline]
     fn format_step(&self, state: &State, action: Action) -> Option<String> {
         let next = self.next_state(state, action)?;
-        Some(text::describe_step(self, &path::step_record(self, state, action, &next)))
+        Some(text::describe_step(self, &path::build_step_record(self, state, action, &next)))
     }
 
     #[inline]

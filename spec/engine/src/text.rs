@@ -1,7 +1,7 @@
 //! Formats states, actions and steps as text, for counterexamples and stateright's web interface.
 
 use crate::path::StepRecord;
-use crate::properties::{DEAD_STAYS_DEAD, DROPPED_MESSAGE_MATTERS_BIT, NO_PANIC, PANIC_BIT};
+use crate::properties::{DEAD_STAYS_DEAD, DROPPED_MESSAGE_VIOLATION_BIT, NO_PANIC, PANIC_BIT};
 use crate::state::{Action, State};
 use crate::system::System;
 use crate::universe::Universe;
@@ -16,20 +16,20 @@ pub(crate) fn write_state<A: Subject, G: Ghost<A>>(
 ) -> fmt::Result {
     let mut broken: Vec<Rule> = universe.ghost.rules();
     broken.push(Rule { name: NO_PANIC, bit: PANIC_BIT });
-    broken.push(Rule { name: DEAD_STAYS_DEAD, bit: DROPPED_MESSAGE_MATTERS_BIT });
+    broken.push(Rule { name: DEAD_STAYS_DEAD, bit: DROPPED_MESSAGE_VIOLATION_BIT });
     for rule in broken.iter().filter(|rule| state.broken & rule.bit != 0) {
         writeln!(f, "BROKEN: {}\n", rule.name)?;
     }
     for (node, local) in state.locals.iter().enumerate() {
         writeln!(f, "{}", node_name(universe, node))?;
-        write_fields(f, &universe.ghost.tell_local(universe.local(*local)))?;
+        write_fields(f, &universe.ghost.tell_local(universe.local_state(*local)))?;
     }
     writeln!(f, "in flight")?;
     for message in &state.network {
         writeln!(f, "  {}", describe_message(universe, *message))?;
     }
     writeln!(f, "record")?;
-    write_fields(f, &universe.ghost.tell_record(universe.record(state.ghost)))?;
+    write_fields(f, &universe.ghost.tell_record(universe.history_record(state.ghost)))?;
     if !state.counters.is_empty() {
         writeln!(f, "steps counted against the limits of this bounded model: {:?}", state.counters.as_slice())?;
     }
@@ -63,7 +63,7 @@ fn describe_message<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, message:
 pub(crate) fn describe_action<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>, action: &Action) -> String {
     let variant = |node: usize| universe.ghost.describe_variant(node, action.variant());
     match action.plain() {
-        Action::Deliver(message) => describe_message(universe, message) + &variant(universe.destination(message)),
+        Action::Deliver(message) => describe_message(universe, message) + &variant(universe.destination_node(message)),
         Action::Timeout(node, timer) => {
             format!(
                 "{}: {} timer",

@@ -79,7 +79,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// For each of `actions[first..]`, appends one more action for every alternative actor
     /// ([`Ghost::variants`]) that would give the step a different result.
-    pub(crate) fn list_variants(&self, state: &State, actions: &mut Vec<Action>, first: usize) {
+    pub(crate) fn append_variant_actions(&self, state: &State, actions: &mut Vec<Action>, first: usize) {
         for index in first..actions.len() {
             let action = actions[index];
             for bits in self.universe.distinct_variants(self.universe.step(self.cached_step_index(state, action))) {

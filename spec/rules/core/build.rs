@@ -1,5 +1,5 @@
 //! Exports the sources that this crate is compiled from.
 
 fn main() -> std::io::Result<()> {
-    source_snapshot::export("spec/rules/core")
+    source_snapshot::export_sources("spec/rules/core")
 }

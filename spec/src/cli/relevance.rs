@@ -33,7 +33,7 @@ type Hunk = (PathBuf, usize);
 pub(super) fn weights(root: &Path) -> BTreeMap<String, u32> {
     let changed = changed(root).unwrap_or_default();
     let mut weights = BTreeMap::new();
-    for mutant in table::read_all(root, mutants::DIRECTORY).unwrap_or_default() {
+    for mutant in table::read_all_mutant_tables(root, mutants::DIRECTORY).unwrap_or_default() {
         let weight = mutant.edits.iter().filter_map(|edit| weight(edit, &changed, root)).max();
         if let Some((scope, weight)) = mutant.scope.zip(weight) {
             let highest = weights.entry(scope).or_insert(weight);

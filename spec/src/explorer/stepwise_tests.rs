@@ -140,7 +140,9 @@ fn a_panic_in_a_script_of_identity_is_its_last_step() {
 #[test]
 fn a_scope_that_is_no_search_says_what_it_checks() {
     // Some lists of cases end with a search.
-    for alone in standalone::all().into_iter().filter(|it| !method_of(it.name, it.bounds).is_exhaustive() && it.ui().is_none()) {
+    for alone in
+        standalone::all().into_iter().filter(|it| !method_of(it.name, it.bounds).is_exhaustive() && it.ui().is_none())
+    {
         let why = Scopes.begin(alone.name).unwrap_err();
         assert!(why.contains(alone.property) && !why.contains('\n'), "{why}");
     }

@@ -57,7 +57,7 @@ impl BuildDirectory {
     /// Builds the checker with only this mutant. The executable is saved as `check-N`, where N is
     /// `number`.
     pub(super) fn make(&self, mutant: &Mutant, number: usize) -> Result<Program, String> {
-        self.sources.mutate(&self.changes(mutant)?)?;
+        self.sources.restore_and_apply_changes(&self.changes(mutant)?)?;
         self.build(number)
     }
 

@@ -57,7 +57,7 @@ impl Mutant {
             let changes = mutant_patch::changes(&patch::text(&self.file, root)?, root);
             return changes.map_err(|why| self.error(root, &format!("it does not apply: {why}")));
         }
-        let entry = table::read_table(root, file)?.into_iter().find(|entry| entry.name == self.name);
+        let entry = table::read_mutant_table(root, file)?.into_iter().find(|entry| entry.name == self.name);
         entry.ok_or_else(|| self.error(root, "it was removed from its table during the run"))?.changes(root)
     }
 
@@ -110,7 +110,7 @@ fn is_path(name: &str) -> bool {
 /// Reads all mutants of the workspace at `root`, sorted by name: those of the tables, and the
 /// patches that were put beside the tables.
 fn read_all(root: &Path) -> Result<Vec<Mutant>, String> {
-    let entries = table::read_all(root, DIRECTORY)?;
+    let entries = table::read_all_mutant_tables(root, DIRECTORY)?;
     let mut mutants = entries.iter().map(|entry| Mutant::of_entry(entry, root)).collect::<Result<Vec<_>, _>>()?;
     let failed = |error| format!("cannot read {DIRECTORY}: {error}");
     for file in fs::read_dir(root.join(DIRECTORY)).map_err(failed)? {

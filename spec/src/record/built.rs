@@ -2,19 +2,19 @@
 //! about these sources, even if the working tree has changed since.
 
 use super::{Digests, PACKAGES};
-use paxos_digest::Sources;
+use paxos_digest::SourcesByCrate;
 use std::{path::Path, sync::LazyLock};
 
 /// The sources of the model, the engine and the rules, by their paths in the workspace.
 pub(crate) static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/sources.rs"));
 pub(super) const COMPILER: &str = env!("PAXOS_COMPILER");
-pub(super) const DEPENDENCIES: &str = compiler_flags::dependencies!(paxos_model);
+pub(super) const DEPENDENCIES: &str = compiler_flags::linked_crate_versions!(paxos_model);
 /// Whether integer overflow is known to panic in the model and in the rules.
 pub(crate) const HAS_OVERFLOW_CHECKS: bool =
     matches!((paxos_model::OVERFLOW_CHECKS, paxos_rules::OVERFLOW_CHECKS), (Some(true), Some(true)));
 
-fn sources() -> Sources {
-    let mut sources = Sources::new();
+fn sources() -> SourcesByCrate {
+    let mut sources = SourcesByCrate::new();
     for (path, content) in FILES {
         let (directory, file) = path.split_once("/src/").expect("a snapshot has only sources");
         let package = PACKAGES.iter().find(|(_, known)| *known == directory);

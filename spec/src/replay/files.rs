@@ -7,7 +7,7 @@ use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::trace::file::FileName;
-use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, StepLine, Taken, format_of};
+use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, StepTraceLine, Taken, format_of};
 use rustc_hash::FxHashSet;
 use serde::Deserialize;
 use stateright::actor::Id;
@@ -127,7 +127,7 @@ impl Lines {
 
     /// Parses the mode or the measurements of the step from the line that was read last.
     pub(super) fn parse_step_input<T: serde::de::DeserializeOwned + Default>(&self) -> T {
-        serde_json::from_slice::<StepLine<T>>(&self.text).map(|line| line.step).unwrap_or_default()
+        serde_json::from_slice::<StepTraceLine<T>>(&self.text).map(|line| line.step).unwrap_or_default()
     }
 }
 

@@ -310,7 +310,7 @@ impl<M: Traced> Replayer<M> {
         let measured = player.measured;
         let incarnation = player.incarnation()?;
         incarnation.replica = incarnation.replica.clone().in_mode(mode);
-        incarnation.replica.measure(measured);
+        incarnation.replica.set_measurements(measured);
         self.steps += 1;
         let stored = incarnation.saved.clone();
         let restarts = taken.input == Input::Start;

@@ -4,7 +4,7 @@ use super::files::{Lines, TraceFile};
 use super::incarnation::Incarnation;
 use super::machine::Traced;
 use super::timeline::Absence;
-use paxos_model::replica::inputs::{Measurements, Mode};
+use paxos_model::replica::inputs::{Mode, RuntimeMeasurements};
 use paxos_model::trace::line::Line;
 use stateright::actor::Id;
 use std::collections::VecDeque;
@@ -19,7 +19,7 @@ pub(super) struct Player<M: Traced> {
     pub(super) next: Option<Line<M>>,
     /// The mode and the measurements with which the step in that line was taken.
     pub(super) mode: Mode,
-    pub(super) measured: Measurements,
+    pub(super) measured: RuntimeMeasurements,
     pub(super) incarnation: Option<Incarnation<M>>,
     /// Whether the present file continues where the one before ends.
     pub(super) follows: bool,

@@ -3,7 +3,7 @@
 
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{Mode, Options, Replica, Timer};
 use paxos_model::trace::{Input, step};
@@ -55,7 +55,7 @@ fn only_a_full_node_may_take_a_chunk_without_saving_it() {
     let configuration = Configuration::of_voters(3);
     let other = Replica::<Kv>::new(configuration.clone(), Options::default()).in_mode(Mode::CURRENT);
     let mut full = other.clone();
-    full.measure(Measurements { is_full: true, ..Measurements::default() });
+    full.set_measurements(RuntimeMeasurements { is_full: true, ..RuntimeMeasurements::default() });
     let chunk =
         |slot| Input::Deliver { src: 1.into(), msg: Message::Part { slot, after: None, pieces: vec![], last: false } };
     let mut before = step(&full, 0.into(), None, &None, &Input::Start).state.unwrap();

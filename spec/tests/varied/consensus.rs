@@ -118,7 +118,7 @@ fn search(name: &str) {
     let mut random = Random::new(1, 0);
     while !stack.is_empty() && visited.len() < STATES_MAX {
         // Now and then the search goes on elsewhere, or it would see only the ends of one run.
-        let index = if random.below(40) == 0 { random.below(stack.len()) } else { stack.len() - 1 };
+        let index = if random.next_below(40) == 0 { random.next_below(stack.len()) } else { stack.len() - 1 };
         let state = stack.swap_remove(index);
         if !visited.insert(digest(&state)) {
             continue;
@@ -131,7 +131,7 @@ fn search(name: &str) {
         new.for_each(|envelope| fields::note("Message", || &envelope.msg));
         let mut next = system.next_states(&state);
         while !next.is_empty() {
-            stack.push(next.swap_remove(random.below(next.len())));
+            stack.push(next.swap_remove(random.next_below(next.len())));
         }
     }
 }
@@ -167,7 +167,7 @@ fn every_field_of_messages_and_of_the_durable_state_is_varied() {
 fn every_constant_has_a_mutant() {
     let exempt = [
         ("FORMAT", "labels traces; no replica reads it"),
-        ("CLUSTER_NAME_MAX", "only `STEM_MAX` and `KEPT_MAX` are computed from it"),
+        ("CLUSTER_NAME_BYTES_MAX", "only `STEM_MAX` and `KEPT_MAX` are computed from it"),
         ("UNLIMITED", "is no number, but the report of no limit"),
         ("CURRENT", "is no number, but a mode"),
         ("V0_3", "is no number, but a mode"),

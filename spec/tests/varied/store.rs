@@ -85,11 +85,11 @@ fn every_field_of_requests_and_of_stored_items_is_varied() {
 fn every_constant_has_a_mutant() {
     let exempt = [
         ("RETAIN_BY_AGE", "a marker"),
-        ("DRAFT", "a name"),
+        ("FEATURE_LEVEL_DRAFT_VERSION", "a name"),
         ("LINKED_RECORDS_MAX", "only decides how a watch of one key finds its events"),
         ("NEWEST_LEVEL", "a name"),
-        ("LEVEL_4", "a name; `store-owners` and `cluster-rebuilt` tell the levels apart"),
-        ("LEVEL_3", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),
+        ("FEATURE_LEVEL_4", "a name; `store-owners` and `cluster-rebuilt` tell the levels apart"),
+        ("FEATURE_LEVEL_3", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),
         ("LEVEL", "a name; each scope begins with the raise to it"),
         ("LOWEST", "a bound below all positions"),
         ("ANONYMOUS_OWNER", "a marker"),

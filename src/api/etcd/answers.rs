@@ -6,16 +6,16 @@
 use super::encoding::{EncodeResponse, Message, WireFormat};
 use super::messages::{Header, LeaseTimeToLiveResponse, WatchResponse};
 use super::range_stream::FinalRangeMessageFields;
-use crate::api::body::{self, Body, EventEncodingCache};
-use crate::service::{DeferredRecords, InMemoryPages, Paged, Records};
+use crate::api::body::{self, EventEncodingCache, ResponseBody};
+use crate::service::{DeferredRecords, InMemoryPages, PageIterator, PagedRecords};
 use bytes::Bytes;
 use paxos_model::mvcc::{self, Event, OperationResponse, Record, Revision};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, int64};
 
 /// etcd's enum values for the two event types. The watch filters `NOPUT` and `NODELETE` have the
 /// same values.
-pub(super) const PUT: i32 = 0;
-pub(super) const DELETE: i32 = 1;
+pub(super) const EVENT_TYPE_PUT: i32 = 0;
+pub(super) const EVENT_TYPE_DELETE: i32 = 1;
 
 /// If a response has at most this many bytes of records, they are encoded immediately rather than
 /// as the client reads them. For so little data, deferring the work would cost more than it saves.
@@ -29,7 +29,7 @@ struct FieldId {
     json: &'static str,
 }
 
-const fn field(tag: u32, json: &'static str) -> FieldId {
+const fn field_id(tag: u32, json: &'static str) -> FieldId {
     FieldId { tag, json }
 }
 
@@ -45,7 +45,7 @@ fn length_delimited_field_len(length: usize) -> usize {
     1 + encoded_len_varint(length as u64) + length
 }
 
-fn write_tag_and_length(tag: u32, length: usize, to: &mut Body) {
+fn write_tag_and_length(tag: u32, length: usize, to: &mut ResponseBody) {
     encode_key(tag, WireType::LengthDelimited, &mut to.tail);
     encode_varint(length as u64, &mut to.tail);
 }
@@ -53,19 +53,19 @@ fn write_tag_and_length(tag: u32, length: usize, to: &mut Body) {
 /// Writes the fields of one message, omitting those that are zero or empty.
 struct FieldWriter<'a> {
     format: WireFormat,
-    to: &'a mut Body,
+    to: &'a mut ResponseBody,
     /// The JSON punctuation that precedes the next field name.
     next_prefix: &'static str,
 }
 
 impl<'a> FieldWriter<'a> {
-    fn new(format: WireFormat, to: &'a mut Body) -> FieldWriter<'a> {
+    fn new(format: WireFormat, to: &'a mut ResponseBody) -> FieldWriter<'a> {
         FieldWriter { format, to, next_prefix: "{\"" }
     }
 
     /// Encodes `message`, and returns a writer that adds further fields to it. `message` must have
     /// at least one non-empty field.
-    fn append_to_message(message: &impl Message, format: WireFormat, to: &'a mut Body) -> FieldWriter<'a> {
+    fn append_to_message(message: &impl Message, format: WireFormat, to: &'a mut ResponseBody) -> FieldWriter<'a> {
         to.append(format.encode(message));
         if format == WireFormat::Json {
             // Remove the closing brace.
@@ -115,7 +115,7 @@ impl<'a> FieldWriter<'a> {
         }
     }
 
-    fn write_message(&mut self, name: FieldId, message: Body) {
+    fn write_message(&mut self, name: FieldId, message: ResponseBody) {
         self.write_field_prefix(name, Some(message.len()));
         self.to.append(message);
     }
@@ -126,7 +126,7 @@ impl<'a> FieldWriter<'a> {
     }
 
     /// Writes a repeated field. `write` appends all its elements.
-    fn write_repeated(&mut self, name: FieldId, write: impl FnOnce(&mut Body)) {
+    fn write_repeated(&mut self, name: FieldId, write: impl FnOnce(&mut ResponseBody)) {
         if self.format == WireFormat::Json {
             self.write_field_prefix(name, None);
             self.to.push_str("[");
@@ -138,7 +138,7 @@ impl<'a> FieldWriter<'a> {
     }
 
     /// Writes a repeated field whose elements are encoded later, as the client reads the response.
-    fn write_lazy_list<P: Paged<Item: ListElement>>(
+    fn write_lazy_list<P: PageIterator<Item: ListElement>>(
         &mut self,
         name: FieldId,
         MeasuredList { items, length }: MeasuredList<P>,
@@ -161,7 +161,7 @@ impl<'a> FieldWriter<'a> {
         &mut self,
         name: FieldId,
         inline: &[Record],
-        lists: &mut impl Iterator<Item = MeasuredList<Records>>,
+        lists: &mut impl Iterator<Item = MeasuredList<PagedRecords>>,
     ) {
         if inline.is_empty() {
             return self.write_lazy_list(name, lists.next().unwrap_or_default());
@@ -176,7 +176,7 @@ impl<'a> FieldWriter<'a> {
         });
     }
 
-    fn end(self) {
+    fn finish_message(self) {
         if self.format == WireFormat::Json {
             self.to.push_str(if self.next_prefix == ",\"" { "}" } else { "{}" });
         }
@@ -188,9 +188,9 @@ trait ListElement {
     /// Returns the element's size in protobuf, without its tag and length prefix.
     fn protobuf_len(&self) -> usize;
 
-    fn write(&self, format: WireFormat, to: &mut Body);
+    fn write(&self, format: WireFormat, to: &mut ResponseBody);
 
-    fn write_field(&self, format: WireFormat, tag: u32, to: &mut Body) {
+    fn write_field(&self, format: WireFormat, tag: u32, to: &mut ResponseBody) {
         if format == WireFormat::Protobuf {
             write_tag_and_length(tag, self.protobuf_len(), to);
         }
@@ -199,12 +199,12 @@ trait ListElement {
 }
 
 /// Computes the size of `items` as a repeated protobuf field.
-async fn measure_protobuf_list<P: Paged<Item: ListElement>>(items: P) -> MeasuredList<P> {
-    let length = body::total_bytes(&items, |item| length_delimited_field_len(item.protobuf_len())).await;
+async fn measure_protobuf_list<P: PageIterator<Item: ListElement>>(items: P) -> MeasuredList<P> {
+    let length = body::sum_item_bytes(&items, |item| length_delimited_field_len(item.protobuf_len())).await;
     MeasuredList { items, length }
 }
 
-fn write_bytes(format: WireFormat, bytes: &mvcc::Bytes, to: &mut Body) {
+fn write_bytes(format: WireFormat, bytes: &mvcc::Bytes, to: &mut ResponseBody) {
     match format {
         WireFormat::Protobuf => to.push_bytes(bytes),
         WireFormat::Json => to.push_json_string(bytes, false),
@@ -216,7 +216,7 @@ impl ListElement for mvcc::Bytes {
         self.len()
     }
 
-    fn write(&self, format: WireFormat, to: &mut Body) {
+    fn write(&self, format: WireFormat, to: &mut ResponseBody) {
         write_bytes(format, self, to);
     }
 }
@@ -228,15 +228,15 @@ fn record_len(record: &Record) -> usize {
     texts.map(|bytes| length_delimited_field_len(bytes.len())).chain(numbers).sum()
 }
 
-fn write_record(format: WireFormat, record: &Record, to: &mut Body) {
+fn write_record(format: WireFormat, record: &Record, to: &mut ResponseBody) {
     let mut fields = FieldWriter::new(format, to);
-    fields.write_bytes(field(1, "key"), &record.key);
-    fields.write_int64(field(2, "create_revision"), record.create_revision);
-    fields.write_int64(field(3, "mod_revision"), record.mod_revision);
-    fields.write_int64(field(4, "version"), record.version);
-    fields.write_bytes(field(5, "value"), &record.value);
-    fields.write_int64(field(6, "lease"), record.lease);
-    fields.end();
+    fields.write_bytes(field_id(1, "key"), &record.key);
+    fields.write_int64(field_id(2, "create_revision"), record.create_revision);
+    fields.write_int64(field_id(3, "mod_revision"), record.mod_revision);
+    fields.write_int64(field_id(4, "version"), record.version);
+    fields.write_bytes(field_id(5, "value"), &record.value);
+    fields.write_int64(field_id(6, "lease"), record.lease);
+    fields.finish_message();
 }
 
 impl ListElement for Record {
@@ -244,19 +244,19 @@ impl ListElement for Record {
         record_len(self)
     }
 
-    fn write(&self, format: WireFormat, to: &mut Body) {
+    fn write(&self, format: WireFormat, to: &mut ResponseBody) {
         write_record(format, self, to);
     }
 }
 
 /// Returns etcd's type of `event`: [`PUT`] or [`DELETE`].
 pub(super) fn event_type(event: &Event) -> i32 {
-    if event.record.exists() { PUT } else { DELETE }
+    if event.record.exists() { EVENT_TYPE_PUT } else { EVENT_TYPE_DELETE }
 }
 
 /// Returns the size of `event` in protobuf.
 pub(super) fn event_len(event: &Event) -> usize {
-    let type_len = if event_type(event) == PUT { 0 } else { 2 };
+    let type_len = if event_type(event) == EVENT_TYPE_PUT { 0 } else { 2 };
     type_len
         + length_delimited_field_len(record_len(&event.record))
         + event.previous.as_ref().map_or(0, |it| length_delimited_field_len(record_len(it)))
@@ -267,12 +267,12 @@ impl ListElement for Event {
         event_len(self)
     }
 
-    fn write(&self, format: WireFormat, to: &mut Body) {
+    fn write(&self, format: WireFormat, to: &mut ResponseBody) {
         let mut fields = FieldWriter::new(format, to);
-        fields.write_scalar(field(1, "type"), event_type(self).into(), "\"DELETE\"");
-        fields.write_record(field(2, "kv"), &self.record);
-        self.previous.iter().for_each(|previous| fields.write_record(field(3, "prev_kv"), previous));
-        fields.end();
+        fields.write_scalar(field_id(1, "type"), event_type(self).into(), "\"DELETE\"");
+        fields.write_record(field_id(2, "kv"), &self.record);
+        self.previous.iter().for_each(|previous| fields.write_record(field_id(3, "prev_kv"), previous));
+        fields.finish_message();
     }
 }
 
@@ -299,7 +299,7 @@ fn operation_result_record_bytes(response: &OperationResponse) -> usize {
 fn take_record_lists(
     response: &mut OperationResponse,
     deferred_records: &mut DeferredRecords,
-    lists: &mut Vec<MeasuredList<Records>>,
+    lists: &mut Vec<MeasuredList<PagedRecords>>,
 ) {
     match response {
         OperationResponse::Range(mvcc::RangeResponse { records, .. })
@@ -317,67 +317,71 @@ fn take_record_lists(
 ///
 /// `header` is `None` for an operation inside a transaction. Its result then gets a header that
 /// contains only a revision.
-fn encode_operation(
+fn encode_operation_response(
     format: WireFormat,
     header: Option<Header>,
     response: &OperationResponse,
-    lists: &mut impl Iterator<Item = MeasuredList<Records>>,
-) -> (FieldId, Body) {
+    lists: &mut impl Iterator<Item = MeasuredList<PagedRecords>>,
+) -> (FieldId, ResponseBody) {
     let (name, revision): (FieldId, Revision) = match response {
-        OperationResponse::Range(range) => (field(1, "response_range"), range.revision),
-        OperationResponse::Put { revision, .. } => (field(2, "response_put"), *revision),
-        OperationResponse::Delete { revision, .. } => (field(3, "response_delete_range"), *revision),
-        _ => (field(4, "response_txn"), 0),
+        OperationResponse::Range(range) => (field_id(1, "response_range"), range.revision),
+        OperationResponse::Put { revision, .. } => (field_id(2, "response_put"), *revision),
+        OperationResponse::Delete { revision, .. } => (field_id(3, "response_delete_range"), *revision),
+        _ => (field_id(4, "response_txn"), 0),
     };
-    let mut body = Body::from(Vec::with_capacity(64));
+    let mut body = ResponseBody::from(Vec::with_capacity(64));
     let mut fields = FieldWriter::new(format, &mut body);
-    fields
-        .write_message(field(1, "header"), format.encode(&header.unwrap_or(Header { revision, ..Header::default() })));
+    fields.write_message(
+        field_id(1, "header"),
+        format.encode(&header.unwrap_or(Header { revision, ..Header::default() })),
+    );
     match response {
         OperationResponse::Range(range) => {
-            fields.write_records(field(2, "kvs"), &range.records, lists);
-            fields.write_bool(field(3, "more"), range.more);
-            fields.write_int64(field(4, "count"), range.count);
+            fields.write_records(field_id(2, "kvs"), &range.records, lists);
+            fields.write_bool(field_id(3, "more"), range.more);
+            fields.write_int64(field_id(4, "count"), range.count);
         }
         OperationResponse::Put { previous, .. } => {
-            previous.iter().for_each(|it| fields.write_record(field(2, "prev_kv"), it))
+            previous.iter().for_each(|it| fields.write_record(field_id(2, "prev_kv"), it))
         }
         OperationResponse::Delete { deleted, previous, .. } => {
-            fields.write_int64(field(2, "deleted"), *deleted);
-            fields.write_records(field(3, "prev_kvs"), previous, lists);
+            fields.write_int64(field_id(2, "deleted"), *deleted);
+            fields.write_records(field_id(3, "prev_kvs"), previous, lists);
         }
         OperationResponse::Txn(txn) => {
-            fields.write_bool(field(2, "succeeded"), txn.succeeded);
+            fields.write_bool(field_id(2, "succeeded"), txn.succeeded);
             if !txn.responses.is_empty() {
-                fields.write_repeated(field(3, "responses"), |to| write_responses(format, &txn.responses, lists, to));
+                fields.write_repeated(field_id(3, "responses"), |to| {
+                    write_operation_responses(format, &txn.responses, lists, to)
+                });
             }
         }
         _ => {}
     }
-    fields.end();
+    fields.finish_message();
     (name, body)
 }
 
-fn write_responses(
+fn write_operation_responses(
     format: WireFormat,
     responses: &[OperationResponse],
-    lists: &mut impl Iterator<Item = MeasuredList<Records>>,
-    to: &mut Body,
+    lists: &mut impl Iterator<Item = MeasuredList<PagedRecords>>,
+    to: &mut ResponseBody,
 ) {
     for (index, response) in responses.iter().enumerate() {
-        let (name, message) = encode_operation(format, None, response, lists);
+        let (name, message) = encode_operation_response(format, None, response, lists);
         match format {
             WireFormat::Protobuf => write_tag_and_length(3, length_delimited_field_len(message.len()), to),
             WireFormat::Json => to.push_str(if index == 0 { "" } else { "," }),
         }
         let mut fields = FieldWriter::new(format, to);
         fields.write_message(name, message);
-        fields.end();
+        fields.finish_message();
     }
 }
 
 impl EncodeResponse for KvResponse {
-    async fn encode(mut self, format: WireFormat) -> Body {
+    async fn encode(mut self, format: WireFormat) -> ResponseBody {
         let mut lists = Vec::new();
         if !self.deferred_records.is_empty() || operation_result_record_bytes(&self.response) > EAGER_ENCODING_BYTES_MAX
         {
@@ -392,7 +396,7 @@ impl EncodeResponse for KvResponse {
                 Box::pin(measure_protobuf_list(list.items.clone())).await.length
             };
         }
-        encode_operation(format, Some(self.header), &self.response, &mut lists.into_iter()).1
+        encode_operation_response(format, Some(self.header), &self.response, &mut lists.into_iter()).1
     }
 }
 
@@ -406,20 +410,20 @@ pub(super) fn record_field_len(record: &Record) -> usize {
 pub(super) fn encode_range_stream_message(
     records: &[Record],
     last_message_fields: Option<&FinalRangeMessageFields>,
-) -> Body {
+) -> ResponseBody {
     let format = WireFormat::Protobuf;
-    let mut range = Body::default();
+    let mut range = ResponseBody::default();
     let mut fields = FieldWriter::new(format, &mut range);
     if let Some(last_message_fields) = last_message_fields {
-        fields.write_message(field(1, "header"), format.encode(&last_message_fields.header));
+        fields.write_message(field_id(1, "header"), format.encode(&last_message_fields.header));
     }
-    fields.write_records(field(2, "kvs"), records, &mut std::iter::empty());
+    fields.write_records(field_id(2, "kvs"), records, &mut std::iter::empty());
     if let Some(last_message_fields) = last_message_fields {
-        fields.write_bool(field(3, "more"), last_message_fields.more);
-        fields.write_int64(field(4, "count"), last_message_fields.count);
+        fields.write_bool(field_id(3, "more"), last_message_fields.more);
+        fields.write_int64(field_id(4, "count"), last_message_fields.count);
     }
-    let mut part = Body::default();
-    FieldWriter::new(format, &mut part).write_message(field(1, "range_response"), range);
+    let mut part = ResponseBody::default();
+    FieldWriter::new(format, &mut part).write_message(field_id(1, "range_response"), range);
     part
 }
 
@@ -430,12 +434,12 @@ pub(super) struct LeaseWithKeys {
 }
 
 impl EncodeResponse for LeaseWithKeys {
-    async fn encode(self, format: WireFormat) -> Body {
-        let mut body = Body::default();
+    async fn encode(self, format: WireFormat) -> ResponseBody {
+        let mut body = ResponseBody::default();
         let keys = measure_protobuf_list(InMemoryPages::from(self.keys)).await;
         let mut fields = FieldWriter::append_to_message(&self.response, format, &mut body);
-        fields.write_lazy_list(field(5, "keys"), keys);
-        fields.end();
+        fields.write_lazy_list(field_id(5, "keys"), keys);
+        fields.finish_message();
         body
     }
 }
@@ -451,14 +455,14 @@ pub(super) enum Events<P = InMemoryPages<Event>> {
     Lazy(P, usize),
 }
 
-const EVENTS_FIELD: FieldId = field(11, "events");
+const EVENTS_FIELD: FieldId = field_id(11, "events");
 /// An upper bound on the protobuf size of a [`WatchResponse`] without its events, in bytes.
 const WATCH_RESPONSE_OVERHEAD_BYTES: usize = 64;
 
 impl Events {
     pub(super) fn new(format: WireFormat, events: Vec<Event>) -> Events {
         static CACHES: [EventEncodingCache; 2] = [EventEncodingCache::new(), EventEncodingCache::new()];
-        let write = |event: &Event, to: &mut Body| event.write_field(format, EVENTS_FIELD.tag, to);
+        let write = |event: &Event, to: &mut ResponseBody| event.write_field(format, EVENTS_FIELD.tag, to);
         CACHES[format as usize]
             .get_or_encode(&events, format.list_separator(), write)
             .map(Events::Shared)
@@ -469,7 +473,7 @@ impl Events {
     }
 }
 
-impl<P: Paged<Item = Event>> Events<P> {
+impl<P: PageIterator<Item = Event>> Events<P> {
     /// Measures `events`, which are read page by page, so that they can be encoded as the client
     /// reads them. Returns `None` if there are no events.
     pub(super) async fn from_pages(events: P) -> Option<Events<P>> {
@@ -478,10 +482,10 @@ impl<P: Paged<Item = Event>> Events<P> {
     }
 
     /// Encodes a watch response with these events. The other fields are taken from `head`.
-    pub(super) fn encode_response(&self, format: WireFormat, head: &WatchResponse) -> Body {
+    pub(super) fn encode_response(&self, format: WireFormat, head: &WatchResponse) -> ResponseBody {
         // This runs once for each watcher, so allocate the full buffer up front.
         let shared = if let Events::Shared(bytes) = self { bytes.len() } else { 0 };
-        let mut body = Body::from(Vec::with_capacity(WATCH_RESPONSE_OVERHEAD_BYTES + shared));
+        let mut body = ResponseBody::from(Vec::with_capacity(WATCH_RESPONSE_OVERHEAD_BYTES + shared));
         let mut fields = FieldWriter::append_to_message(head, format, &mut body);
         match self {
             Events::Shared(bytes) => fields.write_repeated(EVENTS_FIELD, |to| to.tail.extend_from_slice(bytes)),
@@ -489,7 +493,7 @@ impl<P: Paged<Item = Event>> Events<P> {
                 fields.write_lazy_list(EVENTS_FIELD, MeasuredList { items: events.clone(), length: *length })
             }
         }
-        fields.end();
+        fields.finish_message();
         body
     }
 }
@@ -531,7 +535,7 @@ mod tests {
         store.poll(&Caller::Anonymous, &store.watch(KeyRange::all(), 1), usize::MAX).expect("allowed").events
     }
 
-    fn assert_encodes_as(format: WireFormat, body: Body, expected: &impl Message) {
+    fn assert_encodes_as(format: WireFormat, body: ResponseBody, expected: &impl Message) {
         let length = body.len();
         let expected = format.encode(expected).tail;
         assert!(body.into_vec() == expected && (format == WireFormat::Json || length == expected.len()), "{format:?}");

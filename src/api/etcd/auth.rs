@@ -12,7 +12,7 @@ use crate::api::body::to_shared_bytes;
 use crate::service::LoginOutcome;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use paxos_model::mvcc::{Access, Caller, Error, Grant, PasswordHash, Required, RoleChange, Users};
+use paxos_model::mvcc::{Caller, Error, Grant, KeyAccessKind, PasswordHash, Required, RoleChange, Users};
 use std::sync::Arc;
 
 type AuthChangeResult = Result<HeaderResponse, Status>;
@@ -20,49 +20,51 @@ type AuthChangeResult = Result<HeaderResponse, Status>;
 pub(super) async fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Status> {
     let login = call.service().users.log_in(&call.context(), &request.name, request.password).await?;
     match login.value {
-        LoginOutcome::Token(token) => Ok(AuthenticateResponse { header: call.header(login.revision), token }),
+        LoginOutcome::Token(token) => Ok(AuthenticateResponse { header: call.response_header(login.revision), token }),
         LoginOutcome::WrongPassword => Err(WRONG_PASSWORD),
         LoginOutcome::AuthDisabled => {
-            Err(Code::FailedPrecondition.with_text("etcdserver: authentication is not enabled"))
+            Err(Code::FailedPrecondition.with_static_message("etcdserver: authentication is not enabled"))
         }
     }
 }
 
-pub(super) async fn status(call: &Call, _: Empty) -> Result<AuthStatusResponse, Status> {
+pub(super) async fn auth_status(call: &Call, _: Empty) -> Result<AuthStatusResponse, Status> {
     let status = call.service().monitor.auth_status(&call.context()).await?;
     Ok(AuthStatusResponse {
-        header: call.header(status.revision.unwrap_or(0)),
+        header: call.response_header(status.revision.unwrap_or(0)),
         enabled: status.is_enabled,
         auth_revision: status.users_version.max(1),
     })
 }
 
 async fn apply_role_change(call: &Call, change: RoleChange) -> AuthChangeResult {
-    Ok(HeaderResponse { header: call.header(call.service().users.change_roles(&call.context(), change).await?) })
+    Ok(HeaderResponse {
+        header: call.response_header(call.service().users.change_roles(&call.context(), change).await?),
+    })
 }
 
-pub(super) async fn enable(call: &Call, _: Empty) -> AuthChangeResult {
+pub(super) async fn enable_auth(call: &Call, _: Empty) -> AuthChangeResult {
     apply_role_change(call, RoleChange::Enforce(true)).await
 }
 
-pub(super) async fn disable(call: &Call, _: Empty) -> AuthChangeResult {
+pub(super) async fn disable_auth(call: &Call, _: Empty) -> AuthChangeResult {
     apply_role_change(call, RoleChange::Enforce(false)).await
 }
 
 /// Returns the bcrypt hash to store. A client may send a base64-encoded hash in `hashed` instead of
 /// the password.
-async fn password_hash(call: &Call, password: String, hashed: &str) -> Result<PasswordHash, Status> {
+async fn hash_or_decode_password(call: &Call, password: String, hashed: &str) -> Result<PasswordHash, Status> {
     if !password.is_empty() || hashed.is_empty() {
         return Ok(call.service().users.hash_password(&call.context(), password).await?);
     }
     let hash = STANDARD.decode(hashed).ok().and_then(|bytes| PasswordHash::new(&bytes));
-    hash.ok_or(Code::InvalidArgument.with_text("hashedPassword is not a base64-encoded bcrypt hash"))
+    hash.ok_or(Code::InvalidArgument.with_static_message("hashedPassword is not a base64-encoded bcrypt hash"))
 }
 
 pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> AuthChangeResult {
     let hash = match request.options {
         Some(options) if options.no_password => None,
-        _ => Some(password_hash(call, request.password, &request.hashed_password).await?),
+        _ => Some(hash_or_decode_password(call, request.password, &request.hashed_password).await?),
     };
     apply_role_change(call, RoleChange::AddUser(request.name.into(), hash)).await
 }
@@ -71,7 +73,7 @@ pub(super) async fn add_user(call: &Call, request: AuthUserAddRequest) -> AuthCh
 pub(super) async fn set_password(call: &Call, request: AuthUserPasswordRequest) -> AuthChangeResult {
     let AuthUserPasswordRequest { name, password, hashed_password } = request;
     let is_empty = password.is_empty() && hashed_password.is_empty();
-    let hash = if is_empty { None } else { Some(password_hash(call, password, &hashed_password).await?) };
+    let hash = if is_empty { None } else { Some(hash_or_decode_password(call, password, &hashed_password).await?) };
     apply_role_change(call, RoleChange::SetPassword(name.into(), hash)).await
 }
 
@@ -96,10 +98,10 @@ pub(super) async fn remove_role(call: &Call, request: AuthRoleRequest) -> AuthCh
 }
 
 pub(super) async fn grant_permission(call: &Call, request: AuthRoleGrantRequest) -> AuthChangeResult {
-    let asked = request.perm.ok_or(Code::InvalidArgument.with_text("etcdserver: permission not given"))?;
-    let access = Access::ALL
+    let asked = request.perm.ok_or(Code::InvalidArgument.with_static_message("etcdserver: permission not given"))?;
+    let access = KeyAccessKind::ALL
         .get(asked.kind as usize)
-        .ok_or(Code::InvalidArgument.with_text("the permission's type must be READ, WRITE or READWRITE"))?;
+        .ok_or(Code::InvalidArgument.with_static_message("the permission's type must be READ, WRITE or READWRITE"))?;
     let grant = Grant { keys: key_range(&asked.key, &asked.range_end), access: *access };
     apply_role_change(call, RoleChange::Grant(request.name.into(), grant)).await
 }
@@ -114,7 +116,10 @@ async fn query_user_or_role_names(
     query: impl FnOnce(&Users, &Caller) -> Result<Vec<Arc<str>>, Error>,
 ) -> Result<AuthRoleListResponse, Status> {
     let (revision, names) = call.service().users.read_users_with_revision(&call.context(), query).await?;
-    Ok(AuthRoleListResponse { header: call.header(revision), roles: names.iter().map(ToString::to_string).collect() })
+    Ok(AuthRoleListResponse {
+        header: call.response_header(revision),
+        roles: names.iter().map(ToString::to_string).collect(),
+    })
 }
 
 pub(super) async fn get_user(call: &Call, request: AuthNameRequest) -> Result<AuthRoleListResponse, Status> {
@@ -142,5 +147,5 @@ pub(super) async fn get_role(call: &Call, request: AuthRoleRequest) -> Result<Au
         key: to_shared_bytes(keys.key),
         range_end: to_shared_bytes(keys.end),
     };
-    Ok(AuthRoleGetResponse { header: call.header(revision), perm: grants.into_iter().map(shown).collect() })
+    Ok(AuthRoleGetResponse { header: call.response_header(revision), perm: grants.into_iter().map(shown).collect() })
 }

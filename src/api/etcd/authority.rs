@@ -97,7 +97,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for AuthorityRewriter<S> {
                     ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
                     let read = &buffer.filled()[before..];
                     let is_end = read.is_empty();
-                    let passed = transcoder.receive(read);
+                    let passed = transcoder.forward_or_buffer(read);
                     buffer.set_filled(before + passed);
                     if is_end || passed > 0 {
                         return Poll::Ready(Ok(()));
@@ -163,7 +163,7 @@ struct HeaderTranscoder {
 impl HeaderTranscoder {
     /// Processes bytes that were just read from the client. Returns how many leading bytes can be
     /// passed to `h2` unchanged, and buffers the rest for rewriting.
-    fn receive(&mut self, bytes: &[u8]) -> usize {
+    fn forward_or_buffer(&mut self, bytes: &[u8]) -> usize {
         let passed = if self.input.is_empty() { bytes_before_header_block(bytes, &mut self.forward_bytes) } else { 0 };
         self.input.extend_from_slice(&bytes[passed..]);
         passed
@@ -220,7 +220,7 @@ impl HeaderTranscoder {
 }
 
 /// Returns the length of the prefix of `bytes` that can be forwarded unchanged. The prefix ends at
-/// the next `HEADERS_FRAME` frame or incomplete frame header. If a frame extends beyond the input,
+/// the next `HEADERS` frame or incomplete frame header. If a frame extends beyond the input,
 /// its remaining length is stored in `forward_bytes` for the next call.
 fn bytes_before_header_block(bytes: &[u8], forward_bytes: &mut usize) -> usize {
     let mut end = *forward_bytes;
@@ -254,7 +254,7 @@ fn put_frame(output: &mut BytesMut, kind: u8, flags: u8, stream: u32, payload: &
     }
 }
 
-/// A `HEADERS_FRAME` frame with its `CONTINUATION_FRAME` frames.
+/// A `HEADERS` frame with its `CONTINUATION` frames.
 struct HeaderBlock {
     first: FrameHeader,
     priority: Vec<u8>,
@@ -312,7 +312,7 @@ impl HeaderBlock {
     }
 }
 
-/// Strips the padding and the priority from the payload of a `HEADERS_FRAME` frame, and returns the
+/// Strips the padding and the priority from the payload of a `HEADERS` frame, and returns the
 /// priority.
 fn take_padding_and_priority(payload: &mut &[u8], flags: u8) -> Option<Vec<u8>> {
     let padding = if flags & PADDED_FLAG == 0 { 0 } else { *payload.split_off_first()? };

@@ -4,21 +4,21 @@
 use super::METRICS_KIND_LABEL;
 use super::inbox::{RequestReceiver, RequestSource, UNARY_CALL_QUEUE_WAIT_MAX};
 use super::messages::Header;
-use super::methods::{Admission, Method, ResponseShape};
+use super::methods::{AdmissionClass, ResponseShape, RpcMethod};
 use super::metrics::RpcMetrics;
-use super::outbox::Outbox;
+use super::outbox::ResponseSender;
 use super::status::{
     CLIENT_GONE, Code, DEADLINE_EXCEEDED, INVALID_TOKEN, NO_CREDENTIALS, NO_LEADER, PERMISSION_DENIED, SERVER_STOPPED,
     STREAM_OVERLOADED, Status, TOO_MANY_REQUESTS,
 };
-use crate::api::listener::{ConnectionActivity, LongLivedMarker, stopped};
+use crate::api::listener::{ConnectionActivity, LongLivedMarker, wait_for_shutdown};
 use crate::api::shares::ConnectionMemoryShare;
 use crate::service::{Caller, Context, Credentials, Service};
 use futures_util::future::OptionFuture;
 use hyper::http::HeaderMap;
 use metrics::{Counter, Histogram};
 use paxos_model::mvcc::Revision;
-use paxos_runtime::node::{SlidingDeadline, Waiter};
+use paxos_runtime::node::{SlidingDeadline, WaitMode};
 use paxos_runtime::tls::ClientCertificate;
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
@@ -34,11 +34,11 @@ const TRANSIENT_ERROR_RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// The etcd member ID of node 0. It cannot be 0, which means "no member" in etcd. With this offset,
 /// an ID in hexadecimal ends with the node's number.
 const FIRST_MEMBER_ID: u64 = 0x1000;
-const NODE_STARTING_ERROR: Status = Code::Unavailable.with_text("this node is starting: try another node");
-const NODE_TOO_SLOW_ERROR: Status =
-    Code::Unavailable.with_text("the request timed out and was not carried out: this node is lagging or overloaded");
+const NODE_STARTING_ERROR: Status = Code::Unavailable.with_static_message("this node is starting: try another node");
+const NODE_TOO_SLOW_ERROR: Status = Code::Unavailable
+    .with_static_message("the request timed out and was not carried out: this node is lagging or overloaded");
 const STALE_CERTIFICATE_ERROR: Status =
-    Code::Unavailable.with_text("the client's certificate has expired or was revoked");
+    Code::Unavailable.with_static_message("the client's certificate has expired or was revoked");
 
 // These metrics are looked up once rather than for each call.
 static SUCCESSFUL_REQUESTS_COUNTER: LazyLock<Counter> = LazyLock::new(|| request_counter("done"));
@@ -55,7 +55,7 @@ pub(super) fn member_id(node: u64) -> u64 {
 
 /// The properties of a client's connection that apply to all its calls.
 #[derive(Clone)]
-pub(in crate::api) struct Client {
+pub(in crate::api) struct ClientConnectionInfo {
     pub(in crate::api) address: SocketAddr,
     pub(in crate::api) activity: Arc<ConnectionActivity>,
     pub(in crate::api) certificate: Option<ClientCertificate>,
@@ -121,7 +121,7 @@ pub(super) fn parse_timeout(text: &str) -> Option<Duration> {
 }
 
 impl Call {
-    pub(super) fn new(service: Arc<Service>, client: &Client, headers: &HeaderMap) -> Call {
+    pub(super) fn new(service: Arc<Service>, client: &ClientConnectionInfo, headers: &HeaderMap) -> Call {
         // A linear search is faster than `HeaderMap::get`, which would parse and hash each name,
         // because a call has few headers.
         let text = |name: &str| {
@@ -167,7 +167,7 @@ impl Call {
         let now = Instant::now();
         let cap_at_client_deadline = |end: Instant| self.deadline.map_or(end, |own| own.min(end));
         let waiter = match context.waiter {
-            Waiter::ExtendableDeadline => Waiter::Sliding(SlidingDeadline {
+            WaitMode::ExtendableDeadline => WaitMode::Sliding(SlidingDeadline {
                 timeout: context.deadline - now,
                 limit: cap_at_client_deadline(context.deadline.max(now + UNARY_CALL_QUEUE_WAIT_MAX)).into_std(),
                 waited: Duration::from_millis(self.deadline_inputs.waited_ms.load(Relaxed)),
@@ -188,7 +188,7 @@ impl Call {
         Context {
             caller: &self.caller,
             deadline: Instant::now() + time,
-            waiter: self.service.waiter(false),
+            waiter: self.service.deadline_extension_policy(false),
             session: None,
         }
     }
@@ -215,14 +215,14 @@ impl Call {
 
     /// Resolves when the node, being short of memory, selects this idle streaming call for
     /// termination.
-    pub(super) async fn until_call_evicted(&self) {
-        self.activity.stalls.until_call_evicted(Instant::now()).await;
+    pub(super) async fn wait_until_evicted(&self) {
+        self.activity.stalls.wait_until_call_evicted(Instant::now()).await;
     }
 
     /// Marks the connection as authorized. Call this once the store has authorized any part of this
     /// call.
-    pub(super) fn note_authorized(&self) {
-        self.activity.stalls.note_authorized();
+    pub(super) fn mark_authorized(&self) {
+        self.activity.stalls.mark_authorized();
     }
 
     /// Retries `attempt` while the node lacks a quorum or is busy, as long as `should_retry`
@@ -238,7 +238,11 @@ impl Call {
                 Err(error) => error.into(),
             };
             let is_transient = error.code == Code::Unavailable || error == TOO_MANY_REQUESTS;
-            if !is_transient || self.service.monitor.is_excluded() || *self.service.stop().borrow() || !should_retry() {
+            if !is_transient
+                || self.service.monitor.is_removed_or_fenced()
+                || *self.service.shutdown_signal().borrow()
+                || !should_retry()
+            {
                 return Err(error);
             }
             sleep(TRANSIENT_ERROR_RETRY_PAUSE).await;
@@ -251,13 +255,13 @@ impl Call {
     }
 
     /// Builds the header of a response at `revision`.
-    pub(super) fn header(&self, revision: Revision) -> Option<Header> {
+    pub(super) fn response_header(&self, revision: Revision) -> Option<Header> {
         // Record the user now rather than at the end of the call, because a stream may last for
         // days.
         self.record_user_in_load_stats();
         // A response has a non-zero revision only if the store has authorized the caller.
         if revision > 0 {
-            self.note_authorized();
+            self.mark_authorized();
         }
         let service = self.service();
         let cluster_id = service.monitor.cluster_id().unwrap_or(0);
@@ -265,7 +269,7 @@ impl Call {
         Some(Header { cluster_id, member_id, revision, raft_term: service.leader.term() })
     }
 
-    pub(super) fn inbox(&self, method: &Method, source: RequestSource) -> RequestReceiver {
+    pub(super) fn new_request_receiver(&self, method: &RpcMethod, source: RequestSource) -> RequestReceiver {
         let mut inbox = RequestReceiver::new(source, self.service.clone(), self.activity.clone());
         inbox.deadline = self.deadline.filter(|_| method.shape == ResponseShape::Unary);
         inbox
@@ -280,26 +284,26 @@ impl Call {
     /// Replaces the error "invalid auth token" with "permission denied" if the caller sent no
     /// token. Clients react to "invalid auth token" by logging in and retrying, so a client that
     /// has only a certificate would retry for ever.
-    pub(super) fn adjust_invalid_token_error(&self, error: Status) -> Status {
+    pub(super) fn remap_auth_error_if_no_token(&self, error: Status) -> Status {
         if error == INVALID_TOKEN && !self.caller.has_token() { PERMISSION_DENIED } else { error }
     }
 
     pub(super) fn audit_if_denied(&self, path: &str, error: &Status) {
-        if error.is_denial() {
+        if error.is_access_denied() {
             self.service().audit.record_denial(&self.caller, path, &error.message);
         }
     }
 
     /// Runs the call to its end, and updates the metrics. Returns whether the client must
     /// reconnect.
-    pub(super) async fn run(&self, method: &Method, inbox: &mut RequestReceiver, outbox: Outbox) -> bool {
+    pub(super) async fn run(&self, method: &RpcMethod, inbox: &mut RequestReceiver, outbox: ResponseSender) -> bool {
         let started_at = Instant::now();
         let calls = RpcMetrics::for_method(method);
         calls.started.increment(1);
         self.activity.load.count_request();
         let result = tokio::select! {
             biased;
-            result = self.admit_and_run_handler(method, inbox, &outbox) => result.map_err(|error| self.adjust_invalid_token_error(error)),
+            result = self.admit_and_run_handler(method, inbox, &outbox) => result.map_err(|error| self.remap_auth_error_if_no_token(error)),
             () = outbox.closed() => Err(CLIENT_GONE),
         };
         if let Err(error) = &result {
@@ -315,11 +319,13 @@ impl Call {
         if result != Err(CLIENT_GONE) {
             match &result {
                 Ok(()) => SUCCESSFUL_REQUESTS_COUNTER.increment(1),
-                Err(error) => request_counter(error.outcome()).increment(1),
+                Err(error) => request_counter(error.outcome_label()).increment(1),
             }
             if method.shape == ResponseShape::Unary {
                 REQUEST_SECONDS_HISTOGRAM.record(time);
-                self.service().monitor.count_request(result.as_ref().map_or_else(Status::outcome, |()| "done"), time);
+                self.service()
+                    .monitor
+                    .count_request(result.as_ref().map_or_else(Status::outcome_label, |()| "done"), time);
             }
         }
         outbox.finish(result).await;
@@ -329,17 +335,17 @@ impl Call {
     /// Applies admission control, and then runs the handler.
     async fn admit_and_run_handler(
         &self,
-        method: &Method,
+        method: &RpcMethod,
         inbox: &mut RequestReceiver,
-        outbox: &Outbox,
+        outbox: &ResponseSender,
     ) -> Result<(), Status> {
         if self.over_limit.is_some() && !method.is_exempt_from_connection_limit() {
             return self.check_connection_limit();
         }
-        self.deadline_inputs.is_admin.store(method.admission == Admission::Admin, Relaxed);
+        self.deadline_inputs.is_admin.store(method.admission == AdmissionClass::Admin, Relaxed);
         let _permit = match method.admission {
-            Admission::Admin | Admission::Unqueued => None,
-            Admission::Write => {
+            AdmissionClass::Admin | AdmissionClass::Unqueued => None,
+            AdmissionClass::Write => {
                 inbox
                     .wait_for_permit_as_queued_write(
                         RequestReceiver::next_grpc_message_length,
@@ -347,7 +353,7 @@ impl Call {
                     )
                     .await?
             }
-            Admission::Read | Admission::ReadOrHealthCheck => {
+            AdmissionClass::Read | AdmissionClass::ReadOrHealthCheck => {
                 self.share.acquire_call_permit(false, self.service.writes_in_flight_max()).await
             }
         };
@@ -376,7 +382,7 @@ impl Call {
     /// Runs a long-lived call until it finishes, the node stops, a required leader is lost, or the
     /// client's deadline passes.
     async fn run_long_lived(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
-        let mut stop = self.service().stop().clone();
+        let mut stop = self.service().shutdown_signal().clone();
         let leaderless = self.needs_leader.then(|| self.service().leader.wait_until_leader_lost());
         tokio::select! {
             result = answered => match result {
@@ -384,12 +390,12 @@ impl Call {
                 // different text with the same code. So reword the error, unless the client asked
                 // to fail without a leader.
                 Err(error) if error == NO_LEADER && !self.needs_leader => {
-                    Err(error.code.with_text("this node has lost contact with the leader: try another node"))
+                    Err(error.code.with_static_message("this node has lost contact with the leader: try another node"))
                 }
                 Err(error) if error == TOO_MANY_REQUESTS => Err(STREAM_OVERLOADED),
                 result => result,
             },
-            () = stopped(&mut stop) => Err(SERVER_STOPPED),
+            () = wait_for_shutdown(&mut stop) => Err(SERVER_STOPPED),
             Some(()) = OptionFuture::from(leaderless) => Err(NO_LEADER),
             Some(()) = OptionFuture::from(self.deadline.map(sleep_until)) => Err(DEADLINE_EXCEEDED),
         }

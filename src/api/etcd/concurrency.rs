@@ -7,11 +7,11 @@ use super::messages::{
     CampaignRequest, CampaignResponse, DeleteRangeRequest, HeaderResponse, LeaderKey, LeaderRequest, LeaderResponse,
     LockResponse, ProclaimRequest, UnlockRequest,
 };
-use super::outbox::Outbox;
+use super::outbox::ResponseSender;
 use super::status::{Code, OUTCOME_UNKNOWN, REVISION_COMPACTED, Status};
 use super::watch_requests::wait_for_read_barrier;
 use crate::api::body::to_shared_bytes;
-use crate::service::{Consistency, DeferredRecords, Error, Events, Paged, WithRevision};
+use crate::service::{Consistency, DeferredRecords, Error, PageIterator, PolledEvents, WithRevision};
 use paxos_model::mvcc::lock::{self, LockStatus};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use tokio::sync::oneshot;
@@ -21,7 +21,7 @@ const DEFAULT_LEASE_TTL_SECONDS: i64 = 60;
 /// Maximum number of attempts to delete the key of a client that has given up waiting for a lock or
 /// an election. Without a quorum, each attempt lasts one request timeout.
 const LEAVE_QUEUE_ATTEMPTS_MAX: usize = 12;
-const LEADER_FIELD_MISSING_MESSAGE: Status = Code::Unknown.with_text("\"leader\" field must be provided");
+const LEADER_FIELD_MISSING_ERROR: Status = Code::Unknown.with_static_message("\"leader\" field must be provided");
 
 /// Returns all records of the next range result in a response. If the response left them out to be
 /// read later, they come from `deferred_records`. Otherwise they are the records in `listed`. Use
@@ -49,10 +49,10 @@ async fn execute_txn_and_collect(call: &Call, txn: Txn) -> Result<WithRevision<T
 /// Waits until one of `keys` changes after `revision`. Also returns if the history after `revision`
 /// has been compacted, since a change may then have been missed.
 async fn wait_for_key_change(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
-    let mut group = call.service().watches.group();
+    let mut group = call.service().watches.new_watch_group();
     let confirmed = call.service().watches.read_barrier(&call.context()).await?;
     group.add(&call.context(), confirmed, keys, revision + 1, false).await?;
-    match group.next().await.1 {
+    match group.next_events().await.1 {
         Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -65,7 +65,7 @@ async fn wait_until_first_in_queue(call: &Call, name: &[u8], own: &Record) -> Re
         let seen = execute_txn_and_collect(call, lock::read_predecessor_txn(name, own)).await?;
         let [predecessor_key, own_key] = match lock::status_from_response(own, seen.value) {
             LockStatus::Won => return Ok(seen.revision),
-            LockStatus::Lost => return Err(Code::Unknown.with_text("mutex: session is expired")),
+            LockStatus::Lost => return Err(Code::Unknown.with_static_message("mutex: session is expired")),
             LockStatus::Wait(keys) => keys.map(KeyRange::one),
         };
         tokio::select! {
@@ -94,7 +94,7 @@ async fn compete_for_lock(call: Call, request: CampaignRequest, mut answer: ones
             Ok(own) => own,
             Err(error) => return drop(answer.send(Err(error))),
         };
-    call.note_authorized();
+    call.mark_authorized();
     let won = tokio::select! {
         won = call.retry_on_transient_errors(|| true, || wait_until_first_in_queue(&call, &request.name, &own)) => Some(won),
         () = answer.closed() => None,
@@ -119,13 +119,14 @@ async fn create_contender_key(call: &Call, request: &CampaignRequest) -> Result<
         lease => lease,
     };
     let entered =
-        execute_txn_and_collect(call, lock::join_queue_txn(&request.name, lease, request.value[..].into())).await?;
-    lock::last_read_record(entered.value).ok_or(OUTCOME_UNKNOWN)
+        execute_txn_and_collect(call, lock::join_lock_queue_txn(&request.name, lease, request.value[..].into()))
+            .await?;
+    lock::first_record_of_last_range(entered.value).ok_or(OUTCOME_UNKNOWN)
 }
 
 /// Removes the client from the queue of the lock or election `name`, by deleting its key `own`.
 async fn leave_queue(call: &Call, name: &[u8], own: &Record) {
-    let txn = lock::stop_waiting_txn(name, own);
+    let txn = lock::leave_lock_queue_txn(name, own);
     // If all attempts fail, the key is deleted when its lease expires.
     let attempt = || async {
         call.service()
@@ -149,7 +150,7 @@ async fn acquire_lock_or_leadership(call: &Call, request: CampaignRequest) -> Lo
 pub(super) async fn lock(call: &Call, request: CampaignRequest) -> Result<LockResponse, Status> {
     let LockAcquisition { revision, own } =
         acquire_lock_or_leadership(call, CampaignRequest { value: bytes::Bytes::new(), ..request }).await?;
-    Ok(LockResponse { header: call.header(revision), key: to_shared_bytes(own.key) })
+    Ok(LockResponse { header: call.response_header(revision), key: to_shared_bytes(own.key) })
 }
 
 pub(super) async fn unlock(call: &Call, UnlockRequest { key }: UnlockRequest) -> Result<HeaderResponse, Status> {
@@ -162,23 +163,24 @@ pub(super) async fn campaign(call: &Call, request: CampaignRequest) -> Result<Ca
     let name = request.name.clone();
     let LockAcquisition { revision, own } = acquire_lock_or_leadership(call, request).await?;
     let leader = LeaderKey { name, key: to_shared_bytes(own.key), rev: own.create_revision, lease: own.lease };
-    Ok(CampaignResponse { header: call.header(revision), leader: Some(leader) })
+    Ok(CampaignResponse { header: call.response_header(revision), leader: Some(leader) })
 }
 
 pub(super) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
-    let leader = request.leader.ok_or(LEADER_FIELD_MISSING_MESSAGE)?;
+    let leader = request.leader.ok_or(LEADER_FIELD_MISSING_ERROR)?;
     let key = Bytes::from(&leader.key[..]);
     let done =
-        execute_txn_and_collect(call, lock::proclaim(&key, leader.rev, leader.lease, request.value[..].into())).await?;
-    let response = HeaderResponse { header: call.header(done.revision) };
-    if done.value.succeeded { Ok(response) } else { Err(Code::Unknown.with_text("election: not leader")) }
+        execute_txn_and_collect(call, lock::proclaim_txn(&key, leader.rev, leader.lease, request.value[..].into()))
+            .await?;
+    let response = HeaderResponse { header: call.response_header(done.revision) };
+    if done.value.succeeded { Ok(response) } else { Err(Code::Unknown.with_static_message("election: not leader")) }
 }
 
 pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<HeaderResponse, Status> {
-    let leader = request.leader.ok_or(LEADER_FIELD_MISSING_MESSAGE)?;
+    let leader = request.leader.ok_or(LEADER_FIELD_MISSING_ERROR)?;
     let key = Bytes::from(&leader.key[..]);
-    let done = execute_txn_and_collect(call, lock::resign(&key, leader.rev)).await?;
-    Ok(HeaderResponse { header: call.header(done.revision) })
+    let done = execute_txn_and_collect(call, lock::resign_txn(&key, leader.rev)).await?;
+    Ok(HeaderResponse { header: call.response_header(done.revision) })
 }
 
 /// Returns the record of the leader of the election `name` at `revision` (0 means the latest), and
@@ -188,7 +190,7 @@ async fn election_leader_at_revision(
     name: &[u8],
     revision: Revision,
 ) -> Result<(Option<Record>, Revision), Status> {
-    let first = Range { revision, ..lock::read_lock_holder_range(name) };
+    let first = Range { revision, ..lock::lock_holder_query(name) };
     // A local read suffices for a past revision, whose content never changes.
     let consistency = if revision > 0 { Consistency::Local } else { Consistency::Linearizable };
     let found = call.service().store.range(&call.context(), first, consistency).await?;
@@ -198,13 +200,13 @@ async fn election_leader_at_revision(
 
 pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
     let (leader, revision) = election_leader_at_revision(call, &request.name, 0).await?;
-    let leader = leader.ok_or(Code::Unknown.with_text("election: no leader"))?;
-    Ok(LeaderResponse { header: call.header(revision), kv: Some(leader.into()) })
+    let leader = leader.ok_or(Code::Unknown.with_static_message("election: no leader"))?;
+    Ok(LeaderResponse { header: call.response_header(revision), kv: Some(leader.into()) })
 }
 
 /// Implements etcd's `Observe` call: sends a message each time the election gets a new leader, or
 /// the leader changes its value with `Proclaim`.
-pub(super) async fn observe(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
+pub(super) async fn observe(call: &Call, inbox: &mut RequestReceiver, outbox: &ResponseSender) -> Result<(), Status> {
     let LeaderRequest { name } = inbox.receive_single_request().await?;
     let mut last_sent = None;
     loop {
@@ -221,27 +223,29 @@ async fn stream_election_leaders(
     call: &Call,
     name: &[u8],
     last_sent: &mut Option<Record>,
-    outbox: &Outbox,
+    outbox: &ResponseSender,
 ) -> Result<(), Status> {
-    let mut group = call.service().watches.group();
+    let mut group = call.service().watches.new_watch_group();
     let confirmed = wait_for_read_barrier(call).await?;
     let mut revision = group.add(&call.context(), confirmed, lock::contender_keys(name), 0, false).await?.revision;
     let mut leader =
         call.retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision)).await?.0;
-    call.note_authorized();
+    call.mark_authorized();
     let _long_lived = call.mark_long_lived()?;
-    outbox.open()?;
-    let mut pages = None::<Events>;
+    outbox.send_headers()?;
+    let mut pages = None::<PolledEvents>;
     let mut events = Vec::new().into_iter();
     loop {
         if leader.is_some() && leader != *last_sent {
-            outbox.send(LeaderResponse { header: call.header(revision), kv: leader.clone().map(Into::into) }).await?;
+            outbox
+                .send(LeaderResponse { header: call.response_header(revision), kv: leader.clone().map(Into::into) })
+                .await?;
             last_sent.clone_from(&leader);
         }
         let Some(mvcc::Event { record, .. }) = events.next() else {
-            match pages.as_mut().and_then(Paged::next_page) {
+            match pages.as_mut().and_then(PageIterator::next_page) {
                 Some(page) => events = page.into_iter(),
-                None => pages = Some(group.next().await.1?),
+                None => pages = Some(group.next_events().await.1?),
             }
             continue;
         };

@@ -3,7 +3,7 @@
 //! In either encoding, two bytes of input can decode to a hundred bytes in memory. The number of
 //! fields and the nesting depth of a request are therefore checked before it is decoded.
 
-use crate::api::body::Body;
+use crate::api::body::ResponseBody;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use std::fmt::Write;
 
 /// Maximum number of fields in a request, including nested fields, under the default request
 /// limits. The largest valid transaction has fewer than half this many.
-pub(super) const REQUEST_FIELDS_MAX: usize = 1 << 16;
+pub(super) const DEFAULT_REQUEST_FIELDS_MAX: usize = 1 << 16;
 /// Maximum nesting depth of a request. A nested transaction adds two levels in protobuf, and three
 /// in JSON.
 const NESTING_DEPTH_MAX: usize = 64;
@@ -22,7 +22,7 @@ const NESTING_DEPTH_MAX: usize = 64;
 /// The names of an enum's values, indexed by their numbers.
 type EnumValueNames = &'static [&'static str];
 
-pub(super) trait Message: prost::Message + Field + Default + 'static {}
+pub(super) trait Message: prost::Message + MessageField + Default + 'static {}
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WireFormat {
@@ -31,7 +31,7 @@ pub(super) enum WireFormat {
 }
 
 impl WireFormat {
-    pub(super) fn encode(self, message: &impl Message) -> Body {
+    pub(super) fn encode(self, message: &impl Message) -> ResponseBody {
         let mut json = String::new();
         match self {
             WireFormat::Protobuf => return message.encode_to_vec().into(),
@@ -48,22 +48,22 @@ impl WireFormat {
 
 /// A response that can be encoded as protobuf or JSON.
 pub(super) trait EncodeResponse: Send + 'static {
-    fn encode(self, format: WireFormat) -> impl Future<Output = Body> + Send;
+    fn encode(self, format: WireFormat) -> impl Future<Output = ResponseBody> + Send;
 }
 
 impl<M: Message> EncodeResponse for M {
-    async fn encode(self, format: WireFormat) -> Body {
+    async fn encode(self, format: WireFormat) -> ResponseBody {
         format.encode(&self)
     }
 }
 
 /// Returns the maximum number of fields in a request under `limits`.
 pub(super) fn request_fields_max(limits: RequestLimits) -> usize {
-    REQUEST_FIELDS_MAX.max(8 * limits.total_operations_max())
+    DEFAULT_REQUEST_FIELDS_MAX.max(8 * limits.total_operations_max())
 }
 
 /// A Rust type that can be a field of an etcd message. Converts the field to and from JSON.
-pub(super) trait Field: Sized {
+pub(super) trait MessageField: Sized {
     fn write_json(&self, names: EnumValueNames, to: &mut String);
 
     fn from_json(value: Value, names: EnumValueNames) -> Result<Self, String>;
@@ -78,7 +78,7 @@ pub(super) trait Field: Sized {
 
 /// Subtracts one from `left`, the number of fields that the request may still contain. Fails if
 /// `left` is already 0, or if `depth` exceeds [`NESTING_DEPTH_MAX`].
-fn charge_field_to_request_limit(depth: usize, left: &mut usize) -> Result<(), String> {
+fn consume_field_budget(depth: usize, left: &mut usize) -> Result<(), String> {
     if depth > NESTING_DEPTH_MAX {
         return Err(format!("the request message nests deeper than {NESTING_DEPTH_MAX} levels"));
     }
@@ -89,14 +89,14 @@ fn charge_field_to_request_limit(depth: usize, left: &mut usize) -> Result<(), S
 /// Counts the fields of the encoded message `protobuf` against a budget. `fields` is the number of
 /// fields that the request may still contain, and is reduced by each field found. Calls `inner` for
 /// each field that may be a nested message, to count the fields inside it.
-pub(super) fn count_fields(
+pub(super) fn check_field_budget(
     mut protobuf: &[u8],
     depth: usize,
     fields: &mut usize,
     inner: fn(u32, &[u8], usize, &mut usize) -> Result<(), String>,
 ) -> Result<(), String> {
     while !protobuf.is_empty() {
-        charge_field_to_request_limit(depth, fields)?;
+        consume_field_budget(depth, fields)?;
         let (tag, kind) = decode_key(&mut protobuf).map_err(|error| error.to_string())?;
         if kind != WireType::LengthDelimited {
             skip_field(kind, tag, &mut protobuf, DecodeContext::default()).map_err(|error| error.to_string())?;
@@ -149,7 +149,7 @@ impl JsonScanner {
                 _ if self.depth == 0 && *byte != b'{' => return Err("the body is not a JSON object".into()),
                 b'{' | b'[' | b',' => {
                     self.depth += usize::from(*byte != b',');
-                    charge_field_to_request_limit(self.depth, &mut (request_fields_max - self.fields))?;
+                    consume_field_budget(self.depth, &mut (request_fields_max - self.fields))?;
                     self.fields += 1;
                 }
                 b'}' | b']' if self.depth == 1 => return Ok(Some(std::mem::take(self).scanned)),
@@ -188,7 +188,7 @@ fn parse_integer<T: TryFrom<i128>>(value: &Value) -> Result<T, String> {
 ///
 /// etcdctl prints lease IDs in hexadecimal, padded with zeros. An ID in that form is refused,
 /// because read as a decimal number it would identify a different lease.
-pub(super) fn read_field<T: Field>(name: &str, value: Value, names: EnumValueNames) -> Result<T, String> {
+pub(super) fn parse_json_field<T: MessageField>(name: &str, value: Value, names: EnumValueNames) -> Result<T, String> {
     let is_padded = |text: &str| text.len() == 16 && text.trim_start_matches('-').starts_with('0');
     if matches!(name, "ID" | "lease") && value.as_str().is_some_and(is_padded) {
         return Err(expected_value_message("a decimal number without leading zeros"));
@@ -196,11 +196,11 @@ pub(super) fn read_field<T: Field>(name: &str, value: Value, names: EnumValueNam
     T::from_json(value, names)
 }
 
-/// Implements [`Field`] for integers. 64-bit integers are written as strings, since some JSON
+/// Implements [`MessageField`] for integers. 64-bit integers are written as strings, since some JSON
 /// parsers cannot represent them.
 macro_rules! impl_field_for_integers {
     ($($type:ty: $format:literal),*) => {$(
-        impl Field for $type {
+        impl MessageField for $type {
             fn write_json(&self, _: EnumValueNames, to: &mut String) {
                 let _ = write!(to, $format, self);
             }
@@ -217,7 +217,7 @@ impl_field_for_integers!(i64: "\"{}\"", u64: "\"{}\"", u32: "{}");
 /// An `i32` field is a protobuf enum, which JSON represents by the names of its values. An unknown
 /// name is rejected. etcd instead treats it as the enum's first value, and so executes a request
 /// that the client did not intend.
-impl Field for i32 {
+impl MessageField for i32 {
     fn write_json(&self, names: EnumValueNames, to: &mut String) {
         let _ = write!(to, "\"{}\"", names[*self as usize]);
     }
@@ -233,7 +233,7 @@ impl Field for i32 {
     }
 }
 
-impl Field for bool {
+impl MessageField for bool {
     fn write_json(&self, _: EnumValueNames, to: &mut String) {
         let _ = write!(to, "{self}");
     }
@@ -243,7 +243,7 @@ impl Field for bool {
     }
 }
 
-impl Field for String {
+impl MessageField for String {
     fn write_json(&self, _: EnumValueNames, to: &mut String) {
         let _ = write!(to, "{}", Value::from(self.as_str()));
     }
@@ -253,7 +253,7 @@ impl Field for String {
     }
 }
 
-impl Field for Bytes {
+impl MessageField for Bytes {
     fn write_json(&self, _: EnumValueNames, to: &mut String) {
         to.push('"');
         STANDARD.encode_string(self, to);
@@ -272,7 +272,7 @@ impl Field for Bytes {
     }
 }
 
-impl<T: Field> Field for Box<T> {
+impl<T: MessageField> MessageField for Box<T> {
     fn write_json(&self, names: EnumValueNames, to: &mut String) {
         T::write_json(self, names, to);
     }
@@ -286,7 +286,7 @@ impl<T: Field> Field for Box<T> {
     }
 }
 
-impl<T: Field> Field for Option<T> {
+impl<T: MessageField> MessageField for Option<T> {
     fn write_json(&self, names: EnumValueNames, to: &mut String) {
         self.iter().for_each(|field| field.write_json(names, to));
     }
@@ -300,7 +300,7 @@ impl<T: Field> Field for Option<T> {
     }
 }
 
-impl<T: Field> Field for Vec<T> {
+impl<T: MessageField> MessageField for Vec<T> {
     fn write_json(&self, names: EnumValueNames, to: &mut String) {
         to.push('[');
         for field in self {
@@ -329,7 +329,7 @@ fn push_comma_if_needed(to: &mut String) {
 }
 
 /// Writes a field of an object, unless it is zero, false or empty.
-pub(super) fn write_field<T: Field + Default + PartialEq>(
+pub(super) fn write_json_field<T: MessageField + Default + PartialEq>(
     name: &str,
     field: &T,
     names: EnumValueNames,
@@ -384,10 +384,10 @@ macro_rules! messages {
         impl encoding::Message for $name {}
 
         #[allow(unused, reason = "a message may have no fields")]
-        impl encoding::Field for $name {
+        impl encoding::MessageField for $name {
             fn write_json(&self, _: &[&str], to: &mut String) {
                 to.push('{');
-                $(encoding::write_field($json, &self.$field, &[$(stringify!($names)),*], to);)*
+                $(encoding::write_json_field($json, &self.$field, &[$(stringify!($names)),*], to);)*
                 to.push('}');
             }
 
@@ -396,7 +396,7 @@ macro_rules! messages {
                 let mut message = Self::default();
                 for (key, value) in fields.into_iter().filter(|(_, value)| !value.is_null()) {
                     $(if encoding::matches_field_name(&key, $json) {
-                        let field = encoding::read_field($json, value, &[$(stringify!($names)),*]);
+                        let field = encoding::parse_json_field($json, value, &[$(stringify!($names)),*]);
                         message.$field = field.map_err(|why| format!("{key}: {why}"))?;
                         continue;
                     })*
@@ -405,9 +405,9 @@ macro_rules! messages {
             }
 
             fn count_nested_fields(protobuf: &[u8], depth: usize, fields: &mut usize) -> Result<(), String> {
-                encoding::count_fields(protobuf, depth, fields, |tag, inner, depth, fields| {
+                encoding::check_field_budget(protobuf, depth, fields, |tag, inner, depth, fields| {
                     $(if tag == $tag {
-                        return <$($type)* as encoding::Field>::count_nested_fields(inner, depth, fields);
+                        return <$($type)* as encoding::MessageField>::count_nested_fields(inner, depth, fields);
                     })*
                     Ok(())
                 })

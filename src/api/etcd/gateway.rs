@@ -4,15 +4,18 @@
 //! line is split into several chunks only if the connection cannot reserve the memory for it.
 
 use super::call::Call;
-pub(in crate::api) use super::call::Client;
+pub(in crate::api) use super::call::ClientConnectionInfo;
 use super::encoding::JsonScanner;
 use super::inbox::{AnyBody, RequestSource};
-use super::methods::{self, Method, ResponseShape};
-use super::outbox::{Outbox, ResponseSink};
+use super::methods::{self, ResponseShape, RpcMethod};
+use super::outbox::{ResponseSender, ResponseSink};
 use super::slow_reader::guard_against_slow_reader;
 use super::status::{Code, Status};
-use crate::api::body::{Body, CHUNK_BYTES, attach_drop_guard, to_chunk_stream};
-use crate::api::http::{HttpResponse, add_content_length, endless_response, json_body, refuse_foreign_page, stream};
+use crate::api::body::{CHUNK_BYTES, ResponseBody, attach_drop_guard, to_chunk_stream};
+use crate::api::http::{
+    HttpResponse, add_content_length, long_lived_response, ndjson_response, refuse_cross_site_request,
+    streamed_json_response,
+};
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::ConnectionMemoryShare;
 use crate::service::Service;
@@ -67,53 +70,56 @@ fn error_response(error: Status, is_stream: bool) -> HttpResponse {
     response
 }
 
-fn resolve_method(service: &Service, request: &Request<AnyBody>) -> Result<&'static Method, Status> {
+fn resolve_method(service: &Service, request: &Request<AnyBody>) -> Result<&'static RpcMethod, Status> {
     let method = methods::find_by_gateway_path(strip_gateway_prefix(request.uri().path()).unwrap_or_default())?;
     if request.method() != http::Method::POST {
-        return Err(Code::Unimplemented.with_text("Method Not Allowed"));
+        return Err(Code::Unimplemented.with_static_message("Method Not Allowed"));
     }
-    let refused = refuse_foreign_page(request.headers(), || service.monitor.member_addresses());
+    let refused = refuse_cross_site_request(request.headers(), || service.monitor.member_addresses());
     refused.map(|()| method).map_err(|error| Code::PermissionDenied.with_message(error.message))
 }
 
 /// Converts each of `lines` to one chunk, or to several if the connection cannot reserve enough
 /// memory.
 fn lines_to_chunks(
-    lines: impl Stream<Item = Body> + Send + Sync + Unpin + 'static,
+    lines: impl Stream<Item = ResponseBody> + Send + Sync + Unpin + 'static,
     share: Arc<ConnectionMemoryShare>,
 ) -> impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static {
     // Allow only one unsent chunk. hyper would buffer several hundred KiB for a client that does
     // not read.
     let chunk_permits = Arc::new(Semaphore::new(1));
-    unfold((lines, Body::default(), share, chunk_permits), |(mut lines, mut line, share, chunk_permits)| async move {
-        let permit = chunk_permits.clone().acquire_owned().await.ok()?;
-        if line.is_empty() {
-            line = lines.next().await?;
-        }
-        let mut chunk = Vec::new();
-        let mut reservation = share.reserve(0);
-        while !line.is_empty() && chunk.len() < SINGLE_CHUNK_LINE_BYTES_MAX {
-            let part = line.next_chunk(CHUNK_BYTES);
-            chunk.extend_from_slice(&part);
-            if let Err(why) = line.yield_and_check_for_abort().await {
-                return Some((Err(why), (lines, Body::default(), share, chunk_permits)));
+    unfold(
+        (lines, ResponseBody::default(), share, chunk_permits),
+        |(mut lines, mut line, share, chunk_permits)| async move {
+            let permit = chunk_permits.clone().acquire_owned().await.ok()?;
+            if line.is_empty() {
+                line = lines.next().await?;
             }
-            if !reservation.as_mut().is_some_and(|reservation| reservation.grow(part.len()))
-                && chunk.len() >= CHUNK_BYTES
-            {
-                break;
+            let mut chunk = Vec::new();
+            let mut reservation = share.reserve(0);
+            while !line.is_empty() && chunk.len() < SINGLE_CHUNK_LINE_BYTES_MAX {
+                let part = line.next_chunk(CHUNK_BYTES);
+                chunk.extend_from_slice(&part);
+                if let Err(why) = line.yield_and_check_for_abort().await {
+                    return Some((Err(why), (lines, ResponseBody::default(), share, chunk_permits)));
+                }
+                if !reservation.as_mut().is_some_and(|reservation| reservation.grow(part.len()))
+                    && chunk.len() >= CHUNK_BYTES
+                {
+                    break;
+                }
             }
-        }
-        metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
-        chunk.shrink_to_fit();
-        Some((Ok(attach_drop_guard(chunk.into(), (reservation, permit))), (lines, line, share, chunk_permits)))
-    })
+            metrics::counter!("paxos_http_sent_bytes_total").increment(chunk.len() as u64);
+            chunk.shrink_to_fit();
+            Some((Ok(attach_drop_guard(chunk.into(), (reservation, permit))), (lines, line, share, chunk_permits)))
+        },
+    )
 }
 
 /// Answers a request for one of the gateway's paths: see [`strip_gateway_prefix`].
-pub(in crate::api) async fn answer(
+pub(in crate::api) async fn handle_request(
     service: Arc<Service>,
-    client: Client,
+    client: ClientConnectionInfo,
     activity: &ConnectionActivity,
     request: Request<AnyBody>,
 ) -> HttpResponse {
@@ -139,14 +145,15 @@ pub(in crate::api) async fn answer(
         }
         // The call may send nothing for hours, so no failed write would reveal that the client is
         // gone. Cancel the call when the client closes its sending side instead.
-        activity.end_at_half_close();
+        activity.abort_request_on_half_close();
     }
     let mut call = Call::new(service.clone(), &client, request.headers());
     call.occupies_connection = is_long_lived;
-    let mut inbox = call.inbox(method, RequestSource::Gateway(request.into_body(), JsonScanner::default()));
+    let mut inbox =
+        call.new_request_receiver(method, RequestSource::Gateway(request.into_body(), JsonScanner::default()));
     let (lines, mut sent) = mpsc::channel(1);
     let sink = ResponseSink::Gateway { lines, is_stream };
-    let outbox = Outbox { sink, service: service.clone(), share: client.share.clone() };
+    let outbox = ResponseSender { sink, service: service.clone(), share: client.share.clone() };
     let run = async move {
         call.run(method, &mut inbox, outbox).await;
         inbox.drain(REQUEST_DRAIN_TIMEOUT).await;
@@ -163,19 +170,19 @@ pub(in crate::api) async fn answer(
     };
     if !is_stream {
         let body = first.unwrap_or_default();
-        // For a large body, keep a copy that is not encoded yet, and send that copy. `json_body`
+        // For a large body, keep a copy that is not encoded yet, and send that copy. `streamed_json_response`
         // encodes the first chunks in advance, and those chunks would stay in memory for as long as
         // the client does not read.
         let large = (!body.is_fully_buffered()).then(|| body.clone());
-        let mut response = json_body(200, body);
-        if let Some(large) = large.filter(|_| response.extensions().get::<Body>().is_some()) {
+        let mut response = streamed_json_response(200, body);
+        if let Some(large) = large.filter(|_| response.extensions().get::<ResponseBody>().is_some()) {
             response.extensions_mut().insert(large.clone());
-            add_content_length(&mut response, service.memory()).await;
+            add_content_length(&mut response, service.memory_gauge()).await;
             let length = response.headers().get(CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
             let large = guard_against_slow_reader(large, length.unwrap_or(i32::MAX as usize), &service, &client.share);
-            *response.body_mut() = stream(to_chunk_stream(iter([large]))).into_body();
+            *response.body_mut() = ndjson_response(to_chunk_stream(iter([large]))).into_body();
         }
-        add_content_length(&mut response, service.memory()).await;
+        add_content_length(&mut response, service.memory_gauge()).await;
         let length = hyper::body::Body::size_hint(response.body()).exact();
         metrics::counter!("paxos_http_sent_bytes_total").increment(length.unwrap_or(0));
         return response;
@@ -186,5 +193,5 @@ pub(in crate::api) async fn answer(
     // Do not send `connection: close`. That header makes Python's HTTP client give up its handle on
     // the socket. Patroni (a PostgreSQL failover manager) could then not interrupt its watch on a
     // hung node, and would demote its primary database.
-    with_json_headers(if is_long_lived { endless_response(lines) } else { stream(lines) })
+    with_json_headers(if is_long_lived { long_lived_response(lines) } else { ndjson_response(lines) })
 }

@@ -5,18 +5,18 @@
 //! connection, and responses that are ready together are sent in one write.
 
 use super::authority::AuthorityRewriter;
-use super::call::{Call, Client};
+use super::call::{Call, ClientConnectionInfo};
 use super::gateway::strip_gateway_prefix;
 use super::inbox::{AnyBody, RequestSource};
 use super::methods::{self, ResponseShape};
-use super::outbox::{Outbox, ResponseSink};
+use super::outbox::{ResponseSender, ResponseSink};
 use super::paced_socket::PacedSocket;
 use super::request_body::RequestBody;
 use super::response_stream::{ResponseStream, SendBufferBudget};
 use super::status::{Code, STREAM_OVERLOADED, Status, TOO_MANY_REQUESTS};
 use super::windows::ReceiveWindows;
 use crate::api::http::{HEAD_BYTES_MAX, HttpResponse};
-use crate::api::listener::{ConnectionActivity, stopped};
+use crate::api::listener::{ConnectionActivity, wait_for_shutdown};
 use crate::api::shares::MemoryReservation;
 use crate::service::Service;
 use bytes::Bytes;
@@ -38,7 +38,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::{Instant, sleep, timeout};
 
 /// The start of the HTTP/2 connection preface. The HTTP/1.1 parser fails after reading these bytes.
-pub(in crate::api) const PREFACE: &[u8] = b"PRI * HTTP/2";
+pub(in crate::api) const HTTP2_PREFACE_PREFIX: &[u8] = b"PRI * HTTP/2";
 /// The number of locally reset streams that `h2` remembers, in order to ignore their frames that
 /// are still in flight.
 const REMEMBERED_RESET_STREAMS_MAX: usize = 1024;
@@ -52,9 +52,9 @@ const CLOSE_GRACE_PERIOD: Duration = Duration::from_secs(1);
 
 type PlainHttpHandler<'a> = dyn Fn(Request<AnyBody>) -> BoxFuture<'a, HttpResponse> + Send + Sync + 'a;
 
-/// The properties of an accepted connection that [`serve`] needs.
+/// The properties of an accepted connection that [`serve_connection`] needs.
 pub(in crate::api) struct ConnectionSetup<'a> {
-    pub(in crate::api) client: Client,
+    pub(in crate::api) client: ClientConnectionInfo,
     pub(in crate::api) activity: &'a ConnectionActivity,
     pub(in crate::api) idle_timeout: Duration,
     /// If set, every gRPC call on this connection fails with this message.
@@ -64,7 +64,7 @@ pub(in crate::api) struct ConnectionSetup<'a> {
 }
 
 /// Serves a connection until it closes. `stream` begins with the client's preface.
-pub(in crate::api) async fn serve(
+pub(in crate::api) async fn serve_connection(
     service: Arc<Service>,
     stream: impl AsyncRead + AsyncWrite + Unpin,
     accepted: ConnectionSetup<'_>,
@@ -76,13 +76,13 @@ pub(in crate::api) async fn serve(
     // A node that was removed from the cluster, or has stopped serving to protect the data (is
     // fenced), closes the connection. Otherwise clients would keep sending it calls, since they
     // balance over all nodes that accept a connection, and they do not retry failed writes.
-    if service.monitor.is_excluded() {
+    if service.monitor.is_removed_or_fenced() {
         return;
     }
-    let mut stop = service.stop().clone();
+    let mut stop = service.shutdown_signal().clone();
     let socket = PacedSocket::new(AuthorityRewriter::new(stream));
     let send_budget = Arc::new(SendBufferBudget::new(client.share.pools));
-    let mut windows = ReceiveWindows::new(service.memory());
+    let mut windows = ReceiveWindows::new(service.memory_gauge());
     let handshake = Builder::new()
         .max_header_list_size(HEAD_BYTES_MAX as u32)
         .initial_window_size(windows.small_window_bytes)
@@ -103,12 +103,12 @@ pub(in crate::api) async fn serve(
             Ok(Ok(connection)) => connection,
             _ => return,
         },
-        () = activity.until_evicted() => return,
-        () = stopped(&mut stop) => return,
+        () = activity.wait_until_evicted() => return,
+        () = wait_for_shutdown(&mut stop) => return,
     };
     let mut calls = FuturesUnordered::new();
-    let mut stopped = pin!(stopped(&mut stop));
-    let mut until_evicted = pin!(activity.until_evicted());
+    let mut stopped = pin!(wait_for_shutdown(&mut stop));
+    let mut until_evicted = pin!(activity.wait_until_evicted());
     let mut idle = pin!(sleep(idle_timeout));
     let mut is_closing = false;
     loop {
@@ -120,7 +120,7 @@ pub(in crate::api) async fn serve(
             // Adjust the HTTP/2 flow-control windows again, since `poll_accept` may have received
             // the client's acknowledgement of the previous window size.
             windows.adjust_sizes(cx, &mut connection, &client.share);
-            let is_flushed = socket.send(cx)?;
+            let is_flushed = socket.try_flush(cx)?;
             // Let `h2` read more from the socket only after all new streams have been accepted,
             // since nothing consumes a stream's frames before it is accepted.
             if accepted.is_pending() {
@@ -138,7 +138,7 @@ pub(in crate::api) async fn serve(
                 Some(Ok((request, response))) => {
                     let response = ResponseStream::new(response, send_budget.clone(), client.activity.clone());
                     calls.push(serve_stream(&service, route, &client, refusal.as_ref(), request, response));
-                    is_closing |= service.monitor.is_excluded();
+                    is_closing |= service.monitor.is_removed_or_fenced();
                 }
                 Some(Err(error)) => return tracing::debug!(%error, "a gRPC client's connection ended with an error"),
                 None => return,
@@ -158,9 +158,9 @@ pub(in crate::api) async fn serve(
             connection.graceful_shutdown();
         }
         if !calls.is_empty() {
-            activity.begin_answer(false);
+            activity.record_request_started(false);
         } else if !was_idle || is_closing != was_closing {
-            activity.end_answer();
+            activity.record_response_ready();
             idle.as_mut().reset(Instant::now() + if is_closing { CLOSE_GRACE_PERIOD } else { idle_timeout });
         }
     }
@@ -170,7 +170,7 @@ pub(in crate::api) async fn serve(
 async fn serve_stream(
     service: &Arc<Service>,
     route: &PlainHttpHandler<'_>,
-    client: &Client,
+    client: &ClientConnectionInfo,
     refusal: Option<&Status>,
     request: Request<RecvStream>,
     response: ResponseStream,
@@ -197,7 +197,8 @@ async fn serve_stream(
         });
         return false;
     }
-    let outbox = Outbox { sink: ResponseSink::Grpc(response), service: service.clone(), share: client.share.clone() };
+    let outbox =
+        ResponseSender { sink: ResponseSink::Grpc(response), service: service.clone(), share: client.share.clone() };
     let method = refusal.cloned().map_or_else(|| methods::find_by_grpc_path(request.uri().path()), Err);
     let out_of_memory_error = |shape| if shape == ResponseShape::Unary { TOO_MANY_REQUESTS } else { STREAM_OVERLOADED };
     let (method, reservation) =
@@ -214,7 +215,7 @@ async fn serve_stream(
     let call = Call::new(service.clone(), client, request.headers());
     let uses_gzip = request.headers().get("grpc-encoding").is_some_and(|encoding| encoding == "gzip");
     let body = RequestBody::new(request.into_body(), reservation, None);
-    let mut inbox = call.inbox(method, RequestSource::Grpc { body: body.clone(), uses_gzip });
+    let mut inbox = call.new_request_receiver(method, RequestSource::Grpc { body: body.clone(), uses_gzip });
     body.run_while_receiving(pin!(call.run(method, &mut inbox, outbox))).await
 }
 
@@ -240,7 +241,7 @@ async fn serve_plain_http(
         if let Some(length) = content.size_hint().exact().filter(|_| head.status != StatusCode::NOT_MODIFIED) {
             head.headers.entry(CONTENT_LENGTH).or_insert(length.into());
         }
-        stream.open(|| Response::from_parts(head, ()))?;
+        stream.send_headers(|| Response::from_parts(head, ()))?;
         while wants_body && let Some(frame) = content.frame().await {
             stream.send_bytes(frame.map_err(|_| stream.reset())?.into_data().unwrap_or_default()).await?;
         }

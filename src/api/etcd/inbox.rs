@@ -35,7 +35,7 @@ const ETCD_UPLOAD_TIMEOUT_FACTOR: usize = 4;
 /// as long again for the cluster's answer.
 pub(super) const UNARY_CALL_QUEUE_WAIT_MAX: Duration = Duration::from_secs(120);
 const RECEIVE_TIMED_OUT: Status =
-    Code::Unavailable.with_text("the request did not arrive in time, and was not carried out");
+    Code::Unavailable.with_static_message("the request did not arrive in time, and was not carried out");
 static RECEIVED_BYTES_COUNTER: LazyLock<Counter> =
     LazyLock::new(|| metrics::counter!("paxos_http_received_bytes_total"));
 
@@ -117,7 +117,7 @@ fn decompress(compressed: &[u8]) -> Result<Bytes, Status> {
 }
 
 impl RequestSource {
-    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    async fn next_chunk(&mut self) -> Result<Option<Bytes>, Status> {
         match self {
             RequestSource::Grpc { body, .. } => poll_fn(|_| body.poll_next()).await,
             RequestSource::Gateway(body, _) => {
@@ -186,7 +186,7 @@ impl RequestReceiver {
         let mut since = None;
         let end = || {
             let now = *since.insert(Instant::now());
-            let queued = inbox.service.write_queues().enter(bytes(inbox));
+            let queued = inbox.service.write_queues().track_queued_write(bytes(inbox));
             async move {
                 let _queued = queued;
                 let latest = now + UNARY_CALL_QUEUE_WAIT_MAX;
@@ -205,7 +205,7 @@ impl RequestReceiver {
         let since =
             Instant::now() + if stalls.is_authorized() { AUTHORIZED_UPLOAD_GRACE_PERIOD } else { Duration::ZERO };
         run_unless_interrupted(
-            || stalls.until_call_evicted(since),
+            || stalls.wait_until_call_evicted(since),
             self.wait_for_permit_as_queued_write(|_| bytes, stalls.share.reserve_upload(bytes)),
         )
         .await
@@ -260,21 +260,21 @@ impl RequestReceiver {
     async fn next_bytes(&mut self) -> Result<Option<Bytes>, Status> {
         let RequestReceiver { source, buffer, upload, activity, expects_bytes, waiting_since, deadline, .. } = self;
         if !*expects_bytes {
-            return source.next().await;
+            return source.next_chunk().await;
         }
         let end = move || async move {
             let _pending =
-                activity.stalls.share.count_pending_message(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
+                activity.stalls.share.track_pending_message(upload.as_ref().map_or(buffer.capacity(), |it| it.bytes));
             let too_slow = upload
                 .as_ref()
                 .map(|upload| upload.wait_until_upload_too_slow(ETCD_UPLOAD_TIMEOUT_FACTOR * buffer.len()));
             tokio::select! {
-                () = activity.stalls.until_call_evicted(*waiting_since.get_or_insert_with(Instant::now)) => {}
+                () = activity.stalls.wait_until_call_evicted(*waiting_since.get_or_insert_with(Instant::now)) => {}
                 Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
                 Some(()) = OptionFuture::from(too_slow) => {}
             }
         };
-        run_unless_interrupted(end, source.next()).await.ok_or(RECEIVE_TIMED_OUT)?
+        run_unless_interrupted(end, source.next_chunk()).await.ok_or(RECEIVE_TIMED_OUT)?
     }
 
     fn is_empty(&self) -> bool {
@@ -298,7 +298,7 @@ impl RequestReceiver {
             }
             (RequestSource::Grpc { .. }, None) => Ok(0),
             (RequestSource::Grpc { uses_gzip: false, .. }, Some(GrpcPrefix { is_compressed: true, .. })) => {
-                Err(Code::Unimplemented.with_text("grpc: messages may be compressed only with gzip"))
+                Err(Code::Unimplemented.with_static_message("grpc: messages may be compressed only with gzip"))
             }
             (RequestSource::Grpc { .. }, Some(GrpcPrefix { is_compressed, length })) => {
                 let whole = self.buffer[GRPC_PREFIX_BYTES..].get(..length).filter(|_| is_compressed);

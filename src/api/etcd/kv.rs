@@ -32,7 +32,7 @@ pub(super) fn key_range(key: &[u8], end: &[u8]) -> KeyRange {
     KeyRange { key: key.into(), end: end.into() }
 }
 
-fn consistency(is_serializable: bool) -> Consistency {
+fn read_consistency(is_serializable: bool) -> Consistency {
     if is_serializable { Consistency::Local } else { Consistency::Linearizable }
 }
 
@@ -43,7 +43,7 @@ fn decode_protobuf_enum<T: Clone>(variants: &[T], number: i32, error_text: &'sta
         .ok()
         .and_then(|at| variants.get(at))
         .cloned()
-        .ok_or(Code::InvalidArgument.with_text(error_text))
+        .ok_or(Code::InvalidArgument.with_static_message(error_text))
 }
 
 pub(super) fn to_store_range(request: &RangeRequest) -> Result<Range, Status> {
@@ -130,7 +130,7 @@ fn to_kv_response<T>(
     done: WithRevision<(T, DeferredRecords)>,
     as_operation: impl FnOnce(T) -> OperationResponse,
 ) -> KvResponse {
-    let header = call.header(done.revision).unwrap_or_default();
+    let header = call.response_header(done.revision).unwrap_or_default();
     let (response, deferred_records) = done.value;
     KvResponse { header, response: as_operation(response), deferred_records }
 }
@@ -144,7 +144,7 @@ pub(super) async fn range(call: &Call, request: RangeRequest) -> Result<KvRespon
     let found = call
         .service()
         .store
-        .range(&call.context(), to_store_range(&request)?, consistency(request.serializable))
+        .range(&call.context(), to_store_range(&request)?, read_consistency(request.serializable))
         .await?;
     Ok(to_kv_response(call, found, OperationResponse::Range))
 }
@@ -162,7 +162,8 @@ pub(super) async fn put(call: &Call, request: PutRequest) -> Result<KvResponse, 
         // If both the key and the lease are missing, the store reports the missing key, as etcd
         // does in a transaction. In a plain put, however, etcd reports the missing lease.
         Err(error) if error == KEY_NOT_FOUND && lease != 0 => {
-            let found = Box::pin(call.service().store.lease(&call.context(), lease, false, Consistency::Local)).await;
+            let found =
+                Box::pin(call.service().store.get_lease(&call.context(), lease, false, Consistency::Local)).await;
             Err(if found.is_ok_and(|found| found.value.is_none()) { LEASE_NOT_FOUND } else { error })
         }
         done => done,
@@ -176,12 +177,12 @@ pub(super) async fn delete_range(call: &Call, request: DeleteRangeRequest) -> Re
 pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<KvResponse, Status> {
     let operations = || request.success.iter().chain(&request.failure);
     let is_serializable = |operation: &RequestOp| operation.request_range.as_ref().is_some_and(|it| it.serializable);
-    let consistency = consistency(operations().next().is_some() && operations().all(is_serializable));
+    let consistency = read_consistency(operations().next().is_some() && operations().all(is_serializable));
     let mut empty_placeholder = None;
     let txn = to_store_txn(request, &mut empty_placeholder)?;
     if empty_placeholder.is_some() {
         let other = mvcc::Request::Txn(txn)
-            .validate_within(call.service().request_limits())
+            .validate_with_limits(call.service().request_limits())
             .err()
             .filter(|error| *error != mvcc::Error::KeyTooLong);
         return Err(other.map_or(KEY_NOT_FOUND, Status::from));
@@ -192,5 +193,5 @@ pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<KvResponse, 
 
 pub(super) async fn compact(call: &Call, request: RevisionRequest) -> Result<HeaderResponse, Status> {
     let done = call.service().store.compact(&call.context(), request.revision, None).await?;
-    Ok(HeaderResponse { header: call.header(done.revision) })
+    Ok(HeaderResponse { header: call.response_header(done.revision) })
 }

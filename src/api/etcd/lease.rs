@@ -8,10 +8,10 @@ use super::messages::{
     Empty, HeaderResponse, LeaseGrantRequest, LeaseId, LeaseLeasesResponse, LeaseResponse, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
-use super::outbox::Outbox;
+use super::outbox::ResponseSender;
 use super::status::Status;
-use crate::api::body::Body;
-use crate::service::{Consistency, Error, Rejection};
+use crate::api::body::ResponseBody;
+use crate::service::{Consistency, Error, RejectionReason};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
@@ -24,16 +24,20 @@ const DENIED_RENEWAL_BATCH_SPLIT_COUNT: usize = 32;
 
 pub(super) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseResponse, Status> {
     let granted = call.service().store.grant_lease(&call.context(), request.id, request.ttl, None).await?;
-    Ok(LeaseResponse { header: call.header(granted.revision), id: granted.value.id, ttl: granted.value.ttl })
+    Ok(LeaseResponse { header: call.response_header(granted.revision), id: granted.value.id, ttl: granted.value.ttl })
 }
 
 pub(super) async fn revoke(call: &Call, request: LeaseId) -> Result<HeaderResponse, Status> {
     let done = call.service().store.revoke_lease(&call.context(), request.id, None).await?;
-    Ok(HeaderResponse { header: call.header(done.revision) })
+    Ok(HeaderResponse { header: call.response_header(done.revision) })
 }
 
-pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
-    outbox.open()?;
+pub(super) async fn keep_alive(
+    call: &Call,
+    inbox: &mut RequestReceiver,
+    outbox: &ResponseSender,
+) -> Result<(), Status> {
+    outbox.send_headers()?;
     let mut ended = None;
     let mut refusal = None;
     let mut long_lived = None;
@@ -75,7 +79,7 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox:
         let should_retry = || ended.is_none() && !inbox.has_ended();
         // Boxed, so that the future of an idle stream stays small.
         let (answers, denial) =
-            Box::pin(call.retry_on_transient_errors(should_retry, || renew(call, &ids, outbox.format()))).await?;
+            Box::pin(call.retry_on_transient_errors(should_retry, || renew_batch(call, &ids, outbox.format()))).await?;
         refusal = denial.or(refusal);
         if long_lived.is_none() {
             long_lived = Some(call.mark_long_lived()?);
@@ -87,17 +91,21 @@ pub(super) async fn keep_alive(call: &Call, inbox: &mut RequestReceiver, outbox:
 
 /// Renews the leases `ids`. Returns the responses for the permitted renewals, and an error if any
 /// renewal was denied.
-async fn renew(call: &Call, ids: &[i64], format: WireFormat) -> Result<(Vec<Body>, Option<Status>), Status> {
+async fn renew_batch(
+    call: &Call,
+    ids: &[i64],
+    format: WireFormat,
+) -> Result<(Vec<ResponseBody>, Option<Status>), Status> {
     let context = &call.context();
     let renew = |ids: Vec<i64>| async move {
         let renewed = call.service().store.renew_leases(context, ids.clone(), None).await?;
-        let header = call.header(renewed.revision);
+        let header = call.response_header(renewed.revision);
         let answer = |(id, ttl): (i64, Option<i64>)| {
             format.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) })
         };
         Ok(Vec::from_iter(ids.into_iter().zip(renewed.value).map(answer)))
     };
-    let is_denied = |result: &Result<_, Error>| matches!(result, Err(Error::Rejected(Rejection::Denied, _)));
+    let is_denied = |result: &Result<_, Error>| matches!(result, Err(Error::Rejected(RejectionReason::Denied, _)));
     let whole_batch = renew(ids.into()).await;
     if !is_denied(&whole_batch) {
         return Ok((whole_batch?, None));
@@ -129,9 +137,9 @@ pub(super) async fn time_to_live(
     call: &Call,
     LeaseTimeToLiveRequest { id, keys }: LeaseTimeToLiveRequest,
 ) -> Result<LeaseWithKeys, Status> {
-    let found = call.service().store.lease(&call.context(), id, keys, Consistency::Linearizable).await?;
+    let found = call.service().store.get_lease(&call.context(), id, keys, Consistency::Linearizable).await?;
     let mut response =
-        LeaseTimeToLiveResponse { header: call.header(found.revision), id, ttl: -1, ..Default::default() };
+        LeaseTimeToLiveResponse { header: call.response_header(found.revision), id, ttl: -1, ..Default::default() };
     if let Some(lease) = found.value {
         // Report at most TTL - 1: some time has passed since the grant, even if the timer has not
         // counted it yet.
@@ -144,7 +152,7 @@ pub(super) async fn time_to_live(
 
 pub(super) async fn list(call: &Call, _: Empty) -> Result<LeaseLeasesResponse, Status> {
     let consistency = call.service().consistency_for_etcd_local_rpc(&call.context()).await;
-    let found = call.service().store.leases_by_expiry(&call.context(), consistency).await?;
+    let found = call.service().store.list_leases_by_expiry(&call.context(), consistency).await?;
     let leases = found.value.into_iter().map(|id| LeaseId { id }).collect();
-    Ok(LeaseLeasesResponse { header: call.header(found.revision), leases })
+    Ok(LeaseLeasesResponse { header: call.response_header(found.revision), leases })
 }

@@ -2,16 +2,16 @@
 //! snapshots), and gRPC's health check.
 
 use super::call::{Call, member_id};
-use super::cluster::members;
+use super::cluster::client_visible_members;
 use super::inbox::{RequestReceiver, run_unless_interrupted};
 use super::messages::{
     AlarmMember, AlarmRequest, AlarmResponse, Empty, HashResponse, HealthRequest, HealthResponse, MoveLeaderRequest,
     RevisionRequest, SnapshotResponse, StatusResponse,
 };
-use super::outbox::Outbox;
+use super::outbox::ResponseSender;
 use super::slow_reader::{CLIENT_READ_STALL_TIMEOUT, wait_for_large_compaction};
 use super::status::{Code, SERVER_STOPPED, Status};
-use super::{MINOR_VERSION, VERSION};
+use super::{ETCD_CLUSTER_VERSION, VERSION};
 use crate::service::{BackupFormat, Consistency, MemberState};
 use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
@@ -41,15 +41,15 @@ struct EtcdAlarm {
 pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Status> {
     let service = call.service();
     let own = call.service().monitor.node_number();
-    let summary = service.monitor.summary(&call.context()).await?;
-    let members = members(call, Consistency::Local).await?;
+    let summary = service.monitor.status_summary(&call.context()).await?;
+    let members = client_visible_members(call, Consistency::Local).await?;
     let replica = summary.replica;
     let size = summary.size;
     let describe = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARM_KINDS[alarm.kind as usize].name);
     let alarm = active_alarms(call).await?.1.into_iter().map(describe);
     let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
     Ok(StatusResponse {
-        header: call.header(summary.revision),
+        header: call.response_header(summary.revision),
         version: VERSION.into(),
         db_size: size.total as i64,
         db_size_in_use: size.in_use as i64,
@@ -59,7 +59,7 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
         raft_term: service.leader.term(),
         errors: no_leader.into_iter().chain(alarm).collect(),
         is_learner: members.iter().any(|member| member.node == own && member.member_state != MemberState::Voter),
-        storage_version: MINOR_VERSION.into(),
+        storage_version: ETCD_CLUSTER_VERSION.into(),
         db_size_quota: summary.quota_bytes as i64,
         downgrade_info: Some(Empty {}),
     })
@@ -71,7 +71,7 @@ pub(super) async fn health(_: &Call, request: HealthRequest) -> Result<HealthRes
     if request.service.is_empty() {
         Ok(HealthResponse { status: HEALTH_STATUS_SERVING })
     } else {
-        Err(Code::NotFound.with_text("unknown service"))
+        Err(Code::NotFound.with_static_message("unknown service"))
     }
 }
 
@@ -81,7 +81,7 @@ async fn active_alarms(call: &Call) -> Result<(Revision, Vec<Alarm>), Status> {
     let monitor = &call.service().monitor;
     let (revision, mut alarms) = monitor.alarms(&call.context()).await?;
     let own = Alarm { member: member_id(monitor.node_number()), kind: AlarmKind::NoSpace };
-    alarms.extend((monitor.is_node_full() && !alarms.contains(&own)).then_some(own));
+    alarms.extend((monitor.is_out_of_disk_or_memory() && !alarms.contains(&own)).then_some(own));
     Ok((revision, alarms))
 }
 
@@ -101,12 +101,13 @@ pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmRes
             call.service().monitor.set_alarm(&call.context(), alarm, is_raised).await?;
         }
         // The `NOSPACE` alarm of a full node cannot be cleared until the node has free space.
-        let persists = |alarm: &Alarm| alarm.kind == AlarmKind::NoSpace && call.service().monitor.is_node_full();
+        let persists =
+            |alarm: &Alarm| alarm.kind == AlarmKind::NoSpace && call.service().monitor.is_out_of_disk_or_memory();
         alarms = named.into_iter().filter(|alarm| is_raised || alarms.contains(alarm) && !persists(alarm)).collect();
     }
     let to_message =
         |alarm: Alarm| AlarmMember { member_id: alarm.member, alarm: ALARM_KINDS[alarm.kind as usize].number };
-    Ok(AlarmResponse { header: call.header(revision), alarms: alarms.into_iter().map(to_message).collect() })
+    Ok(AlarmResponse { header: call.response_header(revision), alarms: alarms.into_iter().map(to_message).collect() })
 }
 
 pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Status> {
@@ -114,27 +115,27 @@ pub(super) async fn hash(call: &Call, _: Empty) -> Result<HashResponse, Status> 
 }
 
 pub(super) async fn hash_kv(call: &Call, request: RevisionRequest) -> Result<HashResponse, Status> {
-    if call.service().is_like_etcd() {
-        call.service().monitor.authorize_hash(&call.context()).await?;
+    if call.service().uses_etcd_flags() {
+        call.service().monitor.authorize_hash_request(&call.context()).await?;
     }
     let consistency = call.service().consistency_for_etcd_local_rpc(&call.context()).await;
     let found = call.service().store.checksum(&call.context(), request.revision, consistency).await?;
     let hash = found.value.hash;
     let compact_revision = found.value.compacted;
     let hash_revision = if request.revision > 0 { request.revision } else { found.revision };
-    Ok(HashResponse { header: call.header(found.revision), hash, compact_revision, hash_revision })
+    Ok(HashResponse { header: call.response_header(found.revision), hash, compact_revision, hash_revision })
 }
 
 pub(super) async fn move_leader(call: &Call, request: MoveLeaderRequest) -> Result<Empty, Status> {
     let service = call.service();
     let context = call.context();
     service.users.check_administrator(&context).await?;
-    if service.monitor.summary(&context).await?.replica.role != "leader" {
-        return Err(Code::FailedPrecondition.with_text("etcdserver: not leader"));
+    if service.monitor.status_summary(&context).await?.replica.role != "leader" {
+        return Err(Code::FailedPrecondition.with_static_message("etcdserver: not leader"));
     }
-    let members = members(call, Consistency::Local).await?;
+    let members = client_visible_members(call, Consistency::Local).await?;
     let to = members.iter().find(|it| member_id(it.node) == request.target_id && it.member_state == MemberState::Voter);
-    let to = to.ok_or(Code::FailedPrecondition.with_text("etcdserver: bad leader transferee"))?;
+    let to = to.ok_or(Code::FailedPrecondition.with_static_message("etcdserver: bad leader transferee"))?;
     service.cluster.move_leader(&context, Some(to.node)).await?;
     Ok(Empty {})
 }
@@ -146,7 +147,7 @@ pub(super) async fn defragment(call: &Call, _: Empty) -> Result<Empty, Status> {
 }
 
 fn snapshot_stream_message(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotResponse {
-    SnapshotResponse { remaining_bytes, blob: blob.into(), version: MINOR_VERSION.into() }
+    SnapshotResponse { remaining_bytes, blob: blob.into(), version: ETCD_CLUSTER_VERSION.into() }
 }
 
 /// Sends one message of a snapshot stream.
@@ -157,23 +158,28 @@ fn snapshot_stream_message(blob: Vec<u8>, remaining_bytes: u64) -> SnapshotRespo
 ///
 /// - the store has been compacted meanwhile;
 /// - the limit on concurrent backups is reached.
-async fn send_snapshot_part(call: &Call, outbox: &Outbox, blob: Vec<u8>, remaining_bytes: u64) -> Result<(), Status> {
-    call.note_authorized();
-    let wait_until_upload_too_slow = || async {
-        let _pending = call.share.count_pending_message(call.share.pools.reservable_bytes());
+async fn send_snapshot_part(
+    call: &Call,
+    outbox: &ResponseSender,
+    blob: Vec<u8>,
+    remaining_bytes: u64,
+) -> Result<(), Status> {
+    call.mark_authorized();
+    let wait_until_reader_stalled = || async {
+        let _pending = call.share.track_pending_message(call.share.pools.reservable_bytes());
         tokio::join!(
             sleep(CLIENT_READ_STALL_TIMEOUT),
             wait_for_large_compaction(call.service(), || call.service().backups.is_at_concurrency_limit())
         );
     };
     let sent =
-        run_unless_interrupted(wait_until_upload_too_slow, outbox.send(snapshot_stream_message(blob, remaining_bytes)))
+        run_unless_interrupted(wait_until_reader_stalled, outbox.send(snapshot_stream_message(blob, remaining_bytes)))
             .await;
     sent.unwrap_or_else(|| Err(outbox.abort()))
 }
 
-async fn send_etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> {
-    let (mut remaining_bytes, mut parts) = call.service().backups.etcd_snapshot(&call.context()).await?;
+async fn send_etcd_snapshot(call: &Call, outbox: &ResponseSender) -> Result<(), Status> {
+    let (mut remaining_bytes, mut parts) = call.service().backups.stream_etcd_snapshot(&call.context()).await?;
     let mut sum = Sha256::new();
     while remaining_bytes > 0 {
         let part = parts.recv().await.ok_or(SERVER_STOPPED)?;
@@ -189,9 +195,9 @@ async fn send_etcd_snapshot(call: &Call, outbox: &Outbox) -> Result<(), Status> 
 /// Streams a snapshot, in etcd's format if the node is configured for that. Otherwise it sends a
 /// native backup, padded with empty lines to a whole block, followed by the SHA-256 of the padded
 /// backup.
-pub(super) async fn snapshot(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
+pub(super) async fn snapshot(call: &Call, inbox: &mut RequestReceiver, outbox: &ResponseSender) -> Result<(), Status> {
     let Empty {} = inbox.receive_single_request().await?;
-    if call.service().has_etcd_snapshots() {
+    if call.service().uses_etcd_snapshot_format() {
         return send_etcd_snapshot(call, outbox).await;
     }
     let mut length = 0;
@@ -199,7 +205,7 @@ pub(super) async fn snapshot(call: &Call, inbox: &mut RequestReceiver, outbox: &
     // The backup's size is not known in advance. Some clients stop reading when `remaining_bytes`
     // is 0, so send 1 in every message but the last.
     let send = |blob: &[u8], remaining_bytes| send_snapshot_part(call, outbox, blob.to_vec(), remaining_bytes);
-    for part in call.service().backups.backup(&call.context(), BackupFormat::Full, Default::default()).await? {
+    for part in call.service().backups.start_backup(&call.context(), BackupFormat::Full, Default::default()).await? {
         let part = part?;
         length += part.len();
         sum.update(&part);

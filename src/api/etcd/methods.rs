@@ -3,20 +3,20 @@
 
 use super::call::Call;
 use super::inbox::RequestReceiver;
-use super::outbox::Outbox;
+use super::outbox::ResponseSender;
 use super::status::{Code, Status};
 use super::{auth, cluster, concurrency, kv, lease, maintenance, range_stream, watch};
 use futures_util::future::BoxFuture;
 
 /// One RPC of etcd's API.
-pub(super) struct Method {
+pub(super) struct RpcMethod {
     /// The gRPC path, `/SERVICE/METHOD`.
     pub(super) path: &'static str,
     /// The paths at the JSON gateway, without the prefix `/v3/`.
     pub(super) gateway_paths: &'static [&'static str],
     pub(super) shape: ResponseShape,
-    pub(super) admission: Admission,
-    pub(super) handler: Handler,
+    pub(super) admission: AdmissionClass,
+    pub(super) handler: RpcHandler,
 }
 
 /// How many responses an RPC has, and how long it may last.
@@ -41,11 +41,11 @@ pub(super) enum StreamingDirection {
 
 /// How admission control treats an RPC before its handler runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Admission {
+pub(super) enum AdmissionClass {
     /// A unary RPC that never writes. It counts towards its connection's limit on concurrent reads,
     /// and waits while that limit is reached.
     Read,
-    /// Like [`Admission::Read`], but the handler also runs on a connection that exceeds the node's
+    /// Like [`AdmissionClass::Read`], but the handler also runs on a connection that exceeds the node's
     /// connection limit (`connections_max`). On such a connection, the handler is responsible for
     /// refusing every request except a health check.
     ReadOrHealthCheck,
@@ -61,13 +61,13 @@ pub(super) enum Admission {
     Unqueued,
 }
 
-impl Method {
+impl RpcMethod {
     /// Whether this RPC is served even on a connection that exceeds the node's connection limit
     /// (`connections_max`).
     pub(super) fn is_exempt_from_connection_limit(&self) -> bool {
         match self.admission {
-            Admission::Admin | Admission::ReadOrHealthCheck => true,
-            Admission::Read | Admission::Write | Admission::Unqueued => false,
+            AdmissionClass::Admin | AdmissionClass::ReadOrHealthCheck => true,
+            AdmissionClass::Read | AdmissionClass::Write | AdmissionClass::Unqueued => false,
         }
     }
 
@@ -83,17 +83,18 @@ impl Method {
     }
 }
 
-type Handler = for<'a> fn(&'a Call, &'a mut RequestReceiver, &'a Outbox) -> BoxFuture<'a, Result<(), Status>>;
+type RpcHandler =
+    for<'a> fn(&'a Call, &'a mut RequestReceiver, &'a ResponseSender) -> BoxFuture<'a, Result<(), Status>>;
 
-/// Builds the table of RPCs. Each entry of the macro's input lists the fields of one [`Method`], in
+/// Builds the table of RPCs. Each entry of the macro's input lists the fields of one [`RpcMethod`], in
 /// declaration order.
 macro_rules! methods {
     ($($path:literal $gateway_paths:tt $shape:ident $(($streaming:ident))? $admission:ident $handler:path;)*) => {
-        &[$(Method {
+        &[$(RpcMethod {
             path: $path,
             gateway_paths: &$gateway_paths,
             shape: ResponseShape::$shape $((StreamingDirection::$streaming))?,
-            admission: Admission::$admission,
+            admission: AdmissionClass::$admission,
             handler: handler!($shape $handler),
         }),*]
     };
@@ -119,7 +120,7 @@ macro_rules! handler {
 
 /// All supported RPCs. This is a `static`, because the handlers of a `const` would be compiled
 /// again for each module that uses it.
-pub(super) static METHODS: &[Method] = methods! {
+pub(super) static METHODS: &[RpcMethod] = methods! {
     "/etcdserverpb.KV/Range" ["kv/range"] Unary ReadOrHealthCheck kv::range;
     "/etcdserverpb.KV/Put" ["kv/put"] Unary Write kv::put;
     "/etcdserverpb.KV/Txn" ["kv/txn"] Unary Write kv::txn;
@@ -153,9 +154,9 @@ pub(super) static METHODS: &[Method] = methods! {
     "/etcdserverpb.Maintenance/Snapshot" ["maintenance/snapshot"] Stream(Server) Unqueued maintenance::snapshot;
     "/grpc.health.v1.Health/Check" [] Unary Admin maintenance::health;
     "/etcdserverpb.Auth/Authenticate" ["auth/authenticate"] Unary Admin auth::authenticate;
-    "/etcdserverpb.Auth/AuthStatus" ["auth/status"] Unary Admin auth::status;
-    "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] Unary Admin auth::enable;
-    "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] Unary Admin auth::disable;
+    "/etcdserverpb.Auth/AuthStatus" ["auth/status"] Unary Admin auth::auth_status;
+    "/etcdserverpb.Auth/AuthEnable" ["auth/enable"] Unary Admin auth::enable_auth;
+    "/etcdserverpb.Auth/AuthDisable" ["auth/disable"] Unary Admin auth::disable_auth;
     "/etcdserverpb.Auth/UserAdd" ["auth/user/add"] Unary Admin auth::add_user;
     "/etcdserverpb.Auth/UserGet" ["auth/user/get"] Unary Admin auth::get_user;
     "/etcdserverpb.Auth/UserList" ["auth/user/list"] Unary Admin auth::list_users;
@@ -186,24 +187,24 @@ struct UnsupportedRpc {
 }
 
 impl UnsupportedRpc {
-    fn error(&self) -> Status {
+    fn unimplemented_error(&self) -> Status {
         Code::Unimplemented.with_message(format!("this call is not supported: {}", self.advice))
     }
 }
 
-pub(super) fn find_by_grpc_path(path: &str) -> Result<&'static Method, Status> {
+pub(super) fn find_by_grpc_path(path: &str) -> Result<&'static RpcMethod, Status> {
     METHODS.iter().find(|method| method.path == path).ok_or_else(|| {
         let unknown = || Code::Unimplemented.with_message(format!("unknown method {path:.200}"));
         UNSUPPORTED_RPCS
             .iter()
             .find(|rpc| path.starts_with(rpc.grpc_prefix))
-            .map_or_else(unknown, UnsupportedRpc::error)
+            .map_or_else(unknown, UnsupportedRpc::unimplemented_error)
     })
 }
 
-pub(super) fn find_by_gateway_path(path: &str) -> Result<&'static Method, Status> {
+pub(super) fn find_by_gateway_path(path: &str) -> Result<&'static RpcMethod, Status> {
     METHODS.iter().find(|method| method.gateway_paths.contains(&path)).ok_or_else(|| {
         let unsupported = UNSUPPORTED_RPCS.iter().find(|rpc| path.starts_with(rpc.gateway_prefix));
-        unsupported.map_or(Code::NotFound.with_text("Not Found"), UnsupportedRpc::error)
+        unsupported.map_or(Code::NotFound.with_static_message("Not Found"), UnsupportedRpc::unimplemented_error)
     })
 }

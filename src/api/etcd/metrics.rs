@@ -4,7 +4,7 @@
 
 use super::VERSION;
 use super::call::member_id;
-use super::methods::{METHODS, Method};
+use super::methods::{METHODS, RpcMethod};
 use super::status::{CLIENT_GONE, Status};
 use crate::service::EtcdMetrics;
 use metrics::{Counter, Histogram, counter, histogram};
@@ -132,7 +132,7 @@ pub(in crate::api) fn register_series() {
 }
 
 impl RpcMetrics {
-    fn new(method: &Method) -> RpcMetrics {
+    fn new(method: &RpcMethod) -> RpcMetrics {
         let (service, name) =
             method.path[1..].split_once('/').expect("a gRPC path should have the form /service/method");
         let labels = vec![("grpc_method", name), ("grpc_service", service), ("grpc_type", method.grpc_type())];
@@ -144,7 +144,7 @@ impl RpcMetrics {
         RpcMetrics { labels, started, succeeded, seconds }
     }
 
-    pub(super) fn for_method(method: &Method) -> &'static RpcMetrics {
+    pub(super) fn for_method(method: &RpcMethod) -> &'static RpcMetrics {
         &RPC_METRICS
             .iter()
             .find(|(path, _)| *path == method.path)

@@ -46,6 +46,6 @@ pub(super) use inbox::AnyBody;
 pub const VERSION: &str = "3.7.1";
 /// The cluster version and storage version that this API reports, as etcd [`VERSION`] does. Do not
 /// write it to snapshot files, because older releases of etcd would refuse those files.
-pub(super) const MINOR_VERSION: &str = "3.7.0";
+pub(super) const ETCD_CLUSTER_VERSION: &str = "3.7.0";
 /// The value of the metrics label `kind` for requests of this API.
 pub(super) const METRICS_KIND_LABEL: &str = "etcd";

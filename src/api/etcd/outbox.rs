@@ -6,7 +6,7 @@ use super::inbox::GRPC_PREFIX_BYTES;
 use super::response_stream::ResponseStream;
 use super::slow_reader::guard_against_slow_reader;
 use super::status::{CLIENT_GONE, CLIENT_STALLED, Code, Status};
-use crate::api::body::{Body, CHUNK_BYTES};
+use crate::api::body::{CHUNK_BYTES, ResponseBody};
 use crate::api::shares::ConnectionMemoryShare;
 use crate::service::Service;
 use hyper::http::header::CONTENT_TYPE;
@@ -24,7 +24,7 @@ const GRPC_MESSAGE_ESCAPE_SET: &AsciiSet = &CONTROLS.add(b'%');
 static SENT_BYTES_COUNTER: LazyLock<Counter> = LazyLock::new(|| metrics::counter!("paxos_http_sent_bytes_total"));
 
 /// Sends the response messages of one call, over gRPC or the JSON gateway.
-pub(super) struct Outbox {
+pub(super) struct ResponseSender {
     pub(super) sink: ResponseSink,
     pub(super) service: Arc<Service>,
     pub(super) share: Arc<ConnectionMemoryShare>,
@@ -33,7 +33,7 @@ pub(super) struct Outbox {
 /// The transport to which the responses are written.
 pub(super) enum ResponseSink {
     Grpc(ResponseStream),
-    Gateway { lines: mpsc::Sender<Result<Body, Status>>, is_stream: bool },
+    Gateway { lines: mpsc::Sender<Result<ResponseBody, Status>>, is_stream: bool },
 }
 
 fn grpc_response_head(mut headers: HeaderMap) -> Response<()> {
@@ -56,22 +56,22 @@ fn grpc_trailers(result: &Result<(), Status>) -> HeaderMap {
 }
 
 /// Appends `message` with gRPC's prefix: a zero compression flag, and the length.
-pub(super) fn append_length_prefixed_message(message: Body, to: &mut Body) {
+pub(super) fn append_length_prefixed_message(message: ResponseBody, to: &mut ResponseBody) {
     to.tail.push(0);
     to.tail.extend((message.len() as u32).to_be_bytes());
     to.append(message);
 }
 
-impl Outbox {
+impl ResponseSender {
     pub(super) fn format(&self) -> WireFormat {
         if let ResponseSink::Grpc(_) = &self.sink { WireFormat::Protobuf } else { WireFormat::Json }
     }
 
     /// Sends the response headers, which tell the client that its stream is accepted. Some clients
     /// send no request until they have received these headers.
-    pub(super) fn open(&self) -> Result<(), Status> {
+    pub(super) fn send_headers(&self) -> Result<(), Status> {
         if let ResponseSink::Grpc(stream) = &self.sink {
-            stream.open(|| grpc_response_head(HeaderMap::new()))
+            stream.send_headers(|| grpc_response_head(HeaderMap::new()))
         } else {
             Ok(())
         }
@@ -83,12 +83,15 @@ impl Outbox {
 
     /// Sends encoded `messages`. Over gRPC, small messages are combined into one frame to save
     /// system calls.
-    pub(super) async fn send_encoded_messages(&self, messages: impl IntoIterator<Item = Body>) -> Result<(), Status> {
+    pub(super) async fn send_encoded_messages(
+        &self,
+        messages: impl IntoIterator<Item = ResponseBody>,
+    ) -> Result<(), Status> {
         let mut messages = messages.into_iter().peekable();
-        let mut all = Body::default();
+        let mut all = ResponseBody::default();
         while let Some(message) = messages.next() {
             if let ResponseSink::Gateway { lines, is_stream } = &self.sink {
-                let mut line = Body::default();
+                let mut line = ResponseBody::default();
                 line.push_str(if *is_stream { "{\"result\":" } else { "" });
                 line.append(message);
                 line.push_str(if *is_stream { "}\n" } else { "" });
@@ -121,13 +124,13 @@ impl Outbox {
 
     /// Sends gRPC messages that [`append_length_prefixed_message`] has already prefixed with their
     /// lengths.
-    pub(super) async fn send_length_prefixed_messages(&self, messages: Body) -> Result<(), Status> {
+    pub(super) async fn send_length_prefixed_messages(&self, messages: ResponseBody) -> Result<(), Status> {
         let ResponseSink::Grpc(stream) = &self.sink else {
-            return Err(Code::Unimplemented.with_text("this call is available only over gRPC"));
+            return Err(Code::Unimplemented.with_static_message("this call is available only over gRPC"));
         };
         let bytes = messages.len();
         SENT_BYTES_COUNTER.increment(bytes as u64);
-        self.open()?;
+        self.send_headers()?;
         stream.send(guard_against_slow_reader(messages, bytes, &self.service, &self.share)).await
     }
 

@@ -12,7 +12,7 @@
 //!
 //! `h2` also writes and flushes each frame of 256 bytes or more separately, which costs a system
 //! call for each Kubernetes object. This socket therefore buffers writes until
-//! [`PacedSocket::send`] is called.
+//! [`PacedSocket::try_flush`] is called.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -55,7 +55,7 @@ impl<S> SocketState<S> {
 }
 
 impl<S: AsyncWrite + Unpin> SocketState<S> {
-    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+    fn poll_drain_write_buffer(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.write_buffer.is_empty() {
             let written = Pin::new(&mut self.socket).poll_write(cx, &self.write_buffer);
             if written.is_ready() && self.has_reached_read_ahead_limit() {
@@ -104,9 +104,9 @@ impl<S: AsyncWrite + Unpin> PacedSocket<S> {
     /// Sends the buffered writes. Call this after each poll of `h2`. Returns true if no unsent data
     /// remains in this buffer or in `h2`. If it returns false, the task is woken when sending can
     /// go on.
-    pub(super) fn send(&self, cx: &mut Context<'_>) -> io::Result<bool> {
+    pub(super) fn try_flush(&self, cx: &mut Context<'_>) -> io::Result<bool> {
         let mut state = self.lock();
-        if state.poll_send(cx)?.is_pending() {
+        if state.poll_drain_write_buffer(cx)?.is_pending() {
             return Ok(false);
         }
         if state.write_buffer.capacity() > RETAINED_BUFFER_BYTES_MAX {
@@ -147,7 +147,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &PacedSocket<S> {
     ) -> Poll<io::Result<usize>> {
         let mut state = self.lock();
         let must_send = state.is_blocked || state.write_buffer.len() >= WRITE_BUFFER_BYTES;
-        state.h2_has_unsent_data = must_send && state.poll_send(cx)?.is_pending();
+        state.h2_has_unsent_data = must_send && state.poll_drain_write_buffer(cx)?.is_pending();
         if state.h2_has_unsent_data {
             return Poll::Pending;
         }
@@ -167,7 +167,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for &PacedSocket<S> {
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.lock();
-        ready!(state.poll_send(cx))?;
+        ready!(state.poll_drain_write_buffer(cx))?;
         Pin::new(&mut state.socket).poll_shutdown(cx)
     }
 }
@@ -189,7 +189,7 @@ mod tests {
     }
 
     fn send(socket: &PacedSocket<impl AsyncWrite + Unpin>) -> bool {
-        socket.send(&mut Context::from_waker(Waker::noop())).unwrap()
+        socket.try_flush(&mut Context::from_waker(Waker::noop())).unwrap()
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The `RangeStream` call, which returns the result of a range in many small messages.
 //!
-//! All messages form one lazy [`Body`], like the single message of a large `Range` response. They
+//! All messages form one lazy [`ResponseBody`], like the single message of a large `Range` response. They
 //! are therefore read from one version of the store as the client consumes them, and
 //! `slow_reader.rs` handles a client that stalls.
 
@@ -9,10 +9,10 @@ use super::call::Call;
 use super::inbox::RequestReceiver;
 use super::kv;
 use super::messages::{Header, RangeRequest};
-use super::outbox::{Outbox, append_length_prefixed_message};
+use super::outbox::{ResponseSender, append_length_prefixed_message};
 use super::status::{Code, Status};
-use crate::api::body::{self, Body, CHUNK_BYTES};
-use crate::service::{MemoryHeldByResponse, Paged, Records};
+use crate::api::body::{self, CHUNK_BYTES, ResponseBody};
+use crate::service::{MemoryHeldByResponse, PageIterator, PagedRecords};
 use paxos_model::mvcc::{OperationResponse, Record};
 use std::collections::VecDeque;
 
@@ -47,7 +47,7 @@ struct RangeStreamMessage {
 /// last records, because Kubernetes stops reading once it has `limit` keys.
 #[derive(Clone)]
 struct RangeSplitter {
-    unread: Records,
+    unread: PagedRecords,
     /// Records that have been read from the store, but not yet assigned to a message.
     pending: VecDeque<Record>,
     pending_bytes: usize,
@@ -75,7 +75,7 @@ impl RangeSplitter {
     }
 }
 
-impl Paged for RangeSplitter {
+impl PageIterator for RangeSplitter {
     type Item = RangeStreamMessage;
 
     fn next_page(&mut self) -> Option<Vec<RangeStreamMessage>> {
@@ -104,17 +104,21 @@ fn refuse_unsupported_options(request: &RangeRequest) -> Result<(), Status> {
     let is_in_key_order =
         request.sort_order == 0 || request.sort_order == SORT_ORDER_ASCEND && request.sort_target == SORT_TARGET_KEY;
     if !is_in_key_order {
-        return Err(Code::Unimplemented.with_text("RangeStream does not support custom sort orders"));
+        return Err(Code::Unimplemented.with_static_message("RangeStream does not support custom sort orders"));
     }
     let bounds =
         [request.min_mod_revision, request.max_mod_revision, request.min_create_revision, request.max_create_revision];
     if bounds != [0; 4] {
-        return Err(Code::Unimplemented.with_text("RangeStream does not support revision filters"));
+        return Err(Code::Unimplemented.with_static_message("RangeStream does not support revision filters"));
     }
     Ok(())
 }
 
-pub(super) async fn range_stream(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
+pub(super) async fn range_stream(
+    call: &Call,
+    inbox: &mut RequestReceiver,
+    outbox: &ResponseSender,
+) -> Result<(), Status> {
     let request: RangeRequest = inbox.receive_single_request().await?;
     // Report an empty key or an unknown sort option first, with the same error as `Range`.
     if !request.key.is_empty() {
@@ -127,12 +131,11 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut RequestReceiver, outbo
     let KvResponse { header, response, mut deferred_records } = kv::range(call, request).await?;
     inbox.release_upload_memory();
     let OperationResponse::Range(range) = response else {
-        return Err(
-            Code::Internal.with_text("the state machine answered a range request with a response of the wrong type")
-        );
+        return Err(Code::Internal
+            .with_static_message("the state machine answered a range request with a response of the wrong type"));
     };
     let records = deferred_records.next_deferred_or_inline(range.records);
-    let bytes = body::total_bytes(&records, record_field_len).await;
+    let bytes = body::sum_item_bytes(&records, record_field_len).await;
     let parts = RangeSplitter {
         unread: records,
         pending: VecDeque::new(),
@@ -140,7 +143,7 @@ pub(super) async fn range_stream(call: &Call, inbox: &mut RequestReceiver, outbo
         records_max: FIRST_MESSAGE_RECORDS_MAX,
         last_message_fields: Some(FinalRangeMessageFields { header, more: range.more, count: range.count }),
     };
-    let mut messages = Body::default();
+    let mut messages = ResponseBody::default();
     // `bytes` omits the few bytes of framing in each message. That is harmless, because the length
     // is used only for memory accounting.
     messages.push_list(parts, bytes, "", |part, to| {

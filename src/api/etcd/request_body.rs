@@ -41,7 +41,7 @@ impl ReceiveState {
             return self.end.clone().map_or(Poll::Pending, |end| Poll::Ready(end.map(|()| None)));
         };
         self.reservation.shrink(chunk.len());
-        self.reservation.note_bytes_consumed(chunk.len());
+        self.reservation.record_bytes_consumed(chunk.len());
         self.remaining_bytes =
             self.remaining_bytes.map(|remaining_bytes| remaining_bytes.saturating_sub(chunk.len() as u64));
         // Ignore an error. It means that the client is gone, and the reader learns of that at the
@@ -53,7 +53,7 @@ impl ReceiveState {
     fn poll_data(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Bytes, h2::Error>>> {
         let polled = self.stream.poll_data(cx);
         if let Poll::Ready(Some(Ok(data))) = &polled {
-            self.reservation.note_bytes_received(data.len());
+            self.reservation.record_bytes_received(data.len());
         }
         polled
     }

@@ -3,7 +3,7 @@
 
 use super::inbox::run_unless_interrupted;
 use super::status::{CLIENT_GONE, Status};
-use crate::api::body::{Body, CHUNK_BYTES};
+use crate::api::body::{CHUNK_BYTES, ResponseBody};
 use crate::api::listener::{ConnectionActivity, wait_for_write_timeout};
 use crate::api::shares::MemoryPools;
 use bytes::Bytes;
@@ -114,7 +114,7 @@ impl ResponseStream {
     }
 
     /// Sends the response headers built by `head`, unless headers were already sent.
-    pub(super) fn open(&self, head: impl FnOnce() -> Response<()>) -> Result<(), Status> {
+    pub(super) fn send_headers(&self, head: impl FnOnce() -> Response<()>) -> Result<(), Status> {
         let mut handles = self.lock();
         if handles.body.is_none() {
             handles.body = Some(handles.head.send_response(head(), false).map_err(|_| CLIENT_GONE)?);
@@ -154,7 +154,7 @@ impl ResponseStream {
         Ok(())
     }
 
-    pub(super) async fn send(&self, mut body: Body) -> Result<(), Status> {
+    pub(super) async fn send(&self, mut body: ResponseBody) -> Result<(), Status> {
         // Fast path: most responses are small and already encoded.
         let first = body.next_chunk(1024);
         self.send_bytes(first).await?;

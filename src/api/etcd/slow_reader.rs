@@ -6,11 +6,11 @@
 //! released. If the rest does not fit, and the client reads nothing for
 //! [`CLIENT_READ_STALL_TIMEOUT`], the response is aborted.
 
-use crate::api::body::{Body, CHUNK_BYTES, ChunkSource, SourceChunk};
+use crate::api::body::{CHUNK_BYTES, ChunkSource, ResponseBody, SourceChunk};
 use crate::api::shares::{ConnectionMemoryShare, MemoryReservation};
 use crate::service::{MemoryHeldByResponse, Service};
 use bytes::Bytes;
-use paxos_runtime::memory::Pressure;
+use paxos_runtime::memory::MemoryPressure;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -33,7 +33,7 @@ struct SharedUnreadResponse(Mutex<UnreadResponse>);
 struct UnreadResponse {
     copied_chunks: VecDeque<Bytes>,
     /// The part of the response that follows `copied_chunks`. `None` if the response was aborted.
-    rest: Option<Body>,
+    rest: Option<ResponseBody>,
     /// The total length of `copied_chunks` and `rest`.
     bytes: usize,
     reservation: Option<MemoryReservation>,
@@ -87,7 +87,7 @@ pub(super) async fn wait_for_large_compaction(service: &Service, should_stop: im
             }
         });
         let allowed_bytes =
-            || if service.memory().pressure() == Pressure::Low { RETAINED_COMPACTED_BYTES_MAX } else { 0 };
+            || if service.memory_gauge().pressure() == MemoryPressure::Low { RETAINED_COMPACTED_BYTES_MAX } else { 0 };
         if should_stop() || pinned > allowed_bytes() {
             return;
         }
@@ -97,11 +97,11 @@ pub(super) async fn wait_for_large_compaction(service: &Service, should_stop: im
 /// Wraps `body` so that a slow client cannot make it hold an old version of the store indefinitely,
 /// and counts it towards the connection's memory use. `bytes` is the approximate length of `body`.
 pub(super) fn guard_against_slow_reader(
-    mut body: Body,
+    mut body: ResponseBody,
     bytes: usize,
     service: &Arc<Service>,
     share: &Arc<ConnectionMemoryShare>,
-) -> Body {
+) -> ResponseBody {
     if body.is_fully_buffered() {
         return body;
     }
@@ -121,10 +121,10 @@ pub(super) fn guard_against_slow_reader(
             service.clone(),
             share.clone(),
         ));
-        body = Body::from_chunk_source(response);
+        body = ResponseBody::from_chunk_source(response);
     }
-    body.memory = Some(service.memory());
-    body.pending = Some(share.count_pending_message(bytes).into());
+    body.memory = Some(service.memory_gauge());
+    body.pending = Some(share.track_pending_message(bytes).into());
     body
 }
 
@@ -139,7 +139,7 @@ async fn free_response_memory_if_needed(
 ) -> Option<()> {
     let started_at = Instant::now();
     wait_for_large_compaction(&service, || {
-        response.strong_count() == 0 || pinned_resource.is_needed_by_other_request(service.memory())
+        response.strong_count() == 0 || pinned_resource.is_needed_by_other_request(service.memory_gauge())
     })
     .await;
     loop {
@@ -153,7 +153,7 @@ async fn free_response_memory_if_needed(
             if unread.reservation.is_some() {
                 break;
             }
-            let timeout = if pinned_resource.is_needed_by_other_request(service.memory()) {
+            let timeout = if pinned_resource.is_needed_by_other_request(service.memory_gauge()) {
                 SLOW_READER_CHECK_INTERVAL
             } else {
                 CLIENT_READ_STALL_TIMEOUT

@@ -5,7 +5,7 @@
 //! [`Code::DeadlineExceeded`], because Go clients retry any call after that code while they have
 //! time left.
 
-use crate::service::{Error, Rejection, Unavailable};
+use crate::service::{Error, RejectionReason, UnavailableReason};
 use paxos_model::mvcc;
 use std::borrow::Cow;
 
@@ -33,35 +33,37 @@ pub(super) struct Status {
     pub(super) message: Cow<'static, str>,
 }
 
-pub(super) const NO_LEADER: Status = Code::Unavailable.with_text("etcdserver: no leader");
-pub(super) const SERVER_STOPPED: Status = Code::Unavailable.with_text("etcdserver: server stopped");
-pub(super) const TOO_MANY_REQUESTS: Status = Code::ResourceExhausted.with_text("etcdserver: too many requests");
+pub(super) const NO_LEADER: Status = Code::Unavailable.with_static_message("etcdserver: no leader");
+pub(super) const SERVER_STOPPED: Status = Code::Unavailable.with_static_message("etcdserver: server stopped");
+pub(super) const TOO_MANY_REQUESTS: Status =
+    Code::ResourceExhausted.with_static_message("etcdserver: too many requests");
 /// Replaces [`TOO_MANY_REQUESTS`] in a stream, because clients resume a watch only after the code
 /// `Unavailable`.
-pub(super) const STREAM_OVERLOADED: Status = Code::Unavailable.with_text("etcdserver: too many requests");
-pub(super) const OUTCOME_UNKNOWN: Status = Code::Unavailable.with_text("etcdserver: request timed out");
-pub(super) const DEADLINE_EXCEEDED: Status = Code::DeadlineExceeded.with_text("context deadline exceeded");
-pub(super) const KEY_NOT_FOUND: Status = Code::InvalidArgument.with_text("etcdserver: key not found");
-pub(super) const LEASE_NOT_FOUND: Status = Code::NotFound.with_text("etcdserver: requested lease not found");
-pub(super) const MEMBER_NOT_FOUND: Status = Code::NotFound.with_text("etcdserver: member not found");
+pub(super) const STREAM_OVERLOADED: Status = Code::Unavailable.with_static_message("etcdserver: too many requests");
+pub(super) const OUTCOME_UNKNOWN: Status = Code::Unavailable.with_static_message("etcdserver: request timed out");
+pub(super) const DEADLINE_EXCEEDED: Status = Code::DeadlineExceeded.with_static_message("context deadline exceeded");
+pub(super) const KEY_NOT_FOUND: Status = Code::InvalidArgument.with_static_message("etcdserver: key not found");
+pub(super) const LEASE_NOT_FOUND: Status = Code::NotFound.with_static_message("etcdserver: requested lease not found");
+pub(super) const MEMBER_NOT_FOUND: Status = Code::NotFound.with_static_message("etcdserver: member not found");
 pub(super) const REVISION_COMPACTED: Status =
-    Code::OutOfRange.with_text("etcdserver: mvcc: required revision has been compacted");
-pub(super) const NO_CREDENTIALS: Status = Code::InvalidArgument.with_text("etcdserver: user name is empty");
+    Code::OutOfRange.with_static_message("etcdserver: mvcc: required revision has been compacted");
+pub(super) const NO_CREDENTIALS: Status = Code::InvalidArgument.with_static_message("etcdserver: user name is empty");
 pub(super) const WRONG_PASSWORD: Status =
-    Code::InvalidArgument.with_text("etcdserver: authentication failed, invalid user ID or password");
-pub(super) const INVALID_TOKEN: Status = Code::Unauthenticated.with_text("etcdserver: invalid auth token");
-pub(super) const PERMISSION_DENIED: Status = Code::PermissionDenied.with_text("etcdserver: permission denied");
+    Code::InvalidArgument.with_static_message("etcdserver: authentication failed, invalid user ID or password");
+pub(super) const INVALID_TOKEN: Status = Code::Unauthenticated.with_static_message("etcdserver: invalid auth token");
+pub(super) const PERMISSION_DENIED: Status =
+    Code::PermissionDenied.with_static_message("etcdserver: permission denied");
 /// The error for a call that is ended because its client has stopped sending or reading while the
 /// node is short of memory. See `listener/stalls.rs`.
-pub(super) const CLIENT_STALLED: Status = Code::Unavailable.with_text(
+pub(super) const CLIENT_STALLED: Status = Code::Unavailable.with_static_message(
     "the node is short of memory, and ended this call because the client has stalled; any incompletely received \
      request was not carried out",
 );
 /// The result of a call whose client has disconnected. It is never delivered.
-pub(super) const CLIENT_GONE: Status = Code::Unknown.with_text("the client has disconnected");
+pub(super) const CLIENT_GONE: Status = Code::Unknown.with_static_message("the client has disconnected");
 
 impl Code {
-    pub(super) const fn with_text(self, message: &'static str) -> Status {
+    pub(super) const fn with_static_message(self, message: &'static str) -> Status {
         Status { code: self, message: Cow::Borrowed(message) }
     }
 
@@ -86,15 +88,15 @@ impl Code {
 }
 
 impl Status {
-    pub(super) fn is_denial(&self) -> bool {
+    pub(super) fn is_access_denied(&self) -> bool {
         matches!(self.code, Code::Unauthenticated | Code::PermissionDenied)
             || [NO_CREDENTIALS, WRONG_PASSWORD].contains(self)
     }
 
-    /// Returns the value of the metrics label `outcome`.
-    pub(super) fn outcome(&self) -> &'static str {
+    /// Returns the value of the metrics label `outcome_label`.
+    pub(super) fn outcome_label(&self) -> &'static str {
         match self.code {
-            _ if self.is_denial() => "denied",
+            _ if self.is_access_denied() => "denied",
             _ if *self == OUTCOME_UNKNOWN => "unknown",
             Code::Unavailable | Code::ResourceExhausted => "refused",
             Code::DeadlineExceeded => "unknown",
@@ -108,7 +110,7 @@ impl Status {
 impl From<mvcc::Error> for Status {
     fn from(error: mvcc::Error) -> Status {
         use mvcc::{Error as E, RoleError};
-        let invalid = |text| Code::InvalidArgument.with_text(text);
+        let invalid = |text| Code::InvalidArgument.with_static_message(text);
         match error {
             E::EmptyKey => invalid("etcdserver: key is not provided"),
             E::RequestTooLarge => invalid("etcdserver: request is too large"),
@@ -118,11 +120,13 @@ impl From<mvcc::Error> for Status {
             E::ValueProvided => invalid("etcdserver: value is provided"),
             E::LeaseProvided => invalid("etcdserver: lease is provided"),
             E::LeaseNotFound => LEASE_NOT_FOUND,
-            E::LeaseExists => Code::FailedPrecondition.with_text("etcdserver: lease already exists"),
-            E::TtlTooLarge => Code::OutOfRange.with_text("etcdserver: too large lease TTL"),
+            E::LeaseExists => Code::FailedPrecondition.with_static_message("etcdserver: lease already exists"),
+            E::TtlTooLarge => Code::OutOfRange.with_static_message("etcdserver: too large lease TTL"),
             E::Compacted(_) => REVISION_COMPACTED,
-            E::FutureRevision => Code::OutOfRange.with_text("etcdserver: mvcc: required revision is a future revision"),
-            E::Alarm(_) => Code::DataLoss.with_text("etcdserver: corrupt cluster"),
+            E::FutureRevision => {
+                Code::OutOfRange.with_static_message("etcdserver: mvcc: required revision is a future revision")
+            }
+            E::Alarm(_) => Code::DataLoss.with_static_message("etcdserver: corrupt cluster"),
             E::Roles(RoleError::EmptyUser | RoleError::EmptyRole | RoleError::Invalid) => {
                 Code::InvalidArgument.with_message(format!("etcdserver: {error}"))
             }
@@ -140,24 +144,26 @@ impl From<Error> for Status {
         match error {
             Error::Store(error) => error.into(),
             Error::Rejected(rejection, why) => match rejection {
-                Rejection::NoCredentials => NO_CREDENTIALS,
-                Rejection::UnknownCaller => INVALID_TOKEN,
-                Rejection::Denied => PERMISSION_DENIED,
-                Rejection::LevelTooLow => Code::FailedPrecondition.with_message(why),
-                Rejection::NoSuchUser => Code::FailedPrecondition.with_text("etcdserver: user name not found"),
-                Rejection::NoUsers => Code::FailedPrecondition
+                RejectionReason::NoCredentials => NO_CREDENTIALS,
+                RejectionReason::UnknownCaller => INVALID_TOKEN,
+                RejectionReason::Denied => PERMISSION_DENIED,
+                RejectionReason::LevelTooLow => Code::FailedPrecondition.with_message(why),
+                RejectionReason::NoSuchUser => {
+                    Code::FailedPrecondition.with_static_message("etcdserver: user name not found")
+                }
+                RejectionReason::NoUsers => Code::FailedPrecondition
                     .with_message(format!("{why}, unless the nodes are started with --etcd-auth")),
-                Rejection::NoSuchNode => MEMBER_NOT_FOUND,
+                RejectionReason::NoSuchNode => MEMBER_NOT_FOUND,
                 _ => Code::InvalidArgument.with_message(why),
             },
             Error::Unavailable(kind, why) => match kind {
-                Unavailable::Busy => TOO_MANY_REQUESTS,
-                Unavailable::NoLeader => NO_LEADER,
-                Unavailable::Stopping => SERVER_STOPPED,
-                Unavailable::StoreFull => {
-                    Code::ResourceExhausted.with_text("etcdserver: mvcc: database space exceeded")
+                UnavailableReason::Busy => TOO_MANY_REQUESTS,
+                UnavailableReason::NoLeader => NO_LEADER,
+                UnavailableReason::Stopping => SERVER_STOPPED,
+                UnavailableReason::StoreFull => {
+                    Code::ResourceExhausted.with_static_message("etcdserver: mvcc: database space exceeded")
                 }
-                Unavailable::TooFewVoters | Unavailable::WrongAddress => Code::FailedPrecondition
+                UnavailableReason::TooFewVoters | UnavailableReason::WrongAddress => Code::FailedPrecondition
                     .with_message(format!("{why}. To override this check, use `kv member` with --force")),
                 _ => Code::Unavailable.with_message(why),
             },

@@ -1,11 +1,11 @@
 //! Tests the decoding of random and corrupted messages, and the table of RPCs.
 
 use super::call::parse_timeout;
-use super::encoding::{Field, JsonScanner, Message, REQUEST_FIELDS_MAX, from_json, from_protobuf};
+use super::encoding::{DEFAULT_REQUEST_FIELDS_MAX, JsonScanner, Message, MessageField, from_json, from_protobuf};
 use super::messages::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, WatchRequest};
 use super::methods::METHODS;
 use super::status::{Code, Status};
-use crate::service::{Error, Unknown};
+use crate::service::{Error, UnknownOutcomeReason};
 use bytes::Bytes;
 use prost::Message as _;
 use rand::rngs::StdRng;
@@ -36,7 +36,7 @@ fn random_txn(random: &mut StdRng, depth: usize) -> TxnRequest {
     }
 }
 
-fn to_json(message: &impl Field) -> Vec<u8> {
+fn to_json(message: &impl MessageField) -> Vec<u8> {
     let mut json = String::new();
     message.write_json(&[], &mut json);
     json.into()
@@ -62,7 +62,7 @@ fn corrupt_randomly(mut bytes: Vec<u8>, random: &mut StdRng) -> Vec<u8> {
 fn read_json<M: Message>(json: &[u8], piece: usize) -> Result<Option<M>, String> {
     let mut scanner = JsonScanner::default();
     for end in (0..json.len()).step_by(piece).chain([json.len()]) {
-        if let Some(length) = scanner.scan_object_length(&json[..end], REQUEST_FIELDS_MAX)? {
+        if let Some(length) = scanner.scan_object_length(&json[..end], DEFAULT_REQUEST_FIELDS_MAX)? {
             return from_json(&json[..length]).map(Some);
         }
     }
@@ -82,14 +82,18 @@ fn messages_round_trip_and_corrupted_ones_decode_as_with_prost_and_serde() {
         let txn = random_txn(random, 0);
         let protobuf = txn.encode_to_vec();
         let json = to_json(&txn);
-        assert_eq!(from_protobuf(protobuf.clone().into(), REQUEST_FIELDS_MAX).as_ref(), Ok(&txn), "seed {seed}");
+        assert_eq!(
+            from_protobuf(protobuf.clone().into(), DEFAULT_REQUEST_FIELDS_MAX).as_ref(),
+            Ok(&txn),
+            "seed {seed}"
+        );
         assert_eq!(read_json(&json, 7), Ok(Some(txn)), "seed {seed}");
 
         let protobuf = Bytes::from(corrupt_randomly(protobuf, random));
-        let read = from_protobuf::<TxnRequest>(protobuf.clone(), REQUEST_FIELDS_MAX).ok();
+        let read = from_protobuf::<TxnRequest>(protobuf.clone(), DEFAULT_REQUEST_FIELDS_MAX).ok();
         assert_eq!(read, TxnRequest::decode(protobuf.clone()).ok(), "seed {seed}");
         assert_eq!(
-            from_protobuf::<WatchRequest>(protobuf.clone(), REQUEST_FIELDS_MAX).ok(),
+            from_protobuf::<WatchRequest>(protobuf.clone(), DEFAULT_REQUEST_FIELDS_MAX).ok(),
             WatchRequest::decode(protobuf).ok()
         );
         protobuf_accepted += u64::from(read.is_some());
@@ -141,7 +145,7 @@ fn grpc_timeout_is_parsed_and_ignored_if_invalid() {
 
 #[test]
 fn a_write_with_an_unknown_outcome_gets_a_code_that_clients_do_not_retry() {
-    let Status { code, message } = Error::Unknown(Unknown::NoAnswer, String::new()).into();
+    let Status { code, message } = Error::Unknown(UnknownOutcomeReason::NoAnswer, String::new()).into();
     assert_eq!((code, &*message), (Code::Unavailable, "etcdserver: request timed out"));
     assert_eq!(Status::from(Error::Internal(String::new())).code, Code::Internal);
 }

@@ -5,22 +5,24 @@
 //! is one exception under `paxos-etcd`, as in etcd: a response with events that are older than
 //! their watch carries the store's current revision.
 
-use super::answers::{DELETE, Events, PUT, event_len, event_type};
+use super::answers::{EVENT_TYPE_DELETE, EVENT_TYPE_PUT, Events, event_len, event_type};
 use super::call::{Call, LongLivedCallGuard};
 use super::encoding::WireFormat;
 use super::inbox::RequestReceiver;
 use super::kv::key_range;
 use super::messages::{WatchCreateRequest, WatchResponse};
-use super::outbox::Outbox;
+use super::outbox::ResponseSender;
 use super::slow_reader::{CLIENT_READ_STALL_TIMEOUT, wait_for_large_compaction};
 use super::status::{CLIENT_STALLED, REVISION_COMPACTED, Status};
-use super::watch_requests::{Request, RequestQueue};
+use super::watch_requests::{ReadyWatchRequest, RequestQueue};
 use crate::api::body;
 use crate::api::shares::MemoryReservation;
-use crate::service::{self, Error, MemoryHeldByResponse, Paged, ReadBarrierPosition, WatchGroup, WatchPollResult};
+use crate::service::{
+    self, Error, MemoryHeldByResponse, PageIterator, ReadBarrierPosition, WatchGroup, WatchPollResult,
+};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Event, Revision};
-use paxos_runtime::memory::Pressure;
+use paxos_runtime::memory::MemoryPressure;
 use std::collections::BTreeMap;
 use std::mem::replace;
 use std::pin::pin;
@@ -82,7 +84,7 @@ struct EventFilter {
 
 impl EventFilter {
     fn accepts(self, event: &Event) -> bool {
-        if event_type(event) == PUT { self.puts } else { self.deletes }
+        if event_type(event) == EVENT_TYPE_PUT { self.puts } else { self.deletes }
     }
 
     fn accepts_all(self) -> bool {
@@ -93,11 +95,11 @@ impl EventFilter {
 /// A batch of events, restricted to the types that a watch wants.
 #[derive(Clone)]
 struct FilteredEvents {
-    events: service::Events,
+    events: service::PolledEvents,
     filter: EventFilter,
 }
 
-impl Paged for FilteredEvents {
+impl PageIterator for FilteredEvents {
     type Item = Event;
 
     fn next_page(&mut self) -> Option<Vec<Event>> {
@@ -118,7 +120,7 @@ impl FilteredEvents {
     async fn copy_out_of_store(&mut self, call: &Call) -> Option<MemoryReservation> {
         let reservation = call
             .share
-            .reserve(body::total_bytes(self, |event| EVENT_MEMORY_OVERHEAD_BYTES + event_len(event)).await)?;
+            .reserve(body::sum_item_bytes(self, |event| EVENT_MEMORY_OVERHEAD_BYTES + event_len(event)).await)?;
         let mut all = Vec::new();
         while let Some(page) = self.next_page() {
             all.extend(page);
@@ -132,7 +134,7 @@ impl FilteredEvents {
 /// The state of one `Watch` call.
 struct WatchStream<'a> {
     call: &'a Call,
-    outbox: &'a Outbox,
+    outbox: &'a ResponseSender,
     group: WatchGroup,
     /// The stream's watches, keyed by their internal numbers. These are assigned by the stream's
     /// watch group, and differ from the watch IDs that the client sees.
@@ -145,9 +147,9 @@ struct WatchStream<'a> {
     long_lived: Option<LongLivedCallGuard>,
 }
 
-pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &Outbox) -> Result<(), Status> {
-    outbox.open()?;
-    let group = call.service().watches.group();
+pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &ResponseSender) -> Result<(), Status> {
+    outbox.send_headers()?;
+    let group = call.service().watches.new_watch_group();
     let progress_interval = call.service().watches.progress_interval();
     let mut stream = WatchStream {
         call,
@@ -172,7 +174,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &Out
     while has_requests || !stream.watches.is_empty() || outbox.format() == WireFormat::Json && was_used {
         if stream.watches.is_empty() {
             stream.long_lived = None;
-            idle_eviction.get_or_insert_with(|| Box::pin(call.until_call_evicted()));
+            idle_eviction.get_or_insert_with(|| Box::pin(call.wait_until_evicted()));
         } else {
             idle_eviction = None;
             was_used = true;
@@ -180,18 +182,18 @@ pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &Out
         let needs_ticks = expiring.is_some();
         tokio::select! {
             request = requests.next(), if has_requests => match request? {
-                Some(Request::Create(create, reservation, confirmed)) => {
+                Some(ReadyWatchRequest::Create(create, reservation, confirmed)) => {
                     if create.progress_notify && !needs_ticks {
                         ticks.reset();
-                        expiring = Some(call.service().watches.expiring());
+                        expiring = Some(call.service().watches.subscribe_to_expiring_revision());
                     }
-                    Box::pin(stream.create(create, reservation, confirmed)).await?;
+                    Box::pin(stream.create_watch(create, reservation, confirmed)).await?;
                 }
-                Some(Request::Cancel(id)) => stream.cancel(id).await?,
-                Some(Request::Progress) => stream.answer_progress_request().await?,
+                Some(ReadyWatchRequest::Cancel(id)) => stream.cancel_watch(id).await?,
+                Some(ReadyWatchRequest::Progress) => stream.answer_progress_request().await?,
                 None => has_requests = false,
             },
-            (numbers, batch) = stream.group.next() => stream.deliver_to_watches(numbers, batch).await?,
+            (numbers, batch) = stream.group.next_events() => stream.deliver_to_watches(numbers, batch).await?,
             _ = ticks.tick(), if needs_ticks => stream.send_progress_notifications(|watch| replace(&mut watch.is_quiet, true)).await?,
             Some(revision) = next_changed_revision(&mut expiring) => stream.send_progress_notifications(|watch| watch.reported_revision < revision).await?,
             Some(()) = OptionFuture::from(idle_eviction.as_mut()) => return Err(CLIENT_STALLED),
@@ -210,7 +212,7 @@ async fn next_changed_revision(values: &mut Option<Receiver<Revision>>) -> Optio
 /// error must end the whole stream instead.
 fn to_cancel_reason(call: &Call, error: Error) -> Result<String, Status> {
     let cancels = matches!(error, Error::Rejected(..) | Error::Store(_)) && !call.has_invalid_certificate();
-    let status = call.adjust_invalid_token_error(error.into());
+    let status = call.remap_auth_error_if_no_token(error.into());
     if !cancels {
         return Err(status);
     }
@@ -220,19 +222,19 @@ fn to_cancel_reason(call: &Call, error: Error) -> Result<String, Status> {
 
 impl WatchStream<'_> {
     fn empty_response(&self, watch_id: i64, revision: Revision) -> WatchResponse {
-        WatchResponse { header: self.call.header(revision), watch_id, ..WatchResponse::default() }
+        WatchResponse { header: self.call.response_header(revision), watch_id, ..WatchResponse::default() }
     }
 
     /// Whether to send `events` the way etcd sends past events: merged into large responses, with
     /// the store's current revision in the header. True if the node runs as `paxos-etcd`, and the
     /// first event happened before the watch with the internal number `number` was created.
-    fn sends_past_events_like_etcd(&self, number: u64, events: &service::Events) -> bool {
+    fn sends_past_events_like_etcd(&self, number: u64, events: &service::PolledEvents) -> bool {
         let first = events.batch.events.first().map(|event| event.record.mod_revision);
-        self.call.service().is_like_etcd() && first.is_some_and(|first| first <= self.watches[&number].created)
+        self.call.service().uses_etcd_flags() && first.is_some_and(|first| first <= self.watches[&number].created)
     }
 
     /// Whether the response with `events` may exceed the 4 MiB that most clients accept.
-    fn allows_large_response(&self, number: u64, events: &service::Events) -> bool {
+    fn allows_large_response(&self, number: u64, events: &service::PolledEvents) -> bool {
         self.watches[&number].accepts_fragments || self.sends_past_events_like_etcd(number, events)
     }
 
@@ -240,7 +242,7 @@ impl WatchStream<'_> {
         &self,
         watch_id: i64,
         sends_past_events_like_etcd: bool,
-        events: &service::Events,
+        events: &service::PolledEvents,
     ) -> WatchResponse {
         self.empty_response(
             watch_id,
@@ -253,7 +255,7 @@ impl WatchStream<'_> {
         self.outbox.send(WatchResponse { created: true, canceled: true, cancel_reason, ..response }).await
     }
 
-    async fn create(
+    async fn create_watch(
         &mut self,
         request: WatchCreateRequest,
         reservation: MemoryReservation,
@@ -271,7 +273,7 @@ impl WatchStream<'_> {
         let context = self.call.context();
         let added = match invalid_reason {
             None => self.group.add(&context, confirmed, keys, request.start_revision, request.prev_kv).await,
-            Some(invalid_reason) => match self.call.service().monitor.revision(&context).await {
+            Some(invalid_reason) => match self.call.service().monitor.applied_revision(&context).await {
                 Ok(revision) => return self.refuse_watch_creation(revision, invalid_reason.into()).await,
                 Err(error) => Err(error),
             },
@@ -291,7 +293,10 @@ impl WatchStream<'_> {
         let watch = Watch {
             id,
             has_client_id: request.watch_id != 0,
-            filter: EventFilter { puts: !request.filters.contains(&PUT), deletes: !request.filters.contains(&DELETE) },
+            filter: EventFilter {
+                puts: !request.filters.contains(&EVENT_TYPE_PUT),
+                deletes: !request.filters.contains(&EVENT_TYPE_DELETE),
+            },
             wants_progress: request.progress_notify,
             accepts_fragments: request.fragment,
             is_quiet: true,
@@ -307,15 +312,15 @@ impl WatchStream<'_> {
         self.outbox.send(WatchResponse { created: true, ..self.empty_response(id, added.revision) }).await
     }
 
-    fn remove(&mut self, id: i64) -> Option<Revision> {
+    fn remove_watch(&mut self, id: i64) -> Option<Revision> {
         let number = self.numbers.remove(&id)?;
         self.watches.remove(&number);
         Some(self.group.remove(number))
     }
 
-    async fn cancel(&mut self, id: i64) -> Result<(), Status> {
-        let Some(known) = self.remove(id) else { return Ok(()) };
-        let revision = self.call.service().monitor.revision(&self.call.context()).await.unwrap_or(known);
+    async fn cancel_watch(&mut self, id: i64) -> Result<(), Status> {
+        let Some(known) = self.remove_watch(id) else { return Ok(()) };
+        let revision = self.call.service().monitor.applied_revision(&self.call.context()).await.unwrap_or(known);
         self.outbox.send(WatchResponse { canceled: true, ..self.empty_response(id, revision) }).await
     }
 
@@ -325,10 +330,10 @@ impl WatchStream<'_> {
     async fn deliver_to_watches(
         &mut self,
         numbers: Vec<u64>,
-        events: Result<service::Events, Error>,
+        events: Result<service::PolledEvents, Error>,
     ) -> Result<(), Status> {
         let wants_all = |number| self.watches.get(number).is_some_and(|watch| watch.filter.accepts_all());
-        let is_whole = |it: &service::Events| {
+        let is_whole = |it: &service::PolledEvents| {
             (it.batch.progress.is_some() || numbers.len() > 1)
                 && it.batch.rest.is_none()
                 && it.batch.events.iter().map(event_len).sum::<usize>() <= FRAGMENT_BYTES_MAX
@@ -375,8 +380,8 @@ impl WatchStream<'_> {
         };
         // Merged events are encoded all at once, and stay in memory until the client has read them.
         // So allow a large merged response only while the node has plenty of free memory.
-        let allows_large_response =
-            self.allows_large_response(number, &events) && self.call.service().memory().pressure() == Pressure::Low;
+        let allows_large_response = self.allows_large_response(number, &events)
+            && self.call.service().memory_gauge().pressure() == MemoryPressure::Low;
         let max_bytes = if allows_large_response { LARGE_MERGED_RESPONSE_BYTES } else { SMALL_MERGED_RESPONSE_BYTES };
         for _ in 0..CATCH_UP_BATCHES_MAX {
             let batch = &mut events.batch;
@@ -398,7 +403,7 @@ impl WatchStream<'_> {
         self.send_events(number, events).await
     }
 
-    async fn send_events(&mut self, number: u64, mut events: service::Events) -> Result<(), Status> {
+    async fn send_events(&mut self, number: u64, mut events: service::PolledEvents) -> Result<(), Status> {
         let is_large = events.batch.rest.is_some()
             || events.batch.events.iter().map(event_len).sum::<usize>() > FRAGMENT_BYTES_MAX;
         // The batch may exceed the client's message size limit. Send the events of the earlier
@@ -412,7 +417,7 @@ impl WatchStream<'_> {
         self.send_as_one_response(number, events).await
     }
 
-    async fn send_as_one_response(&mut self, number: u64, events: service::Events) -> Result<(), Status> {
+    async fn send_as_one_response(&mut self, number: u64, events: service::PolledEvents) -> Result<(), Status> {
         let Watch { id, filter, accepts_fragments, .. } = self.watches[&number];
         let last_revision = events.batch.events.iter().rfind(|it| filter.accepts(it)).map(|it| it.record.mod_revision);
         let format = self.outbox.format();
@@ -446,7 +451,7 @@ impl WatchStream<'_> {
         let mut outdated = (wanted.pinned_resource() != MemoryHeldByResponse::Nothing)
             .then(|| Box::pin(wait_for_large_compaction(self.call.service(), || false)));
         while let Some(page) = wanted.next_page() {
-            let _pending = self.call.share.count_pending_message(page.iter().map(event_len).sum());
+            let _pending = self.call.share.track_pending_message(page.iter().map(event_len).sum());
             for event in page {
                 bytes += event_len(&event);
                 if !events.is_empty() && (bytes > FRAGMENT_BYTES_MAX || events.len() == FRAGMENT_EVENTS_MAX) {
@@ -487,7 +492,7 @@ impl WatchStream<'_> {
         if has_client_id && matches!(error, Error::Store(mvcc::Error::Compacted(_))) {
             self.group.remove(number);
         } else {
-            self.remove(id);
+            self.remove_watch(id);
         }
         let mut response = WatchResponse { canceled: true, ..self.empty_response(id, 0) };
         match error {

@@ -24,7 +24,7 @@ const REQUESTS_PER_BARRIER_MAX: usize = 1024;
 /// The node stops reading from a watch stream while this many of its requests are queued.
 const QUEUED_REQUESTS_MAX: usize = 64 << 10;
 
-pub(super) enum Request {
+pub(super) enum ReadyWatchRequest {
     Create(WatchCreateRequest, MemoryReservation, ReadBarrierPosition),
     Cancel(i64),
     Progress,
@@ -64,7 +64,7 @@ impl<'a> RequestQueue<'a> {
 
     /// Returns the next request that is ready to be processed, or `None` at the end of the stream.
     /// This method is cancel safe.
-    pub(super) async fn next(&mut self) -> Result<Option<Request>, Status> {
+    pub(super) async fn next(&mut self) -> Result<Option<ReadyWatchRequest>, Status> {
         loop {
             if let Some(request) = self.pop_ready_request() {
                 return Ok(Some(request));
@@ -88,7 +88,7 @@ impl<'a> RequestQueue<'a> {
 
     /// Removes and returns the first queued request. Returns `None` if there is none, or if it
     /// still waits for a read barrier.
-    fn pop_ready_request(&mut self) -> Option<Request> {
+    fn pop_ready_request(&mut self) -> Option<ReadyWatchRequest> {
         while let Some(QueueEntry::Request(request, reservation)) =
             self.waiting.pop_front_if(|it| matches!(it, QueueEntry::Request(..)))
         {
@@ -98,15 +98,17 @@ impl<'a> RequestQueue<'a> {
             }
             match request {
                 WatchRequest { create_request: Some(create), .. } => {
-                    return Some(Request::Create(
+                    return Some(ReadyWatchRequest::Create(
                         create,
                         reservation,
                         self.last_barrier
                             .expect("a read barrier should have completed, because one precedes each create request"),
                     ));
                 }
-                WatchRequest { cancel_request: Some(cancel), .. } => return Some(Request::Cancel(cancel.watch_id)),
-                WatchRequest { progress_request: Some(_), .. } => return Some(Request::Progress),
+                WatchRequest { cancel_request: Some(cancel), .. } => {
+                    return Some(ReadyWatchRequest::Cancel(cancel.watch_id));
+                }
+                WatchRequest { progress_request: Some(_), .. } => return Some(ReadyWatchRequest::Progress),
                 _ => {}
             }
         }

@@ -4,14 +4,14 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION_HEADER};
-use crate::service::{Consistency, Identity, Required, Service, permissions_to_restore};
+use crate::service::{Consistency, Identity, Required, Service, permissions_required_for_restore};
 use paxos_model::mvcc::KeyRange;
 use serde::Deserialize;
 use std::sync::Arc;
 
 /// What a route requires of its caller, once the cluster has users.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Access {
+pub(super) enum RequiredAccess {
     /// No credentials are required.
     Public,
     /// Any authenticated user. The store checks the permissions for the operation.
@@ -43,46 +43,50 @@ pub(super) enum Access {
 
 /// Refuses a request whose caller lacks the required `access`. `rest` is the part of the path that
 /// matches the route's placeholder.
-pub(super) async fn admit(
+pub(super) async fn authorize(
     service: &Service,
     request: &HttpRequest,
-    access: Access,
+    access: RequiredAccess,
     rest: &str,
 ) -> Result<(), HttpError> {
-    if access == Access::Public || access == Access::Metrics && service.allows_anonymous_metrics() {
+    if access == RequiredAccess::Public || access == RequiredAccess::Metrics && service.allows_anonymous_metrics() {
         return Ok(());
     }
     request.refuse_if_body_timed_out()?;
     let consistency = match access {
         // A node's status must be available even if the node cannot reach its peers.
-        Access::Identity | Access::Health | Access::Metrics => Consistency::Local,
+        RequiredAccess::Identity | RequiredAccess::Health | RequiredAccess::Metrics => Consistency::Local,
         // A transaction is sent as a POST even if it only reads. So respect the consistency that it
         // asks for, as for any other read.
-        _ if request.is_read() || access == Access::User => request.consistency().unwrap_or(Consistency::Linearizable),
+        _ if request.is_read() || access == RequiredAccess::User => {
+            request.consistency().unwrap_or(Consistency::Linearizable)
+        }
         _ => Consistency::Linearizable,
     };
     let check = |identity: &Identity| -> Result<(), HttpError> {
-        required_permissions(request, access, rest)?.iter().try_for_each(|required| identity.check(required))?;
-        let session = if access == Access::EndSession { Some(rest) } else { request.header(SESSION_HEADER)? };
-        Ok(session.map_or(Ok(()), |name| identity.check_session(name.parse().ok().as_ref()))?)
+        required_permissions(request, access, rest)?
+            .iter()
+            .try_for_each(|required| identity.check_permission(required))?;
+        let session = if access == RequiredAccess::EndSession { Some(rest) } else { request.header(SESSION_HEADER)? };
+        Ok(session.map_or(Ok(()), |name| identity.check_session_owner(name.parse().ok().as_ref()))?)
     };
-    match (service.admit(&request.context(), consistency, check).await, &request.credentials_error) {
+    match (service.authorize_caller(&request.context(), consistency, check).await, &request.credentials_error) {
         (Err(error), Some(why)) if error.code == ErrorCode::Unauthorized => Err(why.clone()),
         (admitted, _) => admitted,
     }
 }
 
-fn required_permissions(request: &HttpRequest, access: Access, rest: &str) -> Result<Vec<Required>, HttpError> {
+fn required_permissions(request: &HttpRequest, access: RequiredAccess, rest: &str) -> Result<Vec<Required>, HttpError> {
     Ok(vec![match access {
-        Access::Public | Access::User | Access::Identity => Required::User,
-        Access::Health | Access::Metrics => Required::Health,
-        Access::ReadKey => Required::Read(request.key(rest)?.range()),
-        Access::ReadPrefix => Required::Read(KeyRange::prefix(&request.bytes_parameter("prefix")?)),
-        Access::ReadAll => Required::Read(KeyRange::all()),
-        Access::WriteKey => Required::Write(request.key(rest)?.range()),
-        Access::Restore => return Ok(permissions_to_restore(keys_in_restore_request(request)?)),
-        Access::OpenSession | Access::EndSession => Required::WriteAny,
-        Access::Admin => Required::Admin,
+        RequiredAccess::Public | RequiredAccess::User | RequiredAccess::Identity => Required::User,
+        RequiredAccess::Health | RequiredAccess::Metrics => Required::Health,
+        RequiredAccess::ReadKey => Required::Read(request.requested_key(rest)?.to_single_key_range()),
+        RequiredAccess::ReadPrefix => Required::Read(KeyRange::prefix(&request.bytes_parameter("prefix")?)),
+        RequiredAccess::ReadAll => Required::Read(KeyRange::all()),
+        RequiredAccess::WriteKey => Required::Write(request.requested_key(rest)?.to_single_key_range()),
+        RequiredAccess::Restore => return Ok(permissions_required_for_restore(keys_in_restore_request(request)?)),
+        RequiredAccess::OpenSession | RequiredAccess::EndSession => Required::WriteAny,
+        RequiredAccess::Admin => Required::Admin,
     }])
 }
 

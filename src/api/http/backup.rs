@@ -4,7 +4,7 @@ use super::errors::{ErrorCode, HttpError, StoreCode};
 use super::request::HttpRequest;
 use super::response::{self, HandlerResult, entry_response, json_response};
 use crate::service::backup_format::format2::{Key, Lease, RolesLine, User};
-use crate::service::{BackupFormat, BackupSource, Error, Rejection, RestoreBatchResult, Service};
+use crate::service::{BackupFormat, BackupSource, Error, RejectionReason, RestoreBatchResult, Service};
 use futures_util::stream;
 use paxos_model::kv::Entry;
 use paxos_model::mvcc::{Record, Revision};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 #[serde(rename_all = "lowercase")]
 enum RestoreBody {
     /// Keys and values from a backup in format 1, each with its version number.
-    Entries(Vec<Object<RestoredEntry>>),
+    Entries(Vec<Object<RestoreEntry>>),
     /// The version number that the HTTP API reports for keys of which the store has no record. This
     /// part of a restore is sent after the keys.
     Floor(u64),
@@ -50,7 +50,7 @@ struct EndRestoreBody {
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct RestoredEntry {
+struct RestoreEntry {
     key: Arc<str>,
     val: Arc<str>,
     ver: u64,
@@ -67,18 +67,19 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
     };
     let is_local = request.consistency()? == Consistency::Local;
     let source = BackupSource { is_local, may_be_unfinished: request.bool_parameter("unfinished")? };
-    let backup = service.backups.backup(&request.context(), format, source).await.map_err(|error| match error {
-        Error::Rejected(Rejection::InvalidArgument, why) => {
-            bad(format!("a backup of format 1 cannot hold this store, since {why}: ask for /backup?format=2"))
-        }
-        other => other.into(),
-    })?;
+    let backup =
+        service.backups.start_backup(&request.context(), format, source).await.map_err(|error| match error {
+            Error::Rejected(RejectionReason::InvalidArgument, why) => {
+                bad(format!("a backup of format 1 cannot hold this store, since {why}: ask for /backup?format=2"))
+            }
+            other => other.into(),
+        })?;
     let parts = backup.map(|part| {
         let part = part.map_err(|error| error.to_string())?;
         metrics::counter!("paxos_http_sent_bytes_total").increment(part.len() as u64);
         Ok(part)
     });
-    Ok(response::stream(stream::iter(parts)))
+    Ok(response::ndjson_response(stream::iter(parts)))
 }
 
 /// `GET /restore/status`: reports whether a restore has begun but not finished.
@@ -96,13 +97,13 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
     let context = request.context_in_session()?;
     let answer = match body {
         RestoreBody::Entries(entries) => {
-            let entry = |Object(RestoredEntry { key, val, ver })| Entry { key, val, ver };
+            let entry = |Object(RestoreEntry { key, val, ver })| Entry { key, val, ver };
             let entries: Vec<Entry> = entries.into_iter().map(entry).collect();
-            return restored_batch_response(service.backups.restore_entries(&context, &entries).await?);
+            return restore_batch_response(service.backups.restore_entries(&context, &entries).await?);
         }
         RestoreBody::Records(keys) => {
             let records = keys.into_iter().map(|Object(Key(record))| record).collect();
-            return restored_batch_response(service.backups.restore_records(&context, records).await?);
+            return restore_batch_response(service.backups.restore_records(&context, records).await?);
         }
         RestoreBody::Floor(floor) => json!({"floor": service.backups.restore_version_floor(&context, floor).await?}),
         RestoreBody::Begin(Object(BeginRestoreBody { revision })) => {
@@ -118,14 +119,14 @@ pub(super) async fn restore(service: &Service, request: &HttpRequest, _: &str) -
         RestoreBody::End(Object(EndRestoreBody { users, enforced, roles })) => {
             let accounts = users.into_iter().map(|Object(user)| user.into()).collect();
             let roles = roles.map(|Object(roles)| roles.try_into()).transpose();
-            let roles = roles.map_err(|why| Error::invalid(format!("the backup {why}")))?.unwrap_or_default();
-            json!({"kept": service.backups.end_restore(&context, accounts, roles, enforced).await?})
+            let roles = roles.map_err(|why| Error::invalid_argument(format!("the backup {why}")))?.unwrap_or_default();
+            json!({"kept": service.backups.finish_restore(&context, accounts, roles, enforced).await?})
         }
     };
     Ok(json_response(200, &answer))
 }
 
-fn restored_batch_response(restored: RestoreBatchResult) -> HandlerResult {
+fn restore_batch_response(restored: RestoreBatchResult) -> HandlerResult {
     match restored {
         RestoreBatchResult::Done { written, present } => {
             Ok(json_response(200, &json!({"restored": written, "present": present})))

@@ -18,7 +18,7 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use warp::http::{HeaderMap, Request};
 
 /// Refuses a write sent by a web page of another site.
-pub(in crate::api) fn refuse_foreign_page(
+pub(in crate::api) fn refuse_cross_site_request(
     headers: &HeaderMap,
     members: impl FnOnce() -> BTreeMap<u64, Member>,
 ) -> Result<(), HttpError> {

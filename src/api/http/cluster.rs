@@ -26,7 +26,7 @@ fn settings_response(
 
 /// `GET /config`: returns the cluster-wide settings, and lists the settings that have a different
 /// value in this node's configuration file.
-pub(super) async fn config(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
+pub(super) async fn get_config(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&[])?;
     Ok(settings_response(&service.cluster.settings(&request.context()).await?))
 }
@@ -41,7 +41,7 @@ pub(super) async fn set_config(service: &Service, request: &HttpRequest, _: &str
 /// `POST /upgrade`: raises the feature level.
 pub(super) async fn upgrade(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&[])?;
-    Ok(json_response(200, &json!({"level": service.cluster.upgrade(&request.context()).await?})))
+    Ok(json_response(200, &json!({"level": service.cluster.upgrade_feature_level(&request.context()).await?})))
 }
 
 /// `POST /leader`: transfers the leadership from this node to another.

@@ -8,7 +8,7 @@
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, UNSUPPORTED_HEADERS};
-use crate::service::Condition;
+use crate::service::VersionCondition;
 use paxos_model::mvcc::Versions;
 use warp::http::HeaderValue;
 
@@ -39,7 +39,7 @@ fn parse_entity_tags(values: &[&str], weak: bool) -> Option<Versions> {
 }
 
 /// Parses the condition of a request. Returns `None` if it has none.
-pub(super) fn from_request(request: &HttpRequest) -> Result<Option<Condition>, HttpError> {
+pub(super) fn parse_condition(request: &HttpRequest) -> Result<Option<VersionCondition>, HttpError> {
     if !request.has_special_headers {
         return Ok(None);
     }
@@ -53,8 +53,8 @@ pub(super) fn from_request(request: &HttpRequest) -> Result<Option<Condition>, H
             HttpError::new(ErrorCode::BadHeader, message)
         })
     };
-    let condition = Condition { one_of: versions(IF_MATCH, false)?, none_of: versions(IF_NONE_MATCH, true)? };
-    Ok((condition != Condition::default()).then_some(condition))
+    let condition = VersionCondition { one_of: versions(IF_MATCH, false)?, none_of: versions(IF_NONE_MATCH, true)? };
+    Ok((condition != VersionCondition::default()).then_some(condition))
 }
 
 /// Returns the raw values of `If-Match` and then `If-None-Match`. The order must not change: these

@@ -9,11 +9,11 @@
 use super::browsers::refuse_unlisted_host;
 use super::errors::{ErrorCode, HttpError};
 use super::malformed::{self, HEAD_BYTES_MAX, HyperErrorFilter};
-use super::response::{HttpResponse, is_endless_response};
-use super::routes::{is_exempt_from_connection_limit, is_served_on_port, outcome};
-use crate::api::etcd::gateway::{self, Client};
+use super::response::{HttpResponse, is_long_lived_response};
+use super::routes::{is_exempt_from_connection_limit, is_served_on_port, outcome_label};
+use crate::api::etcd::gateway::{self, ClientConnectionInfo};
 use crate::api::etcd::{AnyBody, grpc};
-use crate::api::listener::{Connection, PrefixedStream, SHUTDOWN_GRACE_PERIOD, stopped};
+use crate::api::listener::{ClientConnection, PrefixedStream, SHUTDOWN_GRACE_PERIOD, wait_for_shutdown};
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http_body_util::BodyExt;
@@ -22,7 +22,7 @@ use hyper::server::conn::http1::{self, Parts};
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
-use paxos_runtime::options::PortAudience;
+use paxos_runtime::options::EndpointTraffic;
 use paxos_runtime::tls::MaybeTlsStream;
 use std::future::poll_fn;
 use std::io::{self, Write};
@@ -50,12 +50,12 @@ enum CloseReason {
 }
 
 /// Serves a connection until it closes.
-pub(super) async fn serve(
+pub(super) async fn serve_connection(
     routes: impl Filter<Extract = (HttpResponse,), Error = Rejection> + Clone + Send + Sync + Unpin + 'static,
     etcd: Arc<crate::service::Service>,
-    connection: Connection,
+    connection: ClientConnection,
 ) {
-    let Connection {
+    let ClientConnection {
         mut stream,
         address,
         certificate,
@@ -66,10 +66,10 @@ pub(super) async fn serve(
         idle_timeout,
         mut stop,
     } = connection;
-    if audience != PortAudience::Probes && !etcd.client_gate.wait_until_open().await {
+    if audience != EndpointTraffic::Probes && !etcd.client_gate.wait_until_open().await {
         return;
     }
-    let client = Client {
+    let client = ClientConnectionInfo {
         address,
         activity: activity.clone(),
         certificate,
@@ -90,13 +90,13 @@ pub(super) async fn serve(
             return std::future::ready(api_not_served_on_port_error(audience).into_response()).boxed();
         }
         if !client.is_encrypted
-            && audience != PortAudience::Probes
+            && audience != EndpointTraffic::Probes
             && let Err(error) = refuse_unlisted_host(&request, etcd.allowed_http_hosts())
         {
             return std::future::ready(error.into_response()).boxed();
         }
         if !lacks_tls && gateway::strip_gateway_prefix(path).is_some() {
-            return gateway::answer(etcd.clone(), client.clone(), activity, request).boxed();
+            return gateway::handle_request(etcd.clone(), client.clone(), activity, request).boxed();
         }
         activity.load.count_request();
         let refused = lacks_tls
@@ -128,11 +128,12 @@ pub(super) async fn serve(
         // Find out whether the client speaks HTTP/2, by reading as many bytes as the HTTP/2 preface
         // has. An HTTP/1.1 client sends enough bytes too, because every request is at least that
         // long.
-        let mut read = vec![0; grpc::PREFACE.len()];
+        let mut read = vec![0; grpc::HTTP2_PREFACE_PREFIX.len()];
         let _ = timeout(CLOSE_TIMEOUT, stream.read_exact(&mut read)).await;
-        if read == grpc::PREFACE {
+        if read == grpc::HTTP2_PREFACE_PREFIX {
             let setup = grpc_setup(CLOSE_TIMEOUT, Some(not_encrypted_error()));
-            let served = Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read.into(), stream }, setup));
+            let served =
+                Box::pin(grpc::serve_connection(etcd.clone(), PrefixedStream { read: read.into(), stream }, setup));
             let _ = timeout(2 * CLOSE_TIMEOUT, served).await;
         } else {
             let _ = timeout(CLOSE_TIMEOUT, send_error_and_close(stream, &not_encrypted_error())).await;
@@ -144,16 +145,16 @@ pub(super) async fn serve(
     let service = service_fn(|request: Request<Incoming>| {
         is_watching.store(false, Relaxed);
         activity.stalls.set_uses_etcd_api(false);
-        activity.begin_answer(matches!(*request.method(), Method::GET | Method::HEAD));
+        activity.record_request_started(matches!(*request.method(), Method::GET | Method::HEAD));
         let response = route(request.map(|body| BodyExt::boxed(body.map_err(|error| error.to_string()))));
         response.map(|response| {
             // Mark the response as finished unless it is a watch stream. A watch stays in progress
             // for as long as it lasts, so that the connection is not considered idle between
             // events.
-            if is_endless_response(&response) {
+            if is_long_lived_response(&response) {
                 is_watching.store(true, Relaxed);
             } else {
-                activity.end_answer();
+                activity.record_response_ready();
             }
             Ok::<_, std::convert::Infallible>(response)
         })
@@ -173,8 +174,8 @@ pub(super) async fn serve(
     let mut end = tokio::select! {
         biased;
         ended = poll_fn(|cx| connection.poll_without_shutdown(cx)) => CloseReason::Http(ended),
-        () = activity.until_evicted() => CloseReason::Evicted,
-        () = async { tokio::join!(stopped(&mut stop), grace_period); } => CloseReason::Shutdown,
+        () = activity.wait_until_evicted() => CloseReason::Evicted,
+        () = async { tokio::join!(wait_for_shutdown(&mut stop), grace_period); } => CloseReason::Shutdown,
     };
     if let CloseReason::Shutdown = end {
         Pin::new(&mut connection).graceful_shutdown();
@@ -187,13 +188,14 @@ pub(super) async fn serve(
             CloseReason::Http(ended.await)
         };
     }
-    let is_answering = activity.is_answering();
+    let is_answering = activity.has_request_in_flight();
     let Parts { io, read_buf, .. } = connection.into_parts();
     let (mut stream, suppressed_status) = io.into_inner().into_parts();
     let error = match end {
-        CloseReason::Http(Err(_)) if read_buf.starts_with(grpc::PREFACE) => {
+        CloseReason::Http(Err(_)) if read_buf.starts_with(grpc::HTTP2_PREFACE_PREFIX) => {
             let setup = grpc_setup(idle_timeout, None);
-            return Box::pin(grpc::serve(etcd.clone(), PrefixedStream { read: read_buf, stream }, setup)).await;
+            return Box::pin(grpc::serve_connection(etcd.clone(), PrefixedStream { read: read_buf, stream }, setup))
+                .await;
         }
         CloseReason::Http(Ok(())) | CloseReason::Shutdown => None,
         CloseReason::Http(Err(error)) => {
@@ -206,7 +208,7 @@ pub(super) async fn serve(
     };
     match error {
         Some(error) => {
-            let outcome = outcome(error.code.status());
+            let outcome = outcome_label(error.code.status());
             metrics::counter!("paxos_http_requests_total", "kind" => "other", "outcome" => outcome).increment(1);
             let _ = timeout(CLOSE_TIMEOUT, send_error_and_close(stream, &error)).await;
         }
@@ -225,7 +227,7 @@ pub(super) async fn serve(
 }
 
 /// Returns the 404 error for a port that does not serve the requested API.
-fn api_not_served_on_port_error(audience: PortAudience) -> HttpError {
+fn api_not_served_on_port_error(audience: EndpointTraffic) -> HttpError {
     let message = match (audience.serves_grpc(), audience.serves_keys_over_http()) {
         (true, _) => {
             "this port is for gRPC: to serve HTTP requests, see --enable-grpc-gateway and --listen-client-http-urls"

@@ -11,7 +11,7 @@
 //! | 4xx | it was not carried out |
 //! | 500 | it may have been carried out: the node has a bug |
 
-use crate::service::{Error, Rejection, Unavailable, Unknown};
+use crate::service::{Error, RejectionReason, UnavailableReason, UnknownOutcomeReason};
 use paxos_model::mvcc::{self, Revision};
 use serde::Serialize;
 use warp::http::header::{ALLOW, ETAG, HeaderName, WWW_AUTHENTICATE};
@@ -24,13 +24,13 @@ macro_rules! error_codes {
             $($(#[$doc])* $code,)*
         }
 
-        impl From<$codes> for Code {
-            fn from(code: $codes) -> Code {
-                Code { status: code.status(), name: code.name() }
+        impl From<$codes> for StatusAndErrorName {
+            fn from(code: $codes) -> StatusAndErrorName {
+                StatusAndErrorName { status: code.status(), name: code.name() }
             }
         }
 
-        impl PartialEq<$codes> for Code {
+        impl PartialEq<$codes> for StatusAndErrorName {
             fn eq(&self, code: &$codes) -> bool {
                 self.name() == code.name()
             }
@@ -169,12 +169,12 @@ error_codes! {
 
 /// The status and the name of an [`ErrorCode`] or a [`StoreCode`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Code {
+pub(super) struct StatusAndErrorName {
     status: u16,
     name: &'static str,
 }
 
-impl Code {
+impl StatusAndErrorName {
     pub(super) fn status(self) -> u16 {
         self.status
     }
@@ -187,7 +187,7 @@ impl Code {
 /// An error response of the HTTP API.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::api) struct HttpError {
-    pub(super) code: Code,
+    pub(super) code: StatusAndErrorName,
     pub(in crate::api) message: String,
     /// For the error `compacted`: the oldest revision that is still available.
     pub(super) oldest: Option<Revision>,
@@ -204,7 +204,7 @@ struct ErrorBody<'a> {
 }
 
 impl HttpError {
-    pub(super) fn new(code: impl Into<Code>, message: impl Into<String>) -> Self {
+    pub(super) fn new(code: impl Into<StatusAndErrorName>, message: impl Into<String>) -> Self {
         HttpError { code: code.into(), message: message.into(), oldest: None, header: None }
     }
 
@@ -231,7 +231,7 @@ pub(super) fn entity_tag(ver: u64) -> String {
     format!("\"{ver}\"")
 }
 
-fn store_error_code(error: &mvcc::Error) -> Code {
+fn store_error_code(error: &mvcc::Error) -> StatusAndErrorName {
     use mvcc::Error::*;
 
     match error {
@@ -258,23 +258,23 @@ impl From<Error> for HttpError {
         let header_error = |header: &str, code: ErrorCode| HttpError::new(code, format!("{header}: {message}"));
         let code = match error {
             Error::Rejected(rejection, _) => match rejection {
-                Rejection::NoCredentials => {
+                RejectionReason::NoCredentials => {
                     let message = "this request needs a token, as in `authorization: Bearer TOKEN`, or a certificate";
                     return HttpError::unauthorized(message);
                 }
-                Rejection::UnknownCaller => return HttpError::unauthorized(message),
-                Rejection::Denied | Rejection::NoUsers => ErrorCode::Forbidden,
-                Rejection::LevelTooLow => ErrorCode::LevelTooLow,
-                Rejection::InvalidKey => ErrorCode::BadKey,
-                Rejection::InvalidIdempotencyKey => return header_error("idempotency-key", ErrorCode::BadHeader),
-                Rejection::InvalidArgument => ErrorCode::BadBody,
-                Rejection::TooLarge => ErrorCode::TooLarge,
-                Rejection::UnsupportedCondition => {
+                RejectionReason::UnknownCaller => return HttpError::unauthorized(message),
+                RejectionReason::Denied | RejectionReason::NoUsers => ErrorCode::Forbidden,
+                RejectionReason::LevelTooLow => ErrorCode::LevelTooLow,
+                RejectionReason::InvalidKey => ErrorCode::BadKey,
+                RejectionReason::InvalidIdempotencyKey => return header_error("idempotency-key", ErrorCode::BadHeader),
+                RejectionReason::InvalidArgument => ErrorCode::BadBody,
+                RejectionReason::TooLarge => ErrorCode::TooLarge,
+                RejectionReason::UnsupportedCondition => {
                     return header_error("If-Match or If-None-Match", ErrorCode::UnsupportedHeader);
                 }
-                Rejection::IdempotencyKeyReused => return header_error("idempotency-key", ErrorCode::KeyReused),
-                Rejection::NoSuchUser => ErrorCode::NotFound,
-                Rejection::NoSuchNode | Rejection::TooLittleTime => ErrorCode::BadParameter,
+                RejectionReason::IdempotencyKeyReused => return header_error("idempotency-key", ErrorCode::KeyReused),
+                RejectionReason::NoSuchUser => ErrorCode::NotFound,
+                RejectionReason::NoSuchNode | RejectionReason::TooLittleTime => ErrorCode::BadParameter,
             },
             Error::Store(error) => {
                 let oldest = if let mvcc::Error::Compacted(oldest) = error { Some(oldest) } else { None };
@@ -288,25 +288,25 @@ impl From<Error> for HttpError {
                 };
             }
             Error::Unavailable(why, _) => match why {
-                Unavailable::Busy => ErrorCode::Busy,
-                Unavailable::NoLeader => ErrorCode::NoLeader,
-                Unavailable::NodeSessionEnded => ErrorCode::NodeSessionEnded,
-                Unavailable::StoreFull => ErrorCode::StoreFull,
-                Unavailable::NoAnswer => ErrorCode::NoAnswer,
-                Unavailable::NotReady => ErrorCode::NotReady,
-                Unavailable::StoreRefused => ErrorCode::StoreRefused,
-                Unavailable::NotUpgraded => ErrorCode::NotUpgraded,
-                Unavailable::TooFewVoters => ErrorCode::TooFewVoters,
-                Unavailable::WrongAddress => ErrorCode::WrongAddress,
-                Unavailable::Removed => ErrorCode::Removed,
-                Unavailable::Stopping => ErrorCode::Stopping,
+                UnavailableReason::Busy => ErrorCode::Busy,
+                UnavailableReason::NoLeader => ErrorCode::NoLeader,
+                UnavailableReason::NodeSessionEnded => ErrorCode::NodeSessionEnded,
+                UnavailableReason::StoreFull => ErrorCode::StoreFull,
+                UnavailableReason::NoAnswer => ErrorCode::NoAnswer,
+                UnavailableReason::NotReady => ErrorCode::NotReady,
+                UnavailableReason::StoreRefused => ErrorCode::StoreRefused,
+                UnavailableReason::NotUpgraded => ErrorCode::NotUpgraded,
+                UnavailableReason::TooFewVoters => ErrorCode::TooFewVoters,
+                UnavailableReason::WrongAddress => ErrorCode::WrongAddress,
+                UnavailableReason::Removed => ErrorCode::Removed,
+                UnavailableReason::Stopping => ErrorCode::Stopping,
             },
             Error::Unknown(why, _) => match why {
-                Unknown::NoAnswer => ErrorCode::OutcomeUnknown,
-                Unknown::SessionLost => ErrorCode::SessionLost,
-                Unknown::Acknowledged => ErrorCode::Acknowledged,
-                Unknown::SequenceAhead => ErrorCode::SequenceAhead,
-                Unknown::Superseded => ErrorCode::Superseded,
+                UnknownOutcomeReason::NoAnswer => ErrorCode::OutcomeUnknown,
+                UnknownOutcomeReason::SessionLost => ErrorCode::SessionLost,
+                UnknownOutcomeReason::Acknowledged => ErrorCode::Acknowledged,
+                UnknownOutcomeReason::SequenceAhead => ErrorCode::SequenceAhead,
+                UnknownOutcomeReason::Superseded => ErrorCode::Superseded,
             },
             Error::Internal(_) => ErrorCode::Internal,
         };

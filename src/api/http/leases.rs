@@ -1,6 +1,6 @@
 //! `/leases`: grants, renews, revokes and lists leases. When a lease expires, its keys are deleted.
 
-use super::encoding::Encoding;
+use super::encoding::KeyValueEncoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
 use super::records::{
@@ -8,16 +8,16 @@ use super::records::{
 };
 use super::request::HttpRequest;
 use super::response::HandlerResult;
-use crate::api::body::Body;
+use crate::api::body::ResponseBody;
 use crate::service::{Error, InMemoryPages, Service};
-use crate::typed::{SECONDS, deserialize_duration, lease_id};
+use crate::typed::{SECONDS, deserialize_duration, parse_lease_id};
 use paxos_model::mvcc::{self, LeaseId};
 use paxos_runtime::util::strict_json::Object;
 use serde::Deserialize;
 use serde_json::json;
 
-fn parse_lease_id(text: &str) -> Result<LeaseId, HttpError> {
-    lease_id(text)
+fn lease_id_from_path(text: &str) -> Result<LeaseId, HttpError> {
+    parse_lease_id(text)
         .map_err(|why| HttpError::new(ErrorCode::BadParameter, format!("the lease ID {text:?} is invalid: {why}")))
 }
 
@@ -47,7 +47,7 @@ pub(super) async fn grant(service: &Service, request: &HttpRequest, _: &str) -> 
 }
 
 /// Parses the lease ID in the path, and refuses a request with parameters or a body.
-fn parse_request_with_only_lease_id(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
+fn parse_lease_id_request(request: &HttpRequest, rest: &str) -> Result<LeaseId, HttpError> {
     request.reject_unknown_parameters(&[])?;
     if request.has_body()? {
         return Err(HttpError::new(
@@ -55,12 +55,12 @@ fn parse_request_with_only_lease_id(request: &HttpRequest, rest: &str) -> Result
             "this request must not have a body: the TTL of a lease cannot be changed",
         ));
     }
-    parse_lease_id(rest)
+    lease_id_from_path(rest)
 }
 
 /// `PUT /leases/{id}`: renews a lease, which restarts its time to live.
 pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
-    let id = parse_request_with_only_lease_id(request, rest)?;
+    let id = parse_lease_id_request(request, rest)?;
     if let Some(mut delay) = service.store.add_renewal_to_batch(id, request.context().deadline) {
         delay.wait().await;
     }
@@ -74,7 +74,7 @@ pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) 
 
 /// `DELETE /leases/{id}`: ends a lease, and deletes its keys.
 pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
-    let id = parse_request_with_only_lease_id(request, rest)?;
+    let id = parse_lease_id_request(request, rest)?;
     let done = service.store.revoke_lease(&request.context_in_session()?, id, idempotency_key(request)?).await?;
     Ok(json_response_with_revision(&done, &json!({"lease": id, "revision": done.revision})))
 }
@@ -82,13 +82,14 @@ pub(super) async fn revoke(service: &Service, request: &HttpRequest, rest: &str)
 /// `GET /leases/{id}`: returns the remaining time of a lease, and with `keys=true` also its keys.
 pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     request.reject_unknown_parameters(&["keys", "consistency", "encoding"])?;
-    let id = parse_lease_id(rest)?;
+    let id = lease_id_from_path(rest)?;
     let wants_keys = request.bool_parameter("keys")?;
-    let encoding = Encoding::from_request(request)?;
-    let mut found = service.store.lease(&request.context(), id, wants_keys, request.consistency()?).await?;
+    let encoding = KeyValueEncoding::from_request(request)?;
+    let mut found = service.store.get_lease(&request.context(), id, wants_keys, request.consistency()?).await?;
     let lease = found.value.take().ok_or_else(lease_not_found_error)?;
-    let mut body =
-        Body::from(format!(r#"{{"lease":{id},"remaining":{},"ttl":{}"#, lease.remaining, lease.ttl).into_bytes());
+    let mut body = ResponseBody::from(
+        format!(r#"{{"lease":{id},"remaining":{},"ttl":{}"#, lease.remaining, lease.ttl).into_bytes(),
+    );
     if wants_keys {
         body.push_str(r#","keys":"#);
         write_keys_as_json_array(encoding, InMemoryPages::from(lease.keys), &mut body).await?;
@@ -100,6 +101,6 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
 /// `GET /leases`: returns the IDs of all leases.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&["consistency"])?;
-    let found = service.store.leases(&request.context(), request.consistency()?).await?;
+    let found = service.store.list_lease_ids(&request.context(), request.consistency()?).await?;
     Ok(json_response_with_revision(&found, &json!({"leases": found.value})))
 }

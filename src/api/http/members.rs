@@ -26,7 +26,7 @@ struct AddMemberBody {
 /// The body of `PUT /members/N`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct ChangeMemberBody {
+struct UpdateMemberBody {
     #[serde(default, deserialize_with = "present")]
     role: Option<RoleName>,
     #[serde(default, deserialize_with = "present")]
@@ -81,15 +81,15 @@ pub(super) async fn add(service: &Service, request: &HttpRequest, _: &str) -> Ha
     let Object(AddMemberBody { rpc, http, role, replaces }) =
         request.parse_json(r#"{"rpc": "HOST:PORT"}, optionally with "http", "role" and "replaces""#)?;
     let new = NewMember { rpc, http, role: role.map(Role::from), replaces };
-    Ok(change_report_response(service.cluster.add_member(&request.context(), new, options).await?))
+    Ok(member_change_response(service.cluster.add_member(&request.context(), new, options).await?))
 }
 
 /// `PUT /members/N`: changes the role or the addresses of node N.
-pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str) -> HandlerResult {
+pub(super) async fn update(service: &Service, request: &HttpRequest, node: &str) -> HandlerResult {
     let options = parse_change_options(request)?;
     let node = parse_node_number(node)?;
     let context = request.context();
-    let Object(ChangeMemberBody { role, rpc, http }) =
+    let Object(UpdateMemberBody { role, rpc, http }) =
         request.parse_json(r#"{"role": "voter" or "learner"}, or {"rpc": "HOST:PORT"}"#)?;
     let bad_body = |why: &str| HttpError::new(ErrorCode::BadBody, why);
     let changed = match (role, (rpc, http)) {
@@ -100,17 +100,17 @@ pub(super) async fn change(service: &Service, request: &HttpRequest, node: &str)
         (None, (rpc, http)) => service.cluster.set_addresses(&context, node, rpc, http, options).await?,
         (Some(_), _) => return Err(bad_body("a member's role and addresses must be changed in separate requests")),
     };
-    Ok(change_report_response(changed))
+    Ok(member_change_response(changed))
 }
 
 /// `DELETE /members/N`: removes node N from the cluster.
 pub(super) async fn remove(service: &Service, request: &HttpRequest, node: &str) -> HandlerResult {
     let options = parse_change_options(request)?;
     let node = parse_node_number(node)?;
-    Ok(change_report_response(service.cluster.remove_member(&request.context(), node, options).await?))
+    Ok(member_change_response(service.cluster.remove_member(&request.context(), node, options).await?))
 }
 
-fn change_report_response(
+fn member_change_response(
     MemberChangeReport { voters, may_fail, not_voting_yet, node, command, is_like_etcd }: MemberChangeReport,
 ) -> HttpResponse {
     let mut answer = json!({

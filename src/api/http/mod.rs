@@ -50,11 +50,13 @@ mod users;
 mod watches;
 
 pub use crate::service::{About, Service};
-pub(super) use browsers::refuse_foreign_page;
+pub(super) use browsers::refuse_cross_site_request;
 pub use errors::{ErrorCode, StoreCode};
 pub(super) use malformed::HEAD_BYTES_MAX;
 pub use paxos_runtime::cluster::Member;
-pub(super) use response::{HttpResponse, add_content_length, endless_response, json_body, stream};
+pub(super) use response::{
+    HttpResponse, add_content_length, long_lived_response, ndjson_response, streamed_json_response,
+};
 pub use routes::{ROUTES, Route};
 pub(super) use routes::{RequestCounterLabels, request_counter_labels};
 
@@ -74,18 +76,26 @@ pub(crate) async fn serve_with_connection_limit(mut service: Service, listeners:
     service.watches.limit_long_lived_requests(limit);
     let routes = routes::routes(service.clone());
     let etcd = Arc::new(service.clone());
-    let api = move |connection| connection::serve(routes.clone(), etcd.clone(), connection);
+    let api = move |connection| connection::serve_connection(routes.clone(), etcd.clone(), connection);
     let listen = async {
         service.wait_until_ready_for_clients().await;
         // A node that is removed, or barred from voting and serving, closes HTTP/2 connections, so
         // that gRPC clients switch to another node. To stay reachable for health probes and metrics
         // scrapes, such a node prefers HTTP/1.1 in the TLS handshake.
-        let is_excluded = || service.monitor.is_excluded();
-        listener::serve(listeners, limit, service.memory(), service.tls(), is_excluded, service.stop().clone(), api)
-            .await;
+        let is_excluded = || service.monitor.is_removed_or_fenced();
+        listener::accept_connections(
+            listeners,
+            limit,
+            service.memory_gauge(),
+            service.tls(),
+            is_excluded,
+            service.shutdown_signal().clone(),
+            api,
+        )
+        .await;
     };
     tokio::select! {
         () = listen => {}
-        () = service.run() => {}
+        () = service.run_background_tasks() => {}
     }
 }

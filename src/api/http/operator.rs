@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 /// `GET /version`: returns the version of etcd whose API the node implements.
 pub(super) async fn version(_: &Service, _: &HttpRequest, _: &str) -> HandlerResult {
-    let minor = etcd::MINOR_VERSION;
+    let minor = etcd::ETCD_CLUSTER_VERSION;
     Ok(json_response(200, &json!({"etcdserver": etcd::VERSION, "etcdcluster": minor, "storage": minor})))
 }
 

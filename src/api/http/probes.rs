@@ -25,11 +25,11 @@ pub(super) async fn healthz(_: &Service, request: &HttpRequest, _: &str) -> Hand
 /// `timeout_ms`. Otherwise the response is JSON.
 pub(super) async fn readyz(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     let has = |name| request.raw_parameter_values(name).next().is_some();
-    if has("verbose") || has("exclude") || service.is_like_etcd() && !has("timeout_ms") {
+    if has("verbose") || has("exclude") || service.uses_etcd_flags() && !has("timeout_ms") {
         return run_checks(service, request, READINESS_CHECKS).await;
     }
     request.reject_unknown_parameters(&[])?;
-    service.monitor.ready(&request.context()).await?;
+    service.monitor.check_readiness(&request.context()).await?;
     Ok(json_response(200, &json!({"ready": true})))
 }
 
@@ -72,7 +72,7 @@ async fn run_checks(service: &Service, request: &HttpRequest, checks: &[&str]) -
                 Some("alarm activated: CORRUPT".into())
             }
             "non_learner" if service.monitor.is_learner() => Some("not supported for learner".into()),
-            "linearizable_read" => match service.monitor.ready(&request.context()).await {
+            "linearizable_read" => match service.monitor.check_readiness(&request.context()).await {
                 Err(error @ Error::Rejected(..)) => return Err(error.into()),
                 ready => ready.err().map(|error| error.to_string()),
             },
@@ -98,13 +98,14 @@ pub(super) async fn health(service: &Service, request: &HttpRequest, _: &str) ->
         {
             // If permissions are enforced, only an authenticated user is told which alarm is
             // active, as with `/readyz`. Other callers see "not ready".
-            let admitted = service.admit(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await;
+            let admitted =
+                service.authorize_caller(&request.context(), Consistency::Local, |_| Ok::<_, Error>(())).await;
             let reason = admitted.map_or("not ready".into(), |()| format!("ALARM {name}"));
             return Ok(json_response(503, &json!({"health": "false", "reason": reason})));
         }
     }
     let is_local = request.raw_parameter_values("serializable").any(|value| value == "true");
-    Ok(match if is_local { Ok(()) } else { service.monitor.ready(&request.context()).await } {
+    Ok(match if is_local { Ok(()) } else { service.monitor.check_readiness(&request.context()).await } {
         Ok(()) => json_response(200, &json!({"health": "true", "reason": ""})),
         Err(error @ Error::Rejected(..)) => return Err(error.into()),
         Err(error) => json_response(503, &json!({"health": "false", "reason": error.to_string()})),

@@ -1,16 +1,16 @@
 //! `/range` and `/compact`: reads a range of keys at a revision, and discards old revisions.
 
-use super::encoding::Encoding;
+use super::encoding::KeyValueEncoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
 use super::records::{
-    check_records_are_text, json_response_with_revision, key_range, saturating_i64, streamed_response_with_revision,
-    write_records,
+    check_records_are_text, json_response_with_revision, parse_key_range, saturating_i64,
+    streamed_response_with_revision, write_records,
 };
 use super::request::HttpRequest;
 use super::response::HandlerResult;
-use crate::api::body::Body;
-use crate::service::{Records, Service};
+use crate::api::body::ResponseBody;
+use crate::service::{PagedRecords, Service};
 use paxos_model::mvcc::{Range, RangeResponse, SortOrder, SortTarget};
 use paxos_runtime::util::strict_json::{Object, present};
 use serde::Deserialize;
@@ -80,9 +80,9 @@ impl RangeQuery {
         })
     }
 
-    pub(super) fn parse(&self, encoding: Encoding) -> Result<Range, String> {
+    pub(super) fn to_range(&self, encoding: KeyValueEncoding) -> Result<Range, String> {
         Ok(Range {
-            keys: key_range(encoding, self.key.as_deref(), self.prefix.as_deref(), self.end.as_deref())?,
+            keys: parse_key_range(encoding, self.key.as_deref(), self.prefix.as_deref(), self.end.as_deref())?,
             limit: saturating_i64(self.limit),
             revision: saturating_i64(self.revision),
             // Default to ascending order, not to `SortOrder::None`. With a limit, `SortOrder::None`
@@ -117,7 +117,12 @@ impl RangeQuery {
 }
 
 /// Writes the result of a range as a JSON object.
-pub(super) fn write_range_result_as_json(encoding: Encoding, range: &RangeResponse, records: Records, to: &mut Body) {
+pub(super) fn write_range_result_as_json(
+    encoding: KeyValueEncoding,
+    range: &RangeResponse,
+    records: PagedRecords,
+    to: &mut ResponseBody,
+) {
     let RangeResponse { revision, count, more, .. } = range;
     to.push_str(&format!(r#"{{"revision":{revision},"count":{count},"more":{more},"records":"#));
     write_records(encoding, records, to);
@@ -127,12 +132,12 @@ pub(super) fn write_range_result_as_json(encoding: Encoding, range: &RangeRespon
 /// `GET /range`: returns the records in a range of keys.
 pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(RANGE_PARAMETERS)?;
-    let encoding = Encoding::from_request(request)?;
-    let range = RangeQuery::from_parameters(request)?.parse(encoding);
+    let encoding = KeyValueEncoding::from_request(request)?;
+    let range = RangeQuery::from_parameters(request)?.to_range(encoding);
     let range = range.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))?;
     let mut found = service.store.range(&request.context(), range, request.consistency()?).await?;
     let (range, stored) = &mut found.value;
-    let mut body = Body::default();
+    let mut body = ResponseBody::default();
     let records = stored.next_deferred_or_inline(std::mem::take(&mut range.records));
     check_records_are_text(encoding, &records).await?;
     write_range_result_as_json(encoding, range, records, &mut body);
@@ -143,12 +148,12 @@ pub(super) async fn range(service: &Service, request: &HttpRequest, _: &str) -> 
 pub(super) async fn compact(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     #[derive(Deserialize)]
     #[serde(deny_unknown_fields)]
-    struct Body {
+    struct CompactBody {
         revision: u64,
     }
 
     request.reject_unknown_parameters(&[])?;
-    let Object(Body { revision }) = request.parse_json(r#"{"revision": whole number}"#)?;
+    let Object(CompactBody { revision }) = request.parse_json(r#"{"revision": whole number}"#)?;
     let done = service
         .store
         .compact(&request.context_in_session()?, saturating_i64(revision), idempotency_key(request)?)

@@ -3,19 +3,21 @@
 //! An invalid parameter or body is stored as an error in [`HttpRequest`], and returned only when
 //! the handler asks for that part. An unknown path therefore still gets 404 first.
 
-use super::encoding::Encoding;
+use super::encoding::KeyValueEncoding;
 use super::errors::{ErrorCode, HttpError};
-use crate::api::etcd::gateway::Client;
+use crate::api::etcd::gateway::ClientConnectionInfo;
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::{ConnectionMemoryShare, MemoryPools, SMALL_REQUEST_BYTES_MAX, UploadReservation};
-use crate::service::{Caller, Consistency, Context, Credentials, Error, Key, Service, SessionPosition, queue_deadline};
+use crate::service::{
+    Caller, Consistency, Context, Credentials, Error, Key, Service, SessionOperationId, queue_deadline,
+};
 use crate::typed::{MILLISECONDS, duration};
 use bytes::Buf;
 use futures_util::future::OptionFuture;
 use futures_util::{Stream, StreamExt};
 use paxos_model::kv::VERSION_MAX;
 use paxos_model::mvcc::Bytes;
-use paxos_runtime::node::Waiter;
+use paxos_runtime::node::WaitMode;
 use paxos_runtime::tls::ClientCertificate;
 use paxos_runtime::util::strict_json::{Object, present};
 use paxos_runtime::{TIMEOUT_MS_MAX, VALUE_MAX};
@@ -72,7 +74,7 @@ pub(super) struct HttpRequest {
     deadline: Instant,
     /// Whether the deadline is fixed or may be extended, which depends on whether the client has
     /// set its own timeout.
-    waiter: Waiter,
+    waiter: WaitMode,
     /// Whether the key is in the parameter `key` rather than in the path: `/kvstore/?key=…`.
     pub(super) has_key_parameter: bool,
     /// Whether the request has an idempotency key, a header that makes it conditional, or a header
@@ -87,12 +89,12 @@ pub(super) struct HttpRequest {
     query: Result<BTreeMap<String, String>, HttpError>,
     raw_query: String,
     pub(super) headers: HeaderMap,
-    body: Result<Body, HttpError>,
+    body: Result<BufferedBody, HttpError>,
 }
 
 /// A request body and its memory reservation, which is kept until the request is answered.
 #[derive(Debug, Default)]
-struct Body {
+struct BufferedBody {
     bytes: Vec<u8>,
     upload: Option<UploadReservation>,
 }
@@ -120,13 +122,13 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
         .and(warp::body::stream())
         .and(warp::ext::optional().map(move |client| (client, service.clone())))
         .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, client_and_service| async move {
-            let (client, service): (Option<Client>, Arc<Service>) = client_and_service;
+            let (client, service): (Option<ClientConnectionInfo>, Arc<Service>) = client_and_service;
             let body_max = service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_BYTES_MAX);
             let (certificate, from, share, connection) = client
                 .map(|it| (it.certificate, Some(it.address), Some(it.share), Some(it.activity)))
                 .unwrap_or_default();
             let share = share.unwrap_or_else(|| {
-                ConnectionMemoryShare::new(MemoryPools::shared_for_memory_gauge(service.memory())).into()
+                ConnectionMemoryShare::new(MemoryPools::shared_for_memory_gauge(service.memory_gauge())).into()
             });
             let received = Instant::now();
             let path = path.as_str().to_owned();
@@ -165,7 +167,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
                 path,
                 received,
                 deadline,
-                waiter: service.waiter(client_timeout.is_some()),
+                waiter: service.deadline_extension_policy(client_timeout.is_some()),
                 has_key_parameter,
                 has_special_headers,
                 caller: Caller::new(credentials).with_remote_address(from),
@@ -250,9 +252,9 @@ async fn read_body<B: Buf, E: Display>(
     max: usize,
     share: &ConnectionMemoryShare,
     deadline: Instant,
-) -> Result<Body, HttpError> {
+) -> Result<BufferedBody, HttpError> {
     let mut arriving = std::pin::pin!(arriving);
-    let mut body = Body::default();
+    let mut body = BufferedBody::default();
     let mut length = 0;
     loop {
         let too_slow = body.upload.as_ref().map(|upload| Box::pin(upload.wait_until_upload_too_slow(length)));
@@ -273,7 +275,7 @@ async fn read_body<B: Buf, E: Display>(
             break;
         }
         if length.max(announced.unwrap_or(0)) > max {
-            body = Body::default();
+            body = BufferedBody::default();
             continue;
         }
         if length > SMALL_REQUEST_BYTES_MAX && body.upload.is_none() {
@@ -293,7 +295,7 @@ async fn read_body<B: Buf, E: Display>(
 
 /// Decodes percent-encoded text. Each `%` must begin an escape, and the result must be UTF-8. On
 /// failure, `code` is the error code, and `description` names the text in the error message.
-pub(super) fn decode(encoded: &str, code: ErrorCode, description: &str) -> Result<String, HttpError> {
+pub(super) fn percent_decode_strict(encoded: &str, code: ErrorCode, description: &str) -> Result<String, HttpError> {
     let bytes = encoded.as_bytes();
     let is_escape = |at: usize| bytes.get(at + 1..at + 3).is_some_and(|hex| hex.iter().all(u8::is_ascii_hexdigit));
     if (0..bytes.len()).any(|at| bytes[at] == b'%' && !is_escape(at)) {
@@ -310,13 +312,13 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, HttpError> {
     let mut parameters = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let name = decode(name, ErrorCode::BadParameter, "a parameter's name")?;
+        let name = percent_decode_strict(name, ErrorCode::BadParameter, "a parameter's name")?;
         if name == KEY_PARAMETER && value.contains('+') {
             // A `+` is ambiguous: it means a space in forms, but a plus in paths.
             let message = "the parameter key has a +, which is ambiguous: write %20 for a space, and %2B for a plus";
             return Err(HttpError::new(ErrorCode::BadParameter, message));
         }
-        let value = decode(&value.replace('+', " "), ErrorCode::BadParameter, "a parameter")?;
+        let value = percent_decode_strict(&value.replace('+', " "), ErrorCode::BadParameter, "a parameter")?;
         if parameters.insert(name.clone(), value).is_some() {
             return Err(HttpError::new(ErrorCode::BadParameter, format!("the parameter {name} is given twice")));
         }
@@ -337,7 +339,7 @@ fn parse_key(encoded: &str) -> Result<Key, HttpError> {
                        be written. Pass the key as a parameter instead, as in /kvstore/?key=a%2F..%2Fb";
         return Err(HttpError::new(ErrorCode::DotSegment, message));
     }
-    Ok(Key::new(decode(encoded, ErrorCode::BadKey, "the key")?.as_str())?)
+    Ok(Key::new(percent_decode_strict(encoded, ErrorCode::BadKey, "the key")?.as_str())?)
 }
 
 /// Whether a path segment is `.` or `..`, possibly percent-encoded, as defined by the URL standard.
@@ -371,7 +373,7 @@ impl HttpRequest {
 
     /// Returns the requested key, from the parameter `key` or from `rest`, which is the path after
     /// `/kvstore/`.
-    pub(super) fn key(&self, rest: &str) -> Result<Key, HttpError> {
+    pub(super) fn requested_key(&self, rest: &str) -> Result<Key, HttpError> {
         if self.has_key_parameter { Ok(Key::new(self.bytes_parameter(KEY_PARAMETER)?)?) } else { parse_key(rest) }
     }
 
@@ -399,10 +401,10 @@ impl HttpRequest {
         Ok(query.get(name).map(String::as_str))
     }
 
-    /// Decodes a parameter that contains a key, using the request's [`Encoding`]. A missing
+    /// Decodes a parameter that contains a key, using the request's [`KeyValueEncoding`]. A missing
     /// parameter yields empty bytes.
     pub(super) fn bytes_parameter(&self, name: &str) -> Result<Bytes, HttpError> {
-        let decoded = Encoding::from_request(self)?.decode(name, self.parameter(name)?.unwrap_or(""));
+        let decoded = KeyValueEncoding::from_request(self)?.decode(name, self.parameter(name)?.unwrap_or(""));
         decoded.map_err(|why| HttpError::new(ErrorCode::BadParameter, why))
     }
 
@@ -428,7 +430,7 @@ impl HttpRequest {
     }
 
     /// Parses the query parameter `ver`, which is a version of a key.
-    pub(super) fn version(&self) -> Result<Option<u64>, HttpError> {
+    pub(super) fn version_parameter(&self) -> Result<Option<u64>, HttpError> {
         let ver = self.number_parameter("ver")?;
         if ver.is_some_and(|ver| ver > VERSION_MAX) {
             return Err(HttpError::new(
@@ -472,7 +474,7 @@ impl HttpRequest {
                 let sequence = sequence.ok_or_else(|| {
                     bad(format!("{SEQUENCE_HEADER} is {number:?}, and must be a whole number of at least 1"))
                 })?;
-                Some(SessionPosition { name: name.parse().map_err(bad)?, sequence })
+                Some(SessionOperationId { name: name.parse().map_err(bad)?, sequence })
             }
             _ => return Err(bad(format!("the headers {SESSION_HEADER} and {SEQUENCE_HEADER} must be sent together"))),
         };
@@ -515,12 +517,12 @@ impl HttpRequest {
     pub(super) fn parse_put_body(&self, key: &[u8]) -> Result<(Bytes, Option<u64>), HttpError> {
         let Object::<PutBody>(body) = self
             .parse_json(format_args!("{{\"val\": text, \"ver\": optional whole number of at most {VERSION_MAX}}}"))?;
-        let encoding = Encoding::from_request(self)?;
+        let encoding = KeyValueEncoding::from_request(self)?;
         let decode = |name, text| encoding.decode(name, text).map_err(|why| HttpError::new(ErrorCode::BadBody, why));
         if body.key.as_deref().map(|other| decode("key", other)).transpose()?.is_some_and(|other| *other != *key) {
             return Err(HttpError::new(ErrorCode::BadBody, "the key in the body differs from the key in the path"));
         }
-        Ok((if encoding == Encoding::Text { body.val.into() } else { decode("val", &body.val)? }, body.ver))
+        Ok((if encoding == KeyValueEncoding::Text { body.val.into() } else { decode("val", &body.val)? }, body.ver))
     }
 }
 

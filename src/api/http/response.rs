@@ -3,7 +3,7 @@
 //! time.
 
 use super::errors::{HttpError, entity_tag};
-use crate::api::body::{self, Body, CHUNK_BYTES};
+use crate::api::body::{self, CHUNK_BYTES, ResponseBody};
 use bytes::Bytes;
 use futures_util::{Stream, stream::iter};
 use paxos_model::kv::Entry;
@@ -77,7 +77,7 @@ pub(super) fn with_entity_tag(mut response: HttpResponse, ver: Option<u64>) -> H
 
 /// Builds a response with a JSON `body`. A large body is encoded only as the client reads it, so
 /// the response has no `content-length` until the caller passes it to [`add_content_length`].
-pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
+pub(in crate::api) fn streamed_json_response(status: u16, mut body: ResponseBody) -> HttpResponse {
     let mut first = Vec::new();
     for _ in 0..PRE_ENCODED_CHUNKS_MAX {
         if !body.is_empty() && first.len() < 2 * CHUNK_BYTES {
@@ -87,22 +87,23 @@ pub(in crate::api) fn json_body(status: u16, mut body: Body) -> HttpResponse {
     if body.is_empty() {
         return build_response(status, "application/json", first);
     }
-    let mut whole = Body::from(first);
+    let mut whole = ResponseBody::from(first);
     whole.append(body);
-    let mut response = stream(body::to_chunk_stream(iter([whole.clone()])));
+    let mut response = ndjson_response(body::to_chunk_stream(iter([whole.clone()])));
     response.extensions_mut().insert(whole);
     *response.status_mut() = StatusCode::from_u16(status).expect("the HTTP status code should be valid");
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
 }
 
-/// Adds `content-length` to a large [`json_body`] response, since clients written for earlier
+/// Adds `content-length` to a large [`streamed_json_response`] response, since clients written for earlier
 /// releases may rely on it.
 pub(in crate::api) async fn add_content_length(response: &mut HttpResponse, memory: Gauge) {
-    let Some(body) = response.extensions_mut().remove::<Body>().map(|body| body.with_memory_gauge(memory)) else {
+    let Some(body) = response.extensions_mut().remove::<ResponseBody>().map(|body| body.with_memory_gauge(memory))
+    else {
         return;
     };
-    *response.body_mut() = stream(body::to_chunk_stream(iter([body.clone()]))).into_body();
+    *response.body_mut() = ndjson_response(body::to_chunk_stream(iter([body.clone()]))).into_body();
     if let Some(length) = Box::pin(body.measure_length(CONTENT_LENGTH_BYTES_MAX)).await {
         response.headers_mut().insert(CONTENT_LENGTH, length.into());
     }
@@ -115,7 +116,7 @@ pub(super) fn metrics_response(body: String) -> HttpResponse {
 
 /// Builds a 200 response that streams lines of JSON. If `chunks` yields an error, the connection is
 /// closed in the middle of the body, so that the client notices the truncation.
-pub(in crate::api) fn stream<B: Into<Bytes>>(
+pub(in crate::api) fn ndjson_response<B: Into<Bytes>>(
     chunks: impl Stream<Item = Result<B, String>> + Send + Sync + 'static,
 ) -> HttpResponse {
     let mut response = warp::Reply::into_response(warp::reply::stream(chunks));
@@ -126,23 +127,23 @@ pub(in crate::api) fn stream<B: Into<Bytes>>(
 
 /// Marks a response that lasts until its client or the node ends it.
 #[derive(Clone)]
-struct EndlessResponseMarker;
+struct LongLivedResponseMarker;
 
 /// Builds a [`stream`] response that lasts until the client or the node ends it.
-pub(in crate::api) fn endless_response(
+pub(in crate::api) fn long_lived_response(
     chunks: impl Stream<Item = Result<Bytes, String>> + Send + Sync + 'static,
 ) -> HttpResponse {
-    let mut response = stream(chunks);
+    let mut response = ndjson_response(chunks);
     // Without this header, nginx delays lines until its buffer is full.
     response.headers_mut().insert("x-accel-buffering", HeaderValue::from_static("no"));
-    response.extensions_mut().insert(EndlessResponseMarker);
+    response.extensions_mut().insert(LongLivedResponseMarker);
     response
 }
 
-/// Whether `response` was built by [`endless_response`], and so lasts until the client or the node
+/// Whether `response` was built by [`long_lived_response`], and so lasts until the client or the node
 /// ends it.
-pub(super) fn is_endless_response(response: &HttpResponse) -> bool {
-    response.extensions().get::<EndlessResponseMarker>().is_some()
+pub(super) fn is_long_lived_response(response: &HttpResponse) -> bool {
+    response.extensions().get::<LongLivedResponseMarker>().is_some()
 }
 
 impl HttpError {

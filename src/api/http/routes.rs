@@ -5,8 +5,8 @@
 //! Unsupported methods get 405 with an `Allow` header. Every `GET` route also answers `HEAD`. The
 //! metrics take their labels from the table, too.
 
-use super::access::{Access, admit};
-use super::browsers::refuse_foreign_page;
+use super::access::{RequiredAccess, authorize};
+use super::browsers::refuse_cross_site_request;
 use super::conditions::refuse_unsupported_headers;
 use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};
@@ -18,7 +18,7 @@ use super::{
 use crate::api::etcd;
 use crate::service::Service;
 use hyper::body::Body;
-use paxos_runtime::options::PortAudience;
+use paxos_runtime::options::EndpointTraffic;
 use std::collections::BTreeSet;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -34,7 +34,7 @@ pub struct Route {
     pub methods: &'static [&'static str],
     /// The kind of request, such as `put`, under which the metrics count this route (label `kind`).
     pub kind: &'static str,
-    access: Access,
+    access: RequiredAccess,
     handler: Handler,
 }
 
@@ -51,59 +51,59 @@ macro_rules! boxed {
 
 /// All routes. A request uses the first path that matches.
 pub const ROUTES: &[Route] = &[
-    route("/kvstore/", &["GET"], "keys", Access::ReadPrefix, boxed!(keys::list)),
-    route(KEY_PATH, &["GET"], "get", Access::ReadKey, boxed!(keys::get)),
-    route(KEY_PATH, &["PUT", "POST"], "put", Access::WriteKey, boxed!(keys::put)),
-    route(KEY_PATH, &["DELETE"], "delete", Access::WriteKey, boxed!(keys::delete)),
-    route("/range", &["GET"], "range", Access::User, boxed!(ranges::range)),
-    route("/txn", &["POST"], "txn", Access::User, boxed!(transactions::transact)),
-    route("/watch", &["GET"], "watch", Access::User, boxed!(watches::watch)),
-    route("/leases", &["GET"], "lease", Access::User, boxed!(leases::list)),
-    route("/leases", &["POST"], "lease", Access::User, boxed!(leases::grant)),
-    route(LEASE_PATH, &["GET"], "lease", Access::User, boxed!(leases::get)),
-    route(LEASE_PATH, &["PUT"], "lease", Access::User, boxed!(leases::renew)),
-    route(LEASE_PATH, &["DELETE"], "lease", Access::User, boxed!(leases::revoke)),
-    route("/compact", &["POST"], "operator", Access::User, boxed!(ranges::compact)),
-    route("/session", &["POST"], "session", Access::OpenSession, boxed!(sessions::open)),
-    route("/session/{id}", &["DELETE"], "session", Access::EndSession, boxed!(sessions::end)),
-    route("/healthz", &["GET"], "operator", Access::Public, boxed!(probes::healthz)),
-    route("/readyz", &["GET"], "operator", Access::Public, boxed!(probes::readyz)),
-    route("/livez", &["GET"], "operator", Access::Public, boxed!(probes::livez)),
-    route("/health", &["GET"], "operator", Access::Public, boxed!(probes::health)),
-    route("/version", &["GET"], "operator", Access::Public, boxed!(operator::version)),
-    route("/metrics", &["GET"], "operator", Access::Metrics, boxed!(operator::metrics)),
-    route("/status", &["GET"], "operator", Access::Health, boxed!(operator::status)),
-    route("/config", &["GET"], "operator", Access::Health, boxed!(cluster::config)),
-    route("/config", &["PUT"], "operator", Access::Admin, boxed!(cluster::set_config)),
-    route("/upgrade", &["POST"], "operator", Access::Admin, boxed!(cluster::upgrade)),
-    route("/members", &["GET"], "operator", Access::Health, boxed!(members::list)),
-    route("/members", &["POST"], "operator", Access::Admin, boxed!(members::add)),
-    route(MEMBER_PATH, &["PUT"], "operator", Access::Admin, boxed!(members::change)),
-    route(MEMBER_PATH, &["DELETE"], "operator", Access::Admin, boxed!(members::remove)),
-    route("/leader", &["POST"], "operator", Access::Admin, boxed!(cluster::move_leader)),
-    route("/backup", &["GET"], "backup", Access::ReadAll, boxed!(backup::backup)),
-    route("/users", &["GET"], "operator", Access::Admin, boxed!(users::list)),
-    route("/users", &["PUT"], "operator", Access::Admin, boxed!(users::enforce)),
-    route("/users", &["DELETE"], "operator", Access::Admin, boxed!(users::remove_all)),
-    route(USER_PATH, &["PUT"], "operator", Access::Admin, boxed!(users::set)),
-    route(USER_PATH, &["DELETE"], "operator", Access::Admin, boxed!(users::remove)),
-    route("/restore", &["POST"], "restore", Access::Restore, boxed!(backup::restore)),
-    route("/diagnosis", &["GET"], "operator", Access::Health, boxed!(operator::diagnosis)),
-    route("/", &["GET"], "operator", Access::Public, boxed!(console::page)),
-    route("/console/{name}", &["GET"], "operator", Access::Public, boxed!(console::file)),
-    route("/restore/status", &["GET"], "restore", Access::ReadAll, boxed!(backup::restore_status)),
-    route("/readyz/{check}", &["GET"], "operator", Access::Public, boxed!(probes::single_readiness_check)),
-    route("/livez/{check}", &["GET"], "operator", Access::Public, boxed!(probes::single_liveness_check)),
-    route("/whoami", &["GET"], "operator", Access::Identity, boxed!(users::whoami)),
-    route("/usage", &["GET"], "range", Access::ReadPrefix, boxed!(usage::space_usage)),
-    route("/clients", &["GET"], "operator", Access::Admin, boxed!(usage::clients)),
+    route("/kvstore/", &["GET"], "keys", RequiredAccess::ReadPrefix, boxed!(keys::list)),
+    route(KEY_PATH, &["GET"], "get", RequiredAccess::ReadKey, boxed!(keys::get)),
+    route(KEY_PATH, &["PUT", "POST"], "put", RequiredAccess::WriteKey, boxed!(keys::put)),
+    route(KEY_PATH, &["DELETE"], "delete", RequiredAccess::WriteKey, boxed!(keys::delete)),
+    route("/range", &["GET"], "range", RequiredAccess::User, boxed!(ranges::range)),
+    route("/txn", &["POST"], "txn", RequiredAccess::User, boxed!(transactions::transact)),
+    route("/watch", &["GET"], "watch", RequiredAccess::User, boxed!(watches::watch)),
+    route("/leases", &["GET"], "lease", RequiredAccess::User, boxed!(leases::list)),
+    route("/leases", &["POST"], "lease", RequiredAccess::User, boxed!(leases::grant)),
+    route(LEASE_PATH, &["GET"], "lease", RequiredAccess::User, boxed!(leases::get)),
+    route(LEASE_PATH, &["PUT"], "lease", RequiredAccess::User, boxed!(leases::renew)),
+    route(LEASE_PATH, &["DELETE"], "lease", RequiredAccess::User, boxed!(leases::revoke)),
+    route("/compact", &["POST"], "operator", RequiredAccess::User, boxed!(ranges::compact)),
+    route("/session", &["POST"], "session", RequiredAccess::OpenSession, boxed!(sessions::open_session)),
+    route("/session/{id}", &["DELETE"], "session", RequiredAccess::EndSession, boxed!(sessions::end_session)),
+    route("/healthz", &["GET"], "operator", RequiredAccess::Public, boxed!(probes::healthz)),
+    route("/readyz", &["GET"], "operator", RequiredAccess::Public, boxed!(probes::readyz)),
+    route("/livez", &["GET"], "operator", RequiredAccess::Public, boxed!(probes::livez)),
+    route("/health", &["GET"], "operator", RequiredAccess::Public, boxed!(probes::health)),
+    route("/version", &["GET"], "operator", RequiredAccess::Public, boxed!(operator::version)),
+    route("/metrics", &["GET"], "operator", RequiredAccess::Metrics, boxed!(operator::metrics)),
+    route("/status", &["GET"], "operator", RequiredAccess::Health, boxed!(operator::status)),
+    route("/config", &["GET"], "operator", RequiredAccess::Health, boxed!(cluster::get_config)),
+    route("/config", &["PUT"], "operator", RequiredAccess::Admin, boxed!(cluster::set_config)),
+    route("/upgrade", &["POST"], "operator", RequiredAccess::Admin, boxed!(cluster::upgrade)),
+    route("/members", &["GET"], "operator", RequiredAccess::Health, boxed!(members::list)),
+    route("/members", &["POST"], "operator", RequiredAccess::Admin, boxed!(members::add)),
+    route(MEMBER_PATH, &["PUT"], "operator", RequiredAccess::Admin, boxed!(members::update)),
+    route(MEMBER_PATH, &["DELETE"], "operator", RequiredAccess::Admin, boxed!(members::remove)),
+    route("/leader", &["POST"], "operator", RequiredAccess::Admin, boxed!(cluster::move_leader)),
+    route("/backup", &["GET"], "backup", RequiredAccess::ReadAll, boxed!(backup::backup)),
+    route("/users", &["GET"], "operator", RequiredAccess::Admin, boxed!(users::list)),
+    route("/users", &["PUT"], "operator", RequiredAccess::Admin, boxed!(users::set_enforcement)),
+    route("/users", &["DELETE"], "operator", RequiredAccess::Admin, boxed!(users::remove_all)),
+    route(USER_PATH, &["PUT"], "operator", RequiredAccess::Admin, boxed!(users::add_or_update)),
+    route(USER_PATH, &["DELETE"], "operator", RequiredAccess::Admin, boxed!(users::remove)),
+    route("/restore", &["POST"], "restore", RequiredAccess::Restore, boxed!(backup::restore)),
+    route("/diagnosis", &["GET"], "operator", RequiredAccess::Health, boxed!(operator::diagnosis)),
+    route("/", &["GET"], "operator", RequiredAccess::Public, boxed!(console::serve_index_page)),
+    route("/console/{name}", &["GET"], "operator", RequiredAccess::Public, boxed!(console::serve_static_file)),
+    route("/restore/status", &["GET"], "restore", RequiredAccess::ReadAll, boxed!(backup::restore_status)),
+    route("/readyz/{check}", &["GET"], "operator", RequiredAccess::Public, boxed!(probes::single_readiness_check)),
+    route("/livez/{check}", &["GET"], "operator", RequiredAccess::Public, boxed!(probes::single_liveness_check)),
+    route("/whoami", &["GET"], "operator", RequiredAccess::Identity, boxed!(users::whoami)),
+    route("/usage", &["GET"], "range", RequiredAccess::ReadPrefix, boxed!(usage::space_usage)),
+    route("/clients", &["GET"], "operator", RequiredAccess::Admin, boxed!(usage::list_busiest_clients)),
 ];
 
 const fn route(
     path: &'static str,
     methods: &'static [&'static str],
     kind: &'static str,
-    access: Access,
+    access: RequiredAccess,
     handler: Handler,
 ) -> Route {
     Route { path, methods, kind, access, handler }
@@ -114,7 +114,7 @@ const fn route(
 /// overloaded. It is also true for the session routes, because clients open a session to change the
 /// cluster.
 pub(super) fn is_exempt_from_connection_limit(path: &str) -> bool {
-    ROUTES.iter().any(|route| matches!(route.kind, "operator" | "session") && route.matches(path).is_some())
+    ROUTES.iter().any(|route| matches!(route.kind, "operator" | "session") && route.match_path(path).is_some())
 }
 
 /// Whether a port serves a request with this `method` and `path`. `audience` is the kind of traffic
@@ -123,12 +123,12 @@ pub(super) fn is_exempt_from_connection_limit(path: &str) -> bool {
 /// A port that is configured only for gRPC still serves the read-only administrative routes and the
 /// requests of `kv upgrade`. The reason is that peers and the `kv` tool know only a member's
 /// advertised address, which may be such a port.
-pub(super) fn is_served_on_port(audience: PortAudience, method: &Method, path: &str) -> bool {
+pub(super) fn is_served_on_port(audience: EndpointTraffic, method: &Method, path: &str) -> bool {
     audience.serves_keys_over_http()
         || match path.split('/').nth(1) {
             Some("health" | "healthz" | "livez" | "readyz") => true,
-            Some("metrics") => !matches!(audience, PortAudience::Clients { metrics: false, .. }),
-            Some("version") => audience != PortAudience::Probes,
+            Some("metrics") => !matches!(audience, EndpointTraffic::Clients { metrics: false, .. }),
+            Some("version") => audience != EndpointTraffic::Probes,
             Some("users") => false,
             Some("session" | "upgrade") => audience.serves_grpc(),
             _ => audience.serves_grpc() && method.is_safe() && is_exempt_from_connection_limit(path),
@@ -148,7 +148,7 @@ const UNMATCHED_ROUTE_METRIC_LABEL: &str = "other";
 
 impl Route {
     /// If `path` matches this route, returns the part that matches the placeholder.
-    fn matches<'a>(&self, path: &'a str) -> Option<&'a str> {
+    fn match_path<'a>(&self, path: &'a str) -> Option<&'a str> {
         match self.path.split_once('{') {
             Some((before, _)) => path.strip_prefix(before),
             // `/kvstore` is the same as `/kvstore/`.
@@ -159,7 +159,7 @@ impl Route {
     /// Returns the metrics label `kind` for a request that has this route's path but an unsupported
     /// method. That is normally the route's own label. For paths under `/kvstore/` the label is
     /// `other`, because each method has its own label there (`get`, `put` or `delete`).
-    fn kind_for_unsupported_method(&self) -> &'static str {
+    fn unsupported_method_metric_label(&self) -> &'static str {
         if self.path.starts_with("/kvstore/") { UNMATCHED_ROUTE_METRIC_LABEL } else { self.kind }
     }
 }
@@ -180,7 +180,7 @@ struct RoutingError {
 /// Finds the route for `method` and `path`. `has_key_parameter` means that the key is in a query
 /// parameter instead of the path.
 fn find_route<'a>(method: &Method, path: &'a str, has_key_parameter: bool) -> Result<MatchedRoute<'a>, RoutingError> {
-    let by_path = |route: &'static Route| Some((route, route.matches(path)?));
+    let by_path = |route: &'static Route| Some((route, route.match_path(path)?));
     let by_key_parameter = |route: &'static Route| (route.path == KEY_PATH).then_some((route, ""));
     let found =
         ROUTES.iter().find_map(|route| if has_key_parameter { by_key_parameter(route) } else { by_path(route) });
@@ -199,7 +199,7 @@ fn find_route<'a>(method: &Method, path: &'a str, has_key_parameter: bool) -> Re
     }
     Err(RoutingError {
         error: HttpError::method_not_allowed(allow.join(", ")),
-        kind: first.kind_for_unsupported_method(),
+        kind: first.unsupported_method_metric_label(),
     })
 }
 
@@ -209,13 +209,13 @@ fn check_headers(service: &Service, request: &HttpRequest, route: &Route) -> Res
     if !request.has_special_headers || request.is_read() {
         return Ok(());
     }
-    refuse_foreign_page(&request.headers, || service.monitor.member_addresses())?;
+    refuse_cross_site_request(&request.headers, || service.monitor.member_addresses())?;
     refuse_unsupported_headers(request, route.path == KEY_PATH)
 }
 
 /// Checks the caller's permissions and the request's headers, and then calls the route's handler.
 async fn handle_request(service: &Service, request: &HttpRequest, route: &Route, rest: &str) -> HandlerResult {
-    admit(service, request, route.access, rest).await?;
+    authorize(service, request, route.access, rest).await?;
     check_headers(service, request, route)?;
     (route.handler)(service, request, rest).await
 }
@@ -239,7 +239,7 @@ fn counts_in_data_request_stats(kind: &str, request: &HttpRequest) -> bool {
 ///
 /// Status 403 maps to `malformed`, because not every 403 is a denial of access. Callers detect real
 /// denials with [`access_denied_error_code`], and label those `denied`.
-pub(super) fn outcome(status: u16) -> &'static str {
+pub(super) fn outcome_label(status: u16) -> &'static str {
     match status {
         200 | 304 => "done",
         401 => "denied",
@@ -262,7 +262,7 @@ pub(crate) fn request_counter_labels() -> impl Iterator<Item = RequestCounterLab
     let kinds: BTreeSet<&str> =
         ROUTES.iter().map(|route| route.kind).chain([UNMATCHED_ROUTE_METRIC_LABEL, etcd::METRICS_KIND_LABEL]).collect();
     kinds.into_iter().flat_map(|kind| {
-        [200, 400, 401, 409, 500, 503, 504].map(|status| RequestCounterLabels { kind, outcome: outcome(status) })
+        [200, 400, 401, 409, 500, 503, 504].map(|status| RequestCounterLabels { kind, outcome: outcome_label(status) })
     })
 }
 
@@ -290,8 +290,8 @@ pub(super) fn routes(service: Service) -> impl Filter<Extract = (HttpResponse,),
             request.record_user_in_load_stats();
             let is_denied = access_denied_error_code(&answer).is_some();
             let mut response = answer.unwrap_or_else(HttpError::into_response);
-            super::response::add_content_length(&mut response, service.memory()).await;
-            let outcome = if is_denied { "denied" } else { outcome(response.status().as_u16()) };
+            super::response::add_content_length(&mut response, service.memory_gauge()).await;
+            let outcome = if is_denied { "denied" } else { outcome_label(response.status().as_u16()) };
             let time = request.received.elapsed();
             if counts_in_data_request_stats(kind, &request) {
                 service.monitor.count_request(outcome, time);
@@ -314,7 +314,7 @@ mod tests {
     #[test]
     fn every_outcome_has_a_counter_from_the_beginning() {
         let outcomes: BTreeSet<&str> = request_counter_labels().map(|labels| labels.outcome).collect();
-        assert!((200..600).all(|status| outcomes.contains(outcome(status))));
+        assert!((200..600).all(|status| outcomes.contains(outcome_label(status))));
     }
 
     #[test]

@@ -61,7 +61,7 @@ fn fake_one_read(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Kv>) -> 
     thread::spawn(move || {
         let (number, operation) = node.asked.recv().expect("a request");
         let answer = Answer::Entry(executor.machine.get(&"".into()));
-        node.publish(executor);
+        node.publish_applied_state(executor);
         node.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied, answer }));
         operation
     })
@@ -127,7 +127,7 @@ async fn tombstone_collection_during_a_restore_does_not_stop_it() {
             let (number, read) = fake_loop.asked.recv().expect("a request");
             assert!(matches!(read, Request::Read(_)), "a quorum confirms the state first: {read:?}");
             let answer = Answer::Entry(executor.machine.get(&"".into()));
-            fake_loop.publish(executor.clone());
+            fake_loop.publish_applied_state(executor.clone());
             fake_loop.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied: 0, answer }));
         };
         let answer = |written| {

@@ -1,14 +1,16 @@
 //! `/txn`: parses transactions from JSON, executes them, and writes their results.
 
-use super::encoding::Encoding;
+use super::encoding::KeyValueEncoding;
 use super::errors::{ErrorCode, HttpError};
 use super::keys::idempotency_key;
 use super::ranges::{RangeQuery, write_range_result_as_json};
-use super::records::{check_records_are_text, key_range, streamed_response_with_revision, write_record, write_records};
+use super::records::{
+    check_records_are_text, parse_key_range, streamed_response_with_revision, write_record, write_records,
+};
 use super::request::HttpRequest;
 use super::response::HandlerResult;
-use crate::api::body::Body;
-use crate::service::{Consistency, DeferredRecords, Error, Records, Service};
+use crate::api::body::ResponseBody;
+use crate::service::{Consistency, DeferredRecords, Error, PagedRecords, Service};
 use paxos_model::mvcc::limits::DEPTH_MAX;
 use paxos_model::mvcc::{
     self, Compare, Delete, LeaseId, Operation, OperationResponse, Put, Relation, RequestLimits, Revision, Target, Txn,
@@ -81,18 +83,19 @@ struct DeleteBody {
 }
 
 impl TxnBody {
-    fn parse(&self, encoding: Encoding) -> Result<Txn, String> {
+    fn to_txn(&self, encoding: KeyValueEncoding) -> Result<Txn, String> {
         let branch = |operations: &[OperationBody]| -> Result<_, String> {
-            operations.iter().map(|operation| operation.parse(encoding)).collect()
+            operations.iter().map(|operation| operation.to_operation(encoding)).collect()
         };
-        let compares = self.compare.iter().map(|Object(compare)| compare.parse(encoding)).collect::<Result<_, _>>()?;
+        let compares =
+            self.compare.iter().map(|Object(compare)| compare.to_compare(encoding)).collect::<Result<_, _>>()?;
         Ok(Txn { compares, success: branch(&self.success)?, failure: branch(&self.failure)? })
     }
 }
 
 impl CompareBody {
-    fn parse(&self, encoding: Encoding) -> Result<Compare, String> {
-        let keys = key_range(encoding, self.key.as_deref(), self.prefix.as_deref(), self.end.as_deref())?;
+    fn to_compare(&self, encoding: KeyValueEncoding) -> Result<Compare, String> {
+        let keys = parse_key_range(encoding, self.key.as_deref(), self.prefix.as_deref(), self.end.as_deref())?;
         let relation = match self.op.as_str() {
             "=" => Relation::Equal,
             "!=" => Relation::NotEqual,
@@ -117,9 +120,9 @@ impl CompareBody {
 }
 
 impl OperationBody {
-    fn parse(&self, encoding: Encoding) -> Result<Operation, String> {
+    fn to_operation(&self, encoding: KeyValueEncoding) -> Result<Operation, String> {
         Ok(match self {
-            OperationBody::Get(get) => Operation::Range(Box::new(get.0.parse(encoding)?)),
+            OperationBody::Get(get) => Operation::Range(Box::new(get.0.to_range(encoding)?)),
             OperationBody::Put(Object(PutBody { val: None, ignore_value: false, .. })) => {
                 return Err("a put must have either val or ignore_value".into());
             }
@@ -132,10 +135,10 @@ impl OperationBody {
                 ignore_lease: put.ignore_lease,
             }),
             OperationBody::Delete(Object(DeleteBody { key, prefix, end, previous })) => {
-                let keys = key_range(encoding, key.as_deref(), prefix.as_deref(), end.as_deref())?;
+                let keys = parse_key_range(encoding, key.as_deref(), prefix.as_deref(), end.as_deref())?;
                 Operation::Delete(Delete { keys, previous: *previous })
             }
-            OperationBody::Txn(Object(nested)) => Operation::Txn(Box::new(nested.parse(encoding)?)),
+            OperationBody::Txn(Object(nested)) => Operation::Txn(Box::new(nested.to_txn(encoding)?)),
         })
     }
 }
@@ -165,12 +168,16 @@ fn check_object_count_and_depth(json: &str, limits: RequestLimits) -> Result<(),
     Ok(())
 }
 
-fn parse_transaction(request: &HttpRequest, encoding: Encoding, limits: RequestLimits) -> Result<Txn, HttpError> {
+fn parse_transaction(
+    request: &HttpRequest,
+    encoding: KeyValueEncoding,
+    limits: RequestLimits,
+) -> Result<Txn, HttpError> {
     let bad = |why| HttpError::new(ErrorCode::BadBody, why);
     let text = text_file::decode(request.body()?).map_err(|why| bad(format!("the body must be JSON: {why}")))?;
     check_object_count_and_depth(&text, limits).map_err(Error::from)?;
     let Object::<TxnBody>(body) = request.parse_json(r#"{"compare": […], "success": […], "failure": […]}"#)?;
-    body.parse(encoding).map_err(bad)
+    body.to_txn(encoding).map_err(bad)
 }
 
 /// Writes the fields of the response `txn` as JSON, followed by the closing brace.
@@ -179,11 +186,11 @@ fn parse_transaction(request: &HttpRequest, encoding: Encoding, limits: RequestL
 /// `deferred_records`. The records of each range read are also added to `range_records`, so that
 /// the caller can check that they are valid text.
 fn write_txn_response_as_json(
-    encoding: Encoding,
+    encoding: KeyValueEncoding,
     txn: TxnResponse,
     deferred_records: &mut DeferredRecords,
-    range_records: &mut Vec<Records>,
-    to: &mut Body,
+    range_records: &mut Vec<PagedRecords>,
+    to: &mut ResponseBody,
 ) -> Result<(), Error> {
     to.push_str(&format!(r#""succeeded":{},"responses":["#, txn.succeeded));
     for (index, response) in txn.responses.into_iter().enumerate() {
@@ -229,7 +236,7 @@ fn write_txn_response_as_json(
 /// `POST /txn`: performs a transaction.
 pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&["consistency", "encoding"])?;
-    let encoding = Encoding::from_request(request)?;
+    let encoding = KeyValueEncoding::from_request(request)?;
     let consistency = request.consistency()?;
     let txn = parse_transaction(request, encoding, service.request_limits().unwrap_or_default())?;
     let is_read = txn.is_read_only();
@@ -242,7 +249,7 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     let mut done =
         service.store.transact(&request.context_in_session()?, txn, consistency, idempotency_key(request)?).await?;
     let (txn, mut deferred_records) = std::mem::take(&mut done.value);
-    let mut body = Body::from(format!(r#"{{"revision":{},"#, done.revision).into_bytes());
+    let mut body = ResponseBody::from(format!(r#"{{"revision":{},"#, done.revision).into_bytes());
     let mut range_records = Vec::new();
     write_txn_response_as_json(encoding, txn, &mut deferred_records, &mut range_records, &mut body)?;
     for records in range_records.iter().filter(|_| is_read) {

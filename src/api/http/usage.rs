@@ -1,12 +1,12 @@
 //! `/usage` and `/clients`: reports the space used by each prefix, and the load caused by each
 //! client.
 
-use super::encoding::Encoding;
+use super::encoding::KeyValueEncoding;
 use super::records::{streamed_response_with_revision, write_field};
 use super::request::HttpRequest;
 use super::response::{HandlerResult, json_response};
-use crate::api::body::Body;
-use crate::api::listener::{ClientName, LoadTotals};
+use crate::api::body::ResponseBody;
+use crate::api::listener::{ClientIdentity, LoadTotals};
 use crate::service::{Required, Service};
 use serde_json::{Value, json};
 use std::cmp::Reverse;
@@ -32,12 +32,12 @@ struct MeasuredClientLoad {
 /// and keys.
 pub(super) async fn space_usage(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&["prefix", "encoding", "consistency"])?;
-    let encoding = Encoding::from_request(request)?;
+    let encoding = KeyValueEncoding::from_request(request)?;
     let prefix = request.bytes_parameter("prefix")?;
-    let found = service.store.usage(&request.context(), prefix, request.consistency()?).await?;
+    let found = service.store.prefix_usage(&request.context(), prefix, request.consistency()?).await?;
     let usage = &found.value;
     let revision = found.revision;
-    let mut body = Body::default();
+    let mut body = ResponseBody::default();
     body.push_str(&format!(r#"{{"revision":{revision},"keys":{},"bytes":{},"largest":["#, usage.keys, usage.bytes));
     for (index, part) in usage.largest.iter().enumerate() {
         body.push_str(if index == 0 { "{" } else { ",{" });
@@ -50,7 +50,7 @@ pub(super) async fn space_usage(service: &Service, request: &HttpRequest, _: &st
 
 /// `GET /clients`: measures the load of each client of this node for one second, and returns the
 /// busiest clients.
-pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
+pub(super) async fn list_busiest_clients(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&[])?;
     let context = request.context();
     let sample = || request.connection.as_ref().map(|own| own.load_of_all_clients()).unwrap_or_default();
@@ -74,7 +74,7 @@ pub(super) async fn clients(service: &Service, request: &HttpRequest, _: &str) -
         Reverse((load.requests * REQUEST_WEIGHT_BYTES + load.received_bytes + load.sent_bytes, now.requests))
     });
     let rate = |count: u64| (count as f64 / seconds).round() as u64;
-    let listed = clients.iter().take(LISTED_CLIENTS_MAX).map(|(ClientName { host, user }, now, load)| {
+    let listed = clients.iter().take(LISTED_CLIENTS_MAX).map(|(ClientIdentity { host, user }, now, load)| {
         json!({
             "host": host, "user": user, "other_users": now.has_other_users, "connections": now.connections,
             "requests": now.requests, "requests_per_second": rate(load.requests),

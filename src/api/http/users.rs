@@ -1,12 +1,12 @@
 //! `/users` and `/whoami`: manages users, their permissions and their tokens.
 
 use super::errors::{ErrorCode, HttpError};
-use super::request::{HttpRequest, decode};
+use super::request::{HttpRequest, percent_decode_strict};
 use super::response::{HandlerResult, json_response};
 use crate::service::{Required, Service, TokenAction, UserChangeOutcome, UserUpdateResult};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use paxos_model::mvcc::{Access, Account, Grant, Permission};
+use paxos_model::mvcc::{Account, Grant, KeyAccessKind, Permission};
 use paxos_runtime::util::strict_json::{Object, present};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -77,7 +77,7 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
     let grant_to_json = |Grant { keys, access }: &Grant| {
         json!({
             "key_base64": STANDARD.encode(&*keys.key), "end_base64": STANDARD.encode(&*keys.end),
-            "read": *access != Access::Write, "write": *access != Access::Read,
+            "read": *access != KeyAccessKind::Write, "write": *access != KeyAccessKind::Read,
         })
     };
     let body = json!({
@@ -88,17 +88,17 @@ pub(super) async fn whoami(service: &Service, request: &HttpRequest, _: &str) ->
 }
 
 /// `PUT /users`: turns the enforcement of permissions on or off.
-pub(super) async fn enforce(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
+pub(super) async fn set_enforcement(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&[])?;
     let Object(EnforcementBody { enforce }) = request.parse_json(r#"{"enforce": true} or {"enforce": false}"#)?;
-    service.users.enforce_permissions(&request.context(), enforce).await?;
+    service.users.set_permissions_enforced(&request.context(), enforce).await?;
     Ok(json_response(200, &json!({"needs_rights": enforce})))
 }
 
 /// `PUT /users/{name}`: adds or changes a user. A new token appears only in this response.
-pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) -> HandlerResult {
+pub(super) async fn add_or_update(service: &Service, request: &HttpRequest, name: &str) -> HandlerResult {
     request.reject_unknown_parameters(&[])?;
-    let name = decode(name, ErrorCode::BadParameter, "the name")?;
+    let name = percent_decode_strict(name, ErrorCode::BadParameter, "the name")?;
     let expected_shape = r#"{"rights": ["read:orders/"]}, optionally with "token": "new", "none", "add" or "drop_old""#;
     let Object(SetUserBody { permissions, token }) = request.parse_json(expected_shape)?;
     if permissions.is_none()
@@ -136,7 +136,7 @@ pub(super) async fn set(service: &Service, request: &HttpRequest, name: &str) ->
 /// `DELETE /users/{name}`: removes a user.
 pub(super) async fn remove(service: &Service, request: &HttpRequest, name: &str) -> HandlerResult {
     request.reject_unknown_parameters(&[])?;
-    let name = decode(name, ErrorCode::BadParameter, "the name")?;
+    let name = percent_decode_strict(name, ErrorCode::BadParameter, "the name")?;
     service.users.remove_user(&request.context(), &name).await?;
     Ok(json_response(200, &json!({"user": name, "removed": true})))
 }

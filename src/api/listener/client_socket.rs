@@ -70,7 +70,7 @@ impl ClientSocket {
 
     fn check_host_responds(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         match &self.socket {
-            ClientStream::Tcp(socket) => self.host_check.poll(cx, socket),
+            ClientStream::Tcp(socket) => self.host_check.fail_if_unresponsive(cx, socket),
             ClientStream::Unix(_) => Ok(()),
         }
     }
@@ -101,7 +101,8 @@ impl ClientSocket {
     /// wake the connection's task when data arrives or the client closes. If the client has closed
     /// only its sending side, that is recorded in `activity` and is not an error.
     fn check_for_disconnect(&self, cx: &mut Context<'_>) -> io::Result<()> {
-        if !self.activity.is_answering() || on_stream!(&self.socket, it => it.poll_read_ready(cx)).is_pending() {
+        if !self.activity.has_request_in_flight() || on_stream!(&self.socket, it => it.poll_read_ready(cx)).is_pending()
+        {
             return Ok(());
         }
         let ready =
@@ -170,16 +171,16 @@ impl AsyncWrite for ClientSocket {
 type TimeoutFuture = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 
 /// A stream on which a write fails with a timeout if the other side reads nothing for too long.
-pub(in crate::api) struct WriteTimeout<S> {
+pub(in crate::api) struct WriteTimeoutStream<S> {
     stream: S,
     timeout: Box<dyn Fn() -> TimeoutFuture + Send + Sync>,
     /// The timer that runs while a write is blocked.
     blocked_write_timer: Option<TimeoutFuture>,
 }
 
-impl<S> WriteTimeout<S> {
-    pub(super) fn new(stream: S, timeout: impl Fn() -> TimeoutFuture + Send + Sync + 'static) -> WriteTimeout<S> {
-        WriteTimeout { stream, timeout: Box::new(timeout), blocked_write_timer: None }
+impl<S> WriteTimeoutStream<S> {
+    pub(super) fn new(stream: S, timeout: impl Fn() -> TimeoutFuture + Send + Sync + 'static) -> WriteTimeoutStream<S> {
+        WriteTimeoutStream { stream, timeout: Box::new(timeout), blocked_write_timer: None }
     }
 
     /// Passes on `written`, the result of polling a write. Returns a timeout error instead if the
@@ -202,13 +203,13 @@ impl<S> WriteTimeout<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeout<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for WriteTimeoutStream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeout<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for WriteTimeoutStream<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let polled = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.fail_if_write_blocked_too_long(cx, polled)
@@ -245,7 +246,7 @@ mod tests {
     async fn a_write_times_out_if_the_client_reads_nothing_and_each_read_restarts_the_timer() {
         let (ours, mut theirs) = duplex(8);
         let mut stream =
-            WriteTimeout::new(ours, || Box::pin(async { tokio::time::sleep(Duration::from_millis(20)).await }));
+            WriteTimeoutStream::new(ours, || Box::pin(async { tokio::time::sleep(Duration::from_millis(20)).await }));
         stream.write_all(&[0; 8]).await.expect("the pipe has free space");
         let mut cx = Context::from_waker(Waker::noop());
         assert!(Pin::new(&mut stream).poll_write(&mut cx, &[0]).is_pending() && stream.blocked_write_timer.is_some());

@@ -4,7 +4,7 @@
 //! about 15 minutes. `TCP_USER_TIMEOUT` would shorten that time, but would also close the
 //! connection of a live client that reads slowly.
 
-use paxos_runtime::platform::time_since_remote_host_heard;
+use paxos_runtime::platform::remote_host_silence_duration;
 use std::io;
 use std::pin::Pin;
 use std::task::Context;
@@ -29,11 +29,11 @@ impl UnresponsiveHostCheck {
 
     /// Fails if the client's host has acknowledged nothing for [`UNRESPONSIVE_HOST_TIMEOUT`].
     /// Otherwise it arranges for the task to be woken when the next check is due.
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>, socket: &TcpStream) -> io::Result<()> {
+    pub(super) fn fail_if_unresponsive(&mut self, cx: &mut Context<'_>, socket: &TcpStream) -> io::Result<()> {
         while let Some(next) = &mut self.next
             && next.as_mut().poll(cx).is_ready()
         {
-            match time_since_remote_host_heard(socket) {
+            match remote_host_silence_duration(socket) {
                 Some(time) if time >= UNRESPONSIVE_HOST_TIMEOUT => {
                     // Set linger to zero, or the kernel would keep retransmitting after the socket
                     // is closed.

@@ -11,7 +11,7 @@
 //! If there is no such connection, stalled clients of etcd's API are evicted, in the order of
 //! [`EvictionRank`].
 
-use super::load::{ClientName, ClosedConnectionTotals, LoadCounters, LoadTotals};
+use super::load::{ClientIdentity, ClosedConnectionTotals, LoadCounters, LoadTotals};
 use super::stalls::{EvictionRank, StallTracker};
 use crate::api::shares::{ConnectionMemoryShare, MemoryPools};
 use paxos_runtime::telemetry::log_throttle;
@@ -59,14 +59,14 @@ pub(in crate::api) struct ConnectionActivity {
 impl ConnectionActivity {
     /// Returns the cumulative load of each client of this node, over both open and closed
     /// connections.
-    pub(in crate::api) fn load_of_all_clients(&self) -> BTreeMap<ClientName, LoadTotals> {
+    pub(in crate::api) fn load_of_all_clients(&self) -> BTreeMap<ClientIdentity, LoadTotals> {
         let Some(all) = self.all.upgrade() else { return BTreeMap::new() };
         let table = all.lock_table();
         let mut clients = table.closed.totals();
         let open = Vec::from_iter(table.open.values().cloned());
         drop(table);
         for activity in open {
-            let totals = clients.entry(activity.load.client()).or_default();
+            let totals = clients.entry(activity.load.client_identity()).or_default();
             totals.connections += 1;
             activity.load.add_to_totals(totals);
         }
@@ -78,7 +78,7 @@ impl ConnectionActivity {
     }
 
     /// Records that a request has arrived. `is_read` means that the request changes nothing.
-    pub(in crate::api) fn begin_answer(&self, is_read: bool) {
+    pub(in crate::api) fn record_request_started(&self, is_read: bool) {
         self.unused_since_ms.store(0, Relaxed);
         self.is_read_request.store(is_read, Relaxed);
         self.ends_at_half_close.store(false, Relaxed);
@@ -87,39 +87,39 @@ impl ConnectionActivity {
 
     /// Makes the current request fail if the client closes its sending side of the connection
     /// before the request is answered.
-    pub(in crate::api) fn end_at_half_close(&self) {
+    pub(in crate::api) fn abort_request_on_half_close(&self) {
         self.ends_at_half_close.store(true, Relaxed);
     }
 
     /// Records that the response is ready to be sent.
-    pub(in crate::api) fn end_answer(&self) {
+    pub(in crate::api) fn record_response_ready(&self) {
         self.unused_since_ms.store(0, Relaxed);
         self.answering.store(false, Relaxed);
     }
 
     /// Whether a request is being answered.
-    pub(in crate::api) fn is_answering(&self) -> bool {
+    pub(in crate::api) fn has_request_in_flight(&self) -> bool {
         self.answering.load(Relaxed)
     }
 
     /// Records that the server has tried to send response data. `is_blocked` means that the socket
     /// write is waiting for the client to read.
     pub(super) fn record_send_attempt(&self, is_blocked: bool) {
-        if !self.is_answering() {
+        if !self.has_request_in_flight() {
             self.unused_since_ms.store(if is_blocked { 0 } else { self.now_ms() }, Relaxed);
         }
     }
 
     /// Records that bytes have arrived from the client, so the connection is no longer idle.
     pub(super) fn record_bytes_received(&self) {
-        if !self.is_answering() {
+        if !self.has_request_in_flight() {
             self.unused_since_ms.store(0, Relaxed);
         }
     }
 
     /// Records that there is nothing to read and nothing to send.
     pub(super) fn record_idle(&self) {
-        if !self.is_answering() {
+        if !self.has_request_in_flight() {
             self.mark_unused();
         }
     }
@@ -127,7 +127,7 @@ impl ConnectionActivity {
     /// Records that the client has closed its sending side of the connection. Returns whether the
     /// current request must be canceled as a result.
     pub(super) fn record_client_half_close(&self) -> bool {
-        if self.is_answering() && self.is_read_request.load(Relaxed) {
+        if self.has_request_in_flight() && self.is_read_request.load(Relaxed) {
             self.mark_unused();
         }
         self.ends_at_half_close.load(Relaxed)
@@ -150,10 +150,10 @@ impl ConnectionActivity {
         .then_some(unused_ms_if_evictable)
     }
 
-    fn rank(&self) -> Option<EvictionRank> {
+    fn eviction_rank(&self) -> Option<EvictionRank> {
         self.unused_ms_if_evictable()
             .map(EvictionRank::Unused)
-            .or_else(|| self.stalls.rank())
+            .or_else(|| self.stalls.eviction_rank())
             .filter(|_| !self.is_close_requested.load(Relaxed))
     }
 
@@ -164,7 +164,7 @@ impl ConnectionActivity {
 
     /// Resolves when the connection is unused and must close, to make way for a new client or to
     /// free memory.
-    pub(in crate::api) async fn until_evicted(&self) {
+    pub(in crate::api) async fn wait_until_evicted(&self) {
         loop {
             self.close_if_unused.notified().await;
             // The connection may have been used again since it was chosen for eviction.
@@ -198,7 +198,7 @@ struct ConnectionTable {
 impl ConnectionTable {
     /// Returns the connections that may be evicted, with the best candidate last.
     fn ranked_candidates(&self) -> Vec<(EvictionRank, u64)> {
-        let mut all = Vec::from_iter(self.open.iter().filter_map(|(number, it)| Some((it.rank()?, *number))));
+        let mut all = Vec::from_iter(self.open.iter().filter_map(|(number, it)| Some((it.eviction_rank()?, *number))));
         all.sort_unstable();
         all
     }
@@ -218,7 +218,7 @@ impl ConnectionTable {
     fn evict_next_candidate(&mut self) -> bool {
         while let Some(number) = self.candidates.pop() {
             if let Some(activity) = self.open.get(&number)
-                && let Some(rank) = activity.rank()
+                && let Some(rank) = activity.eviction_rank()
             {
                 activity.request_close(rank);
                 return true;
@@ -352,9 +352,9 @@ mod tests {
         );
         let search_again = || connections.lock_table().last_search = None;
         let [idle, later, polls, writes, busy] = [(); 5].map(|()| connections.register([127, 0, 0, 1].into()));
-        polls.activity.begin_answer(true);
-        writes.activity.begin_answer(false);
-        busy.activity.begin_answer(true);
+        polls.activity.record_request_started(true);
+        writes.activity.record_request_started(false);
+        busy.activity.record_request_started(true);
         for registration in [&idle, &later, &polls, &writes, &busy] {
             registration.activity.record_idle();
         }
@@ -368,11 +368,11 @@ mod tests {
         connections.lock_table().last_search = Some(Instant::now() + MINUTE);
         assert!(!connections.evict_one_connection(), "the previous search found no candidate, and is still recent");
         search_again();
-        assert!(connections.evict_one_connection() && idle.activity.until_evicted().now_or_never().is_some());
-        assert!(connections.evict_one_connection() && polls.activity.until_evicted().now_or_never().is_some());
+        assert!(connections.evict_one_connection() && idle.activity.wait_until_evicted().now_or_never().is_some());
+        assert!(connections.evict_one_connection() && polls.activity.wait_until_evicted().now_or_never().is_some());
         assert!(connections.evict_one_connection());
-        later.activity.begin_answer(true);
-        assert!(later.activity.until_evicted().now_or_never().is_none(), "a new request cancels the eviction");
+        later.activity.record_request_started(true);
+        assert!(later.activity.wait_until_evicted().now_or_never().is_none(), "a new request cancels the eviction");
         search_again();
         assert!(!connections.evict_one_connection(), "two connections are already closing, and three are in use");
         drop((idle, polls));
@@ -394,8 +394,8 @@ mod tests {
         drop(ended);
         assert!(!connections.evict_one_connection(), "the only remaining candidate has already closed");
         // A slow reader's connection counts as in use until the whole response is sent.
-        sending.activity.begin_answer(true);
-        sending.activity.end_answer();
+        sending.activity.record_request_started(true);
+        sending.activity.record_response_ready();
         sending.activity.record_send_attempt(true);
         add_unused_time(&sending, 7);
         connections.lock_table().last_search = None;

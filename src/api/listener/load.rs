@@ -13,7 +13,7 @@ const CLIENTS_WITH_CLOSED_CONNECTIONS_MAX: usize = 256;
 
 /// Identifies a client by its host and, if known, its user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::api) struct ClientName {
+pub(in crate::api) struct ClientIdentity {
     pub(in crate::api) host: IpAddr,
     pub(in crate::api) user: Option<Arc<str>>,
 }
@@ -84,8 +84,8 @@ impl LoadCounters {
         }
     }
 
-    pub(super) fn client(&self) -> ClientName {
-        ClientName { host: self.host, user: self.user.get().cloned() }
+    pub(super) fn client_identity(&self) -> ClientIdentity {
+        ClientIdentity { host: self.host, user: self.user.get().cloned() }
     }
 
     pub(super) fn add_to_totals(&self, totals: &mut LoadTotals) {
@@ -101,11 +101,11 @@ impl LoadCounters {
 #[derive(Debug, Default)]
 pub(super) struct ClosedConnectionTotals {
     count: u64,
-    clients: BTreeMap<ClientName, ClientClosedConnections>,
+    clients: BTreeMap<ClientIdentity, ClosedConnectionLoad>,
 }
 
 #[derive(Debug, Default)]
-struct ClientClosedConnections {
+struct ClosedConnectionLoad {
     /// The sequence number, among all closed connections, of the one that this client closed last.
     /// It shows which client has been inactive the longest.
     last_close: u64,
@@ -118,7 +118,7 @@ impl ClosedConnectionTotals {
     /// has least recently closed a connection.
     pub(super) fn add(&mut self, load: &LoadCounters) {
         self.count += 1;
-        let ClientClosedConnections { last_close, totals } = self.clients.entry(load.client()).or_default();
+        let ClosedConnectionLoad { last_close, totals } = self.clients.entry(load.client_identity()).or_default();
         *last_close = self.count;
         load.add_to_totals(totals);
         if self.clients.len() > CLIENTS_WITH_CLOSED_CONNECTIONS_MAX {
@@ -127,7 +127,7 @@ impl ClosedConnectionTotals {
         }
     }
 
-    pub(super) fn totals(&self) -> BTreeMap<ClientName, LoadTotals> {
+    pub(super) fn totals(&self) -> BTreeMap<ClientIdentity, LoadTotals> {
         self.clients.iter().map(|(client, closed)| (client.clone(), closed.totals)).collect()
     }
 }
@@ -146,7 +146,7 @@ mod tests {
             closed.add(&LoadCounters::new(other.to_be_bytes().into()));
         }
         assert_eq!(
-            (closed.totals().len(), closed.totals()[&busy.client()].requests),
+            (closed.totals().len(), closed.totals()[&busy.client_identity()].requests),
             (CLIENTS_WITH_CLOSED_CONNECTIONS_MAX, 1000)
         );
     }

@@ -12,20 +12,20 @@ mod prefixed_stream;
 mod stalls;
 
 pub(super) use eviction::ConnectionActivity;
-pub(super) use load::{ClientName, LoadTotals};
+pub(super) use load::{ClientIdentity, LoadTotals};
 pub(super) use prefixed_stream::PrefixedStream;
 pub(super) use stalls::LongLivedMarker;
 
 use crate::api::shares::MemoryPools;
-use client_socket::{ClientSocket, WriteTimeout};
+use client_socket::{ClientSocket, WriteTimeoutStream};
 use eviction::{OpenConnections, TrackedConnection};
 use paxos_runtime::addresses::{ClientStream, Listeners};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::Pressure;
+use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
-use paxos_runtime::options::PortAudience;
+use paxos_runtime::options::EndpointTraffic;
 use paxos_runtime::telemetry::log_throttle;
-use paxos_runtime::tls::{ClientCertificate, Incoming, MaybeTlsStream, Tls, describe_io_error};
+use paxos_runtime::tls::{AcceptOutcome, ClientCertificate, MaybeTlsStream, Tls, describe_io_error};
 use std::collections::VecDeque;
 use std::io::ErrorKind::{ConnectionReset, UnexpectedEof};
 use std::net::SocketAddr;
@@ -62,8 +62,8 @@ const EVICTED_CLOSE_WAIT_TIMEOUT: Duration = Duration::from_secs(1);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// A client's connection, after the TLS handshake if there is one.
-pub(super) struct Connection {
-    pub(super) stream: MaybeTlsStream<WriteTimeout<ClientSocket>>,
+pub(super) struct ClientConnection {
+    pub(super) stream: MaybeTlsStream<WriteTimeoutStream<ClientSocket>>,
     pub(super) address: SocketAddr,
     pub(super) certificate: Option<ClientCertificate>,
     /// Records whether a request is being answered. The API keeps it up to date, so that a busy
@@ -76,7 +76,7 @@ pub(super) struct Connection {
     /// with an error.
     pub(super) lacks_tls: bool,
     /// The APIs that the connection's port serves.
-    pub(super) audience: PortAudience,
+    pub(super) audience: EndpointTraffic,
     pub(super) idle_timeout: Duration,
     /// Becomes true when the node is asked to stop.
     pub(super) stop: watch::Receiver<bool>,
@@ -84,25 +84,25 @@ pub(super) struct Connection {
 
 /// Passes each accepted connection to `api` until `stop` becomes true. It then stops accepting, and
 /// returns when all open connections have closed.
-pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
+pub(super) async fn accept_connections<F: Future<Output = ()> + Send + 'static>(
     listeners: Listeners,
     limit: ConnectionLimit,
     memory: Gauge,
     tls: Option<Arc<Tls>>,
     prefers_http1: impl Fn() -> bool,
     mut stop: watch::Receiver<bool>,
-    api: impl Fn(Connection) -> F + Clone + Send + 'static,
+    api: impl Fn(ClientConnection) -> F + Clone + Send + 'static,
 ) {
     let permits = ConnectionPermits::default();
     let over_limit_permits = Arc::new(Semaphore::new(OVER_LIMIT_CONNECTIONS_MAX));
     let open = OpenConnections::new(MemoryPools::shared_for_memory_gauge(memory), Instant::now());
     let mut background = JoinSet::new();
-    background.spawn(evict_while_memory_is_short(open.clone()));
+    background.spawn(evict_under_memory_pressure(open.clone()));
     let mut over_limit_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
     loop {
         let stream = tokio::select! {
             stream = listeners.accept_client() => stream,
-            () = stopped(&mut stop) => break,
+            () = wait_for_shutdown(&mut stop) => break,
         };
         let paxos_runtime::addresses::AcceptedClient { stream, address, port } = match stream {
             Ok(accepted) => accepted,
@@ -113,7 +113,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
             }
         };
         let tls = tls.clone().filter(|_| !port.is_some_and(|port| port.is_plain));
-        let audience = port.map_or(PortAudience::ALL, |port| port.audience);
+        let audience = port.map_or(EndpointTraffic::ALL, |port| port.audience);
         let accepted = AcceptedConnection {
             stream,
             address,
@@ -136,7 +136,7 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
         // connection that has no request in progress. Otherwise a flood of refused clients could
         // keep an operator from connecting.
         if over_limit_permits.available_permits() == 0
-            && let Some(oldest) = over_limit_tasks.iter().position(|(activity, _)| !activity.is_answering())
+            && let Some(oldest) = over_limit_tasks.iter().position(|(activity, _)| !activity.has_request_in_flight())
             && let Some((_, task)) = over_limit_tasks.remove(oldest)
         {
             task.abort();
@@ -169,12 +169,12 @@ pub(super) async fn serve<F: Future<Output = ()> + Send + 'static>(
 }
 
 /// Whenever memory is short, cancels the calls of clients that have stalled. Never returns.
-async fn evict_while_memory_is_short(open: Arc<OpenConnections>) {
+async fn evict_under_memory_pressure(open: Arc<OpenConnections>) {
     loop {
         sleep(MEMORY_CHECK_INTERVAL).await;
         let pressure = open.pools.memory.pressure();
-        if pressure >= Pressure::Short || open.pools.are_nearly_full() {
-            open.evict_to_free_memory(pressure == Pressure::Exhausted);
+        if pressure >= MemoryPressure::Short || open.pools.are_nearly_full() {
+            open.evict_to_free_memory(pressure == MemoryPressure::Exhausted);
         }
     }
 }
@@ -184,15 +184,16 @@ async fn evict_while_memory_is_short(open: Arc<OpenConnections>) {
 pub(super) async fn wait_for_write_timeout(activity: &ConnectionActivity, uses_etcd_api: bool) {
     let since = Instant::now();
     if uses_etcd_api {
-        return activity.stalls.until_call_evicted(since).await;
+        return activity.stalls.wait_until_call_evicted(since).await;
     }
     let memory = activity.stalls.share.pools.memory;
     stalls::wait_until_client_stalled(memory, since).await;
-    let _ = timeout_at(since + WRITE_TIMEOUT, memory.wait_for_pressure(|pressure| pressure >= Pressure::Short)).await;
+    let _ =
+        timeout_at(since + WRITE_TIMEOUT, memory.wait_for_pressure(|pressure| pressure >= MemoryPressure::Short)).await;
 }
 
 /// Resolves when the node is asked to stop.
-pub(super) async fn stopped(stop: &mut watch::Receiver<bool>) {
+pub(super) async fn wait_for_shutdown(stop: &mut watch::Receiver<bool>) {
     let _ = stop.wait_for(|stop| *stop).await;
 }
 
@@ -202,10 +203,10 @@ struct AcceptedConnection {
     address: SocketAddr,
     tls: Option<Arc<Tls>>,
     prefers_http1: bool,
-    audience: PortAudience,
+    audience: EndpointTraffic,
     /// The APIs that are served to a client that connects without TLS, if the port accepts both TLS
     /// and plain connections. Clients with TLS get the APIs in `audience`.
-    plain_audience: Option<PortAudience>,
+    plain_audience: Option<EndpointTraffic>,
     stop: watch::Receiver<bool>,
     registration: TrackedConnection,
 }
@@ -216,14 +217,14 @@ impl AcceptedConnection {
     async fn serve_within_connection_limit<F: Future<Output = ()>>(
         self,
         _permit: OwnedSemaphorePermit,
-        api: impl Fn(Connection) -> F,
+        api: impl Fn(ClientConnection) -> F,
     ) {
         metrics::gauge!("paxos_http_connections").increment(1);
         self.serve(None, api).await;
         metrics::gauge!("paxos_http_connections").decrement(1);
     }
 
-    async fn serve<F: Future<Output = ()>>(self, over_limit: Option<usize>, api: impl Fn(Connection) -> F) {
+    async fn serve<F: Future<Output = ()>>(self, over_limit: Option<usize>, api: impl Fn(ClientConnection) -> F) {
         let AcceptedConnection {
             stream,
             address,
@@ -237,7 +238,7 @@ impl AcceptedConnection {
         let activity = registration.activity.clone();
         let idle_timeout = if over_limit.is_some() { OVER_LIMIT_IDLE_TIMEOUT } else { IDLE_TIMEOUT };
         let timeout_activity = activity.clone();
-        let stream = WriteTimeout::new(ClientSocket::new(stream, activity.clone()), move || {
+        let stream = WriteTimeoutStream::new(ClientSocket::new(stream, activity.clone()), move || {
             let activity = timeout_activity.clone();
             Box::pin(async move { wait_for_write_timeout(&activity, activity.stalls.uses_etcd_api()).await })
         });
@@ -246,12 +247,12 @@ impl AcceptedConnection {
             Some(tls) => {
                 let accepted = tokio::select! {
                     accepted = timeout(idle_timeout, tls.accept_client(stream, prefers_http1)) => accepted,
-                    () = activity.until_evicted() => return,
-                    () = async { stopped(&mut stop).await; sleep(SHUTDOWN_GRACE_PERIOD).await } => return,
+                    () = activity.wait_until_evicted() => return,
+                    () = async { wait_for_shutdown(&mut stop).await; sleep(SHUTDOWN_GRACE_PERIOD).await } => return,
                 };
                 match accepted {
-                    Ok(Ok(Incoming::MaybeTlsStream(stream))) => (stream, false),
-                    Ok(Ok(Incoming::Refused(stream))) => {
+                    Ok(Ok(AcceptOutcome::MaybeTlsStream(stream))) => (stream, false),
+                    Ok(Ok(AcceptOutcome::Refused(stream))) => {
                         audience = plain_audience.unwrap_or(audience);
                         (stream, plain_audience.is_none())
                     }
@@ -272,8 +273,17 @@ impl AcceptedConnection {
         };
         let certificate = tls.as_ref().and_then(|tls| ClientCertificate::from_stream(tls, &stream));
         let invalid = ClientCertificate::wait_until_invalid(tls.as_ref(), &stream);
-        let connection =
-            Connection { stream, address, certificate, activity, over_limit, lacks_tls, audience, idle_timeout, stop };
+        let connection = ClientConnection {
+            stream,
+            address,
+            certificate,
+            activity,
+            over_limit,
+            lacks_tls,
+            audience,
+            idle_timeout,
+            stop,
+        };
         tokio::select! {
             biased;
             () = api(connection) => {}

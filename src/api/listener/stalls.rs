@@ -5,7 +5,7 @@
 
 use crate::api::shares::ConnectionMemoryShare;
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::Pressure;
+use paxos_runtime::memory::MemoryPressure;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -54,7 +54,8 @@ pub(in crate::api) struct LongLivedMarker(#[allow(dead_code, reason = "it is onl
 pub(super) async fn wait_until_client_stalled(memory: Gauge, since: Instant) {
     sleep_until(since + STALL_THRESHOLD_WHEN_MEMORY_EXHAUSTED).await;
     let _ =
-        timeout_at(since + STALL_THRESHOLD, memory.wait_for_pressure(|pressure| pressure == Pressure::Exhausted)).await;
+        timeout_at(since + STALL_THRESHOLD, memory.wait_for_pressure(|pressure| pressure == MemoryPressure::Exhausted))
+            .await;
 }
 
 impl StallTracker {
@@ -82,7 +83,7 @@ impl StallTracker {
         self.is_authorized.load(Relaxed)
     }
 
-    pub(in crate::api) fn note_authorized(&self) {
+    pub(in crate::api) fn mark_authorized(&self) {
         self.is_authorized.store(true, Relaxed);
     }
 
@@ -96,14 +97,14 @@ impl StallTracker {
 
     /// Resolves when a call that has been waiting for its client since `since` must end, because
     /// the node is short of memory or connections.
-    pub(in crate::api) async fn until_call_evicted(&self, since: Instant) {
+    pub(in crate::api) async fn wait_until_call_evicted(&self, since: Instant) {
         wait_until_client_stalled(self.share.pools.memory, since).await;
         let _ = self.stalled_calls.subscribe().changed().await;
     }
 
     /// Returns this connection's priority for eviction, or `None` if none of its calls may be
     /// ended.
-    pub(super) fn rank(&self) -> Option<EvictionRank> {
+    pub(super) fn eviction_rank(&self) -> Option<EvictionRank> {
         match self.share.bytes_over_fair_share() {
             _ if self.stalled_calls.receiver_count() == 0 => None,
             _ if !self.is_authorized() => Some(EvictionRank::Unauthorized),
@@ -127,16 +128,17 @@ mod tests {
         let stalls = StallTracker::new(ConnectionMemoryShare::new(
             crate::api::shares::MemoryPools::shared_for_memory_gauge(Default::default()),
         ));
-        assert_eq!(stalls.rank(), None);
+        assert_eq!(stalls.eviction_rank(), None);
         let _stall = stalls.stalled_calls.subscribe();
-        assert_eq!(stalls.rank(), Some(EvictionRank::Unauthorized));
-        stalls.note_authorized();
-        assert_eq!(stalls.rank(), Some(EvictionRank::Stalled(0)));
-        let _watch = (stalls.mark_long_lived(), stalls.share.count_pending_message(1000));
-        assert_eq!(stalls.rank(), None);
-        let _large = stalls.share.count_pending_message(2 << 30);
+        assert_eq!(stalls.eviction_rank(), Some(EvictionRank::Unauthorized));
+        stalls.mark_authorized();
+        assert_eq!(stalls.eviction_rank(), Some(EvictionRank::Stalled(0)));
+        let _watch = (stalls.mark_long_lived(), stalls.share.track_pending_message(1000));
+        assert_eq!(stalls.eviction_rank(), None);
+        let _large = stalls.share.track_pending_message(2 << 30);
         assert!(
-            stalls.rank() > Some(EvictionRank::Stalled(1 << 30)) && stalls.rank() < Some(EvictionRank::Unauthorized)
+            stalls.eviction_rank() > Some(EvictionRank::Stalled(1 << 30))
+                && stalls.eviction_rank() < Some(EvictionRank::Unauthorized)
         );
     }
 }

@@ -2,9 +2,9 @@
 
 #![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
-use super::destination::{self, Destination, StagedFile};
+use super::destination::{self, OutputDestination, StagedFile};
 use super::output;
-use super::refusals::Refusal;
+use super::refusals::RejectionReason;
 use paxos::backup::Parts;
 use paxos::backup::format2::{Line, Reader, Users};
 use paxos_client::answer::Failure;
@@ -16,23 +16,23 @@ use std::path::Path;
 
 /// Where a backup comes from.
 #[derive(Clone, Copy)]
-pub(crate) enum Source<'a> {
+pub(crate) enum BackupSource<'a> {
     Cluster(&'a Client),
     /// The local state of one node, which can be read without a quorum.
     Node(&'a Client),
     Directory(&'a Path),
 }
 
-impl Source<'_> {
+impl BackupSource<'_> {
     /// Starts the backup, and returns the stream of its bytes. Warns the user if the backup comes
     /// from a single node, and may therefore be stale.
     fn open_stream(self) -> Result<Box<dyn Read>, Failure> {
         let staleness_warning = "The backup lacks the writes that this node has missed, even acknowledged ones. If \
         another node is left, back that node up too, and use the backup with the highest `slot`";
         match self {
-            Source::Cluster(client) => match begin(client, "") {
+            BackupSource::Cluster(client) => match request_backup_stream(client, "") {
                 Ok(stream) => Ok(Box::new(stream)),
-                Err(Failure::Refused(why)) if !Refusal::RestoreUnfinished.matches(&why) => {
+                Err(Failure::Refused(why)) if !RejectionReason::RestoreUnfinished.matches_error_message(&why) => {
                     Err(Failure::Refused(format!(
                         "{why}. Without a quorum, `kv backup --local` backs up the state of one running node, and \
                      `kv backup --data DIR` backs up a stopped node"
@@ -40,21 +40,21 @@ impl Source<'_> {
                 }
                 Err(failure) => Err(failure),
             },
-            Source::Node(client) => {
-                let stream = begin(client, "consistency=local").map_err(|failure| match failure {
-                    Failure::Refused(why) if !Refusal::RestoreUnfinished.matches(&why) => {
+            BackupSource::Node(client) => {
+                let stream = request_backup_stream(client, "consistency=local").map_err(|failure| match failure {
+                    Failure::Refused(why) if !RejectionReason::RestoreUnfinished.matches_error_message(&why) => {
                         Failure::Refused(format!("{why}. Alternatively, `kv backup --data DIR` takes the backup directly from a node's data directory"))
                     }
                     other => other,
                 })?;
-                output::note(&format!("warning: no quorum has confirmed this backup. {staleness_warning}"));
+                output::print_to_stderr(&format!("warning: no quorum has confirmed this backup. {staleness_warning}"));
                 Ok(Box::new(stream))
             }
-            Source::Directory(data) => {
-                let (parts, votes) = paxos::backup_of_directory(&paxos_runtime::storage::data_directory(data))
+            BackupSource::Directory(data) => {
+                let (parts, votes) = paxos::backup_of_directory(&paxos_runtime::storage::resolve_data_directory(data))
                     .map_err(Failure::Refused)?;
                 let entries = if votes == 1 { "entry" } else { "entries" };
-                output::note(&format!(
+                output::print_to_stderr(&format!(
                     "warning: this is a backup of one node's disk. {staleness_warning}. It includes {votes} {entries} that the \
                      node has only voted for, so it may contain a write for which the client got a conflict or a refusal"
                 ));
@@ -83,14 +83,17 @@ impl Read for BackupChunkReader {
 
 /// Starts a backup in the newest format that the cluster supports. `parameter` is an extra query
 /// parameter, or empty.
-pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<>, Failure> {
+pub(super) fn request_backup_stream(client: &Client, parameter: &str) -> Result<impl Read + use<>, Failure> {
     let path = |path: &str| if parameter.is_empty() { path.to_owned() } else { with(path, parameter) };
     match client.stream(&path("/backup?format=2")) {
         // Fall back to format 1 only if the feature level is too low, or if the node does not know
         // the parameter `format`. All releases use the same words for these two errors. Any other
         // error may be temporary, and falling back would needlessly lose the users and leases,
         // which format 1 lacks.
-        Err(Failure::Usage(why)) if Refusal::LevelTooLow.matches(&why) || Refusal::UnknownParameter.matches(&why) => {
+        Err(Failure::Usage(why))
+            if RejectionReason::LevelTooLow.matches_error_message(&why)
+                || RejectionReason::UnknownParameter.matches_error_message(&why) =>
+        {
             client.stream(&path("/backup"))
         }
         begun => begun,
@@ -98,19 +101,21 @@ pub(super) fn begin(client: &Client, parameter: &str) -> Result<impl Read + use<
 }
 
 /// Runs `kv backup FILE`.
-pub(crate) fn run(source: Source<'_>, file: &Path, force: bool) -> Result<(), Failure> {
+pub(crate) fn run(source: BackupSource<'_>, file: &Path, force: bool) -> Result<(), Failure> {
     let summary = write_backup(source, file, force)?;
     destination::print_summary(file, "backup", &summary)
 }
 
 /// Writes a backup to `file`, and returns a summary.
-pub(crate) fn write_backup(source: Source<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
-    let summary = match Destination::open(file, force, "backup")? {
-        Destination::Stream(output) => write_to_stream(source, output)?,
-        Destination::File(staged) => write_to_file(source, staged)?,
+pub(crate) fn write_backup(source: BackupSource<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
+    let summary = match OutputDestination::open(file, force, "backup")? {
+        OutputDestination::Stream(output) => write_to_stream(source, output)?,
+        OutputDestination::File(staged) => write_to_file(source, staged)?,
     };
     if summary["users"] == json!(Users::LeftOut) {
-        output::note("warning: the users are not in this backup, since only an administrator may back them up");
+        output::print_to_stderr(
+            "warning: the users are not in this backup, since only an administrator may back them up",
+        );
     }
     Ok(summary)
 }
@@ -137,7 +142,7 @@ impl<R: Read, W: Write> Read for TeeReader<R, W> {
 
 /// Streams a backup to `output`, verifying it on the way. If the backup is incomplete, the command
 /// fails and leaves partial output.
-fn write_to_stream(source: Source<'_>, output: impl Write) -> Result<Value, Failure> {
+fn write_to_stream(source: BackupSource<'_>, output: impl Write) -> Result<Value, Failure> {
     let mut tee = TeeReader { input: source.open_stream()?, output, write_error: None };
     let read = verify_and_summarize(&mut tee);
     read.map_err(|why| {
@@ -149,7 +154,7 @@ fn write_to_stream(source: Source<'_>, output: impl Write) -> Result<Value, Fail
 }
 
 /// Writes a backup to a temporary file, verifies it by reading it back, and only then renames it.
-fn write_to_file(source: Source<'_>, mut staged: StagedFile) -> Result<Value, Failure> {
+fn write_to_file(source: BackupSource<'_>, mut staged: StagedFile) -> Result<Value, Failure> {
     let copied = io::copy(&mut source.open_stream()?, staged.file());
     copied.map_err(|error| Failure::Refused(format!("the backup was interrupted: {error}")))?;
     let summary = verify_file(staged.file()).map_err(|why| Failure::Refused(format!("the received backup {why}")))?;

@@ -110,7 +110,7 @@ impl BackupInput {
         }
         let backup = tempfile::tempfile()
             .map_err(|error| format!("cannot be converted, because creating a temporary file failed: {error}"))?;
-        etcd_snapshot::Snapshot::open(file, length)?.write_backup(BufWriter::new(&backup))?;
+        etcd_snapshot::EtcdSnapshot::open(file, length)?.write_backup(BufWriter::new(&backup))?;
         Ok(backup.into())
     }
 

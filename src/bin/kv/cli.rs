@@ -1,14 +1,14 @@
 //! Defines the command line of `kv`: its commands and their options.
 
-use super::connection::Connection;
-use super::import_options::ImportTask;
+use super::connection::ConnectionOptions;
+use super::import_options::ImportArgs;
 use super::load::LoadArgs;
-use super::save::SaveTask;
+use super::save::SaveArgs;
 use super::selection::KeySelectionArgs;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
 use paxos::model::mvcc::limits::TTL_MAX;
-use paxos::typed::{SECONDS, duration, lease_id, parse_etcdctl_lease_id};
+use paxos::typed::{SECONDS, duration, parse_etcdctl_lease_id, parse_lease_id};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -22,7 +22,7 @@ use std::path::PathBuf;
 #[command(version = paxos::checked_build::VERSION, after_help = EXAMPLES, verbatim_doc_comment)]
 pub(crate) struct Cli {
     #[command(flatten)]
-    pub(crate) connection: Connection,
+    pub(crate) connection: ConnectionOptions,
     #[command(subcommand)]
     pub(crate) command: KvSubcommand,
 }
@@ -120,7 +120,7 @@ pub(crate) enum KvSubcommand {
     ///
     /// Unlike a backup, the file has no revisions, users or settings, and `kv load` can write it
     /// into a cluster that is in use.
-    Save(SaveTask),
+    Save(SaveArgs),
     /// Loads keys and values from JSON lines into a cluster that may be in use.
     ///
     /// The whole file is checked first, and then written in several transactions. If the load is
@@ -290,7 +290,7 @@ pub(crate) enum KvSubcommand {
     /// Stop etcd's clients first.
     ///
     /// All data is read into a temporary file in TMPDIR before anything is written.
-    Import(ImportTask),
+    Import(ImportArgs),
 }
 
 /// The options of `kv put` that need feature level 2.
@@ -304,7 +304,7 @@ pub(crate) struct PutOptions {
     #[arg(long, value_name = "SECONDS", value_parser = duration::<u64>(SECONDS, 1..=TTL_MAX as u64))]
     pub(crate) ttl: Option<u64>,
     /// Attaches the key to this lease. The key is deleted when the lease expires or is revoked.
-    #[arg(long, value_name = "ID", conflicts_with = "ttl", allow_hyphen_values = true, value_parser = lease_id)]
+    #[arg(long, value_name = "ID", conflicts_with = "ttl", allow_hyphen_values = true, value_parser = parse_lease_id)]
     pub(crate) lease: Option<i64>,
 }
 
@@ -332,13 +332,13 @@ pub(crate) enum LeaseSubcommand {
         #[arg(value_parser = duration::<u64>(SECONDS, 1..=TTL_MAX as u64))]
         ttl: u64,
         /// The lease's ID. By default, the store chooses an ID.
-        #[arg(long, allow_hyphen_values = true, value_parser = lease_id)]
+        #[arg(long, allow_hyphen_values = true, value_parser = parse_lease_id)]
         id: Option<i64>,
     },
     /// Renews a lease, which resets its time to live.
     Renew {
         /// The lease's ID: decimal, hexadecimal after 0x, or as etcdctl prints it.
-        #[arg(allow_hyphen_values = true, value_parser = lease_id)]
+        #[arg(allow_hyphen_values = true, value_parser = parse_lease_id)]
         id: i64,
         /// Keeps renewing the lease. Exits with status 1 once it has expired or been revoked.
         #[arg(long)]
@@ -353,7 +353,7 @@ pub(crate) enum LeaseSubcommand {
     /// Prints a lease with its remaining seconds and its keys.
     Show {
         /// The lease's ID: decimal, hexadecimal after 0x, or as etcdctl prints it.
-        #[arg(allow_hyphen_values = true, value_parser = lease_id)]
+        #[arg(allow_hyphen_values = true, value_parser = parse_lease_id)]
         id: i64,
     },
     /// Prints the IDs of all leases, one per line.
@@ -549,7 +549,7 @@ pub(crate) struct LeaseIdArgument {
 }
 
 fn parse_lease_id_argument(text: &str) -> Result<LeaseIdArgument, String> {
-    lease_id(text).map(|id| LeaseIdArgument { id, etcdctl_id: parse_etcdctl_lease_id(text) })
+    parse_lease_id(text).map(|id| LeaseIdArgument { id, etcdctl_id: parse_etcdctl_lease_id(text) })
 }
 
 /// Parses the number of a node.

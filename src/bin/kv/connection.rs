@@ -1,9 +1,9 @@
 //! The options and environment variables that all `kv` commands share: which nodes to contact, and
 //! with which credentials.
 
-use super::login::Login;
+use super::login::PasswordCredentials;
 use super::output;
-use super::refusals::Refusal;
+use super::refusals::RejectionReason;
 use clap::{ArgAction, Args};
 use paxos::typed::{self, MILLISECONDS, duration};
 use paxos::{TIMEOUT_MS_MAX, text_file, tls};
@@ -13,20 +13,20 @@ use std::path::{Path, PathBuf};
 use ureq::tls::TlsConfig;
 
 /// The environment variable that lists the endpoints, if `--endpoint` is not given.
-const ENDPOINTS_VARIABLE: &str = "PAXOS_ENDPOINTS";
+const ENDPOINTS_ENV_VAR: &str = "PAXOS_ENDPOINTS";
 /// The environment variable with the user's authentication token.
-const TOKEN_VARIABLE: &str = "PAXOS_TOKEN";
+const TOKEN_ENV_VAR: &str = "PAXOS_TOKEN";
 /// The environment variable with the path of the trusted CA certificates.
-const CA_VARIABLE: &str = "PAXOS_CA";
+const CA_ENV_VAR: &str = "PAXOS_CA";
 /// The environment variables with the paths of the client certificate and its key.
-const CERT_VARIABLE: &str = "PAXOS_CERT";
-const CERT_KEY_VARIABLE: &str = "PAXOS_CERT_KEY";
+const CERT_ENV_VAR: &str = "PAXOS_CERT";
+const CERT_KEY_ENV_VAR: &str = "PAXOS_CERT_KEY";
 /// The default endpoint: the first node of a cluster on this machine.
 const DEFAULT_ENDPOINT: &str = "http://localhost:4000";
 const DEFAULT_TIMEOUT_MS: u32 = 5000;
 
 #[derive(Args)]
-pub(crate) struct Connection {
+pub(crate) struct ConnectionOptions {
     /// The address of a node: HOST:PORT, http://HOST:PORT or https://HOST:PORT
     ///
     /// Without a scheme, https is used if a CA or a certificate is given.
@@ -101,12 +101,13 @@ struct CertificatePaths {
     key: PathBuf,
 }
 
-impl Connection {
+impl ConnectionOptions {
     /// Creates a client for the endpoints, and logs in if the environment names a user.
-    pub(crate) fn client(&self, availability: RequiredAvailability) -> Result<Client, Failure> {
+    pub(crate) fn create_client(&self, availability: RequiredAvailability) -> Result<Client, Failure> {
         let endpoints = self.endpoints().map_err(Failure::Usage)?;
         let uses_environment = self.token_file.is_none() && availability != RequiredAvailability::Nothing;
-        let login = if uses_environment { Login::from_environment().map_err(Failure::Usage)? } else { None };
+        let login =
+            if uses_environment { PasswordCredentials::from_environment().map_err(Failure::Usage)? } else { None };
         let token = if login.is_none() { self.token().map_err(Failure::Usage)? } else { None };
         let credentials = Credentials { token, tls: self.tls_config(&endpoints).map_err(Failure::Usage)? };
         let new_client = || match self.timeout_ms {
@@ -115,12 +116,12 @@ impl Connection {
         };
         let Some(login) = login else { return Ok(new_client()) };
         let anonymous = new_client();
-        match login.token(&anonymous) {
-            Ok(token) => Ok(new_client().with_login(token, move || login.token(&anonymous))),
+        match login.log_in(&anonymous) {
+            Ok(token) => Ok(new_client().with_login(token, move || login.log_in(&anonymous))),
             // Continue without a login: commands such as `kv status` must work during an outage,
             // and the cluster may not require authentication.
             Err(Failure::Refused(why)) if availability == RequiredAvailability::AnyNode => {
-                output::note(&format!("{why}. Continuing without a login"));
+                output::print_to_stderr(&format!("{why}. Continuing without a login"));
                 Ok(anonymous)
             }
             Err(failure) => Err(failure),
@@ -135,7 +136,7 @@ impl Connection {
             // ignored.
             None => {
                 if self.cert.is_none() {
-                    std::env::var(TOKEN_VARIABLE).ok()
+                    std::env::var(TOKEN_ENV_VAR).ok()
                 } else {
                     None
                 }
@@ -149,7 +150,7 @@ impl Connection {
     }
 
     fn ca_path(&self) -> Option<PathBuf> {
-        self.ca.clone().or_else(|| path_from_variable(CA_VARIABLE))
+        self.ca.clone().or_else(|| path_from_env_var(CA_ENV_VAR))
     }
 
     /// Returns the paths of the client certificate and its key, from the options or else from the
@@ -159,9 +160,9 @@ impl Connection {
         if self.cert.is_some() {
             return Ok(self.cert.clone().zip(self.cert_key.clone()).map(to_paths));
         }
-        match (path_from_variable(CERT_VARIABLE), path_from_variable(CERT_KEY_VARIABLE)) {
-            (Some(_), None) => Err(format!("{CERT_VARIABLE} is set, but {CERT_KEY_VARIABLE} is not")),
-            (None, Some(_)) => Err(format!("{CERT_KEY_VARIABLE} is set, but {CERT_VARIABLE} is not")),
+        match (path_from_env_var(CERT_ENV_VAR), path_from_env_var(CERT_KEY_ENV_VAR)) {
+            (Some(_), None) => Err(format!("{CERT_ENV_VAR} is set, but {CERT_KEY_ENV_VAR} is not")),
+            (None, Some(_)) => Err(format!("{CERT_KEY_ENV_VAR} is set, but {CERT_ENV_VAR} is not")),
             (certificate, key) => Ok(certificate.zip(key).map(to_paths)),
         }
     }
@@ -181,9 +182,9 @@ impl Connection {
     fn endpoints(&self) -> Result<Vec<String>, String> {
         let mut found = self.endpoints.concat();
         if found.is_empty() {
-            let listed = std::env::var_os(ENDPOINTS_VARIABLE).unwrap_or_default();
+            let listed = std::env::var_os(ENDPOINTS_ENV_VAR).unwrap_or_default();
             found =
-                parse_endpoints(&listed.to_string_lossy()).map_err(|why| format!("{ENDPOINTS_VARIABLE} has {why}"))?;
+                parse_endpoints(&listed.to_string_lossy()).map_err(|why| format!("{ENDPOINTS_ENV_VAR} has {why}"))?;
         }
         if found.is_empty() {
             return Ok(vec![DEFAULT_ENDPOINT.into()]);
@@ -195,7 +196,7 @@ impl Connection {
 }
 
 /// Returns the path in an environment variable, unless the variable is unset or empty.
-fn path_from_variable(variable: &str) -> Option<PathBuf> {
+fn path_from_env_var(variable: &str) -> Option<PathBuf> {
     std::env::var_os(variable).filter(|file| !file.is_empty()).map(typed::path)
 }
 
@@ -203,7 +204,7 @@ fn path_from_variable(variable: &str) -> Option<PathBuf> {
 fn read_token_file(file: &Path) -> Result<String, String> {
     let text = text_file::read(file).map_err(|why| format!("{}: {why}", file.display()))?;
     if text.trim().is_empty() {
-        output::note(&format!("the token file {} is empty, so no token is sent", file.display()));
+        output::print_to_stderr(&format!("the token file {} is empty, so no token is sent", file.display()));
     }
     Ok(text)
 }
@@ -217,11 +218,11 @@ fn extract_token(text: &str) -> String {
 
 /// Adds a hint on how to pass a token, if the error `why` says that the node requires one.
 pub(crate) fn append_missing_token_hint(why: String) -> String {
-    match std::env::var(TOKEN_VARIABLE) {
-        _ if !Refusal::NoToken.matches(&why) => why,
-        Ok(token) if token.trim().is_empty() => format!("{why}. {TOKEN_VARIABLE} is set, but empty"),
+    match std::env::var(TOKEN_ENV_VAR) {
+        _ if !RejectionReason::NoToken.matches_error_message(&why) => why,
+        Ok(token) if token.trim().is_empty() => format!("{why}. {TOKEN_ENV_VAR} is set, but empty"),
         _ => format!(
-            "{why}. Put the token into {TOKEN_VARIABLE}, or name its file with --token-file; `node token` makes one"
+            "{why}. Put the token into {TOKEN_ENV_VAR}, or name its file with --token-file; `node token` makes one"
         ),
     }
 }

@@ -15,27 +15,27 @@ use tempfile::{Builder, NamedTempFile};
 /// The file names that stand for the standard output.
 const STANDARD_OUTPUT_NAMES: [&str; 4] = ["-", "/dev/stdout", "/dev/fd/1", "/proc/self/fd/1"];
 
-pub(crate) enum Destination {
+pub(crate) enum OutputDestination {
     Stream(Box<dyn Write>),
     File(StagedFile),
 }
 
-impl Destination {
+impl OutputDestination {
     /// Opens `file` for writing. If `force` is true, an existing file may be replaced. `command` is
     /// the name of the subcommand (`backup` or `save`), and becomes part of the temporary file's
     /// name.
-    pub(crate) fn open(file: &Path, force: bool, command: &str) -> Result<Destination, Failure> {
+    pub(crate) fn open(file: &Path, force: bool, command: &str) -> Result<OutputDestination, Failure> {
         if is_standard_output(file) {
-            return Ok(Destination::Stream(Box::new(io::stdout())));
+            return Ok(OutputDestination::Stream(Box::new(io::stdout())));
         }
         if is_pipe_or_device(file) {
             // Append, to preserve what another program has written to the same open file.
             let output = File::options().append(true).open(file);
-            return Ok(Destination::Stream(Box::new(
+            return Ok(OutputDestination::Stream(Box::new(
                 output.map_err(|error| file_operation_failure("cannot write to", file, &error))?,
             )));
         }
-        StagedFile::new(file, force, command).map(Destination::File)
+        StagedFile::new(file, force, command).map(OutputDestination::File)
     }
 }
 
@@ -95,12 +95,12 @@ impl StagedFile {
 /// output, the summary goes to the standard error.
 pub(crate) fn print_summary(file: &Path, command: &str, summary: &Value) -> Result<(), Failure> {
     if file.extension().is_some_and(|it| ["gz", "zst", "xz", "bz2", "zip"].iter().any(|known| it == *known)) {
-        output::note(&format!(
+        output::print_to_stderr(&format!(
             "the {command} is not compressed, despite its name: to compress it, run `kv {command} - | gzip > FILE`"
         ));
     }
     if is_standard_output(file) {
-        output::note(&summary.to_string());
+        output::print_to_stderr(&summary.to_string());
     } else {
         output::print(&summary.to_string())?;
     }

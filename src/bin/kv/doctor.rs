@@ -1,7 +1,7 @@
 //! `kv doctor`: queries all nodes, and prints the cluster's problems with their remedies.
 
 use super::accept;
-use super::output::{self, Exit};
+use super::output::{self, ErrorExit};
 use super::status::{get_from_node, member_ids_and_addresses, query_in_parallel};
 use paxos::diagnosis::{self, Answer, Diagnosis, Finding, Severity};
 use paxos::join_command::with_installed_binary_names;
@@ -45,7 +45,7 @@ fn query_all_nodes(client: &Client) -> Vec<Answer> {
     answers
 }
 
-pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), Exit> {
+pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), ErrorExit> {
     let diagnosis = Diagnosis::with_accepted_findings(query_all_nodes(client), accepted);
     let mut lines = vec![diagnosis.summary.clone()];
     for Finding { severity, code, title, detail, remedy, .. } in &diagnosis.findings {
@@ -78,5 +78,5 @@ pub(crate) fn run(client: &Client, json: bool, accepted: &[&str]) -> Result<(), 
             .collect();
         output::print_lines(lines.iter().map(String::as_str))?;
     }
-    if diagnosis.healthy { Ok(()) } else { Err(Exit { status: 1, why: None }) }
+    if diagnosis.healthy { Ok(()) } else { Err(ErrorExit { status: 1, why: None }) }
 }

@@ -2,8 +2,8 @@
 //!
 //! The gateway encodes 64-bit numbers as strings, and omits fields that are zero or empty.
 
-use super::import_options::{EtcdEndpoint, EtcdLogin, ImportTask};
-use super::output::Exit;
+use super::import_options::{EtcdCredentials, EtcdEndpoint, ImportArgs};
+use super::output::ErrorExit;
 use paxos::backup::format2::role_from_etcd;
 use paxos::model::mvcc::{KeyRange, LeaseId, Record, Revision, Roles, UserRolesAndPassword};
 use paxos_client::answer::Failure;
@@ -26,7 +26,7 @@ const REQUEST_ATTEMPTS_MAX: u32 = 6;
 /// The pause between two attempts.
 const REQUEST_RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// How many characters of an unexpected answer an error message shows.
-const ANSWER_EXCERPT_CHARS_MAX: usize = 200;
+const RESPONSE_EXCERPT_CHARS_MAX: usize = 200;
 /// The workaround that error messages suggest if the gateway cannot be used.
 const SNAPSHOT_WORKAROUND_HINT: &str = "Alternatively, save a snapshot of etcd, and load it with `kv restore`";
 
@@ -47,7 +47,7 @@ enum RequestError {
 pub(super) struct EtcdClient {
     client: Client,
     /// The user to log in as. `None` if no user was given, or if etcd has authentication disabled.
-    login: Option<EtcdLogin>,
+    login: Option<EtcdCredentials>,
     token: Option<String>,
     /// How many keys the next page may have.
     page_key_limit: usize,
@@ -69,9 +69,9 @@ pub(super) struct EtcdPage {
 
 impl EtcdClient {
     /// Checks that etcd answers at the address of `--from-etcd`, and logs in if a user is given.
-    pub(super) fn connect(task: &ImportTask, timeout_ms: u32) -> Result<EtcdClient, Exit> {
+    pub(super) fn connect(task: &ImportArgs, timeout_ms: u32) -> Result<EtcdClient, ErrorExit> {
         let EtcdEndpoint { address, tls } = task.etcd_endpoint().map_err(Failure::Usage)?;
-        let login = task.login().map_err(Failure::Usage)?;
+        let login = task.read_etcd_credentials().map_err(Failure::Usage)?;
         let client = Client::new(std::slice::from_ref(&address), timeout_ms, Credentials { token: None, tls });
         let mut etcd = EtcdClient { client, login, token: None, page_key_limit: 16 };
         let hint = if address.starts_with("https:") {
@@ -81,15 +81,17 @@ impl EtcdClient {
         };
         match etcd.send("GET", "/version", String::new()) {
             Ok(version) if version["etcdserver"].is_string() => {}
-            Err(RequestError::Transient(why)) => return Err(Exit::new(1, format!("etcd at {address}: {why}. {hint}"))),
+            Err(RequestError::Transient(why)) => {
+                return Err(ErrorExit::new(1, format!("etcd at {address}: {why}. {hint}")));
+            }
             Err(RequestError::NotFromGateway(400, text)) if text.contains("HTTPS") => {
-                return Err(Exit::new(
+                return Err(ErrorExit::new(
                     1,
                     format!("etcd at {address} answers {text:?} to a request for its version. {hint}"),
                 ));
             }
             _ => {
-                return Err(Exit::new(
+                return Err(ErrorExit::new(
                     1,
                     format!("{address} is not an etcd server: it does not answer /version as etcd does"),
                 ));
@@ -100,17 +102,17 @@ impl EtcdClient {
     }
 
     /// Counts all keys in etcd at `revision`. Revision 0 means the current revision.
-    pub(super) fn count_keys(&mut self, revision: Revision) -> Result<KeyCount, Exit> {
+    pub(super) fn count_keys(&mut self, revision: Revision) -> Result<KeyCount, ErrorExit> {
         let body = json!({"key": "AA==", "range_end": "AA==", "count_only": true, "revision": revision.to_string()});
         let answer = self.post_with_retries("/v3/kv/range", |_| body.clone())?;
         let current_revision = parse_number(&answer["header"]["revision"]).filter(|current| *current > 0);
         let keys = parse_number(&answer["count"]).map(i64::unsigned_abs);
-        let (current_revision, keys) = current_revision.zip(keys).ok_or_else(|| self.malformed_answer_error())?;
+        let (current_revision, keys) = current_revision.zip(keys).ok_or_else(|| self.malformed_response_error())?;
         Ok(KeyCount { current_revision, keys })
     }
 
     /// Returns the first page of the keys in `range`, as they were at `revision`.
-    pub(super) fn read_page(&mut self, range: &KeyRange, revision: Revision) -> Result<EtcdPage, Exit> {
+    pub(super) fn read_page(&mut self, range: &KeyRange, revision: Revision) -> Result<EtcdPage, ErrorExit> {
         let key = to_base64(&range.key);
         let end = to_base64(&range.end);
         let at = revision.to_string();
@@ -119,12 +121,12 @@ impl EtcdClient {
             |limit| json!({"key": key, "range_end": end, "revision": at, "limit": limit}),
         )?;
         let records: Vec<Record> =
-            parse_json_array(&answer["kvs"], parse_record).ok_or_else(|| self.malformed_answer_error())?;
+            parse_json_array(&answer["kvs"], parse_record).ok_or_else(|| self.malformed_response_error())?;
         let has_more = answer["more"] == true;
         // Reject a page that makes no progress, or the import could request it forever.
         let advances = !(has_more && records.is_empty()) && records.iter().all(|record| range.contains(&record.key));
         if !advances || !records.is_sorted_by(|first, second| first.key < second.key) {
-            return Err(self.malformed_answer_error());
+            return Err(self.malformed_response_error());
         }
         if let Some(bytes_each) = records.iter().map(Record::size).sum::<usize>().checked_div(records.len()) {
             self.page_key_limit = (PAGE_TARGET_BYTES / bytes_each).clamp(1, PAGE_KEYS_MAX.min(2 * self.page_key_limit));
@@ -133,41 +135,41 @@ impl EtcdClient {
     }
 
     /// Returns the IDs of all current leases.
-    pub(super) fn leases(&mut self) -> Result<Vec<LeaseId>, Exit> {
+    pub(super) fn leases(&mut self) -> Result<Vec<LeaseId>, ErrorExit> {
         let answer = self.post_with_retries("/v3/lease/leases", |_| json!({}))?;
         parse_json_array(&answer["leases"], |lease| parse_number(&lease["ID"]))
-            .ok_or_else(|| self.malformed_answer_error())
+            .ok_or_else(|| self.malformed_response_error())
     }
 
     /// Returns the TTL with which a lease was granted, or `None` if the lease has ended.
-    pub(super) fn granted_ttl(&mut self, lease: LeaseId) -> Result<Option<i64>, Exit> {
+    pub(super) fn granted_ttl(&mut self, lease: LeaseId) -> Result<Option<i64>, ErrorExit> {
         let answer = self.post_with_retries("/v3/lease/timetolive", |_| json!({"ID": lease.to_string()}))?;
-        let ttl = parse_number(&answer["grantedTTL"]).ok_or_else(|| self.malformed_answer_error())?;
+        let ttl = parse_number(&answer["grantedTTL"]).ok_or_else(|| self.malformed_response_error())?;
         Ok((ttl > 0).then_some(ttl))
     }
 
     /// Returns etcd's users and roles. etcd's API does not reveal password hashes.
-    pub(super) fn roles(&mut self) -> Result<Roles, Exit> {
+    pub(super) fn roles(&mut self) -> Result<Roles, ErrorExit> {
         let mut all = Roles::default();
         let text = |name: &Value| name.as_str().map(Arc::<str>::from);
         let role_list = self.post_with_retries("/v3/auth/role/list", |_| json!({}))?;
-        for name in parse_json_array(&role_list["roles"], text).ok_or_else(|| self.malformed_answer_error())? {
+        for name in parse_json_array(&role_list["roles"], text).ok_or_else(|| self.malformed_response_error())? {
             let answer = self.post_with_retries("/v3/auth/role/get", |_| json!({"role": name}))?;
             let permissions =
-                parse_json_array(&answer["perm"], parse_permission).ok_or_else(|| self.malformed_answer_error())?;
+                parse_json_array(&answer["perm"], parse_permission).ok_or_else(|| self.malformed_response_error())?;
             all.roles.push(role_from_etcd(&name, permissions.into_iter()));
         }
         let user_list = self.post_with_retries("/v3/auth/user/list", |_| json!({}))?;
-        for name in parse_json_array(&user_list["users"], text).ok_or_else(|| self.malformed_answer_error())? {
+        for name in parse_json_array(&user_list["users"], text).ok_or_else(|| self.malformed_response_error())? {
             let answer = self.post_with_retries("/v3/auth/user/get", |_| json!({"name": name}))?;
-            let roles = parse_json_array(&answer["roles"], text).ok_or_else(|| self.malformed_answer_error())?;
+            let roles = parse_json_array(&answer["roles"], text).ok_or_else(|| self.malformed_response_error())?;
             all.holders.push(UserRolesAndPassword { name, roles, ..UserRolesAndPassword::default() });
         }
         Ok(all)
     }
 
     fn log_in(&mut self) -> Result<(), RequestError> {
-        let Some(EtcdLogin { name, password }) = &self.login else { return Ok(()) };
+        let Some(EtcdCredentials { name, password }) = &self.login else { return Ok(()) };
         let body = json!({"name": name, "password": password}).to_string();
         self.token = None;
         match self.send("POST", "/v3/auth/authenticate", body) {
@@ -180,14 +182,18 @@ impl EtcdClient {
 
     /// Sends a request, and retries it after transient failures. `body` builds the request from the
     /// maximum number of keys in a page.
-    fn post_with_retries(&mut self, path: &str, body: impl Fn(usize) -> Value) -> Result<Value, Exit> {
+    fn post_with_retries(&mut self, path: &str, body: impl Fn(usize) -> Value) -> Result<Value, ErrorExit> {
         let mut attempt = 1;
         loop {
             let error = match self.send("POST", path, body(self.page_key_limit).to_string()) {
                 // Require a header: an empty object would read as all zeros, meaning no keys or an
                 // ended lease.
                 Ok(answer) => {
-                    return if answer["header"].is_object() { Ok(answer) } else { Err(self.malformed_answer_error()) };
+                    return if answer["header"].is_object() {
+                        Ok(answer)
+                    } else {
+                        Err(self.malformed_response_error())
+                    };
                 }
                 Err(error) => error,
             };
@@ -217,7 +223,7 @@ impl EtcdClient {
         request.headers.extend(self.token.iter().map(|token| ("authorization", token.clone())));
         let fetched = self.client.endpoints[0].fetch(&request, ETCD_RESPONSE_BYTES_MAX);
         let (status, bytes) =
-            fetched.map_err(|failure| RequestError::Transient(Exit::from(failure).why.unwrap_or_default()))?;
+            fetched.map_err(|failure| RequestError::Transient(ErrorExit::from(failure).why.unwrap_or_default()))?;
         let bytes = bytes.ok_or(RequestError::TooLong)?;
         let answer: Value = serde_json::from_slice(&bytes).unwrap_or_default();
         // Every version of the gateway puts `code` and `message` in an error. The HTTP status
@@ -229,13 +235,13 @@ impl EtcdClient {
             (Some(_), Some(why)) => Err(RequestError::Refused(why.to_owned())),
             _ => Err(RequestError::NotFromGateway(
                 status,
-                String::from_utf8_lossy(&bytes).trim().chars().take(ANSWER_EXCERPT_CHARS_MAX).collect(),
+                String::from_utf8_lossy(&bytes).trim().chars().take(RESPONSE_EXCERPT_CHARS_MAX).collect(),
             )),
         }
     }
 
     /// Converts a failed request into an exit status and a message with a remedy.
-    fn exit_for_request_error(&self, error: RequestError) -> Exit {
+    fn exit_for_request_error(&self, error: RequestError) -> ErrorExit {
         let (status, what) = match error {
             RequestError::Refused(why) if why.ends_with("has been compacted") => {
                 let remedy = "Stop the programs that compact etcd, such as Kubernetes' API servers, and import the current revision";
@@ -288,11 +294,11 @@ impl EtcdClient {
                 ),
             ),
         };
-        Exit::new(status, format!("etcd at {} {what}", self.client.endpoints[0].address))
+        ErrorExit::new(status, format!("etcd at {} {what}", self.client.endpoints[0].address))
     }
 
-    fn malformed_answer_error(&self) -> Exit {
-        Exit::new(1, format!("{} sent an answer that is not valid for etcd", self.client.endpoints[0].address))
+    fn malformed_response_error(&self) -> ErrorExit {
+        ErrorExit::new(1, format!("{} sent an answer that is not valid for etcd", self.client.endpoints[0].address))
     }
 }
 

@@ -31,7 +31,7 @@ impl RangeCursor {
     }
 
     /// Returns the range to request for the next page.
-    pub(super) fn range(&self) -> KeyRange {
+    pub(super) fn next_page_range(&self) -> KeyRange {
         let mut prefix = self.start.clone();
         prefix.resize(self.prefix_bits.div_ceil(8), 0);
         let unused_bits = 8 * prefix.len() - self.prefix_bits;
@@ -42,7 +42,7 @@ impl RangeCursor {
     }
 
     /// Returns the cursor for the next request, or `None` if all keys have been read. `page` is
-    /// etcd's answer for [`RangeCursor::range`], and `has_more` says whether that range has further
+    /// etcd's answer for [`RangeCursor::next_page_range`], and `has_more` says whether that range has further
     /// keys.
     pub(super) fn advance_past_page(self, page: &[Record], has_more: bool) -> Option<RangeCursor> {
         if let Some((first, last)) = page.first().zip(page.last()).filter(|_| has_more) {
@@ -50,7 +50,7 @@ impl RangeCursor {
                 common_prefix_bits(&first.key, &last.key).saturating_sub(RANGE_WIDENING_BITS_AFTER_FULL_PAGE);
             return Some(RangeCursor { start: [&last.key[..], &[0]].concat(), prefix_bits, widening_bits: 1 });
         }
-        let start = self.range().end.to_vec();
+        let start = self.next_page_range().end.to_vec();
         let prefix_bits = self.prefix_bits.saturating_sub(self.widening_bits);
         (start != [0]).then_some(RangeCursor { start, prefix_bits, widening_bits: 2 * self.widening_bits })
     }
@@ -84,7 +84,7 @@ mod tests {
         let mut requests = 0;
         let mut counted = 0;
         while let Some(cursor) = next {
-            let range = cursor.range();
+            let range = cursor.next_page_range();
             let rest = &records[records.partition_point(|record| record.key < range.key)..];
             let count = rest.partition_point(|record| range.contains(&record.key));
             let page = &rest[..count.min(limit)];

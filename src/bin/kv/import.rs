@@ -9,14 +9,16 @@
 use super::backup_input::BackupInput;
 use super::etcd::{EtcdClient, EtcdPage, KeyCount};
 use super::etcd_cursor::RangeCursor;
-use super::import_options::ImportTask;
-use super::output::{self, Exit};
+use super::import_options::ImportArgs;
+use super::output::{self, ErrorExit};
 use super::restore;
 use super::resume::RestoreSource;
 use paxos::backup::format2::{BackupPreamble, Writer};
 use paxos::etcd_snapshot::check_users_are_restorable;
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
-use paxos::model::mvcc::{Account, LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles, UserRolesAndPassword};
+use paxos::model::mvcc::{
+    Account, FEATURE_LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles, UserRolesAndPassword,
+};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::json;
@@ -30,12 +32,12 @@ use std::time::{Duration, Instant};
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Runs the import, and prints a summary.
-pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
+pub(crate) fn run(client: &Client, task: &ImportArgs) -> Result<(), ErrorExit> {
     let mut etcd = EtcdClient::connect(task, client.timeout_ms).map_err(add_nothing_written_note)?;
     // Check the feature level now. The restore checks it too, but only after all of etcd was read.
     if restore::is_below_feature_level_2(client) {
         let why = "an import needs feature level 2. Upgrade all nodes, and run `kv upgrade finish`";
-        return Err(add_nothing_written_note(Exit::new(1, why)));
+        return Err(add_nothing_written_note(ErrorExit::new(1, why)));
     }
     if !task.resume {
         restore::require_empty_cluster(client)?;
@@ -50,18 +52,18 @@ pub(crate) fn run(client: &Client, task: &ImportTask) -> Result<(), Exit> {
     let resume = task.resume.then_some(RestoreSource::Etcd);
     let restored =
         restore::restore_from_input(client, BackupInput::from(file), bad_copy, resume, &resume_command, &mut |done| {
-            progress.show(done)
+            progress.print_if_due(done)
         })?;
     warn_if_etcd_changed(&mut etcd, summary.revision);
     match &copied {
         Ok(0) => {}
-        Ok(_) => output::note(
+        Ok(_) => output::print_to_stderr(
             "warning: the cluster is open to everybody, because authentication is off. etcd's users and roles are \
              copied without passwords, since etcd's API does not reveal them; only a snapshot has them. Set the \
              passwords with `etcdctl user passwd`, and run `etcdctl auth enable`. For these commands, `node` must \
              run with --etcd-auth",
         ),
-        Err(why) => output::note(&format!("etcd's users and roles are not copied: {why}")),
+        Err(why) => output::print_to_stderr(&format!("etcd's users and roles are not copied: {why}")),
     }
     if (task.etcd_user.is_some() || task.etcd_cert.is_some()) && !copied.is_ok_and(|count| count > 0) {
         restore::warn_if_access_control_is_off(client, "you gave credentials for etcd");
@@ -83,8 +85,8 @@ fn importable_roles(client: &Client, etcd: &mut EtcdClient) -> Result<Roles, Str
     if roles == Roles::default() {
         return Ok(roles);
     }
-    if restore::is_below_feature_level(client, LEVEL_3) {
-        return Err(format!("importing users and roles needs feature level {LEVEL_3}"));
+    if restore::is_below_feature_level(client, FEATURE_LEVEL_3) {
+        return Err(format!("importing users and roles needs feature level {FEATURE_LEVEL_3}"));
     }
     // In a cluster that has users, the copied users would take effect at once, and any certificate
     // with the name `root` would log in as that user.
@@ -93,8 +95,8 @@ fn importable_roles(client: &Client, etcd: &mut EtcdClient) -> Result<Roles, Str
     if is_unused { Ok(roles) } else { Err("the target cluster already has users of its own".into()) }
 }
 
-fn add_nothing_written_note(exit: Exit) -> Exit {
-    Exit { why: exit.why.map(|why| format!("nothing was written: {why}")), ..exit }
+fn add_nothing_written_note(exit: ErrorExit) -> ErrorExit {
+    ErrorExit { why: exit.why.map(|why| format!("nothing was written: {why}")), ..exit }
 }
 
 /// The revision at which etcd was copied, and the keys and leases that the copy has found.
@@ -116,11 +118,11 @@ fn read_into_backup(
     etcd: &mut EtcdClient,
     revision: Option<Revision>,
     roles: Roles,
-) -> Result<(File, ImportSummary), Exit> {
+) -> Result<(File, ImportSummary), ErrorExit> {
     let KeyCount { current_revision, keys: count } = etcd.count_keys(revision.unwrap_or(0))?;
     let revision = revision.unwrap_or(current_revision);
     let keys = if count == 1 { "key" } else { "keys" };
-    output::note(&format!("etcd has {count} {keys} at revision {revision}"));
+    output::print_to_stderr(&format!("etcd has {count} {keys} at revision {revision}"));
     let file = tempfile::tempfile().map_err(temporary_file_error)?;
     let account = |holder: &UserRolesAndPassword| Account {
         name: holder.name.clone(),
@@ -134,7 +136,7 @@ fn read_into_backup(
         ..BackupPreamble::default()
     };
     check_users_are_restorable(&beginning.accounts, &beginning.roles, false)
-        .map_err(|why| Exit::new(2, format!("etcd {why}")))?;
+        .map_err(|why| ErrorExit::new(2, format!("etcd {why}")))?;
     let writer = Writer::with_preamble(BufWriter::new(&file), "etcd", &beginning).map_err(temporary_file_error)?;
     let mut copier = EtcdCopier { etcd, writer, summary: ImportSummary { revision, ..ImportSummary::default() } };
     copier.copy_keys(count)?;
@@ -143,9 +145,9 @@ fn read_into_backup(
     Ok((file, summary))
 }
 
-fn temporary_file_error(error: io::Error) -> Exit {
+fn temporary_file_error(error: io::Error) -> ErrorExit {
     let directory = std::env::temp_dir();
-    Exit::new(
+    ErrorExit::new(
         1,
         format!("cannot write a file in {}: {error}. Set TMPDIR to use another directory", directory.display()),
     )
@@ -160,32 +162,33 @@ struct EtcdCopier<'a> {
 
 impl EtcdCopier<'_> {
     /// Copies all keys and their leases. `count` is the number of keys that etcd has reported.
-    fn copy_keys(&mut self, count: u64) -> Result<(), Exit> {
+    fn copy_keys(&mut self, count: u64) -> Result<(), ErrorExit> {
         let mut progress = ProgressPrinter::new("read", count, "keys");
         let mut next_cursor = Some(RangeCursor::new());
         while let Some(cursor) = next_cursor {
-            let EtcdPage { records, has_more } = self.etcd.read_page(&cursor.range(), self.summary.revision)?;
+            let EtcdPage { records, has_more } =
+                self.etcd.read_page(&cursor.next_page_range(), self.summary.revision)?;
             next_cursor = cursor.advance_past_page(&records, has_more);
             records.into_iter().try_for_each(|record| self.copy_key(record))?;
             let read = self.summary.keys + self.summary.expired;
             if read > count || next_cursor.is_none() && read < count {
-                return Err(Exit::new(
+                return Err(ErrorExit::new(
                     1,
                     format!("etcd reported that it has {count} keys, but has sent {read} keys during the import"),
                 ));
             }
-            progress.show(read);
+            progress.print_if_due(read);
         }
         Ok(())
     }
 
-    fn copy_key(&mut self, record: Record) -> Result<(), Exit> {
+    fn copy_key(&mut self, record: Record) -> Result<(), ErrorExit> {
         let Record { key, value, lease, .. } = &record;
         if *lease != 0 && !self.copy_lease(*lease)? {
             self.summary.expired += 1;
             return Ok(());
         }
-        let bytes_max = RequestLimits::CEILING.bytes;
+        let bytes_max = RequestLimits::HARD_LIMITS.bytes;
         if key.len() > KEY_BYTES_MAX || key.len() + value.len() > bytes_max {
             let name = format!("{key:?}");
             let key = key.len();
@@ -193,7 +196,7 @@ impl EtcdCopier<'_> {
             let limits = format!(
                 "The limits are {KEY_BYTES_MAX} bytes for a key, and {bytes_max} bytes for a key and its value together"
             );
-            return Err(Exit::new(
+            return Err(ErrorExit::new(
                 2,
                 format!(
                     "the key {name:.120} has {key} bytes, and its value {value} bytes, which is too large to import. \
@@ -206,22 +209,23 @@ impl EtcdCopier<'_> {
     }
 
     /// Copies the leases that have no keys.
-    fn copy_leases(&mut self) -> Result<(), Exit> {
+    fn copy_leases(&mut self) -> Result<(), ErrorExit> {
         let leases = self.etcd.leases()?;
         let mut progress = ProgressPrinter::new("read", leases.len() as u64, "leases");
         for (lease, done) in leases.into_iter().zip(1..) {
             self.copy_lease(lease)?;
-            progress.show(done);
+            progress.print_if_due(done);
         }
         match self.summary.leases.values().flatten().count() {
             0..=LEASES_MAX => Ok(()),
-            count => {
-                Err(Exit::new(2, format!("etcd has {count} leases, but this cluster can hold at most {LEASES_MAX}")))
-            }
+            count => Err(ErrorExit::new(
+                2,
+                format!("etcd has {count} leases, but this cluster can hold at most {LEASES_MAX}"),
+            )),
         }
     }
 
-    fn finish(self) -> Result<ImportSummary, Exit> {
+    fn finish(self) -> Result<ImportSummary, ErrorExit> {
         self.writer.finish().map(|()| self.summary).map_err(temporary_file_error)
     }
 
@@ -229,7 +233,7 @@ impl EtcdCopier<'_> {
     ///
     /// The copy gets the granted TTL, not the remaining time, since the lease's holder renews it at
     /// an interval based on that TTL.
-    fn copy_lease(&mut self, lease: LeaseId) -> Result<bool, Exit> {
+    fn copy_lease(&mut self, lease: LeaseId) -> Result<bool, ErrorExit> {
         let ttl = match self.summary.leases.entry(lease) {
             Entry::Occupied(known) => *known.get(),
             Entry::Vacant(new) => {
@@ -246,11 +250,11 @@ impl EtcdCopier<'_> {
 fn warn_if_etcd_changed(etcd: &mut EtcdClient, copied: Revision) {
     match etcd.count_keys(0) {
         Ok(KeyCount { current_revision, .. }) if current_revision == copied => {}
-        Ok(KeyCount { current_revision, .. }) => output::note(&format!(
+        Ok(KeyCount { current_revision, .. }) => output::print_to_stderr(&format!(
             "warning: etcd is at revision {current_revision}, and its changes after revision {copied} are not \
              copied. A client has written to etcd since then, or a lease has ended there"
         )),
-        Err(Exit { why, .. }) => output::note(&format!(
+        Err(ErrorExit { why, .. }) => output::print_to_stderr(&format!(
             "warning: etcd may have changes after revision {copied}, which are not copied. Reading its current revision failed: {}",
             why.unwrap_or_default()
         )),
@@ -274,9 +278,9 @@ impl ProgressPrinter {
         ProgressPrinter { verb, total, unit, shown: 0, shown_at: Instant::now() }
     }
 
-    fn show(&mut self, done: u64) {
+    fn print_if_due(&mut self, done: u64) {
         if done > self.shown && (done == self.total || self.shown_at.elapsed() >= PROGRESS_INTERVAL) {
-            output::note(&format!("{} {done} of {} {}", self.verb, self.total, self.unit));
+            output::print_to_stderr(&format!("{} {done} of {} {}", self.verb, self.total, self.unit));
             self.shown = done;
             self.shown_at = Instant::now();
         }

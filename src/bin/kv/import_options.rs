@@ -10,7 +10,7 @@ use ureq::tls::TlsConfig;
 const ETCD_PASSWORD_ENV_VAR: &str = "ETCDCTL_PASSWORD";
 
 #[derive(Args)]
-pub(crate) struct ImportTask {
+pub(crate) struct ImportArgs {
     /// The client address of one etcd member: HOST:PORT, optionally after http:// or https://
     ///
     /// Without a scheme, TLS is used if a certificate is given.
@@ -50,12 +50,12 @@ pub(crate) struct EtcdEndpoint {
 }
 
 /// The name and the password of an etcd user.
-pub(crate) struct EtcdLogin {
+pub(crate) struct EtcdCredentials {
     pub(crate) name: String,
     pub(crate) password: String,
 }
 
-impl ImportTask {
+impl ImportArgs {
     /// Returns etcd's address with its scheme, and the TLS configuration for it.
     pub(crate) fn etcd_endpoint(&self) -> Result<EtcdEndpoint, String> {
         let has_certificates = self.etcd_cacert.is_some() || self.etcd_cert.is_some();
@@ -81,13 +81,13 @@ impl ImportTask {
     }
 
     /// Returns the name and the password of etcd's user, if one is given.
-    pub(crate) fn login(&self) -> Result<Option<EtcdLogin>, String> {
+    pub(crate) fn read_etcd_credentials(&self) -> Result<Option<EtcdCredentials>, String> {
         let Some(user) = &self.etcd_user else { return Ok(None) };
         let (name, password) = match (&self.etcd_password_file, user.split_once(':')) {
             (Some(file), _) => {
                 let text = text_file::read(file).map_err(|why| format!("{}: {why}", file.display()))?;
                 if text.trim().is_empty() {
-                    super::output::note(&format!("the password file {} is empty", file.display()));
+                    super::output::print_to_stderr(&format!("the password file {} is empty", file.display()));
                 }
                 (user.as_str(), text.trim_end_matches(['\r', '\n']).to_owned())
             }
@@ -99,6 +99,6 @@ impl ImportTask {
                 (user.as_str(), std::env::var(ETCD_PASSWORD_ENV_VAR).map_err(lacking)?)
             }
         };
-        Ok(Some(EtcdLogin { name: name.to_owned(), password }))
+        Ok(Some(EtcdCredentials { name: name.to_owned(), password }))
     }
 }

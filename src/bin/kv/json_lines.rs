@@ -6,7 +6,7 @@
 #![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
 use super::output;
-use super::pages::Entry;
+use super::pages::KeyValueEntry;
 use super::records::set_bytes_field;
 use paxos::model::mvcc::limits::KEY_BYTES_MAX;
 use paxos_client::answer::Failure;
@@ -30,7 +30,7 @@ const IGNORED_FIELDS: [&str; 4] = ["ver", "version", "create_revision", "mod_rev
 const EXAMPLE_LINE: &str = r#"{"key": "a", "val": "1"}"#;
 
 /// Formats an entry as a line for `kv save`.
-pub(crate) fn format_line(entry: &Entry) -> String {
+pub(crate) fn format_line(entry: &KeyValueEntry) -> String {
     let mut object = json!({});
     set_bytes_field(&mut object, "key", &entry.key);
     set_bytes_field(&mut object, "val", &entry.val);
@@ -68,7 +68,7 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyValueLine>, Failure> 
         // These bytes begin UTF-16 text. Tell the user about the conversion, since some Windows
         // shells garble non-ASCII characters when they write UTF-16.
         [0xff, 0xfe] | [0xfe, 0xff] | [1..=255, 0] | [0, 1..=255] => {
-            output::note(&format!("{name} is in UTF-16, so its keys and values are converted to UTF-8"));
+            output::print_to_stderr(&format!("{name} is in UTF-16, so its keys and values are converted to UTF-8"));
         }
         _ => {}
     }
@@ -79,7 +79,7 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyValueLine>, Failure> 
         let mut bytes = Vec::new();
         match input.by_ref().take(LINE_BYTES_MAX + 1).read_until(b'\n', &mut bytes) {
             Ok(0) => break,
-            Ok(_) => lines.extend(parse(number, &bytes).map_err(|why| wrong(number, &why))?),
+            Ok(_) => lines.extend(parse_key_value_line(number, &bytes).map_err(|why| wrong(number, &why))?),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 return Err(Failure::Usage(format!("{name} cannot be read: {error}. Save the file as UTF-8")));
             }
@@ -99,7 +99,7 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyValueLine>, Failure> 
 }
 
 /// Parses one line. Returns `None` for a line without a key, such as an empty one.
-fn parse(number: usize, bytes: &[u8]) -> Result<Option<KeyValueLine>, String> {
+fn parse_key_value_line(number: usize, bytes: &[u8]) -> Result<Option<KeyValueLine>, String> {
     if bytes.len() as u64 > LINE_BYTES_MAX {
         return Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"));
     }

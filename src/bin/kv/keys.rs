@@ -1,8 +1,8 @@
 //! `kv keys`: lists keys without their values.
 
-use super::output::{self, Exit};
-use super::pages::{PageReader, Query};
-use super::refusals::Refusal;
+use super::output::{self, ErrorExit};
+use super::pages::{PageReader, RangeQuery};
+use super::refusals::RejectionReason;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, encode, with};
 use paxos_client::{Error, HistoryError};
@@ -12,8 +12,8 @@ use serde_json::Value;
 /// revision that is being listed before the last page is read.
 const LISTING_ATTEMPTS_MAX: u32 = 3;
 
-pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), Exit> {
-    let mut query = Query { limit: limit.unwrap_or(u64::MAX), keys_only: true, ..Query::prefix(prefix) };
+pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>) -> Result<(), ErrorExit> {
+    let mut query = RangeQuery { limit: limit.unwrap_or(u64::MAX), keys_only: true, ..RangeQuery::for_prefix(prefix) };
     query.start = query.start.max(start.into());
     if query.is_empty() {
         // No key can match, but send a request anyway, so that a user without permission gets an
@@ -29,14 +29,14 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
         Err(error) => return Err(error.into()),
     };
     let keys: Result<Vec<&str>, _> = keys.iter().map(|key| str::from_utf8(key)).collect();
-    Ok(output::print_lines(keys.map_err(|_| Exit::new(2, output::NOT_UTF8_MESSAGE))?)?)
+    Ok(output::print_lines(keys.map_err(|_| ErrorExit::new(2, output::NOT_UTF8_MESSAGE))?)?)
 }
 
 fn server_lacks_range_route(why: &str) -> bool {
-    Refusal::LevelTooLow.matches(why) || Refusal::UnknownRoute.matches(why)
+    RejectionReason::LevelTooLow.matches_error_message(why) || RejectionReason::UnknownRoute.matches_error_message(why)
 }
 
-fn fetch_all_keys(client: &Client, query: &Query) -> Result<Vec<Vec<u8>>, Error> {
+fn fetch_all_keys(client: &Client, query: &RangeQuery) -> Result<Vec<Vec<u8>>, Error> {
     let mut pages = PageReader::new(client, query.clone());
     let mut keys = Vec::new();
     let mut attempt = 1;

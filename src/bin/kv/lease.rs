@@ -2,7 +2,7 @@
 //! ends.
 
 use super::cli::{LeaseIdArgument, LeaseSubcommand};
-use super::output::{self, Exit};
+use super::output::{self, ErrorExit};
 use paxos_client::Store;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, to_base64};
@@ -14,14 +14,14 @@ use std::time::Duration;
 /// How often `--keep-alive` checks whether the lease has ended.
 const LEASE_END_POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub(crate) fn run(store: &Store, task: LeaseSubcommand) -> Result<(), Exit> {
+pub(crate) fn run(store: &Store, task: LeaseSubcommand) -> Result<(), ErrorExit> {
     let id = match task {
         LeaseSubcommand::Renew { id, .. }
         | LeaseSubcommand::Revoke { id: LeaseIdArgument { id, .. } }
         | LeaseSubcommand::Show { id } => Some(id),
         LeaseSubcommand::Grant { .. } | LeaseSubcommand::List => None,
     };
-    run_lease_task(store, task).map_err(|exit| with_hexadecimal_hint(store.client(), id, exit))
+    run_lease_subcommand(store, task).map_err(|exit| with_hexadecimal_hint(store.client(), id, exit))
 }
 
 fn lease_exists(client: &Client, id: i64) -> Result<bool, Failure> {
@@ -32,18 +32,18 @@ fn lease_exists(client: &Client, id: i64) -> Result<bool, Failure> {
 
 /// Fails if the typed ID may name two live leases: one when read as decimal, another when read as
 /// hexadecimal.
-fn reject_ambiguous_id(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(), Exit> {
+fn reject_ambiguous_id(client: &Client, decimal: i64, hexadecimal: i64) -> Result<(), ErrorExit> {
     let exact = |id: i64| format!("{}{:#x}", if id < 0 { "-" } else { "" }, id.unsigned_abs());
     let remedy =
         format!("write {} if the lease ID is decimal, or {} if it is hexadecimal", exact(decimal), exact(hexadecimal));
     let is_live = |id| {
         lease_exists(client, id).map_err(|failure| {
-            let Exit { status, why } = failure.into();
-            Exit::new(status, format!("{}. {decimal} may name two leases: {remedy}", why.unwrap_or_default()))
+            let ErrorExit { status, why } = failure.into();
+            ErrorExit::new(status, format!("{}. {decimal} may name two leases: {remedy}", why.unwrap_or_default()))
         })
     };
     if decimal != hexadecimal && is_live(hexadecimal)? && is_live(decimal)? {
-        return Err(Exit::new(
+        return Err(ErrorExit::new(
             2,
             format!("the ID {decimal} names two leases, one read as decimal and one as hexadecimal: {remedy}"),
         ));
@@ -54,7 +54,7 @@ fn reject_ambiguous_id(client: &Client, decimal: i64, hexadecimal: i64) -> Resul
 /// Adds a hint to the usage error `exit` if no lease has the decimal ID `id`, but a lease exists
 /// whose hexadecimal ID has the same digits. A user may have copied such digits from the end of a
 /// lock's key, which has the lease's ID in hexadecimal, without `0x` or leading zeros.
-pub(crate) fn with_hexadecimal_hint(client: &Client, id: Option<i64>, mut exit: Exit) -> Exit {
+pub(crate) fn with_hexadecimal_hint(client: &Client, id: Option<i64>, mut exit: ErrorExit) -> ErrorExit {
     if let (2, Some(id), Some(why)) = (exit.status, id, &mut exit.why)
         && let Ok(other @ 10..) = i64::from_str_radix(&id.to_string(), 16)
         && lease_exists(client, other) == Ok(true)
@@ -68,8 +68,8 @@ pub(crate) fn with_hexadecimal_hint(client: &Client, id: Option<i64>, mut exit: 
     exit
 }
 
-fn run_lease_task(store: &Store, task: LeaseSubcommand) -> Result<(), Exit> {
-    let missing = |id: i64| Exit::new(2, format!("there is no lease {id}: it may have expired"));
+fn run_lease_subcommand(store: &Store, task: LeaseSubcommand) -> Result<(), ErrorExit> {
+    let missing = |id: i64| ErrorExit::new(2, format!("there is no lease {id}: it may have expired"));
     match task {
         LeaseSubcommand::Grant { ttl, id } => {
             let mut request = store.client().request("POST", "/leases", |body| body["lease"].is_i64());
@@ -86,7 +86,7 @@ fn run_lease_task(store: &Store, task: LeaseSubcommand) -> Result<(), Exit> {
             while !renewer.has_ended() {
                 thread::park_timeout(LEASE_END_POLL_INTERVAL);
             }
-            return Err(Exit::new(1, format!("lease {id} has ended, or this user may not renew it any more")));
+            return Err(ErrorExit::new(1, format!("lease {id} has ended, or this user may not renew it any more")));
         }
         LeaseSubcommand::Revoke { id: LeaseIdArgument { id, etcdctl_id } } => {
             reject_ambiguous_id(store.client(), id, etcdctl_id.unwrap_or(id))?;

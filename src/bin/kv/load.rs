@@ -5,9 +5,9 @@
 //! replaced without `--overwrite`.
 
 use super::json_lines::{self, KeyValueLine};
-use super::output::{self, Exit};
+use super::output::{self, ErrorExit};
 use super::process::InterruptMessageGuard;
-use super::refusals::Refusal;
+use super::refusals::RejectionReason;
 use clap::Args;
 use paxos::model::mvcc::limits::OPERATIONS_MAX;
 use paxos_client::answer::Failure;
@@ -54,14 +54,14 @@ struct LoadCounts {
     detached: u64,
 }
 
-pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), Exit> {
+pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), ErrorExit> {
     let mut lines = json_lines::read_key_lines(&task.file)?;
     let leased = lines.iter().filter(|line| line.has_lease).count() as u64;
     // Skip leased keys by default. Such a key is typically a lock or a service registration, and
     // its copy would have no lease, so it would never expire.
     lines.retain(|line| task.ignore_leases || !line.has_lease);
 
-    let _interrupt_message = InterruptMessageGuard::install(output::format_note(
+    let _interrupt_message = InterruptMessageGuard::install(output::format_stderr_message(
         "the load was interrupted. Run `kv load` again to load the remaining keys",
     ));
     let mut loader = Loader {
@@ -73,7 +73,7 @@ pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), Exit> {
         batch_byte_limit: BATCH_BYTES_MAX,
         counts: LoadCounts::default(),
     };
-    let loaded = loader.load(&lines, &json_lines::display_name(&task.file));
+    let loaded = loader.load_lines(&lines, &json_lines::display_name(&task.file));
     client.end_session(&loader.session);
     loaded?;
 
@@ -89,7 +89,7 @@ pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), Exit> {
         (detached, "overwritten and detached from their leases, so that they no longer expire"),
     ] {
         if count > 0 {
-            output::note(&format!("keys {what}: {count}"));
+            output::print_to_stderr(&format!("keys {what}: {count}"));
         }
     }
     Ok(())
@@ -112,24 +112,26 @@ fn estimate_request_bytes(line: &KeyValueLine) -> usize {
     2 * line.key.len() + line.val.len()
 }
 
-fn get_operation(line: &KeyValueLine) -> Value {
+fn build_get_operation(line: &KeyValueLine) -> Value {
     json!({"get": {"key": to_base64(&line.key), "keys_only": true}})
 }
 
-fn put_operation(line: &KeyValueLine) -> Value {
+fn build_put_operation(line: &KeyValueLine) -> Value {
     json!({"put": {"key": to_base64(&line.key), "val": to_base64(&line.val)}})
 }
 
 impl Loader<'_> {
-    fn load(&mut self, mut rest: &[KeyValueLine], file_name: &str) -> Result<(), Exit> {
+    fn load_lines(&mut self, mut rest: &[KeyValueLine], file_name: &str) -> Result<(), ErrorExit> {
         while !rest.is_empty() {
             let batch = self.next_batch(rest);
-            match self.write(batch) {
+            match self.write_batch(batch) {
                 Ok(()) => rest = &rest[batch.len()..],
                 // The node rejected the batch, so retry with half of it. `kv` cannot look up the
                 // request limits: they may differ between nodes, and not every user may read them.
                 // Halving finds a size that fits, and also isolates a single line that is invalid.
-                Err(Failure::Usage(why)) if batch.len() > 1 && Refusal::TooLarge.matches(&why) => {
+                Err(Failure::Usage(why))
+                    if batch.len() > 1 && RejectionReason::TooLarge.matches_error_message(&why) =>
+                {
                     self.batch_byte_limit = batch.iter().map(estimate_request_bytes).sum::<usize>() / 2;
                 }
                 Err(Failure::Usage(_)) if batch.len() > 1 => self.batch_key_limit = batch.len() / 2,
@@ -149,8 +151,8 @@ impl Loader<'_> {
     }
 
     /// Builds the error that says at which line the load stopped, and what was written before.
-    fn interruption_error(&self, failure: Failure, file_name: &str, batch: &[KeyValueLine]) -> Exit {
-        let Exit { status, why } = failure.into();
+    fn interruption_error(&self, failure: Failure, file_name: &str, batch: &[KeyValueLine]) -> ErrorExit {
+        let ErrorExit { status, why } = failure.into();
         let place = match batch {
             [first, .., last] => format!("lines {} to {}", first.number, last.number),
             _ => format!("line {}", batch[0].number),
@@ -159,15 +161,15 @@ impl Loader<'_> {
         let why = why.unwrap_or_default();
         let progress =
             format!("Of the keys in earlier lines, {created} were created, {overwritten} overwritten and {kept} kept");
-        Exit::new(status, format!("{file_name}, {place}: {why}. {progress}. It is safe to run the load again"))
+        ErrorExit::new(status, format!("{file_name}, {place}: {why}. {progress}. It is safe to run the load again"))
     }
 
-    fn write(&mut self, batch: &[KeyValueLine]) -> Result<(), Failure> {
+    fn write_batch(&mut self, batch: &[KeyValueLine]) -> Result<(), Failure> {
         let results = if let [line] = batch {
             vec![self.write_single_key(line)?]
         } else {
             let nested: Vec<Value> = batch.iter().map(|line| json!({"txn": self.build_key_txn(line)})).collect();
-            let answer = self.send(&json!({"success": nested}))?;
+            let answer = self.send_txn_with_retries(&json!({"success": nested}))?;
             answer["responses"].as_array().into_iter().flatten().map(|response| response["txn"].clone()).collect()
         };
         for result in results {
@@ -187,28 +189,29 @@ impl Loader<'_> {
     /// Builds the transaction that loads one key.
     fn build_key_txn(&self, line: &KeyValueLine) -> Value {
         if self.overwrite {
-            return json!({"success": [get_operation(line), put_operation(line)]});
+            return json!({"success": [build_get_operation(line), build_put_operation(line)]});
         }
-        json!({"compare": [{"key": to_base64(&line.key), "op": "=", "create_revision": 0}], "success": [put_operation(line)]})
+        json!({"compare": [{"key": to_base64(&line.key), "op": "=", "create_revision": 0}], "success": [build_put_operation(line)]})
     }
 
     /// Loads one key with the smallest possible request, since the key and its value may only just
     /// fit the cluster's limit on the size of a request.
     fn write_single_key(&mut self, line: &KeyValueLine) -> Result<Value, Failure> {
         if self.overwrite {
-            let previous = self.client.read(self.request(&json!({"success": [get_operation(line)]})))?;
-            self.send(&json!({"success": [put_operation(line)]}))?;
+            let previous =
+                self.client.read(self.build_txn_request(&json!({"success": [build_get_operation(line)]})))?;
+            self.send_txn_with_retries(&json!({"success": [build_put_operation(line)]}))?;
             return Ok(previous);
         }
-        self.send(&self.build_key_txn(line)).map_err(|failure| match failure {
-            Failure::Usage(why) if Refusal::TooLarge.matches(&why) => Failure::Usage(format!(
+        self.send_txn_with_retries(&self.build_key_txn(line)).map_err(|failure| match failure {
+            Failure::Usage(why) if RejectionReason::TooLarge.matches_error_message(&why) => Failure::Usage(format!(
                 "{why}. Without --overwrite, the key is sent twice, so it counts twice towards the request size limit"
             )),
             other => other,
         })
     }
 
-    fn request(&self, txn: &Value) -> Request {
+    fn build_txn_request(&self, txn: &Value) -> Request {
         let mut request = self.client.request("POST", "/txn?encoding=base64", |body| body["responses"].is_array());
         request.body = txn.to_string();
         request
@@ -217,13 +220,13 @@ impl Loader<'_> {
     /// Sends a transaction, and retries if it is refused or its outcome is unknown. All attempts
     /// have the same session and sequence number, so the cluster applies the transaction at most
     /// once.
-    fn send(&mut self, txn: &Value) -> Result<Value, Failure> {
+    fn send_txn_with_retries(&mut self, txn: &Value) -> Result<Value, Failure> {
         self.sequence += 1;
         // The error of an earlier attempt whose outcome is unknown.
         let mut unknown = None;
         let mut attempt = 1;
         loop {
-            match self.client.write_in(&self.session, self.sequence, self.request(txn)) {
+            match self.client.write_in(&self.session, self.sequence, self.build_txn_request(txn)) {
                 Ok(answer) => return Ok(answer),
                 Err(Failure::Unknown(why)) if attempt < BATCH_SEND_ATTEMPTS_MAX => unknown = Some(why),
                 Err(Failure::Refused(_)) if attempt < BATCH_SEND_ATTEMPTS_MAX => {}

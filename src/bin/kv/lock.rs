@@ -7,8 +7,8 @@
 #![allow(clippy::disallowed_methods, reason = "the validity of a lease depends on the clock")]
 
 use super::cli::LockArguments;
-use super::output::{self, Exit};
-use super::process::{self, Process};
+use super::output::{self, ErrorExit};
+use super::process::{self, SupervisedProcess};
 use libc::{SIGCHLD, SIGKILL, SIGTERM, c_int};
 use paxos_client::{Lock, Store};
 use std::io::{self, ErrorKind};
@@ -37,33 +37,36 @@ fn exit_status_for_signal(signal: c_int) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
-pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), Exit> {
+pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), ErrorExit> {
     let name = &task.name;
     let signals = process::catch_signals().map_err(|error| {
-        Exit::new(EXIT_LOCK_FAILED, format!("cannot install the handlers that forward signals to the command: {error}"))
+        ErrorExit::new(
+            EXIT_LOCK_FAILED,
+            format!("cannot install the handlers that forward signals to the command: {error}"),
+        )
     })?;
-    let lock = acquire(store, task, &signals)?;
+    let lock = acquire_lock(store, task, &signals)?;
     let mut command = Command::new(&task.command[0]);
     command
         .args(&task.command[1..])
         .env("PAXOS_LOCK_KEY", lock.key())
         .env("PAXOS_LOCK_TOKEN", lock.token().to_string())
         .env("PAXOS_LOCK_LEASE", lock.lease().to_string());
-    let mut process = Process::spawn(command).map_err(|error| {
+    let mut process = SupervisedProcess::spawn(command).map_err(|error| {
         let status = if error.kind() == ErrorKind::NotFound { EXIT_COMMAND_NOT_FOUND } else { EXIT_CANNOT_RUN };
-        Exit::new(status, format!("cannot run {}: {error}", task.command[0].display()))
+        ErrorExit::new(status, format!("cannot run {}: {error}", task.command[0].display()))
     })?;
     let status = match supervise_command(&mut process, &lock, &signals) {
         Ok(Some(status)) => status,
         Ok(None) => {
-            return Err(Exit::new(
+            return Err(ErrorExit::new(
                 EXIT_LOCK_LOST,
                 format!("the lock {name} may be lost, so the command was terminated"),
             ));
         }
         Err(error) => {
             process.send_signal(SIGKILL);
-            return Err(Exit::new(
+            return Err(ErrorExit::new(
                 EXIT_LOCK_LOST,
                 format!("the command was killed, since `kv lock` could not wait for its exit status: {error}"),
             ));
@@ -71,25 +74,25 @@ pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), Exit> {
     };
     let is_valid = !lock.remaining().is_zero();
     let was_held = lock.release().unwrap_or_else(|error| {
-        output::note(&format!(
+        output::print_to_stderr(&format!(
             "the lock {name} may stay taken until its lease expires, because releasing the lock failed: {error}"
         ));
         is_valid
     });
     if !was_held {
-        return Err(Exit::new(
+        return Err(ErrorExit::new(
             EXIT_LOCK_LOST,
             format!("the lock {name} may have been lost before the command ended ({status})"),
         ));
     }
     match status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, exit_status_for_signal) {
         0 => Ok(()),
-        status => Err(Exit { status, why: None }),
+        status => Err(ErrorExit { status, why: None }),
     }
 }
 
 /// Waits for the lock. A signal ends the wait, and removes this process from the lock's queue.
-fn acquire(store: &Store, task: &LockArguments, signals: &Receiver<c_int>) -> Result<Lock, Exit> {
+fn acquire_lock(store: &Store, task: &LockArguments, signals: &Receiver<c_int>) -> Result<Lock, ErrorExit> {
     let began = Instant::now();
     let name = &task.name;
     let next_signal = || signals.try_iter().find(|signal| *signal != SIGCHLD);
@@ -99,20 +102,24 @@ fn acquire(store: &Store, task: &LockArguments, signals: &Receiver<c_int>) -> Re
         signal.is_some() || task.wait.is_some_and(|wait| began.elapsed().as_secs() >= wait)
     });
     if let Some(signal) = signal.or_else(next_signal) {
-        return Err(Exit { status: exit_status_for_signal(signal), why: None });
+        return Err(ErrorExit { status: exit_status_for_signal(signal), why: None });
     }
-    lock.map_err(|error| Exit::new(EXIT_LOCK_FAILED, format!("the command was not run: {error}")))?.ok_or_else(|| {
-        Exit::new(EXIT_LOCK_BUSY, format!("the command was not run: the lock {name} was not free in time"))
-    })
+    lock.map_err(|error| ErrorExit::new(EXIT_LOCK_FAILED, format!("the command was not run: {error}")))?.ok_or_else(
+        || ErrorExit::new(EXIT_LOCK_BUSY, format!("the command was not run: the lock {name} was not free in time")),
+    )
 }
 
 /// Forwards signals to the command until it exits, and returns its status. Returns `None` if the
 /// command had to be terminated because the lock may be lost.
-fn supervise_command(process: &mut Process, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<ExitStatus>> {
+fn supervise_command(
+    process: &mut SupervisedProcess,
+    lock: &Lock,
+    signals: &Receiver<c_int>,
+) -> io::Result<Option<ExitStatus>> {
     let grace = lock.ttl() / KILL_GRACE_PERIOD_TTL_DIVISOR;
-    let forward_next_signal = |process: &mut Process| {
+    let forward_next_signal = |process: &mut SupervisedProcess| {
         if let Some(signal) = signals.recv_timeout(LOCK_CHECK_INTERVAL).ok().filter(|signal| *signal != SIGCHLD) {
-            process.forward(signal);
+            process.forward_signal(signal);
         }
     };
     let mut exited_at = None;
@@ -125,7 +132,7 @@ fn supervise_command(process: &mut Process, lock: &Lock, signals: &Receiver<c_in
             && !has_noted
             && exited_at.get_or_insert_with(Instant::now).elapsed() > LINGERING_CHILDREN_NOTICE_DELAY
         {
-            output::note(
+            output::print_to_stderr(
                 "the command has ended; the lock is held until the processes that the command started have ended, too",
             );
             has_noted = true;

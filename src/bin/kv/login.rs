@@ -1,6 +1,6 @@
 //! Logs in with the user and the password in the environment, through etcd's JSON gateway.
 
-use super::output::Exit;
+use super::output::ErrorExit;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Endpoint, Request};
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ const GRPC_INVALID_ARGUMENT: u64 = 3;
 /// The gRPC status code with which a login fails if authentication is disabled.
 const GRPC_FAILED_PRECONDITION: u64 = 9;
 
-pub(crate) struct Login {
+pub(crate) struct PasswordCredentials {
     user: String,
     password: String,
 }
@@ -34,14 +34,14 @@ fn read_environment_variable(name: &str) -> Result<Option<String>, String> {
     }
 }
 
-impl Login {
-    pub(crate) fn from_environment() -> Result<Option<Login>, String> {
+impl PasswordCredentials {
+    pub(crate) fn from_environment() -> Result<Option<PasswordCredentials>, String> {
         let user = read_environment_variable(USER_VARIABLE)?.filter(|user| !user.is_empty());
         match (user, read_environment_variable(PASSWORD_VARIABLE)?) {
             // Strip a final line break, which the password has if it was copied from a file. The
             // nodes strip it from their own copy, too.
             (Some(user), Some(password)) => {
-                Ok(Some(Login { user, password: password.trim_end_matches(['\r', '\n']).into() }))
+                Ok(Some(PasswordCredentials { user, password: password.trim_end_matches(['\r', '\n']).into() }))
             }
             (Some(_), None) => Err(format!("{USER_VARIABLE} is set, but {PASSWORD_VARIABLE} is not")),
             (None, Some(password)) if !password.is_empty() => {
@@ -53,7 +53,7 @@ impl Login {
 
     /// Logs in, and returns the token, or `None` if authentication is disabled. Tries the endpoints
     /// until one accepts or rejects the password.
-    pub(crate) fn token(&self, client: &Client) -> Result<Option<String>, Failure> {
+    pub(crate) fn log_in(&self, client: &Client) -> Result<Option<String>, Failure> {
         let (sender, answers) = mpsc::channel();
         let mut sender = Some(sender);
         let mut endpoints = client.endpoints.iter().cloned();
@@ -105,7 +105,7 @@ fn authenticate(endpoint: &Endpoint, request: &Request) -> LoginOutcome {
     let undecided = |why: &str| LoginOutcome::Undecided(format!("{}: {why}", endpoint.address));
     let (status, body) = match endpoint.fetch(request, LOGIN_RESPONSE_BYTES_MAX) {
         Ok(answer) => answer,
-        Err(failure) => return undecided(&Exit::from(failure).why.unwrap_or_default()),
+        Err(failure) => return undecided(&ErrorExit::from(failure).why.unwrap_or_default()),
     };
     let answer: Value = serde_json::from_slice(&body.unwrap_or_default()).unwrap_or_default();
     if let (200, Some(token)) = (status, answer["token"].as_str()) {

@@ -41,7 +41,7 @@ mod watch;
 
 use cli::{Cli, ConfigSubcommand, KvSubcommand, LeaderSubcommand, PutOptions, UpgradeSubcommand};
 use connection::RequiredAvailability;
-use output::Exit;
+use output::ErrorExit;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64};
 use paxos_client::{Keys, Store};
@@ -61,25 +61,27 @@ pub(crate) fn main() -> ExitCode {
         }
         _ => RequiredAvailability::Quorum,
     };
-    let done = match connection.client(availability) {
+    let done = match connection.create_client(availability) {
         Ok(client) => run(&client.into(), command),
         // `kv lock` reports this failure with its own exit status instead of 1, since the command
         // that it runs may exit with 1, too.
         Err(Failure::Refused(why)) if matches!(command, KvSubcommand::Lock(_)) => {
-            Err(Exit::new(lock::EXIT_LOCK_FAILED, why))
+            Err(ErrorExit::new(lock::EXIT_LOCK_FAILED, why))
         }
         Err(failure) => Err(failure.into()),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
-        Err(Exit { status, why }) => Exit { status, why: why.map(connection::append_missing_token_hint) }.report(),
+        Err(ErrorExit { status, why }) => {
+            ErrorExit { status, why: why.map(connection::append_missing_token_hint) }.report()
+        }
     }
 }
 
-fn run(store: &Store, command: KvSubcommand) -> Result<(), Exit> {
+fn run(store: &Store, command: KvSubcommand) -> Result<(), ErrorExit> {
     let client = store.client();
     let done = match command {
-        KvSubcommand::Get { keys, revision, local, raw } => match (keys.validate()?, revision) {
+        KvSubcommand::Get { keys, revision, local, raw } => match (keys.into_selected_keys()?, revision) {
             (SelectedKeys::Key(key), None) => get(client, &key, local, raw),
             (SelectedKeys::Key(key), Some(revision)) => {
                 return ranges::get_at_revision(client, &key, revision, local, raw);
@@ -90,7 +92,7 @@ fn run(store: &Store, command: KvSubcommand) -> Result<(), Exit> {
             let done = put(client, &key, val, file.as_deref(), ver, &options);
             return done.map_err(|failure| lease::with_hexadecimal_hint(client, options.lease, failure.into()));
         }
-        KvSubcommand::Delete { keys, ver } => match keys.validate()? {
+        KvSubcommand::Delete { keys, ver } => match keys.into_selected_keys()? {
             SelectedKeys::Key(key) => delete(client, &key, ver),
             SelectedKeys::Prefix(prefix) => return ranges::delete_prefix(store, &prefix),
         },
@@ -100,7 +102,7 @@ fn run(store: &Store, command: KvSubcommand) -> Result<(), Exit> {
             return keys::run(client, &prefix, &start, limit);
         }
         KvSubcommand::List { prefix, revision, print_revision } => {
-            return records::list(store, &prefix, revision, print_revision);
+            return records::print_records_with_prefix(store, &prefix, revision, print_revision);
         }
         KvSubcommand::Save(task) => return save::run(client, &task),
         KvSubcommand::Load(task) => return load::run(client, &task),
@@ -116,10 +118,11 @@ fn run(store: &Store, command: KvSubcommand) -> Result<(), Exit> {
             return doctor::run(client, json, &accept::accepted_finding_codes(&accept)?);
         }
         KvSubcommand::Backup { file, into, keep, force, local, data } => {
-            let of_node = if local { backup::Source::Node(client) } else { backup::Source::Cluster(client) };
-            let source = data.as_deref().map_or(of_node, backup::Source::Directory);
+            let of_node =
+                if local { backup::BackupSource::Node(client) } else { backup::BackupSource::Cluster(client) };
+            let source = data.as_deref().map_or(of_node, backup::BackupSource::Directory);
             match into {
-                Some(directory) => rotation::run(source, &directory, keep),
+                Some(directory) => rotation::back_up_and_rotate(source, &directory, keep),
                 None => backup::run(source, &file.unwrap_or_default(), force),
             }
         }

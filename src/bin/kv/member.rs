@@ -84,7 +84,7 @@ fn request_membership_change(
     let changed = client.repeat(request).map_err(|why| if options.dry_run { why.without_effect() } else { why })?;
     output::print(&changed.to_string())?;
     if let Some(state) = changed["initial_cluster_state"].as_str() {
-        output::note(&format!(
+        output::print_to_stderr(&format!(
             "start paxos-etcd at the new member's address, on an empty data directory and with --initial-cluster-state {state}. \
              The Compose file and the Helm chart already set this option"
         ));
@@ -92,18 +92,21 @@ fn request_membership_change(
         let has_tls = command.ends_with(" FILE");
         if let (true, Some(node)) = (has_tls, changed["node"].as_u64()) {
             let addresses: Vec<&str> = ["rpc", "http"].iter().filter_map(|name| fields.get(*name)?.as_str()).collect();
-            output::note(&format!("make the new node's certificate with: {}", certs_command(None, node, &addresses)));
-            output::note(
+            output::print_to_stderr(&format!(
+                "make the new node's certificate with: {}",
+                certs_command(None, node, &addresses)
+            ));
+            output::print_to_stderr(
                 "run this command in the directory that has tls/ca.key, or name the CA's directory with --into. CONFIG is the cluster's configuration \
                  file. Then copy the new node's certificate and key, ca.pem and revoked.pem to its host",
             );
         }
-        output::note(&format!("start the new node with: {command}"));
-        output::note(
+        output::print_to_stderr(&format!("start the new node with: {command}"));
+        output::print_to_stderr(
             "before you run that command, set --data to the new node's data directory: the path shown is an example",
         );
         if has_tls {
-            output::note(
+            output::print_to_stderr(
                 "replace FILE with the path of a configuration file on that host that sets `tls`, such as a copy of \
                  the other nodes' configuration",
             );
@@ -127,7 +130,7 @@ fn wait_for_membership_change(client: &Client, node: &Value) -> Result<(), Failu
             return Ok(());
         }
         if !has_noted && !target_role.is_null() {
-            output::note(&format!(
+            output::print_to_stderr(&format!(
                 "waiting for node {node} to catch up with the log; start that node if it is not running"
             ));
             has_noted = true;

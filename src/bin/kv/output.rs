@@ -3,7 +3,7 @@
 //! Keys and values may contain control characters. These are escaped on a terminal, where they
 //! could move the cursor or overwrite text. Output to a pipe or a file is unchanged.
 
-use super::refusals::Refusal;
+use super::refusals::RejectionReason;
 use paxos::join_command::with_installed_binary_names;
 use paxos_client::answer::Failure;
 use paxos_client::{Error, HistoryError};
@@ -50,21 +50,21 @@ pub(crate) fn write_line(text: &str) -> io::Result<()> {
 }
 
 /// The exit status and the message of a command that failed.
-pub(crate) struct Exit {
+pub(crate) struct ErrorExit {
     pub(crate) status: u8,
     /// The message for the standard error.
     pub(crate) why: Option<String>,
 }
 
-impl Exit {
-    pub(crate) fn new(status: u8, why: impl Into<String>) -> Exit {
-        Exit { status, why: Some(why.into()) }
+impl ErrorExit {
+    pub(crate) fn new(status: u8, why: impl Into<String>) -> ErrorExit {
+        ErrorExit { status, why: Some(why.into()) }
     }
 
     /// Prints why the command failed, and returns its exit status.
     pub(crate) fn report(self) -> ExitCode {
         if let Some(why) = &self.why {
-            note(why);
+            print_to_stderr(why);
         }
         ExitCode::from(self.status)
     }
@@ -72,40 +72,42 @@ impl Exit {
 
 pub(crate) const NOT_UTF8_MESSAGE: &str = "a key or a value is not UTF-8. `kv list`, `kv get`, `kv watch --prefix` and `kv txn --base64` can show binary data";
 
-impl From<Failure> for Exit {
+impl From<Failure> for ErrorExit {
     /// Maps a failure to its exit status. For a conflict, also prints the key's current entry.
-    fn from(failure: Failure) -> Exit {
+    fn from(failure: Failure) -> ErrorExit {
         match failure {
-            Failure::Refused(why) | Failure::Declined(why) => Exit::new(1, why),
+            Failure::Refused(why) | Failure::Declined(why) => ErrorExit::new(1, why),
             // The node's message suggests `?encoding=base64`, which helps only HTTP clients. Name
             // the commands of `kv` that print binary data instead.
-            Failure::Usage(why) if Refusal::NotText.matches(&why) => Exit::new(2, NOT_UTF8_MESSAGE),
-            Failure::Usage(why) => Exit::new(2, why),
+            Failure::Usage(why) if RejectionReason::NotText.matches_error_message(&why) => {
+                ErrorExit::new(2, NOT_UTF8_MESSAGE)
+            }
+            Failure::Usage(why) => ErrorExit::new(2, why),
             Failure::Conflict(entry) => {
                 let _ = write_line(&entry.to_string());
-                Exit::new(3, "the given version is not greater than the key's current version")
+                ErrorExit::new(3, "the given version is not greater than the key's current version")
             }
-            Failure::Unknown(why) | Failure::SessionLost(why) => Exit::new(4, why),
+            Failure::Unknown(why) | Failure::SessionLost(why) => ErrorExit::new(4, why),
         }
     }
 }
 
-impl From<Error> for Exit {
-    fn from(error: Error) -> Exit {
+impl From<Error> for ErrorExit {
+    fn from(error: Error) -> ErrorExit {
         match error {
-            Error::NotDone(why) => Exit::new(1, why),
-            Error::Wrong(why) => Exit::new(2, why),
-            Error::Conflict(_) => Exit::new(3, error.to_string()),
-            Error::Unknown(why) => Exit::new(4, why),
+            Error::NotDone(why) => ErrorExit::new(1, why),
+            Error::Wrong(why) => ErrorExit::new(2, why),
+            Error::Conflict(_) => ErrorExit::new(3, error.to_string()),
+            Error::Unknown(why) => ErrorExit::new(4, why),
         }
     }
 }
 
-impl From<HistoryError> for Exit {
-    fn from(error: HistoryError) -> Exit {
+impl From<HistoryError> for ErrorExit {
+    fn from(error: HistoryError) -> ErrorExit {
         match error {
             HistoryError::Failed(error) => error.into(),
-            gone => Exit::new(5, gone.to_string()),
+            gone => ErrorExit::new(5, gone.to_string()),
         }
     }
 }
@@ -156,17 +158,17 @@ pub(crate) fn print_raw(bytes: &[u8]) -> Result<PrintOutcome, Failure> {
 /// the write, so the command succeeds.
 pub(crate) fn print_write_result(result: &Value) {
     if let Err(error) = write_line(&result.to_string()) {
-        note(&format!("the write was done, but its result cannot be printed: {error}"));
+        print_to_stderr(&format!("the write was done, but its result cannot be printed: {error}"));
     }
 }
 
 /// Prints a message to the standard error.
-pub(crate) fn note(text: &str) {
-    let _ = io::stderr().write_all(format_note(text).as_bytes());
+pub(crate) fn print_to_stderr(text: &str) {
+    let _ = io::stderr().write_all(format_stderr_message(text).as_bytes());
 }
 
-/// Formats the line that [`note`] prints.
-pub(crate) fn format_note(text: &str) -> String {
+/// Formats the line that [`print_to_stderr`] prints.
+pub(crate) fn format_stderr_message(text: &str) -> String {
     format!("kv: {}\n", escape_for_terminal(&with_installed_binary_names(text)))
 }
 

@@ -30,16 +30,16 @@ const PAGE_RETRY_PAUSE: Duration = Duration::from_millis(500);
 const UNBOUNDED_RANGE_KEY: [u8; 1] = [0];
 
 /// A key with the fields that `kv` prints.
-pub(crate) struct Entry {
+pub(crate) struct KeyValueEntry {
     pub(crate) key: Vec<u8>,
     pub(crate) val: Vec<u8>,
     pub(crate) ver: u64,
     pub(crate) lease: i64,
 }
 
-impl Entry {
-    fn from_record(record: &Value) -> Option<Entry> {
-        Some(Entry {
+impl KeyValueEntry {
+    fn from_record(record: &Value) -> Option<KeyValueEntry> {
+        Some(KeyValueEntry {
             key: from_base64(&record["key"])?,
             val: from_base64(&record["val"])?,
             ver: record["ver"].as_u64()?,
@@ -50,7 +50,7 @@ impl Entry {
 
 /// The range of keys to read, and the options for reading it.
 #[derive(Clone)]
-pub(crate) struct Query {
+pub(crate) struct RangeQuery {
     pub(crate) start: Vec<u8>,
     pub(crate) end: Vec<u8>,
     /// The revision at which to read the keys. `None` means the current revision.
@@ -60,15 +60,15 @@ pub(crate) struct Query {
     pub(crate) local: bool,
 }
 
-impl Query {
-    pub(crate) fn prefix(prefix: &str) -> Query {
+impl RangeQuery {
+    pub(crate) fn for_prefix(prefix: &str) -> RangeQuery {
         let start = if prefix.is_empty() { UNBOUNDED_RANGE_KEY.to_vec() } else { prefix.into() };
         let end = prefix_end(prefix.as_bytes());
-        Query { start, end, revision: None, limit: u64::MAX, keys_only: false, local: false }
+        RangeQuery { start, end, revision: None, limit: u64::MAX, keys_only: false, local: false }
     }
 
-    pub(crate) fn key(key: &str) -> Query {
-        Query { end: next_possible_key(key.as_bytes()), ..Query::prefix(key) }
+    pub(crate) fn for_key(key: &str) -> RangeQuery {
+        RangeQuery { end: next_possible_key(key.as_bytes()), ..RangeQuery::for_prefix(key) }
     }
 
     /// Returns whether no key can match.
@@ -94,17 +94,17 @@ fn is_range_response(body: &Value) -> bool {
     body["revision"].is_i64() && body["records"].is_array()
 }
 
-/// Reads the keys of a [`Query`] one page at a time.
+/// Reads the keys of a [`RangeQuery`] one page at a time.
 pub(crate) struct PageReader<'a> {
     client: &'a Client,
     /// The part of the query that is still to be read.
-    remaining_query: Query,
+    remaining_query: RangeQuery,
     page_key_limit: u64,
     has_read_first_page: bool,
 }
 
 impl PageReader<'_> {
-    pub(crate) fn new(client: &Client, query: Query) -> PageReader<'_> {
+    pub(crate) fn new(client: &Client, query: RangeQuery) -> PageReader<'_> {
         PageReader { client, remaining_query: query, page_key_limit: FIRST_PAGE_KEYS, has_read_first_page: false }
     }
 
@@ -114,16 +114,16 @@ impl PageReader<'_> {
     }
 
     /// Reads the next page. Returns `None` after the last page.
-    pub(crate) fn next_page(&mut self) -> Result<Option<Vec<Entry>>, HistoryError> {
+    pub(crate) fn next_page(&mut self) -> Result<Option<Vec<KeyValueEntry>>, HistoryError> {
         if self.remaining_query.is_empty() {
             return Ok(None);
         }
-        let body = self.fetch()?;
+        let body = self.fetch_page_with_retries()?;
         if body["code"] == "compacted" {
             return Err(HistoryError::Compacted { oldest: body["oldest"].as_i64().unwrap_or_default() });
         }
-        let entries: Option<Vec<Entry>> =
-            body["records"].as_array().into_iter().flatten().map(Entry::from_record).collect();
+        let entries: Option<Vec<KeyValueEntry>> =
+            body["records"].as_array().into_iter().flatten().map(KeyValueEntry::from_record).collect();
         let entries = entries.ok_or_else(|| {
             Failure::Refused("the node's answer to a range request has a record that cannot be read".into())
         })?;
@@ -146,10 +146,10 @@ impl PageReader<'_> {
         Ok(Some(entries))
     }
 
-    fn fetch(&mut self) -> Result<Value, Failure> {
+    fn fetch_page_with_retries(&mut self) -> Result<Value, Failure> {
         let mut attempt = 1;
         loop {
-            match self.client.read_or_error(self.request(), &["compacted"]) {
+            match self.client.read_or_error(self.build_page_request(), &["compacted"]) {
                 Ok(mut body) => return Ok(body.pointer_mut("/responses/0/get").map(Value::take).unwrap_or(body)),
                 // Retry only after the first page has been read. If the first page fails, the
                 // endpoints are probably wrong.
@@ -165,7 +165,7 @@ impl PageReader<'_> {
         }
     }
 
-    fn request(&self) -> Request {
+    fn build_page_request(&self) -> Request {
         let key = to_base64(&self.remaining_query.start);
         let end = to_base64(&self.remaining_query.end);
         let limit = self.page_key_limit.min(self.remaining_query.limit);

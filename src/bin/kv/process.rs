@@ -56,7 +56,7 @@ fn send_signal_to(id: pid_t, signal: c_int) -> bool {
 }
 
 /// The running command of `kv lock`, together with its descendants.
-pub(crate) struct Process {
+pub(crate) struct SupervisedProcess {
     id: pid_t,
     status: Option<ExitStatus>,
     has_own_group: bool,
@@ -66,9 +66,9 @@ pub(crate) struct Process {
     orphans: Vec<pid_t>,
 }
 
-impl Process {
+impl SupervisedProcess {
     /// Starts the command. On Linux it is killed if the calling thread ends.
-    pub(crate) fn spawn(mut command: Command) -> io::Result<Process> {
+    pub(crate) fn spawn(mut command: Command) -> io::Result<SupervisedProcess> {
         // SAFETY: `tcgetpgrp` and `getpgrp` take no pointers, and only read the state of the
         // process.
         let has_own_group = (0..3).all(|descriptor| unsafe { libc::tcgetpgrp(descriptor) != libc::getpgrp() });
@@ -81,7 +81,7 @@ impl Process {
         // in the command's process group forever.
         platform::adopt_orphans();
         let id = command.spawn()?.id() as pid_t;
-        Ok(Process { id, status: None, has_own_group, termination_signal: None, orphans: Vec::new() })
+        Ok(SupervisedProcess { id, status: None, has_own_group, termination_signal: None, orphans: Vec::new() })
     }
 
     /// Sends `signal` to the command, or to its process group if it has its own, and to its known
@@ -96,7 +96,7 @@ impl Process {
 
     /// Forwards a signal that `kv` received. A terminal sends SIGINT and SIGQUIT to the command
     /// directly, so those are not sent twice.
-    pub(crate) fn forward(&mut self, signal: c_int) {
+    pub(crate) fn forward_signal(&mut self, signal: c_int) {
         if self.has_own_group || !matches!(signal, SIGINT | SIGQUIT) {
             self.send_signal(signal);
         } else {
@@ -126,7 +126,10 @@ impl Process {
             return Ok(self.status);
         };
         let has_group = self.has_own_group && send_signal_to(-self.id, 0);
-        let known = mem::replace(&mut self.orphans, platform::children(if self.has_own_group { self.id } else { -1 }));
+        let known = mem::replace(
+            &mut self.orphans,
+            platform::children_outside_group(if self.has_own_group { self.id } else { -1 }),
+        );
         if matches!(signal, SIGHUP | SIGTERM | SIGKILL) || self.has_own_group && self.termination_signal.is_some() {
             self.orphans.iter().filter(|id| !known.contains(id)).for_each(|id| _ = send_signal_to(*id, signal));
         }

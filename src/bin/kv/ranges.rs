@@ -1,22 +1,22 @@
 //! `kv get --prefix`, `kv get --revision` and `kv delete --prefix`.
 
-use super::output::{self, Exit};
-use super::pages::{Entry, PageReader, Query};
+use super::output::{self, ErrorExit};
+use super::pages::{KeyValueEntry, PageReader, RangeQuery};
 use super::records::set_bytes_field;
 use paxos_client::nodes::Client;
 use paxos_client::{Keys, Operation, Response, Store, Txn};
 use serde_json::json;
 
 /// Formats an entry as `kv get` prints it.
-fn format_entry(entry: &Entry) -> String {
+fn format_entry(entry: &KeyValueEntry) -> String {
     let mut object = json!({"ver": entry.ver});
     set_bytes_field(&mut object, "key", &entry.key);
     set_bytes_field(&mut object, "val", &entry.val);
     object.to_string()
 }
 
-pub(crate) fn get_prefix(client: &Client, prefix: &str, revision: Option<i64>, local: bool) -> Result<(), Exit> {
-    let mut pages = PageReader::new(client, Query { revision, local, ..Query::prefix(prefix) });
+pub(crate) fn get_prefix(client: &Client, prefix: &str, revision: Option<i64>, local: bool) -> Result<(), ErrorExit> {
+    let mut pages = PageReader::new(client, RangeQuery { revision, local, ..RangeQuery::for_prefix(prefix) });
     while let Some(page) = pages.next_page()? {
         let lines: Vec<String> = page.iter().map(format_entry).collect();
         output::print_lines(lines.iter().map(String::as_str))?;
@@ -27,9 +27,16 @@ pub(crate) fn get_prefix(client: &Client, prefix: &str, revision: Option<i64>, l
     Ok(())
 }
 
-pub(crate) fn get_at_revision(client: &Client, key: &str, revision: i64, local: bool, raw: bool) -> Result<(), Exit> {
-    let page = PageReader::new(client, Query { revision: Some(revision), local, ..Query::key(key) }).next_page()?;
-    let absent = || Entry { key: key.into(), val: Vec::new(), ver: 0, lease: 0 };
+pub(crate) fn get_at_revision(
+    client: &Client,
+    key: &str,
+    revision: i64,
+    local: bool,
+    raw: bool,
+) -> Result<(), ErrorExit> {
+    let page = PageReader::new(client, RangeQuery { revision: Some(revision), local, ..RangeQuery::for_key(key) })
+        .next_page()?;
+    let absent = || KeyValueEntry { key: key.into(), val: Vec::new(), ver: 0, lease: 0 };
     let entry = page.and_then(|mut page| page.pop()).unwrap_or_else(absent);
     if raw {
         output::print_raw(&entry.val)?;
@@ -40,7 +47,7 @@ pub(crate) fn get_at_revision(client: &Client, key: &str, revision: i64, local: 
 }
 
 /// Deletes all keys with `prefix` in one revision.
-pub(crate) fn delete_prefix(store: &Store, prefix: &str) -> Result<(), Exit> {
+pub(crate) fn delete_prefix(store: &Store, prefix: &str) -> Result<(), ErrorExit> {
     let result = store.txn(&Txn::new().then(Operation::delete(Keys::prefix(prefix))))?;
     let deleted = match result.responses.first() {
         Some(Response::Delete { deleted, .. }) => Some(deleted),

@@ -1,7 +1,7 @@
 //! `kv list`, `kv txn` and `kv compact`, and how records are printed.
 
-use super::output::{self, Exit};
-use super::refusals::Refusal;
+use super::output::{self, ErrorExit};
+use super::refusals::RejectionReason;
 use super::value::{self, FileInput};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, to_base64};
@@ -45,7 +45,12 @@ pub(crate) fn event_to_json(event: &Event) -> Value {
     object
 }
 
-pub(crate) fn list(store: &Store, prefix: &str, revision: Option<i64>, print_revision: bool) -> Result<(), Exit> {
+pub(crate) fn print_records_with_prefix(
+    store: &Store,
+    prefix: &str,
+    revision: Option<i64>,
+    print_revision: bool,
+) -> Result<(), ErrorExit> {
     let listing = match revision {
         Some(revision) => store.list_at(prefix, revision)?,
         None => store.list(prefix)?,
@@ -64,7 +69,7 @@ fn is_read_only(txn: &Value) -> bool {
     })
 }
 
-pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), Exit> {
+pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), ErrorExit> {
     let FileInput { name, bytes } = value::read_input(file, TXN_BYTES_MAX)?;
     let wrong = |why: String| Failure::Usage(format!("{name} does not contain a valid transaction: {why}"));
     if bytes.len() > TXN_BYTES_MAX {
@@ -89,7 +94,7 @@ pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), 
     if result["succeeded"] == true {
         Ok(())
     } else {
-        Err(Exit::new(
+        Err(ErrorExit::new(
             3,
             "a condition does not hold (a comparison was false), so the transaction ran its \"failure\" \
              operations",
@@ -97,10 +102,10 @@ pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), 
     }
 }
 
-pub(crate) fn compact(store: &Store, revision: i64) -> Result<(), Exit> {
+pub(crate) fn compact(store: &Store, revision: i64) -> Result<(), ErrorExit> {
     match store.compact(revision) {
         // The history is already compacted that far, which counts as success.
-        Err(Error::Wrong(why)) if Refusal::Compacted.matches(&why) => {}
+        Err(Error::Wrong(why)) if RejectionReason::Compacted.matches_error_message(&why) => {}
         done => done?,
     }
     output::print_write_result(&json!({"compacted": revision}));

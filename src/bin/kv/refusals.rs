@@ -6,7 +6,7 @@
 
 /// A reason for which a node rejects a request, and which `kv` handles specially.
 #[derive(Clone, Copy)]
-pub(crate) enum Refusal {
+pub(crate) enum RejectionReason {
     RestoreUnfinished,
     NoToken,
     NotText,
@@ -18,21 +18,21 @@ pub(crate) enum Refusal {
     PermissionsMissing,
 }
 
-impl Refusal {
+impl RejectionReason {
     /// Returns whether `why`, a node's error message, reports this kind of refusal.
-    pub(crate) fn matches(self, why: &str) -> bool {
+    pub(crate) fn matches_error_message(self, why: &str) -> bool {
         why.contains(match self {
-            Refusal::RestoreUnfinished => "--resume",
-            Refusal::NoToken => "needs a token",
-            Refusal::NotText => "?encoding=base64",
-            Refusal::Compacted => "the revision is compacted",
-            Refusal::TooLarge => "max_request_bytes",
-            Refusal::LevelTooLow => "needs feature level",
-            Refusal::UnknownParameter => "there is no parameter",
+            RejectionReason::RestoreUnfinished => "--resume",
+            RejectionReason::NoToken => "needs a token",
+            RejectionReason::NotText => "?encoding=base64",
+            RejectionReason::Compacted => "the revision is compacted",
+            RejectionReason::TooLarge => "max_request_bytes",
+            RejectionReason::LevelTooLow => "needs feature level",
+            RejectionReason::UnknownParameter => "there is no parameter",
             // This phrase comes from the client library, which adds it to the node's error for an
             // unknown route.
-            Refusal::UnknownRoute => "this node runs another version",
-            Refusal::PermissionsMissing => "missing field `rights`",
+            RejectionReason::UnknownRoute => "this node runs another version",
+            RejectionReason::PermissionsMissing => "missing field `rights`",
         })
     }
 }

@@ -5,7 +5,7 @@ use super::output;
 use super::restore::{fetch_users, is_below_feature_level};
 use super::status::query_every_node;
 use paxos::backup::format2::Line;
-use paxos::model::mvcc::{Account, LEVEL_3, Required, Roles};
+use paxos::model::mvcc::{Account, FEATURE_LEVEL_3, Required, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::Value;
@@ -28,7 +28,7 @@ pub(super) struct RestoreRequirements {
 }
 
 impl RestoreRequirements {
-    pub(super) fn add(&mut self, line: &Line) {
+    pub(super) fn add_backup_line(&mut self, line: &Line) {
         let bytes = match line {
             Line::Entry(entry) => entry.key.len() + entry.val.len(),
             Line::Key(key) => key.record().key.len() + key.record().value.len(),
@@ -36,7 +36,7 @@ impl RestoreRequirements {
             Line::Roles(roles) => return self.roles = roles.clone().try_into().unwrap_or_default(),
             _ => return,
         };
-        self.bytes += paxos_runtime::storage::bytes_on_disk(bytes).start();
+        self.bytes += paxos_runtime::storage::estimate_record_disk_bytes(bytes).start();
     }
 
     /// Fails with a list of all requirements that the cluster does not meet.
@@ -44,13 +44,18 @@ impl RestoreRequirements {
     /// `is_enforced` says whether the backup has authentication enabled. `resumes` says whether
     /// `--resume` was given. A resumed restore goes on with the keys even if the caller may not add
     /// the backup's users.
-    pub(super) fn check(&self, client: &Client, is_enforced: bool, resumes: bool) -> Result<(), Failure> {
+    pub(super) fn check_against_cluster(
+        &self,
+        client: &Client,
+        is_enforced: bool,
+        resumes: bool,
+    ) -> Result<(), Failure> {
         let statuses: Vec<Value> = query_every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
         let mut problems: Vec<String> =
             statuses.iter().filter_map(|status| self.node_space_shortage_message(status)).collect();
         problems.extend(self.shared_disk_shortage_message(&statuses).filter(|_| problems.is_empty()));
-        if self.roles != Roles::default() && is_below_feature_level(client, LEVEL_3) {
-            problems.push(format!("roles and passwords need feature level {LEVEL_3}: run `kv upgrade finish`"));
+        if self.roles != Roles::default() && is_below_feature_level(client, FEATURE_LEVEL_3) {
+            problems.push(format!("roles and passwords need feature level {FEATURE_LEVEL_3}: run `kv upgrade finish`"));
         }
         if !self.accounts.is_empty() {
             // Earlier releases do not report `takes_certificates`. Assume that such nodes accept
@@ -78,7 +83,7 @@ impl RestoreRequirements {
             limit >> 20
         );
         if (limit / 3 * 2..limit).contains(&self.bytes) {
-            output::note(&format!("warning: the cluster may become full: {why}"));
+            output::print_to_stderr(&format!("warning: the cluster may become full: {why}"));
         }
         (self.bytes >= limit).then_some(why)
     }
@@ -134,7 +139,7 @@ impl RestoreRequirements {
             names.join(", ")
         );
         if has_users || with_tokens.iter().any(is_admin) {
-            output::note(&format!("warning: {why}"));
+            output::print_to_stderr(&format!("warning: {why}"));
             return None;
         }
         Some(format!(

@@ -1,7 +1,7 @@
 //! `kv restore`: writes a backup to an empty cluster.
 
 use super::backup_input::BackupInput;
-use super::refusals::Refusal;
+use super::refusals::RejectionReason;
 use super::requirements::RestoreRequirements;
 use super::resume::{self, EarlierRestoreState, RestoreSource};
 use super::{backup, output, process};
@@ -110,7 +110,7 @@ pub(super) fn restore_from_input(
     let mut stages = BTreeSet::new();
     let mut requirements = RestoreRequirements::default();
     let (head, state) = for_each_line(&mut input, &bad_file, |line| {
-        requirements.add(&line);
+        requirements.add_backup_line(&line);
         match restore_stage_and_size(&line) {
             Some((stage, _)) => drop(stages.insert(stage)),
             None => users.push(line),
@@ -128,7 +128,7 @@ pub(super) fn restore_from_input(
     let summary = earlier.and_then(|earlier| match earlier {
         EarlierRestoreState::Resumable => {
             let is_enforced = contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced);
-            requirements.check(client, is_enforced, resume.is_some())?;
+            requirements.check_against_cluster(client, is_enforced, resume.is_some())?;
             write_to_cluster(client, &mut input, &contents, resume_command, progress)
         }
         EarlierRestoreState::Complete { keys, floor } => {
@@ -155,7 +155,7 @@ fn write_to_cluster(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
     let session = client.open_session_after_read()?;
-    let interrupted = output::format_note(&format!(
+    let interrupted = output::format_stderr_message(&format!(
         "interrupted: the cluster may have only a part of the data. Resume with {resume_command}"
     ));
     let _interrupt_message = process::InterruptMessageGuard::install(interrupted);
@@ -235,9 +235,9 @@ fn warn_if_users_lost(client: &Client, users: Option<Users>) {
         // The backup has the old cluster's complete authentication state, so no protection was
         // lost.
         Some(Users::None | Users::Prepared | Users::Enforced) => return,
-        Some(_) => {
-            output::note("warning: the users were left out of this backup, since it was not taken by an administrator")
-        }
+        Some(_) => output::print_to_stderr(
+            "warning: the users were left out of this backup, since it was not taken by an administrator",
+        ),
         None => {}
     }
     warn_if_access_control_is_off(client, "the backup has no users");
@@ -249,9 +249,9 @@ pub(super) fn warn_if_access_control_is_off(client: &Client, cause: &str) {
     match fetch_users(client) {
         Ok(users) if users["needs_rights"] == true => {}
         Err(Failure::Usage(_)) => {}
-        Ok(_) => output::note(&format!("warning: {cause}, and the cluster is open to everybody. {remedy}")),
+        Ok(_) => output::print_to_stderr(&format!("warning: {cause}, and the cluster is open to everybody. {remedy}")),
         Err(_) => {
-            output::note(&format!("warning: {cause}, so the cluster may be open to everybody. {remedy}"));
+            output::print_to_stderr(&format!("warning: {cause}, so the cluster may be open to everybody. {remedy}"));
         }
     }
 }
@@ -302,7 +302,7 @@ pub(super) fn require_empty_cluster(client: &Client) -> Result<(), Failure> {
             "nothing was written; the backup of the cluster, which is read to check that the cluster is empty, {why}"
         ))
     };
-    let mut reader = Reader::new(BufReader::new(backup::begin(client, "")?)).map_err(failed)?;
+    let mut reader = Reader::new(BufReader::new(backup::request_backup_stream(client, "")?)).map_err(failed)?;
     for line in &mut reader {
         let (key, exists) = match line.map_err(failed)? {
             Line::Entry(entry) => (entry.key.into(), !entry.val.is_empty()),
@@ -414,9 +414,11 @@ impl RestoreSession<'_> {
         let answer = match self.send_restore_request(body, is_done) {
             // The old cluster allowed larger requests. Raise the limit for now; the backup's own
             // setting is restored after the keys.
-            Err(Failure::Usage(why)) if body.len() > REQUEST_BYTES_MAX && Refusal::TooLarge.matches(&why) => {
-                let most = RequestLimits::CEILING.bytes;
-                output::note(&format!(
+            Err(Failure::Usage(why))
+                if body.len() > REQUEST_BYTES_MAX && RejectionReason::TooLarge.matches_error_message(&why) =>
+            {
+                let most = RequestLimits::HARD_LIMITS.bytes;
+                output::print_to_stderr(&format!(
                     "max_request_bytes is raised to {most}, since the backup has a value above the cluster's limit"
                 ));
                 self.write_settings(&[("max_request_bytes".to_owned(), most as u64)].into())?;
@@ -445,8 +447,10 @@ impl RestoreSession<'_> {
         let differs =
             |(name, value): &(&String, &u64)| present["settings"][name] != **value && !is_unset(name, **value);
         for (name, value) in settings.iter().filter(differs) {
-            match self.send("PUT", "/config", json!({name: value}), is_config_response) {
-                Err(Failure::Usage(why)) => output::note(&format!("warning: {name}={value} was not restored: {why}")),
+            match self.send_with_retries("PUT", "/config", json!({name: value}), is_config_response) {
+                Err(Failure::Usage(why)) => {
+                    output::print_to_stderr(&format!("warning: {name}={value} was not restored: {why}"))
+                }
                 done => drop(done?),
             }
         }
@@ -468,7 +472,7 @@ impl RestoreSession<'_> {
                 other => other,
             })?;
         for name in answer["kept"].as_array().into_iter().flatten() {
-            output::note(&format!(
+            output::print_to_stderr(&format!(
                 "warning: the user {name} keeps the tokens and permissions that it already has in this cluster"
             ));
         }
@@ -476,12 +480,12 @@ impl RestoreSession<'_> {
     }
 
     fn send_restore_request(&mut self, body: impl ToString, expected: fn(&Value) -> bool) -> Result<Value, Failure> {
-        self.send("POST", "/restore", body, expected)
+        self.send_with_retries("POST", "/restore", body, expected)
     }
 
     /// Sends the next operation of the session, and retries it for up to [`RETRY_ROUNDS_MAX`]
     /// rounds.
-    fn send(
+    fn send_with_retries(
         &mut self,
         method: &'static str,
         path: &str,

@@ -75,7 +75,8 @@ impl<R: BufRead, F: Fn(String) -> Failure> BackupKeyReader<R, F> {
                 Line::User(user) => self.token_hashes.extend(Account::from(user).tokens),
                 Line::Roles(roles) => {
                     let holders = Roles::try_from(roles).unwrap_or_default().holders.into_iter();
-                    self.token_hashes.extend(holders.filter_map(|it| Some(it.password?.reveal().as_text()?.into())));
+                    self.token_hashes
+                        .extend(holders.filter_map(|it| Some(it.password?.expose_secret().as_text()?.into())));
                 }
                 _ => {}
             }
@@ -96,8 +97,8 @@ pub(super) fn check_earlier_restore(
     let bad_backup = |why| Failure::Refused(format!("nothing was written: the backup of the cluster {why}"));
     // `unfinished=true` allows a backup during an unfinished restore. Earlier releases reject this
     // parameter, but allow such a backup anyway, so retry without it.
-    let stream = match backup::begin(client, "unfinished=true") {
-        Err(Failure::Usage(_)) => backup::begin(client, ""),
+    let stream = match backup::request_backup_stream(client, "unfinished=true") {
+        Err(Failure::Usage(_)) => backup::request_backup_stream(client, ""),
         begun => begun,
     };
     let stream = stream.map_err(|failure| match failure {
@@ -192,7 +193,7 @@ pub(super) fn check_earlier_restore(
         Some(first_missing) if floor > 0 || has_ended => Err(refusal(&first_missing)),
         None if has_ended => {
             if !has_all_keys || !has_restored_users && !input.token_hashes.is_empty() {
-                output::note(
+                output::print_to_stderr(
                     "warning: nothing was written, since a restore has already finished in this cluster. The \
                      cluster lacks tokens or keys of this backup: either those were removed after the restore, or \
                      another backup was restored",

@@ -7,7 +7,7 @@
 #![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 #![allow(clippy::disallowed_methods, reason = "a backup is named after the time")]
 
-use super::backup::{self, Source};
+use super::backup::{self, BackupSource};
 use super::destination::file_operation_failure;
 use super::output;
 use paxos::backup::format2::{Line, Reader};
@@ -23,9 +23,9 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const BACKUP_NAME_PATTERN: &str = "backup-00000000T000000.000Z.ndjson";
 const SECONDS_PER_DAY: u64 = 86_400;
 /// A temporary file that has not changed for this long belongs to a run that was killed.
-const ABANDONED_FILE_AGE: Duration = Duration::from_secs(SECONDS_PER_DAY);
+const ABANDONED_FILE_AGE_MIN: Duration = Duration::from_secs(SECONDS_PER_DAY);
 
-pub(crate) fn run(source: Source<'_>, directory: &Path, keep: Option<u64>) -> Result<(), Failure> {
+pub(crate) fn back_up_and_rotate(source: BackupSource<'_>, directory: &Path, keep: Option<u64>) -> Result<(), Failure> {
     // Do not create a missing directory: it may be on a volume that is not mounted.
     fs::read_dir(directory).map_err(|error| {
         file_operation_failure("--into needs an existing directory: cannot read", directory, &error)
@@ -80,7 +80,7 @@ pub(crate) fn file_to_restore(path: &Path) -> Result<PathBuf, Failure> {
             "has an empty backup as its newest file, {newest}. Name the file to restore{advice}"
         )));
     }
-    output::note(&format!("restoring {}", file.display()));
+    output::print_to_stderr(&format!("restoring {}", file.display()));
     Ok(file)
 }
 
@@ -108,7 +108,9 @@ fn expired_and_abandoned_files(directory: &Path, newest: &str, cluster: &Value, 
         // If they counted towards the number of backups to keep, recent backups would be deleted.
         if is_backup_name(&name) && name.as_str() < newest && is_backup_of_cluster(&entry.path(), cluster) {
             older.push(name);
-        } else if is_temporary_name(&name) && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_FILE_AGE) {
+        } else if is_temporary_name(&name)
+            && metadata.modified()?.elapsed().is_ok_and(|age| age > ABANDONED_FILE_AGE_MIN)
+        {
             abandoned.push(name);
         }
     }

@@ -1,9 +1,9 @@
 //! `kv save`: writes keys and values as JSON lines, all at one revision.
 
-use super::destination::{self, Destination};
+use super::destination::{self, OutputDestination};
 use super::json_lines;
-use super::output::{self, Exit};
-use super::pages::{PageReader, Query};
+use super::output::{self, ErrorExit};
+use super::pages::{PageReader, RangeQuery};
 use clap::Args;
 use paxos_client::HistoryError;
 use paxos_client::nodes::Client;
@@ -12,7 +12,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::PathBuf;
 
 #[derive(Args)]
-pub(crate) struct SaveTask {
+pub(crate) struct SaveArgs {
     /// The output file, or `-` for the standard output. The file appears only when it is complete,
     /// and only its owner may read it.
     file: PathBuf,
@@ -27,10 +27,10 @@ pub(crate) struct SaveTask {
     force: bool,
 }
 
-pub(crate) fn run(client: &Client, task: &SaveTask) -> Result<(), Exit> {
-    let summary = match Destination::open(&task.file, task.force, "save")? {
-        Destination::Stream(mut stream) => write_keys(client, task, &mut stream)?,
-        Destination::File(mut staged) => {
+pub(crate) fn run(client: &Client, task: &SaveArgs) -> Result<(), ErrorExit> {
+    let summary = match OutputDestination::open(&task.file, task.force, "save")? {
+        OutputDestination::Stream(mut stream) => write_keys(client, task, &mut stream)?,
+        OutputDestination::File(mut staged) => {
             let summary = write_keys(client, task, staged.file())?;
             staged.commit()?;
             summary
@@ -40,11 +40,12 @@ pub(crate) fn run(client: &Client, task: &SaveTask) -> Result<(), Exit> {
 }
 
 /// Fetches the keys page by page, writes each page to `file`, and returns a summary of the save.
-fn write_keys(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<Value, Exit> {
+fn write_keys(client: &Client, task: &SaveArgs, file: &mut dyn Write) -> Result<Value, ErrorExit> {
     let is_standard_output = destination::is_standard_output(&task.file);
     let is_terminal = is_standard_output && io::stdout().is_terminal();
     let name = if is_standard_output { "the standard output".into() } else { task.file.display().to_string() };
-    let mut pages = PageReader::new(client, Query { revision: task.revision, ..Query::prefix(&task.prefix) });
+    let mut pages =
+        PageReader::new(client, RangeQuery { revision: task.revision, ..RangeQuery::for_prefix(&task.prefix) });
     let mut saved = 0;
     let mut leased = 0;
     while let Some(page) = pages.next_page().map_err(|error| interruption_error(error, saved))? {
@@ -55,15 +56,16 @@ fn write_keys(client: &Client, task: &SaveTask, file: &mut dyn Write) -> Result<
             text.push('\n');
         }
         let written = file.write_all(text.as_bytes()).and_then(|()| file.flush());
-        written.map_err(|error| Exit::new(1, format!("the save is incomplete: cannot write to {name}: {error}")))?;
+        written
+            .map_err(|error| ErrorExit::new(1, format!("the save is incomplete: cannot write to {name}: {error}")))?;
         saved += page.len();
         leased += page.iter().filter(|entry| entry.lease != 0).count();
     }
     Ok(json!({"saved": saved, "leased": leased, "revision": pages.revision()}))
 }
 
-fn interruption_error(error: HistoryError, saved: usize) -> Exit {
-    let mut exit = Exit::from(error);
+fn interruption_error(error: HistoryError, saved: usize) -> ErrorExit {
+    let mut exit = ErrorExit::from(error);
     if saved > 0 {
         exit.why =
             exit.why.map(|why| format!("the save was interrupted after {saved} keys, so run the command again: {why}"));

@@ -24,7 +24,7 @@ pub(crate) enum SelectedKeys {
 }
 
 impl KeySelectionArgs {
-    pub(crate) fn validate(self) -> Result<SelectedKeys, Failure> {
+    pub(crate) fn into_selected_keys(self) -> Result<SelectedKeys, Failure> {
         let wrong = |why: &str| Err(Failure::Usage(why.into()));
         let prefix = match (self.key, self.prefix) {
             (Some(_), None) if self.all => return wrong("--all cannot be used with a key"),

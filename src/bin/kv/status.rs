@@ -50,7 +50,7 @@ pub(crate) fn query_in_parallel<A: Sync, T: Send>(targets: &[A], query: impl Fn(
 }
 
 /// Fails if any nodes did not answer, or refused to answer.
-fn fail_if_nodes_are_silent(silent: usize, nodes: usize) -> Result<(), Failure> {
+fn fail_if_statuses_missing(silent: usize, nodes: usize) -> Result<(), Failure> {
     if silent == 0 {
         Ok(())
     } else {
@@ -68,7 +68,7 @@ pub(crate) fn print_json_lines(client: &Client) -> Result<(), Failure> {
     };
     let lines: Vec<String> = client.endpoints.iter().zip(&statuses).map(line).collect();
     output::print_lines(lines.iter().map(String::as_str))?;
-    fail_if_nodes_are_silent(statuses.iter().filter(|status| status.is_err()).count(), statuses.len())
+    fail_if_statuses_missing(statuses.iter().filter(|status| status.is_err()).count(), statuses.len())
 }
 
 /// The status of one node: a row of the table.
@@ -109,7 +109,7 @@ impl NodeStatus {
         self.endpoint.address.split("://").last().unwrap_or_default().to_owned()
     }
 
-    fn cells(&self, ready: &Result<(), String>, wide: bool) -> Vec<String> {
+    fn table_cells(&self, ready: &Result<(), String>, wide: bool) -> Vec<String> {
         let text = |value: &Value| match value {
             Value::Null => "-".to_owned(),
             Value::String(text) => text.clone(),
@@ -142,7 +142,7 @@ impl NodeStatus {
 }
 
 /// Returns the number and the address of each member, according to the first node that answered.
-fn members(client: &Client, nodes: &[NodeStatus]) -> Vec<(u64, String)> {
+fn members_from_statuses(client: &Client, nodes: &[NodeStatus]) -> Vec<(u64, String)> {
     member_ids_and_addresses(client, nodes.iter().filter_map(|node| node.status.as_ref().ok()))
 }
 
@@ -160,7 +160,7 @@ pub(crate) fn member_ids_and_addresses<'a>(
 pub(crate) fn query_every_node(client: &Client) -> Vec<NodeStatus> {
     let mut nodes = query_in_parallel(&client.endpoints, |endpoint| NodeStatus::fetch(client, endpoint, None));
     let mut others = Vec::new();
-    for (number, address) in members(client, &nodes) {
+    for (number, address) in members_from_statuses(client, &nodes) {
         if let Some(silent) = nodes.iter_mut().find(|node| node.number.is_none() && node.endpoint.address == address) {
             silent.number = Some(number);
         } else if !nodes.iter().any(|node| node.number == Some(number)) {
@@ -183,12 +183,12 @@ pub(crate) fn print_table(client: &Client, wide: bool) -> Result<(), Failure> {
     // Fetch the statuses again. A node may have become ready since the first query, and its row
     // would then show `ready` beside an outdated status.
     let nodes = query_in_parallel(&nodes, |node| NodeStatus::fetch(client, &node.endpoint, node.number));
-    rows.extend(nodes.iter().zip(&ready).map(|(node, ready)| node.cells(ready, wide)));
+    rows.extend(nodes.iter().zip(&ready).map(|(node, ready)| node.table_cells(ready, wide)));
     output::print_lines(output::format_table(&rows).iter().map(String::as_str))?;
     require_all_nodes_answered(&nodes)
 }
 
 /// Fails if any node did not answer.
 pub(crate) fn require_all_nodes_answered(nodes: &[NodeStatus]) -> Result<(), Failure> {
-    fail_if_nodes_are_silent(nodes.iter().filter(|node| node.status.is_err()).count(), nodes.len())
+    fail_if_statuses_missing(nodes.iter().filter(|node| node.status.is_err()).count(), nodes.len())
 }

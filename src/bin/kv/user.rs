@@ -2,7 +2,7 @@
 
 use super::cli::UserSubcommand;
 use super::output;
-use super::refusals::Refusal;
+use super::refusals::RejectionReason;
 use paxos::model::mvcc::Permission;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, encode};
@@ -59,7 +59,9 @@ fn validate_permission(permission: &str) -> Result<(), Failure> {
         prefix.trim() != prefix || prefix.contains(|it: char| it == ',' || it == '*' || it.is_control());
     if is_permission(permission) && looks_like_mistake {
         let literal = "a comma, a * or white space is taken literally, as part of the prefix";
-        output::note(&format!("warning: {permission:?} grants access to a single key prefix, in which {literal}"));
+        output::print_to_stderr(&format!(
+            "warning: {permission:?} grants access to a single key prefix, in which {literal}"
+        ));
     }
     Ok(())
 }
@@ -72,7 +74,7 @@ fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
     let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == name);
     let user = user.ok_or_else(|| Failure::Usage(format!("there is no user {name:?}")))?;
     match put_user(client, name, &json!({"token": "new"})) {
-        Err(Failure::Usage(why)) if Refusal::PermissionsMissing.matches(&why) => {
+        Err(Failure::Usage(why)) if RejectionReason::PermissionsMissing.matches_error_message(&why) => {
             put_user(client, name, &json!({"rights": user["rights"], "token": "new"}))
         }
         done => done,
@@ -91,7 +93,7 @@ fn put_user(client: &Client, name: &str, body: &Value) -> Result<Value, Failure>
 fn print_users(client: &Client) -> Result<(), Failure> {
     let answer = client.read(client.request("GET", "/users", is_users_response))?;
     if answer["needs_rights"] == false {
-        output::note(if answer["users"] == json!([]) {
+        output::print_to_stderr(if answer["users"] == json!([]) {
             "there are no users, so authentication is off: whoever reaches a node may do everything"
         } else {
             "permissions are not enforced: whoever reaches a node may read and write. Run `kv user enforce` to enforce them"

@@ -38,7 +38,7 @@ pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
     let FileInput { name, bytes } = read_input(path, VALUE_MAX)?;
     let text = to_text_value(bytes).map_err(|why| Failure::Usage(format!("{name} {why}")))?;
     if text.starts_with('\u{feff}') {
-        output::note(&format!("{name} begins with a byte order mark, which is kept as part of the value"));
+        output::print_to_stderr(&format!("{name} begins with a byte order mark, which is kept as part of the value"));
     }
     Ok(text)
 }

@@ -1,6 +1,6 @@
 //! `kv watch`: prints an entry whenever it changes, or every event of some keys.
 
-use super::output::{self, Exit, PrintOutcome};
+use super::output::{self, ErrorExit, PrintOutcome};
 use super::records;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
@@ -34,13 +34,13 @@ pub(crate) fn watch_entry(client: &Client, key: &str) -> Result<(), Failure> {
                 continue;
             }
             Ok(Polled::Restored(why)) => {
-                output::note(&format!("{why}; the watch continues by printing the key's current entry"));
+                output::print_to_stderr(&format!("{why}; the watch continues by printing the key's current entry"));
                 pause = PAUSE_AFTER_UNCHANGED_POLL;
             }
             Ok(_) => pause = PAUSE_AFTER_UNCHANGED_POLL,
             Err(Failure::Refused(why) | Failure::Unknown(why) | Failure::SessionLost(why)) => {
                 if pause == PAUSE_AFTER_UNCHANGED_POLL {
-                    output::note(&format!("no node answers, retrying the watch: {why}"));
+                    output::print_to_stderr(&format!("no node answers, retrying the watch: {why}"));
                 }
                 pause = (2 * pause).min(RETRY_PAUSE_MAX);
             }
@@ -57,7 +57,7 @@ pub(crate) fn watch_entry(client: &Client, key: &str) -> Result<(), Failure> {
 
 /// Prints every change of `keys` from `revision` on. With `previous`, each event includes the key's
 /// previous record. Returns when the reader of the standard output has closed the pipe.
-pub(crate) fn watch_events(store: &Store, keys: &Keys, revision: i64, previous: bool) -> Result<(), Exit> {
+pub(crate) fn watch_events(store: &Store, keys: &Keys, revision: i64, previous: bool) -> Result<(), ErrorExit> {
     let mut changes = store.watch_keys(keys, revision, previous)?;
     let mut is_waiting = false;
     while !output::is_stdout_closed() {
@@ -70,7 +70,7 @@ pub(crate) fn watch_events(store: &Store, keys: &Keys, revision: i64, previous: 
             }
             Err(HistoryError::Failed(Error::NotDone(why))) => {
                 if !std::mem::replace(&mut is_waiting, true) {
-                    output::note(&format!("no node answers, retrying the watch: {why}"));
+                    output::print_to_stderr(&format!("no node answers, retrying the watch: {why}"));
                 }
             }
             Err(error) => return Err(error.into()),

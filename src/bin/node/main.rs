@@ -9,10 +9,10 @@ use paxos::arguments;
 use paxos::checked_build;
 use paxos::daemon::commands::{certs, init, recover, recovered_members, replace, token};
 use paxos::daemon::dev::{DevCluster, ListenAddress};
-use paxos::daemon::serve::{self, LocalNode, SafetyOverrides, TraceFlags};
+use paxos::daemon::serve::{self, LocalNodeId, SafetyOverrides, TraceFlags};
 use paxos::daemon::{config_file, log, output};
 use paxos::join_command::certs_command;
-use paxos::model::mvcc::RevisionJump;
+use paxos::model::mvcc::RevisionBumpOptions;
 use paxos::model::mvcc::{NEWEST_LEVEL, RequestLimits};
 use paxos::storage::process_limits;
 use paxos::typed::{MILLISECONDS, duration};
@@ -69,7 +69,7 @@ struct Cli {
     #[arg(long, global = true)]
     etcd_revisions: bool,
     /// Makes a restore or a recovery begin above this revision, which clients may have seen.
-    #[arg(long, global = true, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(0..=RevisionJump::known_revision_max()))]
+    #[arg(long, global = true, value_name = "REVISION", value_parser = clap::value_parser!(i64).range(0..=RevisionBumpOptions::backup_revision_max()))]
     revision_floor: Option<i64>,
     /// For fault injection tests: makes the journal so small that it grows, wraps around and takes
     /// a checkpoint every few commits.
@@ -97,11 +97,11 @@ struct LimitFlags {
     memory_max_mib: Option<u64>,
     /// The maximum number of comparisons in a transaction, and of operations in each of its
     /// branches. Overrides the cluster's `max_txn_ops`.
-    #[arg(long, global = true, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..=RequestLimits::CEILING.operations as u64))]
+    #[arg(long, global = true, value_name = "N", value_parser = RangedU64ValueParser::<usize>::new().range(1..=RequestLimits::HARD_LIMITS.operations as u64))]
     max_txn_ops: Option<usize>,
     /// The maximum size of the keys and values in a request, in bytes. Overrides the cluster's
     /// `max_request_bytes`.
-    #[arg(long, global = true, value_name = "BYTES", value_parser = RangedU64ValueParser::<usize>::new().range(1..=RequestLimits::CEILING.bytes as u64))]
+    #[arg(long, global = true, value_name = "BYTES", value_parser = RangedU64ValueParser::<usize>::new().range(1..=RequestLimits::HARD_LIMITS.bytes as u64))]
     max_request_bytes: Option<usize>,
 }
 
@@ -154,7 +154,7 @@ enum NodeCommand {
         force: bool,
     },
     /// Creates a certificate authority (CA), and a TLS certificate for each node.
-    Certs(certs::Certs),
+    Certs(certs::CertsArguments),
     /// Makes an administrator's token: the cluster's first token, or a replacement for a lost
     /// token. The user's previous token is revoked.
     ///
@@ -323,7 +323,8 @@ fn run(cli: Cli) -> Result<(), String> {
     let watch_progress = Duration::from_millis(cli.watch_progress_ms.max(1));
     let memory = memory::Gauge::new(cli.limits.memory_max_mib.map(|mib| mib << 20));
     let own_limits = RequestLimitOverrides { operations: cli.limits.max_txn_ops, bytes: cli.limits.max_request_bytes };
-    let revision_jump = RevisionJump { prefers_14_digits: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
+    let revision_jump =
+        RevisionBumpOptions { prefers_14_digits: cli.etcd_revisions, floor: cli.revision_floor.unwrap_or(0) };
     let with_flags = |config: Options| {
         let tls = TlsRules { requires_client_certificate: cli.client_cert_auth, ..TlsRules::default() };
         let serving = ServingOptions {
@@ -370,7 +371,7 @@ fn run(cli: Cli) -> Result<(), String> {
                 options.of_joining(cluster, own, listen)?.with_peers(peer)?.with_peer_hosts(peer_host)
             });
             let config = with_flags(config.map_err(|error| error.to_string())?);
-            let local_node = LocalNode::Joining { number: node, cluster_id };
+            let local_node = LocalNodeId::Joining { number: node, cluster_id };
             let serving = serve::run_node(
                 config.clone(),
                 file.as_deref(),
@@ -379,14 +380,14 @@ fn run(cli: Cli) -> Result<(), String> {
                 &cli.trace,
                 cli.overrides,
             );
-            serve::block_on(memory, serving)
+            serve::block_on_with_memory_monitor(memory, serving)
                 .map_err(|why| certs::append_certificate_hint(why, &config, local_node, &certs))
         }
         Some(NodeCommand::Dev { nodes, data, listen, tls, initial_feature_level }) => {
             let options =
                 |config: Options| with_flags(Options { initial_feature_level: Some(initial_feature_level), ..config });
             let cluster = DevCluster { nodes, data, listen, uses_tls: tls, logs_json: cli.log.log_json };
-            serve::block_on(memory, cluster.run(options, &cli.trace, cli.overrides))
+            serve::block_on_with_memory_monitor(memory, cluster.run(options, &cli.trace, cli.overrides))
         }
         Some(NodeCommand::Certs(certs)) => certs.run(),
         Some(NodeCommand::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),
@@ -394,11 +395,11 @@ fn run(cli: Cli) -> Result<(), String> {
             (Some(file), Some(index)) => {
                 let config = config_file::read(&file).and_then(|config| config.with_peer_hosts(cli.peer_host));
                 let config = with_flags(config.map_err(|error| error.to_string())?);
-                let local_node = LocalNode::InFile(index);
+                let local_node = LocalNodeId::InFile(index);
                 let policy = start_policy(cli.require_init);
                 let serving =
                     serve::run_node(config.clone(), Some(&*file), local_node, policy, &cli.trace, cli.overrides);
-                serve::block_on(memory, serving).map_err(|why| {
+                serve::block_on_with_memory_monitor(memory, serving).map_err(|why| {
                     certs::append_certificate_hint(
                         why,
                         &config,

@@ -10,7 +10,7 @@ use paxos::model::identity::lineage;
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::joining::{
-    ClusterJoinParameters, InitialMemberId, all_members_allow_bootstrap, find_join_info,
+    ClusterJoinParameters, InitialMemberId, all_members_allow_bootstrap, fetch_join_parameters,
 };
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 /// The member's identity, as decided at its first start. This is the content of `bootstrap.json`.
 #[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct Bootstrap {
+pub(crate) struct BootstrapIdentity {
     pub(crate) cluster: String,
     pub(crate) node: u64,
     /// The member's peer URLs at its first start, separated by commas.
@@ -51,23 +51,27 @@ pub(crate) fn own_peer_urls(flags: &Flags) -> Result<Vec<Url>, String> {
 
 /// Returns the name of the cluster that is bootstrapped with `token`.
 pub(crate) fn cluster_name_for_token(token: &str) -> String {
-    if lineage::is_usable_as_cluster_name(token) { token.into() } else { format!("{:x}", digest(token)) }
+    if lineage::is_usable_as_cluster_name(token) { token.into() } else { format!("{:x}", sha256_prefix_u64(token)) }
 }
 
 /// Returns whether the member may bootstrap a new cluster on an empty data directory.
 /// `lacks_marker` says that the file named by `--bootstrap-once` does not exist.
 fn may_bootstrap(flags: &Flags, lacks_marker: bool) -> Result<bool, String> {
     let state = flags.parse_choice("initial-cluster-state", &["new", "existing"])?;
-    Ok(if flags.given("bootstrap-once").is_some() { lacks_marker } else { state == "new" })
+    Ok(if flags.explicit_value("bootstrap-once").is_some() { lacks_marker } else { state == "new" })
 }
 
-impl Bootstrap {
+impl BootstrapIdentity {
     /// Decides a new member's cluster, node number and initial peers from the flags, and asks the
     /// other members if necessary. `config` has the certificates for connecting to them.
     /// `lacks_marker` is true if the marker file named by `--bootstrap-once` does not exist.
-    pub(crate) async fn from_flags(flags: &Flags, config: &Options, lacks_marker: bool) -> Result<Bootstrap, String> {
+    pub(crate) async fn from_flags(
+        flags: &Flags,
+        config: &Options,
+        lacks_marker: bool,
+    ) -> Result<BootstrapIdentity, String> {
         let may_bootstrap = may_bootstrap(flags, lacks_marker)?;
-        let initial = discovery::initial_cluster(flags).await?;
+        let initial = discovery::discover_initial_cluster(flags).await?;
         let members = &initial.members;
         let has_own_scheme = |url: &&Url| url.is_https == config.serving.peer_tls.is_some();
         // Peers connect only to a member's first URL.
@@ -80,17 +84,17 @@ impl Bootstrap {
             tracing::warn!("{problem}; otherwise no other member can join this cluster");
         }
         let advertised = urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?;
-        let is_from_dns = flags.given("discovery-srv").is_some();
-        let initial_member = Bootstrap {
+        let is_from_dns = flags.explicit_value("discovery-srv").is_some();
+        let initial_member = BootstrapIdentity {
             cluster: cluster_name_for_token(&initial.token),
             node: members.keys().take_while(|other| **other != initial.own_name).count() as u64,
             peer_urls: urls::to_comma_list(initial.own_peer_urls()),
             advertised_at_discovery: is_from_dns.then(|| advertised[0].address.clone()),
             initial_members: members.iter().map(|(name, urls)| (name.clone(), urls::to_comma_list(urls))).collect(),
-            other_names: initial.others().map(|(name, _)| name.clone()).collect(),
-            ..Bootstrap::default()
+            other_names: initial.other_members().map(|(name, _)| name.clone()).collect(),
+            ..BootstrapIdentity::default()
         };
-        let other_urls = initial.others().flat_map(|(_, urls)| urls).filter(has_own_scheme);
+        let other_urls = initial.other_members().flat_map(|(_, urls)| urls).filter(has_own_scheme);
         let others = Vec::from_iter(other_urls.map(|url| url.address.clone()));
         let mut own = Vec::from_iter(initial.own_peer_urls().iter().map(|url| url.address.clone()));
         if may_bootstrap
@@ -107,7 +111,7 @@ impl Bootstrap {
         }
         // `member add` may have named the member by its SRV record, or by its advertised URL.
         own.extend(initial_member.advertised_at_discovery.clone().filter(|advertised| *advertised != own[0]));
-        let join_info = find_join_info(
+        let join_info = fetch_join_parameters(
             &others,
             &own,
             InitialMemberId::new(initial_member.digest_of_initial_members(), initial_member.node),
@@ -116,7 +120,7 @@ impl Bootstrap {
         .await?;
         let ClusterJoinParameters { cluster, cluster_id, node, hosts } = join_info;
         tracing::info!(cluster, node, "this node joins an existing cluster instead of bootstrapping a new one");
-        Ok(Bootstrap { cluster, node, initial_members: Vec::new(), cluster_id, hosts, ..initial_member })
+        Ok(BootstrapIdentity { cluster, node, initial_members: Vec::new(), cluster_id, hosts, ..initial_member })
     }
 
     /// Asks the members at the addresses `others`, and returns whether all of them report that they
@@ -149,10 +153,10 @@ impl Bootstrap {
         let mut entries = Vec::from_iter(entries);
         entries.sort();
         entries.extend(self.snapshot_digest.map(|digest| digest.to_string()));
-        if entries.is_empty() { 0 } else { digest(&entries.join(",")).max(1) }
+        if entries.is_empty() { 0 } else { sha256_prefix_u64(&entries.join(",")).max(1) }
     }
 }
 
-pub(crate) fn digest(text: &str) -> u64 {
+pub(crate) fn sha256_prefix_u64(text: &str) -> u64 {
     u64::from_be_bytes(*Sha256::digest(text).first_chunk().expect("a SHA-256 hash should have at least 8 bytes"))
 }

@@ -16,7 +16,7 @@ const MARKER_TEXT: &str = "This member has started before. While this file exist
 /// Returns the path that `--bootstrap-once` names, if the flag is given and that marker file does
 /// not exist yet.
 pub(crate) fn missing_marker_path(flags: &Flags) -> Result<Option<PathBuf>, String> {
-    let Some(path) = flags.given(BOOTSTRAP_ONCE_FLAG).map(paxos::typed::path) else { return Ok(None) };
+    let Some(path) = flags.explicit_value(BOOTSTRAP_ONCE_FLAG).map(paxos::typed::path) else { return Ok(None) };
     let unusable = |why: String| format!("--{BOOTSTRAP_ONCE_FLAG} {}: {why}", path.display());
     if path.try_exists().map_err(|error| unusable(error.to_string()))? {
         return Ok(None);

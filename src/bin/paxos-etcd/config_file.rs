@@ -38,7 +38,7 @@ fn flag_for_key(section: &str, key: &str) -> Option<Flag> {
         _ if section.starts_with("discovery-config") => format!("discovery-{key}"),
         _ => return None,
     };
-    table::find(&name).filter(|flag| flag.group.affects_security || !section.ends_with("-security"))
+    table::find_flag(&name).filter(|flag| flag.group.affects_security || !section.ends_with("-security"))
 }
 
 fn is_duration(flag: &str) -> bool {
@@ -104,7 +104,7 @@ fn is_key_set(key: &str, value: &Yaml, text: &str) -> bool {
 }
 
 /// Reads the flags from `file`. Adds a warning to `warnings` for each key that matches no flag.
-pub(crate) fn read(file: &str, warnings: &mut Vec<String>) -> Result<FlagValues, String> {
+pub(crate) fn read_flag_values(file: &str, warnings: &mut Vec<String>) -> Result<FlagValues, String> {
     let text = text_file::read(&paxos::typed::path(file))
         .map_err(|why| format!("the configuration file cannot be read: {why}"))?;
     let document = yaml::parse(&text).map_err(|why| format!("the configuration file is not valid YAML: {why}"))?;

@@ -1,6 +1,6 @@
 //! Finds etcd's data directory, and reads which member it belongs to.
 
-use super::bootstrap::{Bootstrap, own_peer_urls};
+use super::bootstrap::{BootstrapIdentity, own_peer_urls};
 use super::flags::Flags;
 use super::urls;
 use paxos::daemon::directory::{EtcdDirectory, has_store};
@@ -15,9 +15,9 @@ use std::path::Path;
 
 /// Resolves the paths of the data directory from the flags. Refuses a directory that was created by
 /// the `node` binary. Nothing is written.
-pub(crate) fn open(flags: &Flags) -> Result<EtcdDirectory, String> {
-    let given = flags.given("data-dir").map_or(format!("{}.etcd", flags.text("name")), Into::into);
-    image_paths::check_data_directory(given.as_ref())?;
+pub(crate) fn resolve_from_flags(flags: &Flags) -> Result<EtcdDirectory, String> {
+    let given = flags.explicit_value("data-dir").map_or(format!("{}.etcd", flags.value_or_default("name")), Into::into);
+    image_paths::check_data_directory_is_unambiguous(given.as_ref())?;
     let path = paxos::typed::path(given);
     if path.join(STORE_FILE).exists() {
         return Err(format!(
@@ -25,7 +25,7 @@ pub(crate) fn open(flags: &Flags) -> Result<EtcdDirectory, String> {
             path.display()
         ));
     }
-    let wal = flags.given("wal-dir").map_or(path.join("member/wal"), paxos::typed::path);
+    let wal = flags.explicit_value("wal-dir").map_or(path.join("member/wal"), paxos::typed::path);
     Ok(EtcdDirectory { member: path.join("member"), path, wal })
 }
 
@@ -47,7 +47,7 @@ pub(crate) fn fail_if_only_placeholder_files(directory: &EtcdDirectory) -> Resul
 
 /// Reads the member's identity from `bootstrap.json` in the directory `store`. Returns `None` at a
 /// first start.
-pub(crate) fn read_bootstrap(store: &Path, flags: &Flags) -> Result<Option<Bootstrap>, String> {
+pub(crate) fn read_bootstrap(store: &Path, flags: &Flags) -> Result<Option<BootstrapIdentity>, String> {
     let path = store.join(FILE);
     let unusable =
         |why: String| format!("{}: {why}. Restore this file from a backup, or replace this member", path.display());
@@ -64,7 +64,7 @@ pub(crate) fn read_bootstrap(store: &Path, flags: &Flags) -> Result<Option<Boots
             let cluster = identity.cluster;
             let node = identity.node;
             let peer_urls = urls::to_comma_list(&own_peer_urls(flags)?);
-            Ok(Some(Bootstrap { cluster, node, peer_urls, ..Bootstrap::default() }))
+            Ok(Some(BootstrapIdentity { cluster, node, peer_urls, ..BootstrapIdentity::default() }))
         }
         Err(error) => Err(unusable(error.to_string())),
     }

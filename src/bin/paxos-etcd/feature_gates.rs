@@ -38,7 +38,7 @@ fn parse_gates(list: &str) -> impl DoubleEndedIterator<Item = FeatureGate<'_>> {
 }
 
 /// Returns a log message for each gate in `list` that has no effect.
-pub(crate) fn warnings(list: &str) -> impl Iterator<Item = String> {
+pub(crate) fn ineffective_gate_warnings(list: &str) -> impl Iterator<Item = String> {
     parse_gates(list).filter_map(|FeatureGate { name, value }| {
         let why = match name {
             LOCAL_ADDRESS_GATE | ALL_ALPHA_GATE if parse_bool(value).is_none() => {
@@ -62,9 +62,9 @@ pub(crate) fn warnings(list: &str) -> impl Iterator<Item = String> {
 /// Returns the source address for connections to peers, if the feature gate [`LOCAL_ADDRESS_GATE`]
 /// is on. This is the first IP address in `peer_urls` that is neither a loopback nor a wildcard
 /// address.
-pub(crate) fn peer_source(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
+pub(crate) fn peer_source_ip(flags: &Flags, peer_urls: &[Url]) -> Option<IpAddr> {
     let last_value = |gate: &str| {
-        parse_gates(flags.text("feature-gates"))
+        parse_gates(flags.value_or_default("feature-gates"))
             .rev()
             .find_map(|FeatureGate { name, value }| parse_bool(value).filter(|_| name == gate))
     };

@@ -3,7 +3,7 @@
 
 use super::table::{self, Flag, FlagHandling};
 use super::{config_file, feature_gates};
-use paxos::typed::{Unit, duration};
+use paxos::typed::{TimeUnit, duration};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
@@ -59,7 +59,7 @@ pub(crate) fn parse(
             "" => continue,
             "h" | "help" => return Ok(ParsedArguments::Help),
             "version" => return Ok(ParsedArguments::Version),
-            _ => table::find(name).ok_or_else(|| format!("flag provided but not defined: -{name}. See --help"))?,
+            _ => table::find_flag(name).ok_or_else(|| format!("flag provided but not defined: -{name}. See --help"))?,
         };
         let value =
             value.map(str::to_owned).or_else(|| if flag.is_boolean() { Some("true".into()) } else { words.next() });
@@ -72,7 +72,7 @@ pub(crate) fn parse(
     for (variable, value) in environment {
         let variable = variable.to_string_lossy();
         let Some(name) = variable.strip_prefix("ETCD_").filter(|_| !value.is_empty()) else { continue };
-        match table::find(&name.to_lowercase().replace('_', "-")) {
+        match table::find_flag(&name.to_lowercase().replace('_', "-")) {
             None => warnings.push(format!("the variable {variable} is not an etcd variable, and is ignored")),
             Some(flag) if values.contains_key(flag.name) => {
                 warnings.push(format!("--{} overrides {variable}", flag.name))
@@ -88,8 +88,8 @@ pub(crate) fn parse(
     values.values_mut().for_each(|value| *value = value.trim().to_owned());
     let file = values.remove("config-file").filter(|file| !file.is_empty());
     if let Some(file) = &file {
-        let file_values = config_file::read(file, &mut warnings).map_err(|why| format!("{file}: {why}"))?;
-        for flag in table::all() {
+        let file_values = config_file::read_flag_values(file, &mut warnings).map_err(|why| format!("{file}: {why}"))?;
+        for flag in table::all_flags() {
             let in_force = file_values.get(flag.name).map_or(flag.default, String::as_str);
             match values.get(flag.name).filter(|value| !are_flag_values_equal(flag, value, in_force)) {
                 Some(_) if flag.group.affects_security => {
@@ -112,8 +112,8 @@ pub(crate) fn parse(
     // for such a flag, so that an unset shell variable does not select that default.
     let controls_access =
         |flag: &Flag| flag.is_boolean() && (flag.group.affects_security || flag.name == "enable-grpc-gateway");
-    for flag in
-        table::all().filter(|flag| values.get(flag.name).is_some_and(|it| !it.is_empty() || controls_access(flag)))
+    for flag in table::all_flags()
+        .filter(|flag| values.get(flag.name).is_some_and(|it| !it.is_empty() || controls_access(flag)))
     {
         if flag.is_boolean() && flag.group.handling != FlagHandling::Ignored && parse_bool(&values[flag.name]).is_none()
         {
@@ -124,15 +124,17 @@ pub(crate) fn parse(
                 .then(|| format!("--{} is ignored: {}", flag.name, flag.group.why)),
         );
     }
-    warnings.extend(values.get("feature-gates").into_iter().flat_map(|gates| feature_gates::warnings(gates)));
+    warnings.extend(
+        values.get("feature-gates").into_iter().flat_map(|gates| feature_gates::ineffective_gate_warnings(gates)),
+    );
     Ok(ParsedArguments::Flags(Flags { values, is_from_file: file.is_some(), warnings }))
 }
 
 impl Flags {
     /// Returns the value of a flag, or `None` if it is absent or empty.
-    pub(crate) fn given(&self, name: &str) -> Option<&str> {
+    pub(crate) fn explicit_value(&self, name: &str) -> Option<&str> {
         assert!(
-            table::find(name).is_some(),
+            table::find_flag(name).is_some(),
             "the flag {name} should be defined in table.rs, because the code reads it"
         );
         self.values.get(name).map(String::as_str).filter(|value| !value.is_empty())
@@ -141,54 +143,63 @@ impl Flags {
     /// Returns whether the flag was given with an empty value. For a few flags, such as
     /// `--host-whitelist`, etcd takes an empty value to mean "allow nothing".
     pub(crate) fn is_set_to_empty_value(&self, name: &str) -> bool {
-        self.given(name).is_none() && self.values.contains_key(name)
+        self.explicit_value(name).is_none() && self.values.contains_key(name)
     }
 
     /// Returns the flag's value, or else its default.
-    pub(crate) fn text(&self, name: &str) -> &str {
-        self.given(name).or(table::find(name).map(|flag| flag.default)).unwrap_or_default()
+    pub(crate) fn value_or_default(&self, name: &str) -> &str {
+        self.explicit_value(name).or(table::find_flag(name).map(|flag| flag.default)).unwrap_or_default()
     }
 
     /// Returns whether the flag was given with a value other than its default.
     pub(crate) fn differs_from_default(&self, name: &str) -> bool {
-        table::find(name).is_some_and(|flag| !are_flag_values_equal(flag, self.text(name), flag.default))
+        table::find_flag(name)
+            .is_some_and(|flag| !are_flag_values_equal(flag, self.value_or_default(name), flag.default))
     }
 
     /// Returns the error message for an invalid value. `wanted` describes the valid values.
-    pub(crate) fn invalid_value(&self, name: &str, wanted: &str) -> String {
-        format!("--{name} is {:?}, and must be {wanted}", self.text(name))
+    pub(crate) fn invalid_value_message(&self, name: &str, wanted: &str) -> String {
+        format!("--{name} is {:?}, and must be {wanted}", self.value_or_default(name))
     }
 
     /// Returns whether a boolean flag is true.
     pub(crate) fn is_true(&self, name: &str) -> bool {
-        parse_bool(self.text(name)) == Some(true)
+        parse_bool(self.value_or_default(name)) == Some(true)
     }
 
-    pub(crate) fn number(&self, name: &str) -> Result<u64, String> {
-        self.text(name).parse().map_err(|_| self.invalid_value(name, "a whole number, 0 or more"))
+    pub(crate) fn parse_u64(&self, name: &str) -> Result<u64, String> {
+        self.value_or_default(name).parse().map_err(|_| self.invalid_value_message(name, "a whole number, 0 or more"))
     }
 
     /// Parses a duration: either a plain number of `unit`, as etcd takes it, or a number with a
     /// unit such as `2s`.
-    pub(crate) fn time(&self, name: &str, unit: Unit) -> Result<u64, String> {
+    pub(crate) fn parse_duration_in_unit(&self, name: &str, unit: TimeUnit) -> Result<u64, String> {
         let wanted = |_| {
-            self.invalid_value(name, &format!("a whole number of {}, or a duration with a unit, such as 2s", unit.name))
+            self.invalid_value_message(
+                name,
+                &format!("a whole number of {}, or a duration with a unit, such as 2s", unit.name),
+            )
         };
-        duration(unit, 0..=u64::MAX)(self.text(name)).map_err(wanted)
+        duration(unit, 0..=u64::MAX)(self.value_or_default(name)).map_err(wanted)
     }
 
     pub(crate) fn parse_choice(&self, name: &str, allowed: &[&'static str]) -> Result<&'static str, String> {
-        let found = allowed.iter().find(|it| it.eq_ignore_ascii_case(self.text(name)));
-        found.copied().ok_or_else(|| self.invalid_value(name, &format!("one of {allowed:?}")))
+        let found = allowed.iter().find(|it| it.eq_ignore_ascii_case(self.value_or_default(name)));
+        found.copied().ok_or_else(|| self.invalid_value_message(name, &format!("one of {allowed:?}")))
     }
 
     /// Splits the flag's value at commas.
-    pub(crate) fn list(&self, name: &str) -> Vec<String> {
-        self.text(name).split(',').map(str::trim).filter(|part| !part.is_empty()).map(str::to_owned).collect()
+    pub(crate) fn comma_separated_values(&self, name: &str) -> Vec<String> {
+        self.value_or_default(name)
+            .split(',')
+            .map(str::trim)
+            .filter(|part| !part.is_empty())
+            .map(str::to_owned)
+            .collect()
     }
 
     pub(crate) fn refuse_unsupported(&self) -> Result<(), String> {
-        for flag in table::all()
+        for flag in table::all_flags()
             .filter(|flag| flag.group.handling == FlagHandling::Refused && self.differs_from_default(flag.name))
         {
             let verdict = if self.is_from_file { "has no effect" } else { "is refused" };

@@ -1,18 +1,18 @@
 //! Sets up a member that bootstraps a new cluster from etcd's database file, `db`. The initial
 //! members are taken from etcd's files, not from `--initial-cluster`.
 
-use super::bootstrap::{Bootstrap, cluster_name_for_token};
+use super::bootstrap::{BootstrapIdentity, cluster_name_for_token};
 use super::flags::Flags;
 use super::options::NodeLimits;
 use super::urls::{self, Url};
 use paxos::daemon::directory::EtcdData;
-use paxos::etcd_snapshot::{Snapshot, SnapshotDigestAndSizes};
+use paxos::etcd_snapshot::{EtcdSnapshot, SnapshotDigestAndSizes};
 use paxos::model::identity::lineage;
 use std::fs::File;
 
 /// An initial member of a cluster that is restored from an etcd snapshot.
 pub(crate) struct InitialMember {
-    pub(crate) bootstrap: Bootstrap,
+    pub(crate) bootstrap: BootstrapIdentity,
     /// The peer addresses of the etcd members that are left out of the new cluster. Empty unless
     /// this member restores the snapshot as the only member.
     pub(crate) left_out: Vec<String>,
@@ -31,7 +31,7 @@ pub(crate) fn initial_member_from_etcd_data(
     let unusable = |why: String| format!("{} {why}. The directory is untouched", data.db.display());
     let file = File::open(&data.db).and_then(|file| Ok((file.metadata()?.len(), file)));
     let (length, file) = file.map_err(|error| unusable(format!("cannot be read: {error}")))?;
-    let snapshot = Snapshot::open(file, length).map_err(unusable)?;
+    let snapshot = EtcdSnapshot::open(file, length).map_err(unusable)?;
     let mut members = Vec::from_iter(&data.cluster.members);
     if data.is_restored() && snapshot.applied != members.len() as u64 {
         return Err(unusable(
@@ -39,7 +39,7 @@ pub(crate) fn initial_member_from_etcd_data(
         ));
     }
     let SnapshotDigestAndSizes { digest, stored_bytes, disk_bytes, footprint } =
-        snapshot.measure(limits.requests).map_err(unusable)?;
+        snapshot.compute_digest_and_sizes(limits.requests).map_err(unusable)?;
     for (flag, needed, available) in [
         ("quota-backend-bytes", stored_bytes, ((limits.store_mib as u64) << 20) / 10 * 9),
         ("memory-max-mib", footprint.required_memory_quota(), limits.memory_quota_bytes),
@@ -64,7 +64,7 @@ pub(crate) fn initial_member_from_etcd_data(
     }
     // Most runbooks restore a single member with etcdutl's default peer URL. So if there is only
     // one member, `--initial-advertise-peer-urls` overrides the URL in etcd's files.
-    if let ([(_, own)], Some(_)) = (&mut initial_members[..], flags.given("initial-advertise-peer-urls")) {
+    if let ([(_, own)], Some(_)) = (&mut initial_members[..], flags.explicit_value("initial-advertise-peer-urls")) {
         *own = urls::to_comma_list(&urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?);
     }
     let node = members.iter().position(|member| member.id == data.cluster.own);
@@ -72,12 +72,12 @@ pub(crate) fn initial_member_from_etcd_data(
         unusable("comes from an etcd member that is missing from its own cluster's member list".into())
     })?;
     tracing::info!(members = members.len(), "this node bootstraps a cluster from a snapshot of etcd");
-    let bootstrap = Bootstrap {
+    let bootstrap = BootstrapIdentity {
         // Include the snapshot's digest in the cluster's name. Members that join later learn only
         // the name, and it must differ between clusters that were restored from different
         // snapshots.
         cluster: lineage::restored_cluster_name(
-            &cluster_name_for_token(flags.text("initial-cluster-token")),
+            &cluster_name_for_token(flags.value_or_default("initial-cluster-token")),
             data.cluster.id ^ digest,
         ),
         node: node as u64,
@@ -85,7 +85,7 @@ pub(crate) fn initial_member_from_etcd_data(
         other_names: members.iter().filter(|it| it.id != data.cluster.own).map(|it| it.name.clone()).collect(),
         initial_members,
         snapshot_digest: Some(digest),
-        ..Bootstrap::default()
+        ..BootstrapIdentity::default()
     };
     Ok(InitialMember { bootstrap, left_out, disk_bytes })
 }

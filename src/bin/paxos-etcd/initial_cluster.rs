@@ -19,20 +19,24 @@ pub(crate) struct InitialCluster {
 impl InitialCluster {
     /// Reads the members from `--initial-cluster`. Fails unless this member is among them.
     pub(crate) fn from_flags(flags: &Flags) -> Result<InitialCluster, String> {
-        let name = flags.text("name");
+        let name = flags.value_or_default("name");
         let advertised = urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?;
-        let members = urls::initial_cluster(flags)?;
+        let members = urls::parse_initial_cluster_flag(flags)?;
         let listed =
             members.get(name).ok_or_else(|| format!("--initial-cluster has no member with the --name {name:?}"))?;
         let is_listed = advertised.iter().all(|url| listed.iter().any(|other| may_resolve_to_same_url(url, other)));
-        if flags.given("initial-advertise-peer-urls").is_some() && !is_listed {
+        if flags.explicit_value("initial-advertise-peer-urls").is_some() && !is_listed {
             return Err(format!(
                 "--initial-advertise-peer-urls has {}, but --initial-cluster has {name}={}",
                 urls::to_comma_list(&advertised),
                 urls::to_comma_list(listed)
             ));
         }
-        Ok(InitialCluster { members, own_name: name.into(), token: flags.text("initial-cluster-token").into() })
+        Ok(InitialCluster {
+            members,
+            own_name: name.into(),
+            token: flags.value_or_default("initial-cluster-token").into(),
+        })
     }
 
     pub(crate) fn own_peer_urls(&self) -> &[Url] {
@@ -40,7 +44,7 @@ impl InitialCluster {
     }
 
     /// Returns the name and the URLs of every member except this one.
-    pub(crate) fn others(&self) -> impl Iterator<Item = (&String, &Vec<Url>)> {
+    pub(crate) fn other_members(&self) -> impl Iterator<Item = (&String, &Vec<Url>)> {
         self.members.iter().filter(|(name, _)| **name != self.own_name)
     }
 }

@@ -48,7 +48,7 @@ fn main() -> ExitCode {
     };
     let mut flags = match flags::parse(std::env::args_os().skip(1), std::env::vars_os()) {
         Ok(ParsedArguments::Flags(flags)) => flags,
-        Ok(ParsedArguments::Help) => return print(table::help()),
+        Ok(ParsedArguments::Help) => return print(table::help_text()),
         Ok(ParsedArguments::Version) => {
             let api = paxos::ETCD_VERSION;
             let own = checked_build::VERSION;
@@ -76,7 +76,7 @@ fn start_log_writers(flags: &mut Flags) -> io::Result<()> {
     let mut files = Vec::new();
     let mut has_stdout = false;
     let mut has_stderr = false;
-    for target in flags.list("log-outputs") {
+    for target in flags.comma_separated_values("log-outputs") {
         match &*target {
             "stdout" | "/dev/stdout" => has_stdout = true,
             "default" | "stderr" | "/dev/stderr" | "systemd/journal" => has_stderr = true,
@@ -93,9 +93,9 @@ fn start_log_writers(flags: &mut Flags) -> io::Result<()> {
         }
     }
     if has_stdout && !has_stderr {
-        output::start_with("paxos-etcd", io::stdout(), files)
+        output::start_with_log_outputs("paxos-etcd", io::stdout(), files)
     } else {
-        output::start_with("paxos-etcd", io::stderr(), files)
+        output::start_with_log_outputs("paxos-etcd", io::stderr(), files)
     }
 }
 
@@ -111,15 +111,15 @@ fn run(flags: &Flags) -> Result<(), String> {
     flags.warnings.iter().for_each(|note| tracing::warn!("{note}"));
     flags.refuse_unsupported()?;
     discovery::check_flags(flags)?;
-    let memory = memory::Gauge::new(match flags.number("memory-max-mib")? {
+    let memory = memory::Gauge::new(match flags.parse_u64("memory-max-mib")? {
         0 => None,
         mib @ 64..=0x4000_0000 => Some(mib << 20),
         _ => return Err("--memory-max-mib must be at least 64, and at most 1073741824".into()),
     });
     let overrides = SafetyOverrides { insecure: true, allow_network_disk: flags.is_true("allow-network-disk") };
-    serve::block_on(memory, async {
+    serve::block_on_with_memory_monitor(memory, async {
         let signals = SignalHandler::listen()?;
-        let (config, local_node) = start::prepare(flags, memory, overrides).await?;
+        let (config, local_node) = start::prepare_data_directory(flags, memory, overrides).await?;
         let policy = DataDirectoryStartPolicy { requires_init: false, may_repair: true };
         serve::run_node_with_signals(signals, config, None, local_node, policy, &TraceFlags::default(), overrides).await
     })

@@ -5,7 +5,9 @@ use super::flags::Flags;
 use paxos::daemon::directory::EtcdDirectory;
 use paxos::daemon::files;
 use paxos::tls::authority::{Authority, Wanted};
-use paxos_runtime::options::{CertificateFiles, CertificateLogin, Port, PortAudience, TlsMode, TlsOptions, TlsRules};
+use paxos_runtime::options::{
+    CertificateFiles, CertificateLogin, EndpointTraffic, ListenEndpoint, TlsMode, TlsOptions, TlsRules,
+};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -73,7 +75,7 @@ fn create_self_signed_certificate(
     request: SelfSignedCertificateOptions,
 ) -> Result<SelfSignedPaths, String> {
     let directory = request.directory.as_path();
-    let wanted_years = flags.number("self-signed-cert-validity")?;
+    let wanted_years = flags.parse_u64("self-signed-cert-validity")?;
     let years = wanted_years.clamp(1, 100);
     if years != wanted_years {
         tracing::warn!(
@@ -100,7 +102,7 @@ pub(crate) fn copy_self_signed_certificates_to_etcd_paths(directory: &EtcdDirect
         let to = directory.path.join(side);
         let publish = || {
             let [certificate, key, ca] = SELF_SIGNED_FILES.map(|file| fs::read(from.join(file)));
-            files::create_folder(&to)?;
+            files::create_directory_durably(&to)?;
             files::write(&to.join("key.pem"), &key?)?;
             files::write(&to.join("cert.pem"), &[certificate?, ca?].concat())
         };
@@ -114,7 +116,7 @@ pub(crate) fn copy_self_signed_certificates_to_etcd_paths(directory: &EtcdDirect
 /// means that any name is accepted. As in etcd, a flag that is given with an empty value accepts
 /// only the empty name.
 fn allowed_certificate_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<String> {
-    let mut names = flags.list(flag);
+    let mut names = flags.comma_separated_values(flag);
     if names.is_empty() && (flags.is_set_to_empty_value(flag) || flags.differs_from_default(flag)) && has_ca {
         tracing::warn!("--{flag} is empty, so no certificate name is accepted: omit the flag to accept any name");
         names.push(String::new());
@@ -126,7 +128,7 @@ fn certificate_login_mode(flags: &Flags, has_ca: bool) -> CertificateLogin {
     let TlsFlagNames { client_cert_auth, ca, .. } = CLIENT_TLS_FLAGS;
     if flags.is_true(client_cert_auth) && has_ca {
         CertificateLogin::On
-    } else if flags.given(client_cert_auth).is_some() || flags.given(ca).is_none() || !has_ca {
+    } else if flags.explicit_value(client_cert_auth).is_some() || flags.explicit_value(ca).is_none() || !has_ca {
         CertificateLogin::Off
     } else {
         tracing::warn!(
@@ -156,7 +158,7 @@ fn non_default_flags(flags: &Flags, names: &[&'static str]) -> Vec<&'static str>
 
 /// Returns the separate certificate for outgoing connections, if the flags name one.
 fn outgoing_certificate_files(flags: &Flags, names: &TlsFlagNames) -> Result<Option<CertificateFiles>, String> {
-    let path = |name| flags.given(name).map(paxos::typed::path);
+    let path = |name| flags.explicit_value(name).map(paxos::typed::path);
     match (path(names.outgoing_certificate), path(names.outgoing_key)) {
         (Some(certificate), Some(key)) => Ok(Some(CertificateFiles { certificate, key })),
         (None, None) => Ok(None),
@@ -183,7 +185,7 @@ fn read_tls_flags(
         let unused = [restrictions, non_default_flags(flags, &[certificate, key, auto_tls]), other_files];
         return have_no_effect(&unused, "none of the URLs to which this flag applies uses https://").map(|()| None);
     }
-    let path = |name| flags.given(name).map(paxos::typed::path);
+    let path = |name| flags.explicit_value(name).map(paxos::typed::path);
     let mut rules = TlsRules { is_like_etcd: true, ..TlsRules::default() };
     let options_of = |certificate, key, ca| {
         let off = TlsMode::Off;
@@ -218,15 +220,15 @@ fn read_tls_flags(
 
 pub(crate) fn client_tls_settings(
     flags: &Flags,
-    ports: &[Port],
+    ports: &[ListenEndpoint],
     self_signed: SelfSignedCertificateOptions,
 ) -> Result<TlsSettings, String> {
-    let has_https = ports.iter().any(|port| port.audience != PortAudience::Peers && !port.is_plain);
+    let has_https = ports.iter().any(|port| port.audience != EndpointTraffic::Peers && !port.is_plain);
     let min_version = flags.parse_choice("tls-min-version", &["TLS1.2", "TLS1.3"])?;
     let disables_tls13 = flags.parse_choice("tls-max-version", &["", "TLS1.2", "TLS1.3"])? == "TLS1.2";
-    let suites = flags.list("cipher-suites");
+    let suites = flags.comma_separated_values("cipher-suites");
     if suites.iter().any(|suite| !suite.starts_with("TLS_")) {
-        return Err(flags.invalid_value("cipher-suites", "a list of cipher suite names that begin with TLS_"));
+        return Err(flags.invalid_value_message("cipher-suites", "a list of cipher suite names that begin with TLS_"));
     }
     let tls12_suites =
         if min_version == "TLS1.3" { Some(Vec::new()) } else { Some(suites).filter(|it| !it.is_empty()) };
@@ -242,10 +244,10 @@ pub(crate) fn client_tls_settings(
 
 pub(crate) fn peer_tls_settings(
     flags: &Flags,
-    ports: &[Port],
+    ports: &[ListenEndpoint],
     self_signed: SelfSignedCertificateOptions,
 ) -> Result<TlsSettings, String> {
-    let has_https = ports.iter().any(|port| port.audience == PortAudience::Peers && !port.is_plain);
+    let has_https = ports.iter().any(|port| port.audience == EndpointTraffic::Peers && !port.is_plain);
     let Some((mut options, mut rules)) = read_tls_flags(flags, &PEER_TLS_FLAGS, has_https, self_signed)? else {
         return Ok(None);
     };
@@ -259,9 +261,11 @@ pub(crate) fn peer_tls_settings(
         rules.accepts_server_certificates = true;
         // If no CA is configured, etcd requires each member's certificate to name the domain of
         // `--discovery-srv`. Do the same.
-        rules.shared_name = flags.given("discovery-srv").map(|domain| domain.trim_end_matches('.').to_owned());
+        rules.shared_name = flags.explicit_value("discovery-srv").map(|domain| domain.trim_end_matches('.').to_owned());
     }
-    if flags.given("cipher-suites").is_some() || flags.text("tls-max-version").eq_ignore_ascii_case("TLS1.2") {
+    if flags.explicit_value("cipher-suites").is_some()
+        || flags.value_or_default("tls-max-version").eq_ignore_ascii_case("TLS1.2")
+    {
         tracing::warn!("--cipher-suites and --tls-max-version have no effect on peers, which always use TLS 1.3");
     }
     rules.allows_any_peer_host = flags.is_true("peer-skip-client-san-verification")

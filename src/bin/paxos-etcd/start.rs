@@ -1,16 +1,16 @@
 //! Prepares the data directory for a start. [`paxos::model::storage::planner`] decides which steps
 //! are needed.
 
-use super::bootstrap::{Bootstrap, own_peer_urls};
+use super::bootstrap::{BootstrapIdentity, own_peer_urls};
 use super::directory::{self, read_bootstrap};
 use super::flags::Flags;
 use super::options::ConfigFromFlags;
 use super::{bootstrap_marker, founder, security, urls};
 use paxos::daemon::directory::{
-    DirectoryPlanInputs, RecoveredClusterState, Settings, StorePaths, apply, has_store, inspect,
+    DirectoryPlanInputs, RecoveredClusterState, Settings, StorePaths, apply, has_store, inspect_data_directory,
     may_retire_old_data_directory, retire_old_data_directory,
 };
-use paxos::daemon::serve::{LocalNode, SafetyOverrides, check_start_preconditions};
+use paxos::daemon::serve::{LocalNodeId, SafetyOverrides, check_start_preconditions};
 use paxos::daemon::spare_bootstrap;
 use paxos::model::storage::planner::{Outcome, Request, Step};
 use paxos_runtime::memory::Gauge;
@@ -19,13 +19,13 @@ use paxos_runtime::options::Options;
 /// Prepares the data directory. Returns the cluster's configuration, and which node of that
 /// configuration this member is. A new member of an existing cluster first asks the other members
 /// for its identity.
-pub(crate) async fn prepare(
+pub(crate) async fn prepare_data_directory(
     flags: &Flags,
     memory: Gauge,
     overrides: SafetyOverrides,
-) -> Result<(Options, LocalNode), String> {
-    let directory = directory::open(flags)?;
-    let mut options = ConfigFromFlags::read(flags, memory)?;
+) -> Result<(Options, LocalNodeId), String> {
+    let directory = directory::resolve_from_flags(flags)?;
+    let mut options = ConfigFromFlags::parse_non_tls_flags(flags, memory)?;
     let paths = StorePaths::from(directory.clone());
     let force_new_cluster = flags.is_true("force-new-cluster");
     let missing_marker = bootstrap_marker::missing_marker_path(flags)?;
@@ -44,7 +44,7 @@ pub(crate) async fn prepare(
     let founders = old.initial_members.len();
     let uses_seed = old.snapshot_digest.is_some();
     let settings = Settings { jump: config.serving.revision_jump, config, initial_member_count: founders, uses_seed };
-    let mut found = inspect(Request::Start { force_new_cluster }, paths, &settings)?;
+    let mut found = inspect_data_directory(Request::Start { force_new_cluster }, paths, &settings)?;
     let plan = found.plan()?;
 
     // If the start may still be refused, create self-signed certificates in a temporary directory
@@ -53,7 +53,7 @@ pub(crate) async fn prepare(
     let may_refuse =
         matches!(plan.steps[..], [Step::Check(_), ..]) || may_retire_old_data_directory(&found.paths.store);
     let trial_directory = (uses_auto_tls && may_refuse).then(|| tempfile::tempdir().ok()).flatten();
-    options.read_tls(trial_directory.as_ref().map_or(&directory.member, |it| it.path()))?;
+    options.apply_tls_flags(trial_directory.as_ref().map_or(&directory.member, |it| it.path()))?;
 
     let mut new = None;
     let mut left_out = Vec::new();
@@ -73,7 +73,7 @@ pub(crate) async fn prepare(
             known
         }
         (Outcome::Unchanged, None) => {
-            let bootstrap = Bootstrap::from_flags(flags, &options.config(), missing_marker.is_some()).await?;
+            let bootstrap = BootstrapIdentity::from_flags(flags, &options.config(), missing_marker.is_some()).await?;
             if !bootstrap.initial_members.is_empty() {
                 directory::fail_if_only_placeholder_files(&directory)?;
             }
@@ -82,7 +82,7 @@ pub(crate) async fn prepare(
         (Outcome::Recovered, _) => {
             let survivor =
                 found.old.as_ref().expect("the old store should have been found, because a recovery was planned");
-            bootstrap_for_forced_cluster(flags, old, new.insert(settings.recovered(survivor, &[])))
+            bootstrap_for_forced_cluster(flags, old, new.insert(settings.build_recovered_cluster(survivor, &[])))
         }
         (Outcome::Resumed, _) => read_bootstrap(&found.paths.new, flags)?
             .ok_or("cannot resume the interrupted recovery, because the recovered store has disappeared")?,
@@ -111,7 +111,7 @@ pub(crate) async fn prepare(
     };
     apply(&plan, found, inputs).await?;
     if trial_directory.is_some() {
-        options.read_tls(&directory.member)?;
+        options.apply_tls_flags(&directory.member)?;
     }
     security::copy_self_signed_certificates_to_etcd_paths(&directory);
     let (config, local_node) = options.to_member_config(&bootstrap, &directory, has_store)?;
@@ -127,9 +127,14 @@ pub(crate) async fn prepare(
 
 /// Returns this member's identity after `--force-new-cluster`, as the only member of the `new`
 /// cluster. `old` is its identity in the previous cluster.
-fn bootstrap_for_forced_cluster(flags: &Flags, old: Bootstrap, new: &RecoveredClusterState) -> Bootstrap {
-    let names_urls = flags.given("initial-cluster").or(flags.given("initial-advertise-peer-urls")).is_some();
+fn bootstrap_for_forced_cluster(
+    flags: &Flags,
+    old: BootstrapIdentity,
+    new: &RecoveredClusterState,
+) -> BootstrapIdentity {
+    let names_urls =
+        flags.explicit_value("initial-cluster").or(flags.explicit_value("initial-advertise-peer-urls")).is_some();
     let peer_urls =
         own_peer_urls(flags).ok().filter(|_| names_urls).map_or(old.peer_urls, |own| urls::to_comma_list(&own));
-    Bootstrap { cluster: new.name.clone(), node: new.node, peer_urls, ..Bootstrap::default() }
+    BootstrapIdentity { cluster: new.name.clone(), node: new.node, peer_urls, ..BootstrapIdentity::default() }
 }

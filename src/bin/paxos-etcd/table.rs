@@ -273,15 +273,15 @@ impl FlagGroup {
     }
 }
 
-pub(crate) fn all() -> impl Iterator<Item = Flag> {
+pub(crate) fn all_flags() -> impl Iterator<Item = Flag> {
     FLAG_GROUPS.iter().flat_map(FlagGroup::parse_flags)
 }
 
-pub(crate) fn find(name: &str) -> Option<Flag> {
-    all().find(|flag| flag.name == name)
+pub(crate) fn find_flag(name: &str) -> Option<Flag> {
+    all_flags().find(|flag| flag.name == name)
 }
 
-pub(crate) fn help() -> String {
+pub(crate) fn help_text() -> String {
     let mut text = "Usage: paxos-etcd [FLAGS]\n\n\
         Runs a node of a replicated key-value store that serves etcd's API. It takes etcd's flags, the\n\
         ETCD_* environment variables, or a YAML file given by --config-file. Each flag below is honoured,\n\

@@ -2,7 +2,7 @@
 
 use super::flags::Flags;
 use paxos::model::mvcc::LABEL_BYTES_MAX;
-use paxos_runtime::options::{Port, PortAudience, check_address, split};
+use paxos_runtime::options::{EndpointTraffic, ListenEndpoint, check_address, split_host_port};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -55,7 +55,7 @@ impl Url {
 
     /// Returns the host, without the brackets of an IPv6 address.
     pub(crate) fn host_without_brackets(&self) -> &str {
-        split(&self.address).map_or("", |(host, _)| host).trim_matches(['[', ']'])
+        split_host_port(&self.address).map_or("", |(host, _)| host).trim_matches(['[', ']'])
     }
 
     /// Returns whether the host is a name rather than an IP address.
@@ -64,7 +64,7 @@ impl Url {
     }
 
     pub(crate) fn port(&self) -> Option<u16> {
-        split(&self.address).map(|(_, port)| port)
+        split_host_port(&self.address).map(|(_, port)| port)
     }
 }
 
@@ -85,17 +85,18 @@ pub(crate) fn to_comma_list(urls: &[Url]) -> String {
 
 /// Parses the URLs of the flag `name`. Returns at least one, unless the flag's default is empty.
 pub(crate) fn parse_url_list_flag(flags: &Flags, name: &str) -> Result<Vec<Url>, String> {
-    let urls = flags.list(name).iter().map(|text| Url::parse(name, text)).collect::<Result<Vec<_>, _>>()?;
-    if urls.is_empty() && flags.given(name).is_some() || to_comma_list(&urls).len() > LABEL_BYTES_MAX {
-        return Err(flags.invalid_value(name, &format!("a list of URLs, of at most {LABEL_BYTES_MAX} bytes")));
+    let urls =
+        flags.comma_separated_values(name).iter().map(|text| Url::parse(name, text)).collect::<Result<Vec<_>, _>>()?;
+    if urls.is_empty() && flags.explicit_value(name).is_some() || to_comma_list(&urls).len() > LABEL_BYTES_MAX {
+        return Err(flags.invalid_value_message(name, &format!("a list of URLs, of at most {LABEL_BYTES_MAX} bytes")));
     }
     Ok(urls)
 }
 
 /// Returns the ports on which the node listens.
-pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
+pub(crate) fn listen_ports(flags: &Flags) -> Result<Vec<ListenEndpoint>, String> {
     let mut ports = Vec::new();
-    let is_shared = flags.given("listen-client-http-urls").is_none();
+    let is_shared = flags.explicit_value("listen-client-http-urls").is_none();
     let gateway = flags.is_true("enable-grpc-gateway");
     let allows_no_host = flags.is_set_to_empty_value("host-whitelist");
     if allows_no_host {
@@ -104,26 +105,32 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
         );
     }
     for (name, audience) in [
-        ("listen-peer-urls", PortAudience::Peers),
-        ("listen-client-urls", PortAudience::Clients { grpc: true, gateway: gateway && is_shared, metrics: is_shared }),
-        ("listen-client-http-urls", PortAudience::Clients { grpc: false, gateway, metrics: true }),
-        ("listen-metrics-urls", PortAudience::Probes),
+        ("listen-peer-urls", EndpointTraffic::Peers),
+        (
+            "listen-client-urls",
+            EndpointTraffic::Clients { grpc: true, gateway: gateway && is_shared, metrics: is_shared },
+        ),
+        ("listen-client-http-urls", EndpointTraffic::Clients { grpc: false, gateway, metrics: true }),
+        ("listen-metrics-urls", EndpointTraffic::Probes),
     ] {
-        let urls =
-            if audience == PortAudience::Peers { peer_listen_urls(flags)? } else { parse_url_list_flag(flags, name)? };
+        let urls = if audience == EndpointTraffic::Peers {
+            peer_listen_urls(flags)?
+        } else {
+            parse_url_list_flag(flags, name)?
+        };
         let mut ports_of_flag = Vec::new();
         for url in urls {
             // For etcd, as for any Go program, listening on 0.0.0.0 includes all IPv6 addresses.
             let address =
                 url.address.strip_prefix("0.0.0.0:").map_or(url.address.clone(), |port| format!("[::]:{port}"));
             let audience = match audience {
-                PortAudience::Clients { grpc, .. } if allows_no_host && !url.is_https => {
-                    PortAudience::Clients { grpc, gateway: false, metrics: false }
+                EndpointTraffic::Clients { grpc, .. } if allows_no_host && !url.is_https => {
+                    EndpointTraffic::Clients { grpc, gateway: false, metrics: false }
                 }
                 audience => audience,
             };
             let is_unix = url.socket.is_some();
-            ports_of_flag.push(Port {
+            ports_of_flag.push(ListenEndpoint {
                 address: url.socket.unwrap_or(address),
                 is_unix,
                 audience,
@@ -138,10 +145,11 @@ pub(crate) fn ports(flags: &Flags) -> Result<Vec<Port>, String> {
 }
 
 /// Merges the two entries of an address that is listed both with and without TLS into one port.
-fn merge_tls_and_plain_ports(mut ports: Vec<Port>) -> Vec<Port> {
+fn merge_tls_and_plain_ports(mut ports: Vec<ListenEndpoint>) -> Vec<ListenEndpoint> {
     let listed = ports.clone();
-    let with_other_scheme =
-        |port: &Port| listed.iter().find(|other| other.address == port.address && other.is_plain != port.is_plain);
+    let with_other_scheme = |port: &ListenEndpoint| {
+        listed.iter().find(|other| other.address == port.address && other.is_plain != port.is_plain)
+    };
     ports.retain(|port| !port.is_plain || with_other_scheme(port).is_none());
     for port in &mut ports {
         port.plain_audience = with_other_scheme(port).map(|plain| plain.audience);
@@ -166,24 +174,25 @@ fn peer_listen_urls(flags: &Flags) -> Result<Vec<Url>, String> {
 
 /// Returns the hosts of `--host-whitelist`, or an empty list if it allows all hosts.
 pub(crate) fn allowed_http_hosts(flags: &Flags) -> Vec<String> {
-    let hosts = flags.list("host-whitelist");
+    let hosts = flags.comma_separated_values("host-whitelist");
     if hosts.iter().any(|host| host == "*") { Vec::new() } else { hosts }
 }
 
 /// Parses `--initial-cluster` into each member's URLs, by member name.
-pub(crate) fn initial_cluster(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>>, String> {
+pub(crate) fn parse_initial_cluster_flag(flags: &Flags) -> Result<BTreeMap<String, Vec<Url>>, String> {
     const INITIAL_CLUSTER_FLAG: &str = "initial-cluster";
     // Sample configuration files contain etcd's default for `--initial-cluster`. Treat that value
     // as absent, so that the cluster consists of this member alone, whatever its `--name` is.
-    let has_discovery = flags.given("discovery-srv").or(flags.given("discovery-token")).is_some();
-    let is_default = flags.text(INITIAL_CLUSTER_FLAG) == DEFAULT_INITIAL_CLUSTER
-        && (flags.text("name") != "default" || has_discovery);
+    let has_discovery = flags.explicit_value("discovery-srv").or(flags.explicit_value("discovery-token")).is_some();
+    let is_default = flags.value_or_default(INITIAL_CLUSTER_FLAG) == DEFAULT_INITIAL_CLUSTER
+        && (flags.value_or_default("name") != "default" || has_discovery);
     let mut members = parse_initial_cluster_members(
         INITIAL_CLUSTER_FLAG,
-        if is_default { "" } else { flags.text(INITIAL_CLUSTER_FLAG) },
+        if is_default { "" } else { flags.value_or_default(INITIAL_CLUSTER_FLAG) },
     )?;
     if members.is_empty() {
-        members.insert(flags.text("name").into(), parse_url_list_flag(flags, "initial-advertise-peer-urls")?);
+        members
+            .insert(flags.value_or_default("name").into(), parse_url_list_flag(flags, "initial-advertise-peer-urls")?);
     }
     Ok(members)
 }

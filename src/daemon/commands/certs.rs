@@ -2,19 +2,19 @@
 //! no CA of their own.
 
 use crate::daemon::output::print_line;
-use crate::daemon::serve::LocalNode;
+use crate::daemon::serve::LocalNodeId;
 use crate::text_file;
 use crate::tls::authority::{Authority, Wanted};
 use crate::typed::{DAYS, duration};
 use clap::Args;
 use paxos_runtime::options::Options;
-use paxos_runtime::options::split;
+use paxos_runtime::options::split_host_port;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 #[derive(Args)]
-pub struct Certs {
+pub struct CertsArguments {
     /// The cluster's configuration file. A certificate is issued for each node in it.
     config: PathBuf,
     /// The directory for all certificates and keys. Anyone who has the `ca.key` in it can issue
@@ -48,20 +48,22 @@ pub struct Certs {
 }
 
 fn parse_node_and_host(text: &str) -> Result<(u64, String), String> {
-    let parts = text.split_once('=').and_then(|(number, address)| Some((number.trim().parse().ok()?, host(address))));
+    let parts = text
+        .split_once('=')
+        .and_then(|(number, address)| Some((number.trim().parse().ok()?, host_of_address(address))));
     let is_host = |host: &str| !host.is_empty() && !host.contains(|it: char| it.is_whitespace() || "/@?#".contains(it));
     parts.filter(|(_, host)| is_host(host)).ok_or_else(|| "the argument must be NUMBER=HOST, not a URL".into())
 }
 
 /// Returns the host of `address`, which is `host:port` or only a host.
-fn host(address: &str) -> String {
+fn host_of_address(address: &str) -> String {
     let is_bare = address.parse::<IpAddr>().is_ok();
-    split(address).filter(|_| !is_bare).map_or(address, |(host, _)| host).to_owned()
+    split_host_port(address).filter(|_| !is_bare).map_or(address, |(host, _)| host).to_owned()
 }
 
 /// Appends to the startup error `why` a hint to run `command`, which creates the node's
 /// certificate. Returns `why` unchanged if the node's TLS files are usable.
-pub fn append_certificate_hint(why: String, config: &Options, local_node: LocalNode, command: &str) -> String {
+pub fn append_certificate_hint(why: String, config: &Options, local_node: LocalNodeId, command: &str) -> String {
     let own = config.nodes.get(local_node.index());
     if own.is_none_or(|own| crate::tls::check_tls_files(config, local_node.number(), &own.rpc).is_ok()) {
         return why;
@@ -72,7 +74,7 @@ pub fn append_certificate_hint(why: String, config: &Options, local_node: LocalN
     )
 }
 
-impl Certs {
+impl CertsArguments {
     pub fn run(self) -> Result<(), String> {
         let config = crate::daemon::config_file::read(&self.config).map_err(|error| error.to_string())?;
         let is_new = !self.into.join("ca.pem").exists();
@@ -104,7 +106,7 @@ impl Certs {
         }
         let mut nodes: BTreeMap<u64, Vec<String>> = BTreeMap::new();
         for (number, node) in (0..).zip(&config.nodes) {
-            nodes.entry(number).or_default().extend([host(&node.rpc), host(&node.store)]);
+            nodes.entry(number).or_default().extend([host_of_address(&node.rpc), host_of_address(&node.store)]);
         }
         for (number, host) in self.nodes {
             nodes.entry(number).or_default().push(host);

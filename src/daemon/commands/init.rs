@@ -5,8 +5,8 @@
 
 use crate::daemon::output::print_line;
 use crate::daemon::serve::SafetyOverrides;
-use crate::daemon::serve::{LocalNode, open_store};
-use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in};
+use crate::daemon::serve::{LocalNodeId, open_store};
+use paxos_runtime::storage::{STORE_FILE, identity_in, resolve_data_directory};
 use paxos_runtime::transport::pins::unfence_directory;
 use std::path::Path;
 
@@ -20,7 +20,7 @@ pub fn init(file: &Path, index: usize, force: bool, overrides: SafetyOverrides) 
     let mut config = crate::daemon::config_file::read(file).map_err(|error| error.to_string())?;
     config.node(index).map_err(|error| error.to_string())?;
     config.limit_store(1)?;
-    let (_store, pins) = open_store(&config, LocalNode::InFile(index), overrides.allow_network_disk)?;
+    let (_store, pins) = open_store(&config, LocalNodeId::InFile(index), overrides.allow_network_disk)?;
     if pins.init(force)? {
         print_line(format_args!("node {index} of cluster {:?} is ready to start", config.cluster));
     } else {
@@ -35,7 +35,7 @@ pub fn init(file: &Path, index: usize, force: bool, overrides: SafetyOverrides) 
 /// it detected another cluster with the same name. This function takes a directory because nodes
 /// that joined later, and members of `paxos-etcd`, are not listed in any configuration file.
 pub fn unfence(from: &Path) -> Result<(), String> {
-    let data = data_directory(from);
+    let data = resolve_data_directory(from);
     let with_path = |why: String| format!("{}: {why}", data.display());
     if !data.join(STORE_FILE).exists() {
         return Err(with_path("this directory holds no store (no node's data), so there is no node to unfence (allow to vote and serve again)".into()));

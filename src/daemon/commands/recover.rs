@@ -8,18 +8,18 @@ mod commands;
 
 use super::recovered_members::{self, Addresses};
 use crate::daemon::directory::{
-    DataDirectoryInspection, DirectoryPlanInputs, OldStore, Settings, StorePaths, apply, inspect,
+    DataDirectoryInspection, DirectoryPlanInputs, OldStore, Settings, StorePaths, apply, inspect_data_directory,
 };
 use crate::daemon::output::print_line;
-use crate::daemon::started_with::{LastStartOptions, absolute};
+use crate::daemon::started_with::{LastStartOptions, absolute_or_unchanged};
 use crate::join_command::{option, shell_quote};
 use crate::transport::pins::{fence_in, joined_existing_cluster, last_configured_peer_address};
 use commands::RecoveredNodeCommands;
 use futures_util::FutureExt;
-use paxos_model::mvcc::RevisionJump;
+use paxos_model::mvcc::RevisionBumpOptions;
 use paxos_model::storage::planner::{Outcome, Refusal, Request, plan};
-use paxos_runtime::options::{Options, split};
-use paxos_runtime::storage::{BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, data_directory};
+use paxos_runtime::options::{Options, split_host_port};
+use paxos_runtime::storage::{BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, resolve_data_directory};
 use stateright::actor::Id;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -65,9 +65,9 @@ impl RecoverArguments {
     fn locate_survivor(&self) -> Result<SurvivingNode, String> {
         match self.index {
             None if self.from.is_dir() => {
-                let data = data_directory(&self.from);
+                let data = resolve_data_directory(&self.from);
                 let started = LastStartOptions::read(&data, self.config.as_deref())?;
-                let mut config = started.options()?;
+                let mut config = started.read_config_file()?;
                 if joined_existing_cluster(&data)? {
                     config.nodes.clear();
                 }
@@ -88,8 +88,8 @@ impl RecoverArguments {
     }
 
     /// Determines where the new store goes, for the survivor whose data directory is `data`.
-    fn target(&self, data: &Path) -> Result<RecoveryTarget, String> {
-        if !absolute(data).ends_with(ETCD_SUBDIRECTORY) && !data.join(BOOTSTRAP_FILE).exists() {
+    fn resolve_recovery_target(&self, data: &Path) -> Result<RecoveryTarget, String> {
+        if !absolute_or_unchanged(data).ends_with(ETCD_SUBDIRECTORY) && !data.join(BOOTSTRAP_FILE).exists() {
             return Ok(RecoveryTarget { is_etcd_member: false, into: self.into.clone(), new_data: self.into.clone() });
         }
         if !self.add.is_empty() {
@@ -102,9 +102,9 @@ impl RecoverArguments {
 
     /// Prints a summary of the survivor's data, and creates the new cluster from it if the operator
     /// has accepted the loss of writes.
-    pub fn run(&self, jump: RevisionJump) -> Result<(), String> {
+    pub fn run(&self, jump: RevisionBumpOptions) -> Result<(), String> {
         let SurvivingNode { config, data, started } = self.locate_survivor()?;
-        let target = self.target(&data)?;
+        let target = self.resolve_recovery_target(&data)?;
         if target.new_data.canonicalize().is_ok_and(|into| data.canonicalize().is_ok_and(|from| from == into)) {
             return Err(
                 "nothing was changed: --into names the survivor's own directory. Give --into an unused directory for the recovered data"
@@ -114,11 +114,15 @@ impl RecoverArguments {
         let settings = Settings {
             config: config.clone(),
             initial_member_count: config.nodes.len(),
-            jump: RevisionJump { prefers_14_digits: jump.prefers_14_digits || target.is_etcd_member, ..jump },
+            jump: RevisionBumpOptions { prefers_14_digits: jump.prefers_14_digits || target.is_etcd_member, ..jump },
             ..Settings::default()
         };
         let request = Request::Recover { accepts_loss: self.accept_lost_writes };
-        let found = inspect(request, StorePaths { store: data, new: target.new_data.clone(), etcd: None }, &settings)?;
+        let found = inspect_data_directory(
+            request,
+            StorePaths { store: data, new: target.new_data.clone(), etcd: None },
+            &settings,
+        )?;
         let Some(old) = &found.old else { return found.plan().map(drop) };
         print_survivor_summary(old, &found)?;
         let KnownAddresses { own, previous, lost } = find_known_addresses(old, &found.paths.store, &config);
@@ -128,7 +132,7 @@ impl RecoverArguments {
         }
         let plan = found.plan()?;
 
-        let mut new = (plan.result == Outcome::Recovered).then(|| settings.recovered(old, &added));
+        let mut new = (plan.result == Outcome::Recovered).then(|| settings.build_recovered_cluster(old, &added));
         let recovered_now = new.as_ref().map(|it| (&it.name, &it.state.snapshot.settings));
         let Some((name, Some(members))) =
             recovered_now.or(found.built.as_ref().map(|it| (&it.identity.cluster, &it.settings)))
@@ -160,11 +164,11 @@ impl RecoverArguments {
         }
         let applied = apply(&plan, found, DirectoryPlanInputs { new, ..DirectoryPlanInputs::default() }).now_or_never();
         applied.expect("the recovery should finish at once, because none of its steps is asynchronous")?;
-        commands.print(!added.is_empty())
+        commands.print_start_commands(!added.is_empty())
     }
 
     /// Prints the `node recover` command that actually creates the cluster, with the `added` nodes.
-    fn print_next_command(&self, added: &[Addresses], jump: RevisionJump) {
+    fn print_next_command(&self, added: &[Addresses], jump: RevisionBumpOptions) {
         let path = |path: &Path| path.display().to_string();
         let mut next =
             format!("{} {}", recovered_members::node_command_line("recover"), shell_quote(&path(&self.from)));
@@ -239,7 +243,8 @@ fn find_known_addresses(old: &OldStore, data: &Path, config: &Options) -> KnownA
     };
     // Prefer the configuration file, which says where the node will run, possibly on another host.
     // But if that file gives port 0, only the replicated log has the port that the system chose.
-    let is_fixed = |addresses: &Addresses| addresses.iter().all(|at| split(at).is_some_and(|(_, port)| port != 0));
+    let is_fixed =
+        |addresses: &Addresses| addresses.iter().all(|at| split_host_port(at).is_some_and(|(_, port)| port != 0));
     let own = in_file(id).filter(is_fixed).or(in_log(id)).or(in_file(id));
     let own = own.unwrap_or_else(|| Addresses { rpc: Arc::from("HOST:PORT"), http: Arc::from("HOST:PORT") });
     let voters = old.voted.configurations(&old.replica.configurations).latest().1.voters();

@@ -5,7 +5,7 @@ use crate::daemon::output::print_line;
 use crate::join_command::{guess_client_address, option, shell_quote, with_installed_binary_names};
 use crate::tls::authority::{Authority, Wanted};
 use paxos_model::replica::registration::TEXT_MAX;
-use paxos_runtime::options::{Options, check_advertised_address, split};
+use paxos_runtime::options::{Options, check_advertised_address, split_host_port};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -38,8 +38,11 @@ pub fn parse_added_nodes(add: &[String], own: &Addresses, lost: &[Addresses]) ->
             text.split_once(',').map_or((text.trim(), None), |(rpc, http)| (rpc.trim(), Some(http.trim())));
         let previous_http = lost.iter().find(|old| *old.rpc == *rpc).map(|old| old.http.clone());
         let http = http.map(Arc::from).or(previous_http).unwrap_or_else(|| {
-            guess_client_address(rpc, Some(crate::join_command::ExampleAddresses { rpc: &own.rpc, http: &own.http }))
-                .into()
+            guess_client_address(
+                rpc,
+                Some(crate::join_command::ExistingNodeAddresses { rpc: &own.rpc, http: &own.http }),
+            )
+            .into()
         });
         let new = Addresses { rpc: rpc.into(), http };
         for address in new.iter() {
@@ -65,7 +68,7 @@ pub fn parse_added_nodes(add: &[String], own: &Addresses, lost: &[Addresses]) ->
 }
 
 pub fn host(address: &str) -> &str {
-    split(address).map_or(address, |(host, _)| host)
+    split_host_port(address).map_or(address, |(host, _)| host)
 }
 
 /// Creates certificates for the `added` nodes of `cluster`, if the CA's key is in the same

@@ -6,7 +6,7 @@
 //! the peer connects with the new store; see [`crate::replacement`].
 
 use crate::daemon::output::print_line;
-use crate::daemon::serve::{LocalNode, open_store};
+use crate::daemon::serve::{LocalNodeId, open_store};
 use crate::daemon::started_with::LastStartOptions;
 use crate::join_command::shell_quote;
 use crate::replacement::StoppedNode;
@@ -33,7 +33,7 @@ fn config_of_joined_node(data: &Path, index: usize, options: Option<&Path>) -> R
     // nodes from the log.
     let [rpc, store] = ["127.0.0.1:1", "127.0.0.1:2"].map(str::to_owned);
     let own = NodeConfig { data: data.into(), rpc, store, transport: None };
-    let options = LastStartOptions::read(data, options)?.options()?;
+    let options = LastStartOptions::read(data, options)?.read_config_file()?;
     options.of_joining(identity.cluster, own, Listen::default()).map_err(|error| error.to_string())
 }
 
@@ -52,11 +52,11 @@ pub fn replace(
 ) -> Result<(), String> {
     let has_joined = from.is_dir();
     let (config, local_node) = if has_joined {
-        (config_of_joined_node(from, index, options)?, LocalNode::Joining { number: index as u64, cluster_id: 0 })
+        (config_of_joined_node(from, index, options)?, LocalNodeId::Joining { number: index as u64, cluster_id: 0 })
     } else if options.is_some() {
         return Err(format!("--config requires a data directory, but {} is not one", from.display()));
     } else {
-        (crate::daemon::config_file::read(from).map_err(|error| error.to_string())?, LocalNode::InFile(index))
+        (crate::daemon::config_file::read(from).map_err(|error| error.to_string())?, LocalNodeId::InFile(index))
     };
     let own = config.node(local_node.index()).map_err(|error| {
         format!("{error}. If node {index} was started with `node join`, name its data directory instead of the configuration file")
@@ -99,7 +99,7 @@ pub fn replace(
         // The operator may run this command at each node in turn. By then, this node may already
         // have learned of the peer's new store from the replicated log, and there is nothing left
         // to do.
-        if pins.is_successor(peer as u64) && node.peer_status_with_disk_id(peer, known)?.is_some() {
+        if pins.is_successor(peer as u64) && node.fetch_peer_status_if_disk_matches(peer, known)?.is_some() {
             print_line(format_args!(
                 "node {index} has already admitted the new data directory that node {peer} runs on"
             ));

@@ -3,7 +3,7 @@
 use crate::daemon::output::print_line;
 use crate::first_token;
 use crate::private_files::create_directory;
-use paxos_runtime::storage::{STORE_FILE, data_directory, identity_in, is_in_use};
+use paxos_runtime::storage::{STORE_FILE, identity_in, is_in_use, resolve_data_directory};
 use std::path::{Path, PathBuf};
 
 /// Returns the error message for a directory that was given together with a node number.
@@ -29,7 +29,7 @@ pub fn token(from: &Path, index: Option<usize>, user: &str, prepare: bool) -> Re
             create_directory(&data).map_err(|error| format!("{}: {error}", data.display()))?;
             data
         }
-        None if from.is_dir() => data_directory(from),
+        None if from.is_dir() => resolve_data_directory(from),
         None => return Err(missing_node_number_error(from)),
     };
     crate::daemon::directory::origin::refuse_retired_directory(&data)?;

@@ -4,7 +4,7 @@ use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::inspect::{
     DataDirectoryInspection, FORCE_NEW_CLUSTER_MARKER_FILE, REPLACED_STORE_DIRECTORY_PREFIX, StorePaths,
 };
-use super::origin::{ORIGIN_FILE, Origin};
+use super::origin::{ORIGIN_FILE, RecoveryOrigin};
 use super::survivor::RecoveredClusterState;
 use crate::addresses::NodeSockets;
 use crate::daemon::{files, placeholders};
@@ -14,11 +14,13 @@ use crate::storage::disk::DiskStore;
 use crate::transport::pins::Pins;
 use futures_util::future::LocalBoxFuture;
 use paxos_model::mvcc::Mvcc;
-use paxos_model::storage::planner::{Plan, Precondition, Step};
+use paxos_model::storage::planner::{DataDirectoryPlan, Precondition, Step};
 use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
 use paxos_runtime::options::Options;
-use paxos_runtime::storage::{BOOTSTRAP_FILE, NEW_TOKEN_HASH_FILE, STORE_FILE, free_bytes, required_free_bytes};
-use paxos_runtime::transport::joining::find_initial_member;
+use paxos_runtime::storage::{
+    BOOTSTRAP_FILE, NEW_TOKEN_HASH_FILE, STORE_FILE, free_bytes_required_for_store, free_disk_bytes,
+};
+use paxos_runtime::transport::joining::find_running_member;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use rustix::fs::{Access, AtFlags, CWD, accessat};
 use std::error::Error;
@@ -69,7 +71,11 @@ struct PlanExecution<'a> {
 
 /// Executes the steps of `plan`. `found` describes the contents of the data directory from which
 /// the plan was made.
-pub async fn apply(plan: &Plan, found: DataDirectoryInspection, inputs: DirectoryPlanInputs<'_>) -> Result<(), String> {
+pub async fn apply(
+    plan: &DataDirectoryPlan,
+    found: DataDirectoryInspection,
+    inputs: DirectoryPlanInputs<'_>,
+) -> Result<(), String> {
     let mut operation = PlanExecution { found, inputs, sockets: None, building: None };
     for step in plan.steps.iter().copied() {
         if let Step::Check(need) = step {
@@ -157,11 +163,11 @@ impl PlanExecution<'_> {
                         (self.inputs.seed_bytes, self.etcd_data().bytes_freed_by_deleting_wal(self.etcd_directory()))
                     }
                 };
-                let needed = required_free_bytes(bytes);
-                let free = free_bytes(nearest_existing_ancestor(self.target_directory())).saturating_add(freed);
+                let needed = free_bytes_required_for_store(bytes);
+                let free = free_disk_bytes(nearest_existing_ancestor(self.target_directory())).saturating_add(freed);
                 if needed >= free {
                     let upper_bound_mib =
-                        self.inputs.new.as_ref().map(|_| required_free_bytes(3 * bytes).div_ceil(1 << 20));
+                        self.inputs.new.as_ref().map(|_| free_bytes_required_for_store(3 * bytes).div_ceil(1 << 20));
                     let upper_bound_note = upper_bound_mib
                         .map(|mib| format!(". The new store may need up to {mib} MiB"))
                         .unwrap_or_default();
@@ -179,7 +185,7 @@ impl PlanExecution<'_> {
                 let (SingleMemberRestore { config, left_out: others }, sockets) = known.expect(
                     "the other members and the bound sockets should be known, because the start check ran first",
                 );
-                if let Some(other) = find_initial_member(others, &config.nodes[0].rpc, &sockets.peers, config).await? {
+                if let Some(other) = find_running_member(others, &config.nodes[0].rpc, &sockets.peers, config).await? {
                     return Err(format!(
                         "nothing was changed: --force-new-cluster would restore the snapshot alone, but another member of \
                          this restore answers at {other}. Remove the flag. To start alone, first stop the other members"
@@ -216,7 +222,7 @@ impl PlanExecution<'_> {
                 building.commit(&cluster.state)?;
                 let usage = building.usage();
                 if usage.is_nearly_full() && usage.limit < (cluster.config.store_max_mib as u64) << 20 {
-                    let needed = required_free_bytes(usage.used).div_ceil(1 << 20);
+                    let needed = free_bytes_required_for_store(usage.used).div_ceil(1 << 20);
                     return Err(format!("the new store needs more than {needed} MiB of free space").into());
                 }
                 if etcd.is_some() {
@@ -227,7 +233,7 @@ impl PlanExecution<'_> {
             }
             Step::MoveOldStoreAside => {
                 let aside = files::find_unused_path(self.target_directory(), REPLACED_STORE_DIRECTORY_PREFIX);
-                files::rename(store, &aside)?;
+                files::rename_durably(store, &aside)?;
                 tracing::warn!(
                     old_files = %aside.display(),
                     "--force-new-cluster has created a new cluster with this node as its only member. Writes that only other members had are lost"
@@ -237,13 +243,13 @@ impl PlanExecution<'_> {
                 // The rename needs an empty target directory, but a failed start may have left
                 // `bootstrap.json` in it.
                 files::remove(&store.join(BOOTSTRAP_FILE))?;
-                files::rename(new, store)?;
+                files::rename_durably(new, store)?;
                 files::remove(&store.join(ORIGIN_FILE))?;
             }
             Step::Retire => {
                 files::write(
                     &store.join(RETIREMENT_MARKER_FILE),
-                    Origin::read(new).unwrap_or_default().command.as_bytes(),
+                    RecoveryOrigin::read(new).unwrap_or_default().command.as_bytes(),
                 )?;
                 tracing::info!(data = %store.display(), "the old data directory is retired: nodes will refuse to start on that directory");
                 files::remove(&new.join(ORIGIN_FILE))?;
@@ -270,13 +276,13 @@ impl PlanExecution<'_> {
         let new = &self.found.paths.new;
         let aside = files::find_unused_path(self.target_directory(), ABANDONED_RECOVERY_DIRECTORY);
         if self.found.paths.etcd.is_some() {
-            files::rename(new, &aside)?;
+            files::rename_durably(new, &aside)?;
         } else {
             // Move the files one by one, since the directory itself may be a mount point.
-            Origin::read(new).map_or_else(|| Origin::default().record(new), |_| Ok(()))?;
-            files::create_folder(&aside)?;
+            RecoveryOrigin::read(new).map_or_else(|| RecoveryOrigin::default().write_to_directory(new), |_| Ok(()))?;
+            files::create_directory_durably(&aside)?;
             for file in store_files_in_removal_order(new)? {
-                files::rename(&file, &aside.join(file.file_name().unwrap_or_default()))?;
+                files::rename_durably(&file, &aside.join(file.file_name().unwrap_or_default()))?;
             }
         }
         tracing::warn!(path = %aside.display(), "moved aside the files that an earlier recovery attempt left behind");
@@ -293,9 +299,9 @@ impl PlanExecution<'_> {
         new.config.limit_store(1)?;
         let store = DiskStore::of_machine(data, &new.name, new.node, new.config.store_max_mib << 20)?;
         self.building.insert(store).load()?;
-        new.origin.record(data)?;
+        new.origin.write_to_directory(data)?;
         Pins::open(Some(data), 0, false)?;
-        new.started.record(data);
+        new.started.save_if_changed(data);
         Ok(PredecessorFile::write(data, &new.predecessors)?)
     }
 

@@ -121,13 +121,14 @@ impl EtcdDirectory {
         let recorded =
             fs::read(self.member.join(INITIAL_MEMBERS_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let cluster = recorded.or_else(|| read_cluster_from_restored_wal(&self.wal));
-        let cluster = cluster.ok_or_else(|| self.refusal(&format!("member/{INITIAL_MEMBERS_FILE} cannot be read")))?;
+        let cluster = cluster
+            .ok_or_else(|| self.migration_refusal_message(&format!("member/{INITIAL_MEMBERS_FILE} cannot be read")))?;
         let db = self.seed().file;
-        let _lock = lock_etcd_db(&db, &self.wal).map_err(|why| self.refusal(&why))?;
+        let _lock = lock_etcd_db(&db, &self.wal).map_err(|why| self.migration_refusal_message(&why))?;
         Ok(EtcdData { cluster, db, origin: DbOrigin::EarlierStart, _lock })
     }
 
-    pub(super) fn refusal(&self, why: &str) -> String {
+    pub(super) fn migration_refusal_message(&self, why: &str) -> String {
         format!(
             "{} holds data of etcd, and is left untouched: {why}. To migrate any etcd cluster, use a snapshot: run \
              `etcdctl snapshot save`, and start on the directory that `etcdutl snapshot restore` makes of it. Or \
@@ -141,13 +142,13 @@ impl EtcdDirectory {
     ///
     /// `has_store` says that `paxos-etcd` already has its own store in the directory. In that case
     /// etcd's files are only detected, not read.
-    pub(super) fn inspect(&self, has_store: bool) -> Result<(EtcdFilesState, Option<EtcdData>), String> {
+    pub(super) fn inspect_etcd_files(&self, has_store: bool) -> Result<(EtcdFilesState, Option<EtcdData>), String> {
         let EtcdDirectory { path, member, wal } = self;
         let has_data = |folder: &Path| match data_files_in(folder) {
             Ok(files) => Ok(!files.is_empty()),
             Err(error) => Err(format!("{} cannot be read: {error}", folder.display())),
         };
-        let refuse = |why: String| self.refusal(&why);
+        let refuse = |why: String| self.migration_refusal_message(&why);
         for folder in ["snap", "wal", "proxy"].map(|name| path.join(name)) {
             if folder.canonicalize().ok() != wal.canonicalize().ok() && has_data(&folder)? {
                 return Err(refuse(format!(
@@ -213,17 +214,17 @@ impl EtcdData {
             ["snap", RESTORE_DIRECTORY, ETCD_ORIGINALS_STAGING_DIRECTORY].map(|name| member.join(name));
         files::remove(&aside)?;
         files::remove(&restore)?;
-        files::create_folder(&restore)?;
-        files::link(&self.db, &restore.join("db"))?;
+        files::create_directory_durably(&restore)?;
+        files::hard_link_or_copy(&self.db, &restore.join("db"))?;
         files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
         if self.origin == DbOrigin::OnlyMember {
-            files::link(&snap, &aside.join("member/snap"))?;
-            files::create_folder(&aside.join("member/wal"))?;
+            files::hard_link_or_copy(&snap, &aside.join("member/snap"))?;
+            files::create_directory_durably(&aside.join("member/wal"))?;
             for file in list_etcd_wal_files(wal)? {
-                files::link(&file, &aside.join("member/wal").join(file.file_name().unwrap_or_default()))?;
+                files::hard_link_or_copy(&file, &aside.join("member/wal").join(file.file_name().unwrap_or_default()))?;
             }
             if path.join("fixtures").exists() {
-                files::link(&path.join("fixtures"), &aside.join("fixtures"))?;
+                files::hard_link_or_copy(&path.join("fixtures"), &aside.join("fixtures"))?;
             }
         }
         Ok(())
@@ -238,7 +239,7 @@ impl EtcdData {
         let aside = member.join(ETCD_ORIGINALS_STAGING_DIRECTORY);
         if aside.exists() {
             let kept = files::find_unused_path(member, ETCD_ORIGINALS_DIRECTORY);
-            files::rename(&aside, &kept)?;
+            files::rename_durably(&aside, &kept)?;
             tracing::info!(path = %kept.display(), "etcd's original files are preserved in this directory");
         }
         data_files_in(&member.join("snap"))?

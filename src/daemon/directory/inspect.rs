@@ -2,16 +2,16 @@
 //! [`paxos_model::storage::planner`] can decide what to do with them. Nothing is written.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
-use super::origin::{ORIGIN_FILE, Origin};
+use super::origin::{ORIGIN_FILE, RecoveryOrigin};
 use super::survivor::{OldStore, Settings};
 use crate::StoredOf;
 use crate::private_files::is_temporary_file_name;
-use crate::storage::disk::peek_locked;
+use crate::storage::disk::peek_with_optional_lock;
 use crate::storage::identity::Identity;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::settings::Settings as ClusterSettings;
-use paxos_model::storage::planner::{HostState, NewStoreContents, Request, Source};
-use paxos_runtime::cluster::recovery::{digest, retired_for};
+use paxos_model::storage::planner::{DataDirectoryState, NewStoreContents, Request, Source};
+use paxos_runtime::cluster::recovery::{digest, retirement_marker_checksum};
 use paxos_runtime::storage::{
     BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, STORE_FILE, has_no_earlier_store_files, is_in_use, lock_for_reading,
 };
@@ -46,14 +46,14 @@ impl From<EtcdDirectory> for StorePaths {
     }
 }
 
-/// What [`inspect`] found in the data directories: the input for the planner (`facts`), and the
+/// What [`inspect_data_directory`] found in the data directories: the input for the planner (`facts`), and the
 /// stores and etcd files that it has read or locked.
 pub struct DataDirectoryInspection {
     pub paths: StorePaths,
     pub old: Option<OldStore>,
     pub etcd: Option<EtcdData>,
     pub(crate) built: Option<RecoveredStoreInfo>,
-    pub(crate) facts: HostState,
+    pub(crate) facts: DataDirectoryState,
     pub(super) request: Request,
 }
 
@@ -77,20 +77,24 @@ pub fn has_store(data: &Path) -> bool {
 
 /// Examines the directories in `paths`, and returns what the planner needs to know to plan
 /// `request`. Fails if a file on which the plan depends cannot be read.
-pub fn inspect(request: Request, paths: StorePaths, settings: &Settings) -> Result<DataDirectoryInspection, String> {
+pub fn inspect_data_directory(
+    request: Request,
+    paths: StorePaths,
+    settings: &Settings,
+) -> Result<DataDirectoryInspection, String> {
     let store = &paths.store;
-    let mut facts = HostState {
+    let mut facts = DataDirectoryState {
         has_store: has_store(store),
         is_in_use: is_in_use(store),
-        is_retired: retired_for(store).is_some(),
+        is_retired: retirement_marker_checksum(store).is_some(),
         uses_seed: settings.uses_seed,
-        ..HostState::default()
+        ..DataDirectoryState::default()
     };
     let built;
     (facts.new, built) = inspect_new_store(&paths, facts.has_store, settings)?;
     let mut etcd = None;
     if let Some(directory) = &paths.etcd {
-        (facts.etcd, etcd) = directory.inspect(facts.has_store)?;
+        (facts.etcd, etcd) = directory.inspect_etcd_files(facts.has_store)?;
         facts.has_seed = directory.seed().file.exists();
         facts.had_force_flag = directory.member.join(FORCE_NEW_CLUSTER_MARKER_FILE).exists();
     }
@@ -132,7 +136,7 @@ fn inspect_new_store(
         return Ok((NewStoreContents::Absent, None));
     }
     let disk = PredecessorFile::open(new).get().survivor_disk_ids().first().copied();
-    let origin = Origin::read(new);
+    let origin = RecoveryOrigin::read(new);
     let used = Ok((NewStoreContents::Used { from: disk }, None));
     let unfinished = Ok((NewStoreContents::Unfinished, None));
     // `--force-new-cluster` writes `bootstrap.json` last, so a new store without that file is
@@ -159,12 +163,12 @@ fn inspect_new_store(
     };
     let Some(stored) = stored else { return unfinished };
     let Some(disk) = disk.filter(|_| is_forced || new.join(ORIGIN_FILE).exists()) else { return used };
-    let Origin { source, command, jump, .. } = origin.unwrap_or_default();
+    let RecoveryOrigin { source, command, jump, .. } = origin.unwrap_or_default();
     let facts = NewStoreContents::Built {
         // Releases up to 0.4.0 did not record how far the old node's log went. But a store that
         // they built begins with the old node's decided slot and votes, so derive the position from
         // the new store.
-        from: source.unwrap_or_else(|| Source::from_state(disk, &stored, retired_for(&paths.store))),
+        from: source.unwrap_or_else(|| Source::from_state(disk, &stored, retirement_marker_checksum(&paths.store))),
         command: digest(command.as_bytes()),
         has_same_options: jump == Some((settings.jump.prefers_14_digits, settings.jump.floor)),
         has_run,
@@ -173,7 +177,7 @@ fn inspect_new_store(
 }
 
 fn read_stored_state(data: &Path) -> Result<(Identity, Option<StoredOf<Mvcc>>), String> {
-    peek_locked(data, lock_for_reading(data).as_ref()).map_err(|error| error.to_string())
+    peek_with_optional_lock(data, lock_for_reading(data).as_ref()).map_err(|error| error.to_string())
 }
 
 /// Returns the disk ID and the log position of each old store that `--force-new-cluster` has moved

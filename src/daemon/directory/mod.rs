@@ -15,10 +15,10 @@ mod survivor;
 
 pub use apply::{DirectoryPlanInputs, SingleMemberRestore, StartPreflightFuture, apply};
 pub use etcd_files::{EtcdData, EtcdDirectory};
-pub use inspect::{DataDirectoryInspection, StorePaths, has_store, inspect};
+pub use inspect::{DataDirectoryInspection, StorePaths, has_store, inspect_data_directory};
 pub use survivor::{OldStore, RecoveredClusterState, Settings};
 
-use origin::Origin;
+use origin::RecoveryOrigin;
 use paxos_model::identity::succession::must_retire_survivor_directory;
 use paxos_model::storage::planner::{Refusal, Request, plan};
 use paxos_runtime::options::Options;
@@ -41,13 +41,13 @@ pub async fn retire_old_data_directory(
     start: StartPreflightFuture<'_>,
 ) -> Result<(), String> {
     let node = &config.nodes[index];
-    let Some(origin) = Origin::read(&node.data) else { return Ok(()) };
+    let Some(origin) = RecoveryOrigin::read(&node.data) else { return Ok(()) };
     let takes_address = must_retire_survivor_directory(&node.rpc, &origin.addresses);
     if !takes_address && (origin.addresses.is_empty() || was_ever_started(&node.data) != Ok(false)) {
         return Ok(());
     }
     let paths = StorePaths { store: origin.data, new: node.data.clone(), etcd: None };
-    let found = inspect(Request::StartRecovered, paths, &Settings::default())?;
+    let found = inspect_data_directory(Request::StartRecovered, paths, &Settings::default())?;
     // Check whether the old data directory has been used since the recovery. If this node starts at
     // a different address than the old node, only warn: this may be a recovery drill, during which
     // the real cluster keeps serving.

@@ -8,19 +8,19 @@
 use crate::daemon::files::write;
 use paxos_model::mvcc::Revision;
 use paxos_model::storage::planner::Source;
-use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, retired_for};
+use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, retirement_marker_checksum};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The name of the file that records the [`Origin`] of a recovered node. The file stays in the new
+/// The name of the file that records the [`RecoveryOrigin`] of a recovered node. The file stays in the new
 /// data directory until the old directory has been marked so that no node can start on it.
 pub(super) const ORIGIN_FILE: &str = "recovered_from.json";
 
 /// The data directory from which a node was recovered.
 #[derive(Default, Serialize, Deserialize)]
-pub(crate) struct Origin {
+pub(crate) struct RecoveryOrigin {
     pub(crate) data: PathBuf,
     /// The disk ID of the old data directory. The path alone does not identify the data: the
     /// directory may have been emptied or replaced since the recovery.
@@ -38,10 +38,10 @@ pub(crate) struct Origin {
     pub(crate) jump: Option<(bool, Revision)>,
 }
 
-impl Origin {
+impl RecoveryOrigin {
     /// Reads the origin file in the data directory `data`. Returns `None` if it is missing or
     /// unreadable, since a node can run without it.
-    pub(super) fn read(data: &Path) -> Option<Origin> {
+    pub(super) fn read(data: &Path) -> Option<RecoveryOrigin> {
         let read = || io::Result::Ok(serde_json::from_slice(&fs::read(data.join(ORIGIN_FILE))?)?);
         let warn = |error: &io::Error| {
             if data.join(ORIGIN_FILE).exists() {
@@ -52,14 +52,14 @@ impl Origin {
         read().inspect_err(warn).ok()
     }
 
-    pub(super) fn record(&self, into: &Path) -> io::Result<()> {
+    pub(super) fn write_to_directory(&self, into: &Path) -> io::Result<()> {
         write(&into.join(ORIGIN_FILE), &serde_json::to_vec(self)?)
     }
 }
 
 /// Fails if `data` is the old data directory of a node that `node recover` has replaced.
 pub(crate) fn refuse_retired_directory(data: &Path) -> Result<(), String> {
-    retired_for(data).map_or(Ok(()), |_| Err(retirement_message(data)))
+    retirement_marker_checksum(data).map_or(Ok(()), |_| Err(retirement_message(data)))
 }
 
 pub(super) fn retirement_message(data: &Path) -> String {

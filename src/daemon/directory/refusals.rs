@@ -5,13 +5,13 @@ use super::inspect::DataDirectoryInspection;
 use super::origin::retirement_message;
 use crate::join_command::shell_quote;
 use crate::storage::OpenError;
-use paxos_model::storage::planner::{NewStoreContents, Plan, Refusal, Request, plan};
+use paxos_model::storage::planner::{DataDirectoryPlan, NewStoreContents, Refusal, Request, plan};
 use paxos_runtime::storage::STORE_FILE;
 
 impl DataDirectoryInspection {
     /// Returns the steps that carry out the request, given what the inspection found. If the
     /// planner refuses the request, returns the reason and its remedy as an error message.
-    pub fn plan(&self) -> Result<Plan, String> {
+    pub fn plan(&self) -> Result<DataDirectoryPlan, String> {
         plan(self.request, &self.facts).map_err(|refusal| self.refusal_message(refusal))
     }
 
@@ -70,7 +70,7 @@ impl DataDirectoryInspection {
                     "{ours} has data, too, in addition to etcd's files. Move aside either that directory or etcd's \
                      files"
                 );
-                self.paths.etcd.as_ref().map_or(why.clone(), |etcd| etcd.refusal(&why))
+                self.paths.etcd.as_ref().map_or(why.clone(), |etcd| etcd.migration_refusal_message(&why))
             }
         }
     }

@@ -1,17 +1,17 @@
 //! Reads the store of a stopped node (the survivor), and builds a new cluster's state from it in
 //! memory.
 
-use super::origin::Origin;
+use super::origin::RecoveryOrigin;
 use crate::StoredOf;
 use crate::daemon::commands::recovered_members::Addresses;
-use crate::daemon::started_with::{LastStartOptions, absolute};
+use crate::daemon::started_with::{LastStartOptions, absolute_or_unchanged};
 use crate::service::revision_jump;
 use crate::storage::identity::Identity;
 use paxos_model::identity::lineage;
 use paxos_model::identity::succession::Predecessors;
 use paxos_model::kv::Versioned;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Item, ItemKey, Mvcc, RevisionJump, TableItem};
+use paxos_model::mvcc::{Item, ItemKey, Mvcc, RevisionBumpOptions, TableItem};
 use paxos_runtime::machine::users::{USERS_KEY, random_hex};
 use paxos_runtime::options::Options;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ pub struct Settings {
     pub initial_member_count: usize,
     /// Whether the store was created to restore an etcd snapshot.
     pub uses_seed: bool,
-    pub jump: RevisionJump,
+    pub jump: RevisionBumpOptions,
 }
 
 pub type OldStore = paxos_runtime::cluster::recovery::OldStore<Mvcc>;
@@ -38,10 +38,10 @@ pub struct RecoveredClusterState {
     pub name: String,
     pub node: u64,
     pub(crate) state: StoredOf<Mvcc>,
-    pub(crate) origin: Origin,
+    pub(crate) origin: RecoveryOrigin,
     pub(crate) started: LastStartOptions,
     pub(super) predecessors: Predecessors,
-    pub(super) jump: RevisionJump,
+    pub(super) jump: RevisionBumpOptions,
     pub(super) config: Options,
 }
 
@@ -49,29 +49,30 @@ impl Settings {
     pub(super) fn read_old_store(&self, data: &Path) -> Result<OldStore, String> {
         let mut old =
             OldStore::read(data, self.initial_member_count, &self.config).map_err(|error| error.to_string())?;
-        old.facts.is_seeded = old.voted.machine.is_seeded();
+        old.facts.is_seeded = old.voted.machine.has_finished_initial_load();
         Ok(old)
     }
 
     /// Builds, in memory, a new cluster that consists of the `old` node and of new nodes at the
     /// `added` addresses.
-    pub fn recovered(&self, old: &OldStore, added: &[Addresses]) -> RecoveredClusterState {
+    pub fn build_recovered_cluster(&self, old: &OldStore, added: &[Addresses]) -> RecoveredClusterState {
         let added = &added.iter().map(|node| [node.rpc.clone(), node.http.clone()]).collect::<Vec<_>>();
         let Settings { config, jump, .. } = self;
         let Identity { ref cluster, node, store, .. } = old.identity;
-        let mut state = revision_jump::recover(&old.replica, node as usize, old.stored.clone(), added, *jump);
+        let mut state =
+            revision_jump::recover_cluster_state(&old.replica, node as usize, old.stored.clone(), added, *jump);
         replace_session_secret(&mut state.snapshot.machine);
 
         RecoveredClusterState {
             name: lineage::recovered_cluster_name(cluster, rand::random()),
             node,
             state: Arc::new(state),
-            origin: Origin {
-                data: absolute(&old.data),
+            origin: RecoveryOrigin {
+                data: absolute_or_unchanged(&old.data),
                 store: store.to_string(),
                 source: Some(old.facts.source.clone()),
                 jump: Some((jump.prefers_14_digits, jump.floor)),
-                ..Origin::default()
+                ..RecoveryOrigin::default()
             },
             started: LastStartOptions::default(),
             predecessors: old.predecessors(),

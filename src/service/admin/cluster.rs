@@ -1,9 +1,9 @@
 //! Reads and changes the cluster's settings, raises its feature level, and moves its leadership.
 
-use crate::service::auth::{Audit, Authorizer};
-use crate::service::level::{LevelGate, require_replicated_settings};
+use crate::service::auth::{AuditLog, Authorizer};
+use crate::service::level::{FeatureLevelRouter, require_replicated_settings};
 use crate::service::node::Node;
-use crate::service::request::{Context, Error, Rejection, Unavailable, Unknown};
+use crate::service::request::{Context, Error, RejectionReason, UnavailableReason, UnknownOutcomeReason};
 use crate::service::store::{Store, supported_store_settings};
 use paxos_model::mvcc::{Mvcc, Required};
 use paxos_model::replica::message::{Act, Done};
@@ -35,23 +35,23 @@ pub(crate) struct ClusterSettings {
 
 /// The operations on the cluster's settings, feature level, leader and members.
 #[derive(Clone)]
-pub(crate) struct Cluster {
+pub(crate) struct ClusterAdmin {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<LevelGate>,
-    pub(super) audit: Arc<Audit>,
+    pub(super) gate: Arc<FeatureLevelRouter>,
+    pub(super) audit: Arc<AuditLog>,
     pub(super) store: Arc<Store>,
 }
 
-impl Cluster {
+impl ClusterAdmin {
     pub(crate) fn new(
         node: Arc<Node>,
         auth: Arc<Authorizer>,
-        gate: Arc<LevelGate>,
-        audit: Arc<Audit>,
+        gate: Arc<FeatureLevelRouter>,
+        audit: Arc<AuditLog>,
         store: Arc<Store>,
-    ) -> Cluster {
-        Cluster { node, auth, gate, audit, store }
+    ) -> ClusterAdmin {
+        ClusterAdmin { node, auth, gate, audit, store }
     }
 
     /// Returns the current settings, after a linearizable read.
@@ -63,7 +63,7 @@ impl Cluster {
 
     /// Combines the settings from the log, the key-value store and this node's configuration file.
     fn collect_settings(&self, in_log: Option<Arc<Settings>>, store: &Mvcc) -> ClusterSettings {
-        let in_force = self.gate.settings(in_log);
+        let in_force = self.gate.effective_settings(in_log);
         let file = self.node.deployment.file.clone();
         ClusterSettings {
             node: self.node.about.node,
@@ -85,51 +85,52 @@ impl Cluster {
         let state = self.auth.read_state_if_authorized(context, &Required::Admin, Consistency::Linearizable).await?;
         let begin_audit = || {
             let assignments: Vec<String> = wanted.iter().map(|(name, value)| format!("{name}={value}")).collect();
-            self.audit.begin(context.caller, "change settings", assignments.join(" "))
+            self.audit.begin_record(context.caller, "change settings", assignments.join(" "))
         };
-        if let Some(request) = Store::request_for_settings(&state.machine, wanted)? {
-            begin_audit().end(self.store.call_without_result(context, request).await)?;
+        if let Some(request) = Store::build_settings_request(&state.machine, wanted)? {
+            begin_audit().finish_with_result(self.store.execute_without_result(context, request).await)?;
             let mut settings = self.collect_settings(state.settings.clone(), &state.machine);
             settings.store_settings.iter_mut().for_each(|(name, value)| *value = *wanted.get(*name).unwrap_or(value));
             return Ok(settings);
         }
         let current = require_replicated_settings(state.settings.clone(), "settings can be changed")?;
-        let snapshot_every_max = self.node.deployment.versions.snapshot_every_max(self.node.members.all().into_keys());
+        let snapshot_every_max =
+            self.node.deployment.versions.snapshot_interval_slots_max(self.node.members.all().into_keys());
         let changes = cluster_settings::parse(wanted, &current, snapshot_every_max).map_err(|why| {
             // If no setting or an unknown one was named, the error ends with a list of the valid
             // names. Add the key-value store's settings to that list.
             let known = cluster_settings::fields(&current);
             let lists_settings = wanted.is_empty() || wanted.keys().any(|name| !known.contains_key(name));
             let store_settings = Vec::from_iter(supported_store_settings(&state.machine).into_keys()).join(", ");
-            Error::invalid(if lists_settings && !store_settings.is_empty() {
+            Error::invalid_argument(if lists_settings && !store_settings.is_empty() {
                 format!("{why}; the key-value store also has these settings: {store_settings}")
             } else {
                 why
             })
         })?;
-        self.gate.check_session_origin(context).await?;
+        self.gate.check_session_issued_by_cluster(context).await?;
         let audited = begin_audit();
         let done = self
             .node
-            .act(context.deadline, context.operation_id_and_acked_sequence(), Act::ChangeSettings(changes))
+            .submit_action(context.deadline, context.operation_id_and_acked_sequence(), Act::ChangeSettings(changes))
             .await;
-        audited.end(done.and_then(|done| match done {
+        audited.finish_with_result(done.and_then(|done| match done {
             Done::Set { allowed: true, settings } => Ok(self.collect_settings(settings, &state.machine)),
-            Done::Set { allowed: false, .. } => Err(Error::invalid(
+            Done::Set { allowed: false, .. } => Err(Error::invalid_argument(
                 "another request changed the settings concurrently, and this change is not valid with the new settings",
             )),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_reply(&other)),
         }))
     }
 
     /// Raises the feature level, one level at a time, to the highest that all members support.
     /// Returns the resulting level.
-    pub(crate) async fn upgrade(&self, context: &Context<'_>) -> Result<u32, Error> {
+    pub(crate) async fn upgrade_feature_level(&self, context: &Context<'_>) -> Result<u32, Error> {
         self.auth.authorize_by_quorum(context, &Required::Admin).await?;
-        let mut common = self.node.common().borrow().clone();
+        let mut common = self.node.cluster_settings().borrow().clone();
         let mut has_raised = false;
         loop {
-            let level = self.gate.settings(common.settings.clone()).level;
+            let level = self.gate.effective_settings(common.settings.clone()).level;
             let settings = match level::next(
                 &common,
                 &self.node.deployment.versions,
@@ -140,7 +141,7 @@ impl Cluster {
                 Next::Behind(_) if has_raised => return Ok(level),
                 Next::Behind(behind) => {
                     let nodes = behind.iter().map(|node| format!("node {node}")).collect::<Vec<_>>().join(" and ");
-                    return Err(Unavailable::NotUpgraded.because(format!(
+                    return Err(UnavailableReason::NotUpgraded.into_error(format!(
                         "{nodes} must first run a version that supports feature level {}, and be connected; nothing was changed",
                         level + 1
                     )));
@@ -149,13 +150,13 @@ impl Cluster {
             };
             // The state machine refuses to raise the level if a member was added since the check
             // above. The next iteration of the loop then checks the new member's version, too.
-            let audited = self.audit.begin(context.caller, "raise level", format!("to {}", level + 1));
+            let audited = self.audit.begin_record(context.caller, "raise level", format!("to {}", level + 1));
             let settings = match self.propose_next_feature_level(context, settings).await {
                 Ok(unchanged) if unchanged.level == level => {
                     audited.discard_as_refused();
                     unchanged
                 }
-                raised => audited.end(raised)?,
+                raised => audited.finish_with_result(raised)?,
             };
             has_raised |= settings.level > level;
             let is_complete = settings.complete_at() <= self.node.status().borrow().applied;
@@ -173,8 +174,8 @@ impl Cluster {
         match self.node.submit_in_temporary_session(context.deadline, Act::RaiseLevel(settings)).await {
             // A concurrent request may have raised the level first.
             Ok(Done::Set { settings: Some(settings), .. }) => Ok(settings),
-            Ok(other) => Err(Error::unexpected(&other)),
-            Err(Error::Unknown(Unknown::NoAnswer, _)) => Err(Error::unknown_write_outcome(
+            Ok(other) => Err(Error::unexpected_reply(&other)),
+            Err(Error::Unknown(UnknownOutcomeReason::NoAnswer, _)) => Err(Error::unknown_write_outcome(
                 "timed out waiting for all nodes to confirm that they support the next feature level; a node may be \
                  hung. `kv upgrade status` shows which node",
             )),
@@ -188,7 +189,7 @@ impl Cluster {
         self.auth.authorize_by_quorum(context, &Required::Admin).await?;
         let members = self.node.members.all();
         if let Some(to) = to.filter(|to| !members.contains_key(to)) {
-            return Err(Rejection::NoSuchNode.because(format!("there is no node {to}")));
+            return Err(RejectionReason::NoSuchNode.into_error(format!("there is no node {to}")));
         }
         let leader_of = |status: &Status| status.leader.map(|leader| usize::from(leader) as u64);
         let mut status = self.node.status().clone();
@@ -196,39 +197,38 @@ impl Cluster {
         if let Some(to) = to.filter(|to| leader == Some(*to)) {
             // Node `to` already seems to be the leader, but that may be about to change. Run a read
             // barrier, so that a quorum confirms who leads, and then check again.
-            self.node.barrier(context.deadline, Consistency::Linearizable).await?;
+            self.node.run_read_barrier(context.deadline, Consistency::Linearizable).await?;
             if leader_of(&status.borrow_and_update()) == Some(to) {
                 return Ok(to);
             }
         }
-        require_replicated_settings(self.node.common().borrow().settings.clone(), "a leader can hand over")?;
+        require_replicated_settings(self.node.cluster_settings().borrow().settings.clone(), "a leader can hand over")?;
         if leader != Some(self.node.about.node) {
             let who = leader.map_or("there is currently no leader".into(), |leader| {
                 format!("node {leader} leads: send the request to that node")
             });
-            return Err(Unavailable::NoLeader.because(format!("this node is not the leader; {who}")));
+            return Err(UnavailableReason::NoLeader.into_error(format!("this node is not the leader; {who}")));
         }
         if members.len() == 1 {
-            return Err(
-                Unavailable::NoLeader.because("the leadership cannot be moved, because this node is the only member")
-            );
+            return Err(UnavailableReason::NoLeader
+                .into_error("the leadership cannot be moved, because this node is the only member"));
         }
         let successor = |status: &Status| leader_of(status).filter(|leader| *leader != self.node.about.node);
-        let audited = self.audit.begin(
+        let audited = self.audit.begin_record(
             context.caller,
             "move leader",
             to.map_or("to any node".into(), |to| format!("to node {to}")),
         );
         loop {
-            self.node.hand_over(to.map(|to| Id::from(to as usize)));
+            self.node.transfer_leadership(to.map(|to| Id::from(to as usize)));
             let retry_at = context.deadline.min(Instant::now() + HANDOVER_RETRY_PAUSE + 2 * self.node.timeouts().round);
             let changed = timeout_at(retry_at, status.wait_for(|status| successor(status).is_some())).await;
             match (changed.ok().and_then(|status| successor(&*status.ok()?)), to) {
                 (Some(new_leader), Some(to)) if new_leader != to => {
-                    return Err(Unavailable::NoLeader
-                        .because(format!("node {new_leader} became the leader instead of node {to}")));
+                    return Err(UnavailableReason::NoLeader
+                        .into_error(format!("node {new_leader} became the leader instead of node {to}")));
                 }
-                (Some(new_leader), _) => return audited.end(Ok(new_leader)),
+                (Some(new_leader), _) => return audited.finish_with_result(Ok(new_leader)),
                 (None, _) if retry_at == context.deadline => {
                     // The outcome is unknown: a hung node may still take over when it resumes.
                     let who = to.map_or("no other node took".into(), |to| format!("node {to} did not take"));

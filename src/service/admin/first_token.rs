@@ -11,7 +11,7 @@
 
 use super::users::UserAdmin;
 use paxos_model::mvcc::FirstToken;
-use paxos_runtime::machine::users::{check_name, hash, new_token, random_hex};
+use paxos_runtime::machine::users::{check_user_name, hash, new_token, random_hex};
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::transport::pins::fence_in;
 use paxos_runtime::util::private_files::NewFile;
@@ -61,7 +61,7 @@ pub fn prepare(data: &Path, user: &str) -> Result<String, String> {
 /// Generates a token for `user`, writes its hash to the token file in `data`, and returns the
 /// token.
 fn write_token_file(data: &Path, user: &str, prepare: bool) -> Result<String, String> {
-    check_name(user)?;
+    check_user_name(user)?;
     if let Some(why) = fence_in(data)? {
         return Err(format!(
             "{}: cannot create a token at this node, because it is fenced (barred from voting and serving): {why}",
@@ -87,7 +87,7 @@ fn read_token_file(file: &Path) -> io::Result<TokenFileContents> {
 
 /// Watches the data directory for a token hash that `node token` has left, and commits it to the
 /// log. Runs until the task is aborted.
-pub(crate) async fn run(users: Arc<UserAdmin>) {
+pub(crate) async fn watch_token_file(users: Arc<UserAdmin>) {
     let file = users.node.about.data.join(FILE);
     loop {
         // Read on a blocking thread, because the disk may hang.
@@ -117,7 +117,7 @@ async fn commit_token(users: &UserAdmin, new: &TokenFileContents) -> Result<bool
     added.map_err(|error| format!("the token could not be committed to the log, and the node will retry: {error}"))?;
     users
         .audit
-        .begin(None, "change users", format!("make {} an administrator by `node token`", new.user))
+        .begin_record(None, "change users", format!("make {} an administrator by `node token`", new.user))
         .log_as_done();
     Ok(true)
 }

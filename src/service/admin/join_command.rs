@@ -3,7 +3,7 @@
 
 #[doc(hidden)]
 pub use paxos_runtime::advice::shell_quote;
-use paxos_runtime::options::split;
+use paxos_runtime::options::split_host_port;
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::path::Path;
@@ -61,7 +61,7 @@ pub fn join_command(cluster: (&str, u64), node: u64, rpc: &str, http: &str, data
 /// `addresses`. `addresses` may be empty if the configuration `file` lists the node.
 #[doc(hidden)]
 pub fn certs_command(file: Option<&Path>, node: u64, addresses: &[&str]) -> String {
-    let host = |address: &&str| shell_quote(split(address).map_or(*address, |(host, _)| host));
+    let host = |address: &&str| shell_quote(split_host_port(address).map_or(*address, |(host, _)| host));
     let mut hosts: Vec<String> = addresses.iter().map(|it| format!(" --node {node}={}", host(it))).collect();
     hosts.dedup();
     let file = file.map_or("CONFIG".into(), |file| shell_quote(&file.to_string_lossy()));
@@ -75,13 +75,13 @@ pub fn is_loopback(address: &str) -> bool {
         let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
         host == "localhost" || ip.is_ok_and(|ip| ip.to_canonical().is_loopback())
     };
-    is_loopback_host(address) || split(address).is_some_and(|(host, _)| is_loopback_host(host))
+    is_loopback_host(address) || split_host_port(address).is_some_and(|(host, _)| is_loopback_host(host))
 }
 
 /// The peer and client addresses of an existing node. [`guess_client_address`] assumes that a new
 /// node has the same difference between its two ports.
 #[doc(hidden)]
-pub struct ExampleAddresses<'a> {
+pub struct ExistingNodeAddresses<'a> {
     /// The address for peers.
     pub rpc: &'a str,
     /// The address for clients.
@@ -93,10 +93,11 @@ pub struct ExampleAddresses<'a> {
 /// `example` has the peer and client addresses of another node, and the guess uses the same offset
 /// between the two ports. If that gives no usable port, the port is 4000.
 #[doc(hidden)]
-pub fn guess_client_address(rpc: &str, example: Option<ExampleAddresses<'_>>) -> String {
-    let port_of = |address: &str| split(address).map(|(_, port)| i32::from(port));
-    let offset = example.and_then(|ExampleAddresses { rpc, http }| Some(port_of(http)? - port_of(rpc)?)).unwrap_or(0);
-    let (host, port) = split(rpc).unwrap_or((rpc, 0));
+pub fn guess_client_address(rpc: &str, example: Option<ExistingNodeAddresses<'_>>) -> String {
+    let port_of = |address: &str| split_host_port(address).map(|(_, port)| i32::from(port));
+    let offset =
+        example.and_then(|ExistingNodeAddresses { rpc, http }| Some(port_of(http)? - port_of(rpc)?)).unwrap_or(0);
+    let (host, port) = split_host_port(rpc).unwrap_or((rpc, 0));
     let http_port = u16::try_from(i32::from(port) + offset).ok().filter(|http_port| ![0, port].contains(http_port));
     format!("{host}:{}", http_port.unwrap_or(4000))
 }

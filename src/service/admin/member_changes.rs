@@ -3,14 +3,14 @@
 //! A caller specifies the desired membership ([`Desired`]), not the steps that lead to it. A
 //! request is therefore always safe to repeat, at any node.
 
-use super::cluster::Cluster;
-use super::join_command::{ExampleAddresses, guess_client_address, is_loopback, join_command, shell_quote};
+use super::cluster::ClusterAdmin;
+use super::join_command::{ExistingNodeAddresses, guess_client_address, is_loopback, join_command, shell_quote};
 use super::members::{ListedMember, MemberState, member_state, to_node_id};
 use super::unfinished::PendingMembershipChange;
 use crate::service::auth::AuditRecord;
 use crate::service::level::require_replicated_settings;
-use crate::service::node::{State, cast_operation_command_type};
-use crate::service::request::{Context, Error, Unavailable};
+use crate::service::node::{AppliedState, cast_operation_command_type};
+use crate::service::request::{Context, Error, UnavailableReason};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{Command, Mvcc, Required};
 use paxos_model::replica::ballot::Slot;
@@ -19,8 +19,8 @@ use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, voters_after_operation};
-use paxos_runtime::node::{Common, Consistency, Waiter};
-use paxos_runtime::options::{check_advertised_address, split};
+use paxos_runtime::node::{Common, Consistency, WaitMode};
+use paxos_runtime::options::{check_advertised_address, split_host_port};
 use paxos_runtime::transport;
 use stateright::actor::Id;
 use std::fmt::Debug;
@@ -108,7 +108,7 @@ struct NewVotersQuorumCheck {
 
 /// Validates `address` and returns its port. The error message begins with the name of the `field`.
 fn validate_address(field: &str, address: &str) -> Result<u16, Error> {
-    check_advertised_address(address).map_err(|why| Error::invalid(format!("{field}: {why}")))
+    check_advertised_address(address).map_err(|why| Error::invalid_argument(format!("{field}: {why}")))
 }
 
 /// Describes a membership change for the audit trail.
@@ -139,7 +139,7 @@ struct CompletedChange<'a> {
     settings: &'a Settings,
 }
 
-impl Cluster {
+impl ClusterAdmin {
     /// Adds a node, unless a member already has its addresses.
     pub(crate) async fn add_member(
         &self,
@@ -147,11 +147,11 @@ impl Cluster {
         new: NewMember,
         options: MembershipChangeOptions,
     ) -> Result<MemberChangeReport, Error> {
-        self.execute_change(context, self.prepare_to_add(context, new, options).await?).await
+        self.execute_change(context, self.prepare_add_member(context, new, options).await?).await
     }
 
-    /// Validates and authorizes the addition of a node. [`Cluster::execute_change`] then adds it.
-    pub(crate) async fn prepare_to_add(
+    /// Validates and authorizes the addition of a node. [`ClusterAdmin::execute_change`] then adds it.
+    pub(crate) async fn prepare_add_member(
         &self,
         context: &Context<'_>,
         new: NewMember,
@@ -159,7 +159,7 @@ impl Cluster {
     ) -> Result<PreparedMembershipChange, Error> {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if !self.node.deployment.serving.listens_for_peers() {
-            return Err(Error::invalid(
+            return Err(Error::invalid_argument(
                 "this member's peer URL is a Unix socket, which no other member can reach. Restart this member with \
                  TCP URLs in --listen-peer-urls and --initial-advertise-peer-urls",
             ));
@@ -169,11 +169,11 @@ impl Cluster {
         let http = new.http.clone().unwrap_or_else(|| self.guess_client_address(&new));
         validate_address("http", &http)?;
         if http == new.rpc {
-            return Err(Error::invalid("http: the client address must differ from the peer address"));
+            return Err(Error::invalid_argument("http: the client address must differ from the peer address"));
         }
         let promotion = match (new.replaces, new.role) {
             (Some(_), Some(Role::Learner)) => {
-                return Err(Error::invalid("a node that replaces another one must be a voter"));
+                return Err(Error::invalid_argument("a node that replaces another one must be a voter"));
             }
             (Some(old), _) => Promotion::Replaces(to_node_id(old)),
             (None, Some(Role::Learner)) => Promotion::Never,
@@ -197,11 +197,11 @@ impl Cluster {
         let members = self.node.members.all();
         let guess = guess_client_address(
             &new.rpc,
-            members.get(&self.node.about.node).map(|own| ExampleAddresses { rpc: &own.rpc, http: &own.store }),
+            members.get(&self.node.about.node).map(|own| ExistingNodeAddresses { rpc: &own.rpc, http: &own.store }),
         );
         let others = members.iter().filter(|(node, other)| Some(**node) != new.replaces && *other.rpc != *new.rpc);
         let taken: Vec<&str> = others.flat_map(|(_, other)| [&*other.rpc, &*other.store]).chain([&*new.rpc]).collect();
-        let free = split(&guess).and_then(|(host, first)| {
+        let free = split_host_port(&guess).and_then(|(host, first)| {
             (first..=u16::MAX).map(|port| format!("{host}:{port}")).find(|http| !taken.contains(&http.as_str()))
         });
         free.unwrap_or(guess)
@@ -268,25 +268,25 @@ impl Cluster {
                 address.as_deref().map(|address| validate_address(field, address)).transpose()?;
             }
         }
-        let local_settings = self.node.common().borrow().settings.clone();
-        let local_settings = self.gate.membership(local_settings);
+        let local_settings = self.node.cluster_settings().borrow().settings.clone();
+        let local_settings = self.gate.membership_settings(local_settings);
         let voters = match desired.next_step(&local_settings, true) {
             Step::Act(act) if !options.force => voters_after_operation(&local_settings, &act),
             _ => None,
         };
         let checking = OptionFuture::from(voters.map(|members| async move {
-            let has_quorum = self.has_quorum(&members).await;
+            let has_quorum = self.is_quorum_reachable(&members).await;
             NewVotersQuorumCheck { members, has_quorum, checked_at: Instant::now() }
         }));
         let authorizing =
-            async { Ok::<_, Error>(self.node.confirmed_state(context, Consistency::Linearizable).await?.applied) };
+            async { Ok::<_, Error>(self.node.state_at_consistency(context, Consistency::Linearizable).await?.applied) };
         let (authorized_at_slot, quorum_check) = tokio::try_join!(authorizing, async { Ok(checking.await) })?;
         let state = self.wait_for_state_and_check_admin(context, authorized_at_slot).await?;
         if let Desired::Votes(node) = desired
-            && let MemberState::Learner(_) = member_state(&self.gate.membership(state.settings.clone()), node)
-            && Mvcc::data_has_outgrown_node(&state, usize::from(node) as u64)
+            && let MemberState::Learner(_) = member_state(&self.gate.membership_settings(state.settings.clone()), node)
+            && Mvcc::is_node_short_of_memory(&state, usize::from(node) as u64)
         {
-            return Err(Error::invalid(
+            return Err(Error::invalid_argument(
                 "the learner has too little memory for the data: raise its memory quota before you promote it",
             ));
         }
@@ -304,7 +304,7 @@ impl Cluster {
 
     /// Waits for a state in which all slots below `slot` are applied, and returns it. Fails if the
     /// caller is not an administrator in that state.
-    async fn wait_for_state_and_check_admin(&self, context: &Context<'_>, slot: Slot) -> Result<State, Error> {
+    async fn wait_for_state_and_check_admin(&self, context: &Context<'_>, slot: Slot) -> Result<AppliedState, Error> {
         let state = self.node.applied_state(context.latest_deadline(), slot).await?;
         self.auth.authorize_with_permissions(context, &Required::Admin, &state.machine.permissions())?;
         Ok(state)
@@ -338,7 +338,7 @@ impl Cluster {
         loop {
             let settings = common.settings.as_ref().unwrap_or(&before);
             let done = match desired.next_step(settings, common.is_complete) {
-                Step::Refused(why) => return Err(unfinished.handle_step_error(Error::invalid(why))),
+                Step::Refused(why) => return Err(unfinished.handle_step_error(Error::invalid_argument(why))),
                 Step::Done(node) => Some(node),
                 Step::Wait if options.dry_run => return Ok(self.build_member_change_report(&desired, &before, None)),
                 Step::Wait => {
@@ -349,7 +349,7 @@ impl Cluster {
                     }
                 }
                 Step::Act(act) => {
-                    let act = cast_operation_command_type(act).ok_or_else(|| Error::unexpected(&desired))?;
+                    let act = cast_operation_command_type(act).ok_or_else(|| Error::unexpected_reply(&desired))?;
                     let checked = async {
                         has_waited |=
                             self.check_membership_step(&desired, settings, &act, options, quorum_check.take()).await?;
@@ -364,7 +364,7 @@ impl Cluster {
                         return Ok(self.build_member_change_report(&desired, &before, None));
                     }
                     audited.get_or_insert_with(|| {
-                        self.audit.begin(context.caller, "change members", describe_for_audit(&desired))
+                        self.audit.begin_record(context.caller, "change members", describe_for_audit(&desired))
                     });
                     unfinished.propose_step(context, settings, act).await?;
                     None
@@ -391,7 +391,7 @@ impl Cluster {
         context: &Context<'_>,
         desired: &Desired,
     ) -> Result<Option<Id>, Error> {
-        let mut changes = self.node.common().clone();
+        let mut changes = self.node.cluster_settings().clone();
         let mut status = self.node.status().clone();
         let complete = async {
             tokio::select! {
@@ -428,7 +428,7 @@ impl Cluster {
         before: &Settings,
         current: &Settings,
     ) -> Option<Id> {
-        let (&Desired::Gone(node), Waiter::Sliding(_)) = (desired, context.waiter) else { return None };
+        let (&Desired::Gone(node), WaitMode::Sliding(_)) = (desired, context.waiter) else { return None };
         (before.latest().members.contains_key(&node) && !current.latest().members.contains_key(&node)).then_some(())?;
         sleep_until(context.latest_deadline().checked_sub(ADDRESS_PROBE_TIMEOUT + self.node.timeouts().round)?).await;
         let peers = self.node.health_samples().read().peers.into_iter().filter(|peer| peer.link.is_some());
@@ -457,17 +457,17 @@ impl Cluster {
         let is_valid =
             |check: &NewVotersQuorumCheck| check.members == voters && check.checked_at.elapsed() < QUORUM_CHECK_AGE_MAX;
         let earlier_result = quorum_check.filter(is_valid).map(|check| check.has_quorum);
-        if earlier_result == Some(true) || earlier_result.is_none() && self.has_quorum(&voters).await {
+        if earlier_result == Some(true) || earlier_result.is_none() && self.is_quorum_reachable(&voters).await {
             return Ok(has_probed || earlier_result.is_none());
         }
-        Err(Unavailable::TooFewVoters.because(
+        Err(UnavailableReason::TooFewVoters.into_error(
             "too few of the future voters respond, so the cluster would have no quorum after this change; \
              nothing was changed",
         ))
     }
 
     /// Returns whether a majority of the voters among `members` responds now.
-    pub(super) async fn has_quorum(&self, members: &[(Id, Role)]) -> bool {
+    pub(super) async fn is_quorum_reachable(&self, members: &[(Id, Role)]) -> bool {
         match &self.node.deployment.transport {
             Some((address_book, peer_disk_ids)) => transport::has_quorum(members, address_book, peer_disk_ids).await,
             None => {
@@ -482,8 +482,8 @@ impl Cluster {
     /// process, perhaps a node of another cluster. Returns whether there was an address to check.
     async fn probe_peer_address(&self, desired: &Desired, act: &Act<Command>) -> Result<bool, Error> {
         let refuse = |why: String| {
-            Err(Unavailable::WrongAddress
-                .because(format!("{why}; nothing was changed, and `force` (--force) skips this check")))
+            Err(UnavailableReason::WrongAddress
+                .into_error(format!("{why}; nothing was changed, and `force` (--force) skips this check")))
         };
         match (desired, act) {
             (Desired::At { node, rpc: Some(rpc), .. }, _) => {
@@ -549,8 +549,9 @@ impl Cluster {
         // from which to learn these names, so pass them on the command line.
         if self.node.deployment.tls.as_ref().is_some_and(|tls| !tls.certificate_has_node_name()) {
             for (peer, member) in self.node.members.of(Some(settings)).into_iter().filter(|(peer, _)| *peer != number) {
-                command
-                    .extend(split(&member.rpc).map(|(host, _)| format!(" --peer-host {peer}={}", shell_quote(host))));
+                command.extend(
+                    split_host_port(&member.rpc).map(|(host, _)| format!(" --peer-host {peer}={}", shell_quote(host))),
+                );
             }
         }
         Some(command + option)

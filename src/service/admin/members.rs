@@ -1,6 +1,6 @@
 //! Lists the cluster's members with their roles and addresses.
 
-use super::cluster::Cluster;
+use super::cluster::ClusterAdmin;
 use crate::service::request::{Context, Error};
 use paxos_model::mvcc::{MemberLabelKind, Required};
 use paxos_model::replica::configuration::Role;
@@ -29,7 +29,7 @@ pub(crate) struct ListedMember {
     /// The member's disk ID, once it has registered one.
     pub(crate) store: Option<String>,
     /// The member's name, peer URLs and client URLs, where known. Only
-    /// [`Cluster::members_for_clients`] fills them in.
+    /// [`ClusterAdmin::members_for_clients`] fills them in.
     pub(crate) labels: MemberLabels,
 }
 
@@ -68,7 +68,7 @@ pub(super) fn member_state(settings: &Settings, node: Id) -> MemberState {
     }
 }
 
-impl Cluster {
+impl ClusterAdmin {
     /// Lists the members. With `until_settled`, first waits until the membership [is
     /// settled](Membership::is_settled) or the deadline passes.
     pub(crate) async fn members(&self, context: &Context<'_>, until_settled: bool) -> Result<Membership, Error> {
@@ -76,9 +76,9 @@ impl Cluster {
         let mut common = Common::from_state(
             &*self.auth.read_state_if_authorized(context, &Required::Health, Consistency::Linearizable).await?,
         );
-        if until_settled && !self.is_settled(&common) {
-            let mut changes = self.node.common().clone();
-            let settled = changes.wait_for(|common| self.is_settled(common));
+        if until_settled && !self.is_membership_settled(&common) {
+            let mut changes = self.node.cluster_settings().clone();
+            let settled = changes.wait_for(|common| self.is_membership_settled(common));
             if timeout_at(context.deadline, settled).await.is_ok_and(|found| found.is_ok()) {
                 let state = self.node.applied_state(context.deadline, 0).await?;
                 self.auth.authorize_with_permissions(context, &Required::Health, &state.machine.permissions())?;
@@ -87,7 +87,7 @@ impl Cluster {
             self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
         }
         let members = self.listed_members(&common);
-        Ok(Membership { members, is_complete: common.is_complete, is_settled: self.is_settled(&common) })
+        Ok(Membership { members, is_complete: common.is_complete, is_settled: self.is_membership_settled(&common) })
     }
 
     /// Lists the members for clients that discover endpoints. Any user may call this.
@@ -116,7 +116,7 @@ impl Cluster {
     }
 
     pub(super) fn listed_members(&self, common: &Common) -> Vec<ListedMember> {
-        let settings = self.gate.membership(common.settings.clone());
+        let settings = self.gate.membership_settings(common.settings.clone());
         let listed = |(node, addresses)| {
             let store = settings
                 .registration(to_node_id(node))
@@ -134,8 +134,8 @@ impl Cluster {
     }
 
     /// Returns whether no change is in progress, and no learner is waiting for its promotion.
-    fn is_settled(&self, common: &Common) -> bool {
-        let settings = self.gate.membership(common.settings.clone());
+    fn is_membership_settled(&self, common: &Common) -> bool {
+        let settings = self.gate.membership_settings(common.settings.clone());
         let has_final_role = |node: &Id| {
             matches!(member_state(&settings, *node), MemberState::Voter | MemberState::Learner(Promotion::Never))
         };

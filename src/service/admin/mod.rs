@@ -11,7 +11,7 @@ pub(crate) mod seed;
 mod unfinished;
 mod users;
 
-pub(crate) use cluster::{Cluster, ClusterSettings};
+pub(crate) use cluster::{ClusterAdmin, ClusterSettings};
 pub(crate) use member_changes::{MemberChangeReport, MembershipChangeOptions, NewMember, PreparedMembershipChange};
 pub(crate) use members::{ListedMember, MemberLabels, MemberState};
 pub(crate) use roles::LoginOutcome;

@@ -7,7 +7,7 @@ use crate::service::level::require_request_limits;
 use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
 use crate::service::request::{Context, Error, WithRevision};
 use futures_util::future::OptionFuture;
-use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT, Request, Required, Revision, RoleChange, Users};
+use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT_NAME, Request, Required, Revision, RoleChange, Users};
 use paxos_runtime::machine::users::{hash, random_hex};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::options::PasswordLogin;
@@ -44,12 +44,12 @@ impl UserAdmin {
     /// Applies a change of users or roles, and returns the store's revision.
     pub(crate) async fn change_roles(&self, context: &Context<'_>, change: RoleChange) -> Result<Revision, Error> {
         self.check_administrator(context).await?;
-        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
+        let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
         require_request_limits(&state.machine, "roles and passwords")?;
-        let root_has_password = state.machine.users().roles().holder(ROOT).is_some_and(|it| it.password.is_some());
+        let root_has_password = state.machine.users().roles().holder(ROOT_NAME).is_some_and(|it| it.password.is_some());
         let root_needs_certificate = change == RoleChange::Enforce(true) && !root_has_password;
         drop(state);
-        let audited = self.audit.begin(context.caller, "change users", describe_for_audit(&change));
+        let audited = self.audit.begin_record(context.caller, "change users", describe_for_audit(&change));
         let deployment = &self.node.deployment;
         // Deployment tools create users over plain connections, and only then restart the member
         // with client certificates. To allow that, treat the member as if it already accepted
@@ -58,7 +58,7 @@ impl UserAdmin {
         let is_open = deployment.serving.is_auth_open;
         let takes_certificates = deployment.takes_certificates || is_open;
         let request = Request::Roles { change, takes_certificates, is_open, secret: random_hex().into() };
-        let returned = audited.end(self.gate.submit(context, request, None).await)?;
+        let returned = audited.finish_with_result(self.gate.submit(context, request, None).await)?;
         if root_needs_certificate && !deployment.takes_certificates {
             tracing::warn!(
                 "authentication is enabled, root has no password, and this member does not accept client \
@@ -102,7 +102,7 @@ impl UserAdmin {
         name: &str,
         password: String,
     ) -> Result<WithRevision<LoginOutcome>, Error> {
-        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
+        let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
         let revision = state.machine.revision();
         let users = self.auth.user_table_from_record(&state.machine.permissions());
         drop(state);

@@ -9,8 +9,8 @@ use super::users::UserAdmin;
 use crate::service::auth::hash_new_password;
 use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
 use crate::service::request::{Caller, Context, Credentials, Error};
-use paxos_model::mvcc::{PasswordHash, ROOT, RoleChange};
-use paxos_runtime::node::{Consistency, Waiter};
+use paxos_model::mvcc::{PasswordHash, ROOT_NAME, RoleChange};
+use paxos_runtime::node::{Consistency, WaitMode};
 use paxos_runtime::options::ServingOptions;
 use paxos_runtime::telemetry::log_throttle;
 use std::path::Path;
@@ -26,7 +26,7 @@ const ENABLE_AUTH_RETRY_PAUSE: Duration = Duration::from_millis(200);
 const FAILURE_LOGGING_DELAY: Duration = Duration::from_secs(10);
 /// How long a new client connection waits for authentication to be enabled. If the wait times out,
 /// the connection is closed.
-const CLIENT_GATE_TIMEOUT: Duration = Duration::from_secs(5);
+const AUTH_ENABLED_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Hashes the password in `file`, which must consist of one line. `cost` overrides the default
 /// bcrypt cost.
@@ -51,11 +51,11 @@ impl AuthenticationStartupGate {
         AuthenticationStartupGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
     }
 
-    /// Waits up to [`CLIENT_GATE_TIMEOUT`] until authentication is enabled. Returns whether a new
+    /// Waits up to [`AUTH_ENABLED_WAIT_TIMEOUT`] until authentication is enabled. Returns whether a new
     /// connection may be served.
     pub(crate) async fn wait_until_open(&self) -> bool {
         let mut is_open = self.is_open.subscribe();
-        timeout(CLIENT_GATE_TIMEOUT, is_open.wait_for(|it| *it)).await.is_ok()
+        timeout(AUTH_ENABLED_WAIT_TIMEOUT, is_open.wait_for(|it| *it)).await.is_ok()
     }
 
     /// Enables authentication unless it is already enabled, and then lets client connections
@@ -101,25 +101,25 @@ async fn enable_authentication(users: &UserAdmin, password: &PasswordHash) -> Re
     let context = || Context {
         caller: &caller,
         deadline: node.deadline_after(INTERNAL_OPERATION_TIMEOUT),
-        waiter: Waiter::FixedDeadline,
+        waiter: WaitMode::FixedDeadline,
         session: None,
     };
-    let state = node.confirmed_state(&context(), Consistency::Linearizable).await?;
+    let state = node.state_at_consistency(&context(), Consistency::Linearizable).await?;
     // Wait for the initial snapshot to be restored, because it may contain users.
-    let awaits_snapshot = node.deployment.serving.seed.is_some() && !state.machine.is_seeded();
+    let awaits_snapshot = node.deployment.serving.seed.is_some() && !state.machine.has_finished_initial_load();
     if awaits_snapshot || state.machine.users().are_enforced() {
         return Ok(());
     }
-    let has_root = state.machine.users().all().iter().any(|user| *user.name == *ROOT);
+    let has_root = state.machine.users().all().iter().any(|user| *user.name == *ROOT_NAME);
     drop(state);
 
     let password = Some(password.clone());
     let set_password = if has_root {
-        RoleChange::SetPassword(ROOT.into(), password)
+        RoleChange::SetPassword(ROOT_NAME.into(), password)
     } else {
-        RoleChange::AddUser(ROOT.into(), password)
+        RoleChange::AddUser(ROOT_NAME.into(), password)
     };
-    for change in [set_password, RoleChange::GiveRole(ROOT.into(), ROOT.into()), RoleChange::Enforce(true)] {
+    for change in [set_password, RoleChange::GiveRole(ROOT_NAME.into(), ROOT_NAME.into()), RoleChange::Enforce(true)] {
         users.change_roles(&context(), change).await?;
     }
     Ok(())

@@ -2,18 +2,18 @@
 //! data directories. This initial restore is called *seeding*.
 //!
 //! The leader writes the snapshot through the log, and a new leader resumes an interrupted restore.
-//! The state machine allows seeding only once: see [`Mvcc::is_seeded`].
+//! The state machine allows seeding only once: see [`Mvcc::has_finished_initial_load`].
 
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
-use super::cluster::Cluster;
-use crate::service::backup::Backups;
-use crate::service::backup::etcd_snapshot::Snapshot;
-use crate::service::node::{Node, State};
+use super::cluster::ClusterAdmin;
+use crate::service::backup::BackupService;
+use crate::service::backup::etcd_snapshot::EtcdSnapshot;
+use crate::service::node::{AppliedState, Node};
 use crate::service::request::{Caller, Context, Credentials};
 use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, RESTORE_BATCH_MAX};
 use paxos_model::mvcc::{Mvcc, Record, Request, Response, Restore};
-use paxos_runtime::node::Waiter;
+use paxos_runtime::node::WaitMode;
 use paxos_runtime::options::BootstrapSnapshot;
 use paxos_runtime::telemetry::log_throttle;
 use std::fs::{self, File};
@@ -39,7 +39,7 @@ const RESTORE_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 const CLIENT_WAIT_FOR_RESTORE_MAX: Duration = Duration::from_secs(5);
 
 /// Returns the node's applied state, or `None` if it is not available in time.
-async fn applied_state_with_timeout(node: &Node) -> Option<State> {
+async fn applied_state_with_timeout(node: &Node) -> Option<AppliedState> {
     node.applied_state(node.deadline_after(RESTORE_RETRY_INTERVAL), 0).await.ok()
 }
 
@@ -49,12 +49,12 @@ async fn applied_state_with_timeout(node: &Node) -> Option<State> {
 pub(crate) async fn wait_until_ready_for_clients(node: &Node) {
     let mut status = node.status().clone();
     let mut restoring_since = None;
-    while node.deployment.serving.seed.is_some() && node.fenced().is_none() && !*node.stop.borrow() {
+    while node.deployment.serving.seed.is_some() && node.fence_reason().is_none() && !*node.stop.borrow() {
         if let Some(state) = applied_state_with_timeout(node).await
-            && (state.machine.is_seeded()
+            && (state.machine.has_finished_initial_load()
                 || state.machine.is_restoring()
                     && restoring_since.get_or_insert_with(Instant::now).elapsed()
-                        >= node.timeouts().extend(CLIENT_WAIT_FOR_RESTORE_MAX))
+                        >= node.timeouts().add_request_latency(CLIENT_WAIT_FOR_RESTORE_MAX))
         {
             return;
         }
@@ -66,11 +66,11 @@ pub(crate) async fn wait_until_ready_for_clients(node: &Node) {
 
 /// Restores the initial snapshot into the cluster whenever this node is the leader, until some
 /// leader has finished the restore. Then deletes the files that were kept only for the restore.
-pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
+pub(crate) async fn restore_bootstrap_snapshot(cluster: Arc<ClusterAdmin>, backups: Arc<BackupService>) {
     let node = &cluster.node;
     let Some(BootstrapSnapshot { file, leftovers }) = &node.deployment.serving.seed else { return };
     let mut status = node.status().clone();
-    while !applied_state_with_timeout(node).await.is_some_and(|state| state.machine.is_seeded()) {
+    while !applied_state_with_timeout(node).await.is_some_and(|state| state.machine.has_finished_initial_load()) {
         if status.borrow().role != "leader" || node.request_limits().is_none() {
             if status.changed().await.is_err() {
                 return;
@@ -109,7 +109,7 @@ pub(crate) async fn run(cluster: Arc<Cluster>, backups: Arc<Backups>) {
 /// absent keys report. That version could then exceed the version of a record that is not restored
 /// yet, and writing that record would fail with a conflict.
 fn send_missing_records(
-    snapshot: &Snapshot,
+    snapshot: &EtcdSnapshot,
     store: &Mvcc,
     bytes_max: usize,
     parts: &mpsc::Sender<Restore>,
@@ -145,20 +145,25 @@ fn send_missing_records(
 
 /// Writes the snapshot in `file` to the cluster, in this order: the revision, the leases, the keys,
 /// the version that absent keys report (the floor), the settings and the users.
-async fn restore_snapshot(cluster: &Cluster, backups: &Backups, file: std::io::Result<File>) -> Result<(), String> {
+async fn restore_snapshot(
+    cluster: &ClusterAdmin,
+    backups: &BackupService,
+    file: std::io::Result<File>,
+) -> Result<(), String> {
     let node = &cluster.node;
     let caller = Caller::new(Credentials::InitialMember);
     let context = || Context {
         caller: &caller,
         deadline: node.deadline_after(RESTORE_REQUEST_TIMEOUT),
-        waiter: Waiter::FixedDeadline,
+        waiter: WaitMode::FixedDeadline,
         session: None,
     };
     let (length, file) = file.and_then(|file| Ok((file.metadata()?.len(), file))).map_err(|error| error.to_string())?;
-    let snapshot = spawn_blocking(move || Snapshot::open(file, length)).await.map_err(|error| error.to_string())??;
+    let snapshot =
+        spawn_blocking(move || EtcdSnapshot::open(file, length)).await.map_err(|error| error.to_string())??;
     let preamble = snapshot.preamble.clone();
     let leases = Vec::from_iter(snapshot.leases.clone());
-    let write = async |part| match &cluster.store.call(&context(), Request::Restore(part), None).await {
+    let write = async |part| match &cluster.store.execute_request(&context(), Request::Restore(part), None).await {
         _ if node.status().borrow().role != "leader" => {
             Err("this node is no longer the leader; the next leader continues the restore".to_owned())
         }
@@ -189,7 +194,7 @@ async fn restore_snapshot(cluster: &Cluster, backups: &Backups, file: std::io::R
     let accounts = preamble.accounts;
     let roles = preamble.roles;
     let enforced = preamble.enforced;
-    backups.end_restore(&context(), accounts, roles, enforced).await.map_err(|error| error.to_string())?;
+    backups.finish_restore(&context(), accounts, roles, enforced).await.map_err(|error| error.to_string())?;
     tracing::info!(revision = preamble.revision, "the snapshot is restored");
     Ok(())
 }

@@ -6,10 +6,10 @@
 //! task stops after [`BACKGROUND_COMPLETION_TIMEOUT`], or as soon as another request changes the
 //! cluster's settings.
 
-use super::cluster::Cluster;
+use super::cluster::ClusterAdmin;
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, cast_operation_command_type};
-use crate::service::request::{Context, Error, Unavailable};
-use paxos_model::mvcc::{Command, Label, Maintenance, MemberLabelKind};
+use crate::service::request::{Context, Error, UnavailableReason};
+use paxos_model::mvcc::{Command, Maintenance, MemberLabel, MemberLabelKind};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, voters_after_operation};
@@ -33,7 +33,7 @@ pub(super) struct PendingMembershipChange(MembershipChangeProgress);
 /// The goal of a membership change, and how far the change has come.
 #[derive(Clone)]
 struct MembershipChangeProgress {
-    cluster: Cluster,
+    cluster: ClusterAdmin,
     desired: Desired,
     peer_urls: Option<String>,
     is_forced: bool,
@@ -65,7 +65,7 @@ fn is_sole_change_between_settings(before: &Settings, act: &Act<Command>, after:
 
 impl PendingMembershipChange {
     pub(super) fn new(
-        cluster: Cluster,
+        cluster: ClusterAdmin,
         desired: Desired,
         peer_urls: Option<String>,
         is_forced: bool,
@@ -103,7 +103,7 @@ impl PendingMembershipChange {
     /// Returns the error to report to the caller after a step failed with `error`. If `error` means
     /// that the change was rejected, also ensures that no background task continues the change.
     pub(super) fn handle_step_error(&mut self, error: Error) -> Error {
-        use Unavailable::{TooFewVoters, WrongAddress};
+        use UnavailableReason::{TooFewVoters, WrongAddress};
         let has_begun = self.0.settings_after_last_step.is_some();
         self.0
             .settings_after_last_step
@@ -147,12 +147,13 @@ impl MembershipChangeProgress {
         let local_node = &self.cluster.node;
         let node = usize::from(member) as u64;
         let Some(urls) = self.peer_urls.take().filter(|_| local_node.request_limits().is_some()) else { return };
-        let label = Maintenance::Label(vec![Label { node, kind: MemberLabelKind::PeerUrls, text: urls.into() }]);
+        let label = Maintenance::Label(vec![MemberLabel { node, kind: MemberLabelKind::PeerUrls, text: urls.into() }]);
         // If the write fails, only log a warning: returning an error would wrongly tell the caller
         // that the membership change has failed. Without the stored URLs, the member list shows
         // only the member's first peer URL.
-        if let Err(error) =
-            local_node.act(local_node.deadline_after(INTERNAL_OPERATION_TIMEOUT), None, Act::Apply(label.into())).await
+        if let Err(error) = local_node
+            .submit_action(local_node.deadline_after(INTERNAL_OPERATION_TIMEOUT), None, Act::Apply(label.into()))
+            .await
         {
             tracing::warn!(node, %error, "cannot store the peer URLs of a member");
         }
@@ -161,7 +162,7 @@ impl MembershipChangeProgress {
     /// Performs the remaining steps. Returns `None` if it gives up, for example because something
     /// else has changed the settings.
     async fn run_to_completion(mut self, deadline: Instant) -> Option<()> {
-        let mut changes = self.cluster.node.common().clone();
+        let mut changes = self.cluster.node.cluster_settings().clone();
         loop {
             let Common { settings, is_complete } = changes.borrow_and_update().clone();
             let settings = settings?;
@@ -187,11 +188,13 @@ impl MembershipChangeProgress {
                 Step::Act(act) => {
                     let act = cast_operation_command_type(act)?;
                     if let Some(voters) = voters_after_operation(&settings, &act).filter(|_| !self.is_forced) {
-                        self.cluster.has_quorum(&voters).await.then_some(())?;
+                        self.cluster.is_quorum_reachable(&voters).await.then_some(())?;
                     }
                     self.unconfirmed_step = Some((settings, act.clone()));
-                    if !matches!(self.cluster.node.act(deadline, None, act).await, Ok(Done::Set { allowed: true, .. }))
-                    {
+                    if !matches!(
+                        self.cluster.node.submit_action(deadline, None, act).await,
+                        Ok(Done::Set { allowed: true, .. })
+                    ) {
                         sleep(FAILED_STEP_RETRY_PAUSE).await;
                     }
                 }

@@ -2,12 +2,12 @@
 //!
 //! Each change is a request to the state machine, and applies to every later request in the log.
 
-use crate::service::auth::{Audit, Authorizer, Passwords};
-use crate::service::level::LevelGate;
+use crate::service::auth::{AuditLog, Authorizer, PasswordHasher};
+use crate::service::level::FeatureLevelRouter;
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
-use crate::service::request::{Context, Error, Rejection, UserChangeOutcome, UserChangeResult};
+use crate::service::request::{Context, Error, RejectionReason, UserChangeOutcome, UserChangeResult};
 use paxos_model::mvcc::{Account, Permission, Required, TokenChange, UserChange, Users};
-use paxos_runtime::machine::users::{check_name, hash, new_token};
+use paxos_runtime::machine::users::{check_user_name, hash, new_token};
 use paxos_runtime::node::Consistency;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -71,14 +71,19 @@ fn describe_for_audit(change: &UserChange) -> String {
 pub(crate) struct UserAdmin {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) passwords: Passwords,
-    pub(super) gate: Arc<LevelGate>,
-    pub(super) audit: Arc<Audit>,
+    pub(super) passwords: PasswordHasher,
+    pub(super) gate: Arc<FeatureLevelRouter>,
+    pub(super) audit: Arc<AuditLog>,
 }
 
 impl UserAdmin {
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<LevelGate>, audit: Arc<Audit>) -> UserAdmin {
-        UserAdmin { passwords: Passwords::new(node.deployment.serving.bcrypt_cost), node, auth, gate, audit }
+    pub(crate) fn new(
+        node: Arc<Node>,
+        auth: Arc<Authorizer>,
+        gate: Arc<FeatureLevelRouter>,
+        audit: Arc<AuditLog>,
+    ) -> UserAdmin {
+        UserAdmin { passwords: PasswordHasher::new(node.deployment.serving.bcrypt_cost), node, auth, gate, audit }
     }
 
     /// Returns all users, and whether their permissions are enforced.
@@ -109,7 +114,7 @@ impl UserAdmin {
         token: TokenAction,
     ) -> Result<UserUpdateResult, Error> {
         let exists = self.users(context).await?.all().iter().any(|user| *user.name == *name);
-        check_name(name).map_err(Error::invalid)?;
+        check_user_name(name).map_err(Error::invalid_argument)?;
         let generated_token = new_token();
         let new_hash: Arc<str> = hash(&generated_token).into();
         let (token, may_be_valid) = match token {
@@ -138,24 +143,23 @@ impl UserAdmin {
     }
 
     /// Turns the enforcement of permissions on or off, and keeps the users.
-    pub(crate) async fn enforce_permissions(&self, context: &Context<'_>, enforced: bool) -> Result<(), Error> {
+    pub(crate) async fn set_permissions_enforced(&self, context: &Context<'_>, enforced: bool) -> Result<(), Error> {
         self.change_users(context, UserChange::Enforce(enforced)).await?.progress.into_result()
     }
 
     /// Applies a change of the users, and records it in the audit trail.
     async fn change_users(&self, context: &Context<'_>, change: UserChange) -> Result<UserChangeResult, Error> {
         self.check_administrator(context).await?;
-        let audited = self.audit.begin(context.caller, "change users", describe_for_audit(&change));
+        let audited = self.audit.begin_record(context.caller, "change users", describe_for_audit(&change));
         let name = match &change {
             UserChange::Set { name, .. } | UserChange::Remove(name) => name.clone(),
             _ => Arc::default(),
         };
         match self.gate.change_users(context, change).await {
             unknown @ Ok(UserChangeResult { progress: UserChangeOutcome::Unknown(_), .. }) => unknown,
-            Err(Error::Rejected(Rejection::NoSuchUser, _)) => {
-                audited.end(Err(Rejection::NoSuchUser.because(format!("there is no user {name:?}"))))
-            }
-            result => audited.end(result),
+            Err(Error::Rejected(RejectionReason::NoSuchUser, _)) => audited
+                .finish_with_result(Err(RejectionReason::NoSuchUser.into_error(format!("there is no user {name:?}")))),
+            result => audited.finish_with_result(result),
         }
     }
 

@@ -86,7 +86,7 @@ impl AuditRecord {
     }
 
     /// Records the outcome that `result` implies, and returns `result`.
-    pub(crate) fn end<T>(self, result: Result<T, Error>) -> Result<T, Error> {
+    pub(crate) fn finish_with_result<T>(self, result: Result<T, Error>) -> Result<T, Error> {
         match &result {
             Ok(_) => self.log_as_done(),
             Err(Error::Unknown(..) | Error::Internal(_)) => {}
@@ -107,15 +107,15 @@ impl Drop for AuditRecord {
 }
 
 /// Writes the audit trail of one node.
-pub(crate) struct Audit {
+pub(crate) struct AuditLog {
     node: Arc<Node>,
     auth: Arc<Authorizer>,
     denials: Arc<DenialsInWindow>,
 }
 
-impl Audit {
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> Audit {
-        Audit { node, auth, denials: Arc::default() }
+impl AuditLog {
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> AuditLog {
+        AuditLog { node, auth, denials: Arc::default() }
     }
 
     fn caller_user_name(&self, caller: &Caller) -> Option<String> {
@@ -124,7 +124,7 @@ impl Audit {
 
     /// Starts the audit record of an authorized action. `caller` is `None` if the action comes from
     /// the local command `node token`, and not from a client.
-    pub(crate) fn begin<'a>(
+    pub(crate) fn begin_record<'a>(
         &self,
         caller: impl Into<Option<&'a Caller>>,
         action: &'static str,

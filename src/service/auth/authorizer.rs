@@ -11,9 +11,9 @@
 //! Local reads and the node's status must work without a quorum, so they do not require that
 //! barrier to succeed.
 
-use super::logins::{Logins, is_login_token};
+use super::logins::{LoginTokenVerifier, is_login_token};
 use super::users_cache::UsersCache;
-use crate::service::node::{Node, State};
+use crate::service::node::{AppliedState, Node};
 use crate::service::request::{self, Context, Error, Identity};
 use paxos_model::mvcc::{Caller, Required, Returned, Users};
 use paxos_runtime::machine::PermissionsRecord;
@@ -32,18 +32,18 @@ pub(crate) struct Authorizer {
     node: Arc<Node>,
     /// The cache of the parsed user table. `None` if this service does not check permissions.
     cache: Option<UsersCache>,
-    logins: Logins,
+    logins: LoginTokenVerifier,
 }
 
 impl Authorizer {
     pub(crate) fn new(node: Arc<Node>) -> Authorizer {
-        let logins = Logins::new(&node.deployment.serving);
+        let logins = LoginTokenVerifier::new(&node.deployment.serving);
         Authorizer { cache: node.deployment.authorizes.then(UsersCache::default), node, logins }
     }
 
     /// Periodically runs a linearizable read barrier and records its time, from which the ages of
     /// login tokens are determined. Does nothing while no user can have a password.
-    pub(crate) async fn track_login_ages(self: Arc<Self>) {
+    pub(crate) async fn track_login_token_ages(self: Arc<Self>) {
         let mut permissions = self.node.permissions().clone();
         loop {
             if self.local_users().is_some_and(|users| !users.roles().holders.is_empty()) {
@@ -56,16 +56,16 @@ impl Authorizer {
 
     /// Determines which of `users` the caller's credentials belong to. Returns `None` if
     /// permissions are not enforced.
-    fn identify(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
-        self.logins.set_verified_login(&self.node, context.caller, users);
+    fn identify_caller(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
+        self.logins.identify_by_login_token(&self.node, context.caller, users);
         context.caller.identify(users)
     }
 
     /// Returns the caller in the form that the state machine authorizes. First verifies the
     /// caller's login token against the users in `state`, because the token's user may have been
     /// unknown to this node when the request arrived.
-    pub(crate) fn caller_for_state_machine(&self, context: &Context<'_>, state: &State) -> Caller {
-        self.logins.set_verified_login(&self.node, context.caller, state.machine.users());
+    pub(crate) fn caller_for_state_machine(&self, context: &Context<'_>, state: &AppliedState) -> Caller {
+        self.logins.identify_by_login_token(&self.node, context.caller, state.machine.users());
         context.caller.to_store_caller()
     }
 
@@ -96,7 +96,7 @@ impl Authorizer {
         record: &PermissionsRecord,
         check: impl Fn(&Identity) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.identify(context, &self.newest_user_table(record))?.as_deref().map_or(Ok(()), check)
+        self.identify_caller(context, &self.newest_user_table(record))?.as_deref().map_or(Ok(()), check)
     }
 
     /// Like [`Authorizer::check_caller`], but catches up with the log and checks again before it
@@ -122,9 +122,9 @@ impl Authorizer {
         // every read and write.
         if is_local {
             let deadline = context.deadline.min(self.node.deadline_after(CATCH_UP_TIMEOUT));
-            let _ = Box::pin(self.node.barrier(deadline, Consistency::Linearizable)).await;
+            let _ = Box::pin(self.node.run_read_barrier(deadline, Consistency::Linearizable)).await;
         } else {
-            Box::pin(self.node.confirmed_state(context, consistency)).await?;
+            Box::pin(self.node.state_at_consistency(context, consistency)).await?;
         }
         self.check_caller(context, &self.published_permissions(context).await?, check)
     }
@@ -140,7 +140,7 @@ impl Authorizer {
         record: &PermissionsRecord,
     ) -> Result<(), Error> {
         if self.node.is_removed() && !context.caller.has_credentials() {
-            self.identify(context, &self.newest_user_table(record))?;
+            self.identify_caller(context, &self.newest_user_table(record))?;
         }
         Ok(())
     }
@@ -168,11 +168,11 @@ impl Authorizer {
         required: &Required,
     ) -> Result<Arc<Users>, Error> {
         let Some(cache) = &self.cache else { return Ok(Arc::default()) };
-        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
+        let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
         let users = cache.newest_user_table(&state.machine.permissions());
-        if let Some(identity) = self.identify(context, &users)? {
-            identity.check(required)?;
-            context.check_session(&identity)?;
+        if let Some(identity) = self.identify_caller(context, &users)? {
+            identity.check_permission(required)?;
+            context.check_session_owner(&identity)?;
         }
         Ok(users)
     }
@@ -197,7 +197,8 @@ impl Authorizer {
         record: &PermissionsRecord,
     ) -> Result<(), Error> {
         let Some(cache) = &self.cache else { return Ok(()) };
-        self.identify(context, &cache.users_in_record(record))?.map_or(Ok(()), |identity| identity.check(required))
+        self.identify_caller(context, &cache.users_in_record(record))?
+            .map_or(Ok(()), |identity| identity.check_permission(required))
     }
 
     /// Calls `read`, which inspects the node's published state, and returns the result if the
@@ -226,7 +227,7 @@ impl Authorizer {
     /// Checks that the caller is still permitted to see `reply`. This is needed when a retried
     /// request gets the reply that its session cached from an earlier attempt.
     pub(crate) async fn authorize_cached_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
-        let state = self.node.confirmed_state(context, Consistency::Linearizable).await;
+        let state = self.node.state_at_consistency(context, Consistency::Linearizable).await;
         Ok(state.map_err(Error::into_unknown_outcome)?.machine.may_show(&context.caller.to_store_caller(), reply)?)
     }
 
@@ -237,8 +238,8 @@ impl Authorizer {
         context: &Context<'_>,
         required: &Required,
         consistency: Consistency,
-    ) -> Result<State, Error> {
-        let state = self.node.confirmed_state(context, consistency).await?;
+    ) -> Result<AppliedState, Error> {
+        let state = self.node.state_at_consistency(context, consistency).await?;
         self.authorize_with_permissions(context, required, &state.machine.permissions())?;
         Ok(state)
     }

@@ -48,7 +48,7 @@ const BARRIERS_PER_TOKEN_LIFETIME: u64 = 64;
 const TOKEN_AGE_BARRIER_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// Checks login tokens, and tracks their ages and last uses.
-pub(super) struct Logins {
+pub(super) struct LoginTokenVerifier {
     accepts_tokens: bool,
     lifetime: LoginLifetime,
     started: Instant,
@@ -73,7 +73,7 @@ fn now_ms() -> u64 {
 /// Builds and signs a login token for the user `holder`. Returns `None` if that user has no
 /// password.
 fn sign_token(users: &Users, holder: &UserRolesAndPassword, time: u64, number: u64) -> Option<String> {
-    let key = format!("{} {}", users.secret(), holder.password.as_ref()?.reveal().escape_ascii());
+    let key = format!("{} {}", users.secret(), holder.password.as_ref()?.expose_secret().escape_ascii());
     let text =
         format!("{LOGIN_TOKEN_PREFIX}{}.{}.{time}.{number}", URL_SAFE_NO_PAD.encode(&*holder.name), holder.serial);
     Some(format!("{text}.{}", owner_tag(&key, "login", &text)))
@@ -83,7 +83,7 @@ fn sign_token(users: &Users, holder: &UserRolesAndPassword, time: u64, number: u
 /// cluster restored from a backup has the same signing secret, but restarts its slot numbers.
 /// Without the ID, an expired token would become valid again in that cluster.
 fn cluster_id(node: &Node) -> u64 {
-    node.common().borrow().settings.clone().map_or(0, |settings| settings.cluster_id)
+    node.cluster_settings().borrow().settings.clone().map_or(0, |settings| settings.cluster_id)
 }
 
 /// Decodes from a token's `number` the log slot at which the token was issued. Returns `None` if
@@ -96,7 +96,7 @@ fn decode_token_issue_slot(node: &Node, number: u64) -> Option<Slot> {
 /// Returns the number for a new token, which encodes the current log slot. First commits an entry
 /// that changes no key, so that the slot is a recent one even in an idle cluster.
 async fn new_token_number(node: &Node, deadline: Instant) -> Option<u64> {
-    node.act(deadline, None, Act::Apply(Maintenance::Sweep.into())).await.ok()?;
+    node.submit_action(deadline, None, Act::Apply(Maintenance::Sweep.into())).await.ok()?;
     let slot = node.applied_state(deadline, 0).await.ok()?.applied;
     Some(
         (slot << TOKEN_NUMBER_RANDOM_BITS | rand::random::<u64>() >> (u64::BITS - TOKEN_NUMBER_RANDOM_BITS))
@@ -142,9 +142,9 @@ fn verify_token<'a>(token: &str, users: &'a Users) -> Option<VerifiedToken<'a>> 
     (hash(&sign_token(users, holder, time, number)?) == hash(token)).then_some(VerifiedToken { holder, time, number })
 }
 
-impl Logins {
-    pub(super) fn new(serving: &ServingOptions) -> Logins {
-        Logins {
+impl LoginTokenVerifier {
+    pub(super) fn new(serving: &ServingOptions) -> LoginTokenVerifier {
+        LoginTokenVerifier {
             accepts_tokens: serving.password_login != PasswordLogin::Off,
             lifetime: serving.login_lifetime,
             started: Instant::now(),
@@ -162,7 +162,7 @@ impl Logins {
     pub(super) async fn run_token_age_barrier(&self, node: &Node) {
         let began = self.uptime_ms();
         let Ok(applied) =
-            node.barrier(node.deadline_after(INTERNAL_OPERATION_TIMEOUT), Consistency::Linearizable).await
+            node.run_read_barrier(node.deadline_after(INTERNAL_OPERATION_TIMEOUT), Consistency::Linearizable).await
         else {
             return sleep(TOKEN_AGE_BARRIER_INTERVAL_MIN).await;
         };
@@ -178,14 +178,14 @@ impl Logins {
 
     /// Sets the identity of `caller`, if it is not identified yet and has a valid, unexpired login
     /// token.
-    pub(super) fn set_verified_login(&self, node: &Node, caller: &Caller, users: &Users) {
+    pub(super) fn identify_by_login_token(&self, node: &Node, caller: &Caller, users: &Users) {
         if caller.unverified_token().is_some() {
             self.verify_and_record_token_use(node, caller, users);
         }
     }
 
     /// If `caller` has a valid, unexpired login token, sets the caller's identity and records that
-    /// the token was used now. Unlike [`Logins::set_verified_login`], this also checks a token that
+    /// the token was used now. Unlike [`LoginTokenVerifier::identify_by_login_token`], this also checks a token that
     /// was verified before. Using an expired token does not make it valid again.
     pub(super) fn verify_and_record_token_use(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.token().filter(|_| self.accepts_tokens);
@@ -198,7 +198,7 @@ impl Logins {
         let now = Instant::now();
         let idle_ms = |last: &Instant| Some((now - *last).as_millis() as u64);
         let by_wall_clocks = now_ms().saturating_sub(time);
-        let age = slot.map_or(by_wall_clocks, |slot| usage.ages.age(self.uptime_ms(), slot, by_wall_clocks));
+        let age = slot.map_or(by_wall_clocks, |slot| usage.ages.token_age_ms(self.uptime_ms(), slot, by_wall_clocks));
         if !self.lifetime.is_token_valid(age, usage.last_use.get(&key).and_then(idle_ms)) {
             return;
         }

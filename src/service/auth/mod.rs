@@ -6,7 +6,7 @@ mod logins;
 mod passwords;
 mod users_cache;
 
-pub(crate) use audit::{Audit, AuditRecord};
+pub(crate) use audit::{AuditLog, AuditRecord};
 pub(crate) use authorizer::Authorizer;
 pub(crate) use logins::issue_login_token;
-pub(crate) use passwords::{Passwords, hash_new_password};
+pub(crate) use passwords::{PasswordHasher, hash_new_password};

@@ -3,7 +3,7 @@
 //! One hash takes about 50 ms of CPU time. Hashes therefore wait in a shared queue, and each client
 //! host may have at most one hash per processor queued or running.
 
-use crate::service::request::{Context, Error, Unavailable};
+use crate::service::request::{Context, Error, UnavailableReason};
 use paxos_model::mvcc::PasswordHash;
 use paxos_runtime::machine::users::hash;
 use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ struct PasswordHashingPermits {
 }
 
 /// Hashes and verifies passwords on blocking threads.
-pub(crate) struct Passwords {
+pub(crate) struct PasswordHasher {
     cost: u32,
     processors: usize,
     permits: Arc<Semaphore>,
@@ -45,12 +45,12 @@ pub(crate) struct Passwords {
     penalty_ends: Arc<Mutex<BTreeMap<(ClientHost, String), Instant>>>,
 }
 
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn too_many_attempts_error() -> Error {
-    Unavailable::Busy.because("too many password attempts are in progress; the request was not carried out")
+    UnavailableReason::Busy.into_error("too many password attempts are in progress; the request was not carried out")
 }
 
 /// Runs `work` on a blocking thread, and holds the permits until it has finished.
@@ -59,14 +59,14 @@ async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
     let hashing = spawn_blocking(move || (work(), permits).0);
-    hashing.await.map_err(|_| Unavailable::Stopping.because("the node is shutting down; try another endpoint"))
+    hashing.await.map_err(|_| UnavailableReason::Stopping.into_error("the node is shutting down; try another endpoint"))
 }
 
 /// Hashes a new password on the calling thread. The length limit applies only to new passwords,
 /// since existing ones may be longer.
 pub(crate) fn hash_new_password(password: &str, cost: Option<u32>) -> Result<PasswordHash, Error> {
     if password.len() > PASSWORD_BYTES_MAX {
-        return Err(Error::invalid(format!("bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes")));
+        return Err(Error::invalid_argument(format!("bcrypt: password length exceeds {PASSWORD_BYTES_MAX} bytes")));
     }
     let hashed = bcrypt::hash_with_result(password, cost.unwrap_or(DEFAULT_BCRYPT_COST));
     let hashed = hashed.map_err(|_| Error::Internal("bcrypt could not hash the password".into()))?;
@@ -75,10 +75,10 @@ pub(crate) fn hash_new_password(password: &str, cost: Option<u32>) -> Result<Pas
         .ok_or_else(|| Error::Internal("the bcrypt hash of the password is too long to be stored".into()))
 }
 
-impl Passwords {
-    pub(crate) fn new(cost: Option<u32>) -> Passwords {
+impl PasswordHasher {
+    pub(crate) fn new(cost: Option<u32>) -> PasswordHasher {
         let processors = std::thread::available_parallelism().map_or(1, usize::from);
-        Passwords {
+        PasswordHasher {
             cost: cost.unwrap_or(DEFAULT_BCRYPT_COST),
             processors,
             permits: Semaphore::new(processors).into(),
@@ -91,7 +91,7 @@ impl Passwords {
     async fn acquire_permits(&self, context: &Context<'_>) -> Result<PasswordHashingPermits, Error> {
         let host = context.caller.address.map(|address| address.ip());
         let host_permits = {
-            let mut by_host = lock(&self.permits_by_host);
+            let mut by_host = lock_ignoring_poison(&self.permits_by_host);
             by_host.retain(|_, host_permits| host_permits.strong_count() > 0);
             let host_permits =
                 by_host.get(&host).and_then(Weak::upgrade).unwrap_or_else(|| Semaphore::new(self.processors).into());
@@ -123,7 +123,7 @@ impl Passwords {
         let guesser = (context.caller.address.map(|address| address.ip()), hash(name));
         let permits = loop {
             let permits = self.acquire_permits(context).await?;
-            let due = lock(&self.penalty_ends)
+            let due = lock_ignoring_poison(&self.penalty_ends)
                 .get(&guesser)
                 .and_then(|at| at.checked_sub(UNDELAYED_GUESSES_MAX * PENALTY_PER_WRONG_GUESS));
             match due.filter(|due| *due > Instant::now()) {
@@ -138,7 +138,7 @@ impl Passwords {
         let cost = self.cost;
         let penalty_ends = self.penalty_ends.clone();
         run_blocking(permits, move || {
-            let is_correct = match stored_hash.as_ref().and_then(|hash| hash.reveal().as_text()) {
+            let is_correct = match stored_hash.as_ref().and_then(|hash| hash.expose_secret().as_text()) {
                 Some(hash) => bcrypt::verify(password, hash).unwrap_or(false),
                 // There is no stored password. Compute a hash anyway, so that the response time
                 // does not reveal which users exist.
@@ -147,7 +147,7 @@ impl Passwords {
             // Record the wrong password here, on the blocking thread. Code after the `await` would
             // not run if the client disconnected, so a client could avoid the penalty.
             if !is_correct {
-                let mut all = lock(&penalty_ends);
+                let mut all = lock_ignoring_poison(&penalty_ends);
                 let now = Instant::now();
                 all.retain(|_, at| *at > now);
                 *all.entry(guesser).or_insert(now) += PENALTY_PER_WRONG_GUESS;

@@ -4,10 +4,10 @@
 use super::etcd_snapshot::EtcdSnapshotExport;
 use super::format::{CHUNK_BYTES, Parts, check_keys_fit_format_1};
 use super::local::LocalBackups;
-use crate::service::auth::{Audit, Authorizer};
-use crate::service::level::{LevelGate, fits_backup_format_1, require_store_with_revisions};
+use crate::service::auth::{AuditLog, Authorizer};
+use crate::service::level::{FeatureLevelRouter, fits_backup_format_1, require_store_with_revisions};
 use crate::service::node::Node;
-use crate::service::request::{Context, Error, Rejection, Unavailable};
+use crate::service::request::{Context, Error, RejectionReason, UnavailableReason};
 use crate::service::store::{Store, supported_store_settings};
 use paxos_model::identity::History;
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
@@ -62,7 +62,7 @@ impl Iterator for Backup {
 
     fn next(&mut self) -> Option<Self::Item> {
         if *self.stop.borrow() {
-            return Some(Err(Unavailable::Stopping.because("the node stops")));
+            return Some(Err(UnavailableReason::Stopping.into_error("the node stops")));
         }
         self.parts.next().map(Ok)
     }
@@ -82,11 +82,11 @@ impl Write for ChannelWriter {
 }
 
 /// The operations that take and restore backups.
-pub(crate) struct Backups {
+pub(crate) struct BackupService {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<LevelGate>,
-    pub(super) audit: Arc<Audit>,
+    pub(super) gate: Arc<FeatureLevelRouter>,
+    pub(super) audit: Arc<AuditLog>,
     pub(super) store: Arc<Store>,
     /// Limits the number of concurrent backups to [`CONCURRENT_BACKUPS_MAX`]. Each backup holds one
     /// permit.
@@ -94,17 +94,17 @@ pub(crate) struct Backups {
     pub(in crate::service) local: LocalBackups,
 }
 
-impl Backups {
+impl BackupService {
     pub(crate) fn new(
         node: Arc<Node>,
         auth: Arc<Authorizer>,
-        gate: Arc<LevelGate>,
-        audit: Arc<Audit>,
+        gate: Arc<FeatureLevelRouter>,
+        audit: Arc<AuditLog>,
         store: Arc<Store>,
-    ) -> Backups {
+    ) -> BackupService {
         let permits = Arc::new(Semaphore::new(CONCURRENT_BACKUPS_MAX));
         let local = LocalBackups::new(node.clone(), gate.clone());
-        Backups { node, auth, gate, audit, store, permits, local }
+        BackupService { node, auth, gate, audit, store, permits, local }
     }
 
     /// Returns whether the maximum number of backups is in progress.
@@ -114,8 +114,9 @@ impl Backups {
 
     fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         let busy = |_| {
-            Unavailable::Busy
-                .because(format!("this node is already sending {CONCURRENT_BACKUPS_MAX} backups, which is the maximum"))
+            UnavailableReason::Busy.into_error(format!(
+                "this node is already sending {CONCURRENT_BACKUPS_MAX} backups, which is the maximum"
+            ))
         };
         self.permits.clone().try_acquire_owned().map_err(busy)
     }
@@ -126,7 +127,10 @@ impl Backups {
     ///
     /// Without a quorum, the snapshot has this node's local state. Runbooks rely on that to rebuild
     /// a lost cluster.
-    pub(crate) async fn etcd_snapshot(&self, context: &Context<'_>) -> Result<(u64, mpsc::Receiver<Vec<u8>>), Error> {
+    pub(crate) async fn stream_etcd_snapshot(
+        &self,
+        context: &Context<'_>,
+    ) -> Result<(u64, mpsc::Receiver<Vec<u8>>), Error> {
         let consistency = self.node.strongest_available_consistency(context).await;
         self.gate.authorize(context, &Required::Admin, consistency).await?;
         let permit = self.acquire_permit()?;
@@ -138,12 +142,12 @@ impl Backups {
         // upgrade the cluster.
         if consistency == Consistency::Local && node_has_no_data(&state) {
             let why = "this member has no data and no quorum: take the snapshot from another member";
-            return Err(Rejection::LevelTooLow.because(why));
+            return Err(RejectionReason::LevelTooLow.into_error(why));
         }
         require_store_with_revisions(&state.machine)?;
         state.machine.check_no_unfinished_restore()?;
         let is_open = self.node.deployment.serving.is_auth_open;
-        state.machine.users().authorize_password_hashes(&context.caller.to_store_caller(), is_open)?;
+        state.machine.users().authorize_reading_password_hashes(&context.caller.to_store_caller(), is_open)?;
         if consistency == Consistency::Local {
             let revision = state.machine.revision();
             tracing::warn!(
@@ -152,7 +156,8 @@ impl Backups {
                  has acknowledged"
             );
         }
-        let audited = self.audit.begin(context.caller, "take backup", format!("the state at slot {}", state.applied));
+        let audited =
+            self.audit.begin_record(context.caller, "take backup", format!("the state at slot {}", state.applied));
         let (length_sender, length) = oneshot::channel();
         let (sender, parts) = mpsc::channel(2);
         let store = state.machine.clone();
@@ -168,7 +173,7 @@ impl Backups {
         let length = length.await.map_err(|_| {
             Error::Internal("the snapshot could not be created: exporting the store in etcd's format failed".into())
         });
-        audited.end(length).map(|length| (length, parts))
+        audited.finish_with_result(length).map(|length| (length, parts))
     }
 
     /// Starts a backup. It contains every write that was decided before the call, unless
@@ -177,7 +182,7 @@ impl Backups {
     ///
     /// Fails with an invalid argument error if `format` is [`BackupFormat::Keys`] and that format
     /// cannot represent some key or value.
-    pub(crate) async fn backup(
+    pub(crate) async fn start_backup(
         &self,
         context: &Context<'_>,
         format: BackupFormat,
@@ -193,11 +198,13 @@ impl Backups {
         // A local backup must work without a quorum, so it skips the read barrier, which waits
         // until this node's state is recent enough. After a restart, that barrier needs a quorum
         // even with local consistency.
-        let slot = if source.is_local { 0 } else { self.node.barrier(context.deadline, consistency).await? };
+        let slot = if source.is_local { 0 } else { self.node.run_read_barrier(context.deadline, consistency).await? };
         let state = self.node.applied_state(context.deadline, slot).await?;
         self.auth.authorize_with_permissions(context, &required, &state.machine.permissions())?;
         if source.is_local && node_has_no_data(&state) {
-            return Err(Unavailable::NotReady.because("this node has no data: take the backup from another node"));
+            return Err(
+                UnavailableReason::NotReady.into_error("this node has no data: take the backup from another node")
+            );
         }
         if !source.may_be_unfinished {
             state.machine.check_no_unfinished_restore()?;
@@ -212,13 +219,16 @@ impl Backups {
             Ok(Backup { parts: start_backup_of_state(format, &cluster, &state, Some(&caller))?, stop, _permit: permit })
         });
         match timeout_at(context.deadline, begun).await {
-            Ok(Ok(backup)) => {
-                self.audit.begin(context.caller, "take backup", format!("the state at slot {slot}")).end(backup)
-            }
+            Ok(Ok(backup)) => self
+                .audit
+                .begin_record(context.caller, "take backup", format!("the state at slot {slot}"))
+                .finish_with_result(backup),
             Ok(Err(error)) if error.is_panic() => {
                 Err(Error::Internal("the task that creates the backup has panicked".into()))
             }
-            Ok(Err(_)) => Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
+            Ok(Err(_)) => {
+                Err(UnavailableReason::Stopping.into_error("the node is shutting down; try another endpoint"))
+            }
             Err(_) => Err(Error::read_failed("the request timed out while the node was preparing the backup")),
         }
     }
@@ -258,7 +268,7 @@ fn start_backup_of_state(
     match format {
         BackupFormat::Keys => {
             if !fits_backup_format_1(&store) {
-                check_keys_fit_format_1(&store).map_err(Error::invalid)?;
+                check_keys_fit_format_1(&store).map_err(Error::invalid_argument)?;
             }
             Ok(Parts::start_format_1(cluster, state.applied, store))
         }

@@ -29,7 +29,7 @@ pub mod format2;
 pub const FORMAT: u64 = 1;
 /// The maximum length of a backup line, in bytes. It leaves room for the largest record, which JSON
 /// escapes or base64 make at most three times as long.
-const LINE_BYTES_MAX: usize = 4 * RequestLimits::CEILING.bytes;
+const LINE_BYTES_MAX: usize = 4 * RequestLimits::HARD_LIMITS.bytes;
 /// A backup is produced in chunks of about this many bytes.
 pub(super) const CHUNK_BYTES: usize = 64 << 10;
 
@@ -50,7 +50,7 @@ pub struct Head {
 /// The last line of a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct LastLine {
+struct BackupTrailer {
     entries: u64,
     checksum: String,
 }
@@ -97,16 +97,16 @@ pub struct Parts {
 impl Parts {
     /// Starts a backup of `machine`, to which all slots below `slot` are applied.
     pub fn new(cluster: &str, slot: Slot, machine: Kv) -> Parts {
-        Parts::begin(FORMAT, cluster, slot, machine.into())
+        Parts::start_with_format(FORMAT, cluster, slot, machine.into())
     }
 
     /// Starts a backup of `store` in format 1. The caller must first have verified with
     /// [`check_keys_fit_format_1`] that this format can represent all keys.
     pub(super) fn start_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Parts {
-        Parts::begin(FORMAT, cluster, slot, store)
+        Parts::start_with_format(FORMAT, cluster, slot, store)
     }
 
-    fn begin(format: u64, cluster: &str, slot: Slot, store: Mvcc) -> Parts {
+    fn start_with_format(format: u64, cluster: &str, slot: Slot, store: Mvcc) -> Parts {
         let mut preamble = Vec::new();
         push_line(&mut preamble, &Head { format, cluster: cluster.into(), slot, floor: store.floor() });
         // Below feature level 2, the users are stored under the empty key. `KeyRange::all()`
@@ -146,7 +146,7 @@ impl Iterator for Parts {
         self.hasher.update(&part);
         if self.rest.is_none() {
             let checksum = format_checksum(self.hasher.clone());
-            push_line(&mut part, &LastLine { entries: self.entries, checksum });
+            push_line(&mut part, &BackupTrailer { entries: self.entries, checksum });
         }
         Some(part)
     }
@@ -214,7 +214,7 @@ impl<R: BufRead> BackupLineReader<R> {
     }
 
     /// Parses the next line. Returns `None` at the end of the backup, and after an error.
-    fn next<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
+    fn deserialize_next_line<T: DeserializeOwned>(&mut self) -> Result<Option<T>, String> {
         self.parse_next_line(|bytes| serde_json::from_slice(bytes))
     }
 
@@ -228,8 +228,8 @@ impl<R: BufRead> BackupLineReader<R> {
         let entries = if after == 1 { "entry" } else { "entries" };
         let truncated = || format!("is truncated after {after} {entries}");
         let TrimmedLine { bytes, has_line_break } = read_line(&mut self.input)?.ok_or_else(truncated)?;
-        match parse(&bytes).map_err(|error| (error, serde_json::from_slice::<LastLine>(&bytes))) {
-            Err((_, Ok(end))) => self.verify_last_line(&end).map(|()| None),
+        match parse(&bytes).map_err(|error| (error, serde_json::from_slice::<BackupTrailer>(&bytes))) {
+            Err((_, Ok(end))) => self.verify_trailer(&end).map(|()| None),
             _ if !has_line_break => Err(truncated()),
             Ok(line) => {
                 self.hasher.update(&bytes);
@@ -243,8 +243,8 @@ impl<R: BufRead> BackupLineReader<R> {
 
     /// Verifies that the count and the checksum in the last line, `end`, match the lines that were
     /// read, and that no data follows.
-    fn verify_last_line(&mut self, end: &LastLine) -> Result<(), String> {
-        let counted = LastLine { entries: self.entries, checksum: format_checksum(self.hasher.clone()) };
+    fn verify_trailer(&mut self, end: &BackupTrailer) -> Result<(), String> {
+        let counted = BackupTrailer { entries: self.entries, checksum: format_checksum(self.hasher.clone()) };
         if *end != counted {
             return Err(format!(
                 "is damaged: the backup should have {} entries with the checksum {}, but has {} entries with the checksum {}",
@@ -269,7 +269,7 @@ impl<R: BufRead> BackupLineReader<R> {
 
     /// Reads the next entry of a backup in format 1.
     fn next_entry(&mut self) -> Result<Option<Entry>, String> {
-        let Some(entry) = self.next::<Entry>()? else { return Ok(None) };
+        let Some(entry) = self.deserialize_next_line::<Entry>()? else { return Ok(None) };
         let fits = (1..=KEY_MAX).contains(&entry.key.len()) && entry.val.len() <= VALUE_MAX;
         self.count_entry_or_reject(fits && (1..=VERSION_MAX).contains(&entry.ver)).map(|()| Some(entry))
     }

@@ -2,9 +2,9 @@
 //! it may lack recent writes. This module collects the inputs of the decision, and
 //! [`paxos_model::mvcc::local_backup`] has the rules.
 
-use crate::service::level::LevelGate;
+use crate::service::level::FeatureLevelRouter;
 use crate::service::node::Node;
-use crate::service::request::{Error, Unavailable};
+use crate::service::request::{Error, UnavailableReason};
 use paxos_model::mvcc::local_backup::{LocalBackupConditions, LocalBackupDecision};
 use paxos_runtime::node::Consistency;
 use stateright::actor::Id;
@@ -19,12 +19,12 @@ const BACKUP_CONDITIONS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delays or refuses requests for a backup of this node's local state.
 pub(crate) struct LocalBackups {
     node: Arc<Node>,
-    gate: Arc<LevelGate>,
+    gate: Arc<FeatureLevelRouter>,
     started: Instant,
 }
 
 impl LocalBackups {
-    pub(super) fn new(node: Arc<Node>, gate: Arc<LevelGate>) -> LocalBackups {
+    pub(super) fn new(node: Arc<Node>, gate: Arc<FeatureLevelRouter>) -> LocalBackups {
         LocalBackups { node, gate, started: Instant::now() }
     }
 
@@ -44,7 +44,7 @@ impl LocalBackups {
         // A read barrier may need a network round trip. Create its future outside the loop below,
         // so that each poll of the other conditions does not restart the barrier.
         let mut caught_up = Box::pin(async {
-            while self.node.barrier(deadline, Consistency::Local).await.is_err() {
+            while self.node.run_read_barrier(deadline, Consistency::Local).await.is_err() {
                 sleep_until(Instant::now() + BACKUP_CONDITIONS_POLL_INTERVAL).await;
             }
         });
@@ -55,7 +55,8 @@ impl LocalBackups {
                 LocalBackupDecision::Serve => return Ok(()),
                 LocalBackupDecision::Refuse => return serving,
                 LocalBackupDecision::Wait if Instant::now() >= deadline => {
-                    return Err(Unavailable::NotReady.because("this node has not caught up since its start: try again"));
+                    return Err(UnavailableReason::NotReady
+                        .into_error("this node has not caught up since its start: try again"));
                 }
                 LocalBackupDecision::Wait => tokio::select! {
                     () = &mut caught_up, if !has_caught_up => has_caught_up = true,
@@ -82,8 +83,8 @@ impl LocalBackups {
         };
         let connected = node.deployment.versions.levels().into_keys().chain([node.about.node]);
         let connected = connected.map(|number| Id::from(number as usize)).collect();
-        let settings = node.common().borrow().settings.clone();
-        let reaches_quorum = self.gate.membership(settings).latest().is_quorum(&connected);
+        let settings = node.cluster_settings().borrow().settings.clone();
+        let reaches_quorum = self.gate.membership_settings(settings).latest().is_quorum(&connected);
         LocalBackupConditions {
             is_excluded,
             has_caught_up,

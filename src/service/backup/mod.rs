@@ -9,5 +9,5 @@ mod restore;
 pub(crate) mod revision_jump;
 
 pub use backups::backup_from_data_directory;
-pub(crate) use backups::{BackupFormat, BackupSource, Backups};
-pub(crate) use restore::{RestoreBatchResult, permissions_to_restore};
+pub(crate) use backups::{BackupFormat, BackupService, BackupSource};
+pub(crate) use restore::{RestoreBatchResult, permissions_required_for_restore};

@@ -1,12 +1,12 @@
 //! Restores a backup as a sequence of atomic requests, each of which is safe to repeat. [`Restore`]
 //! defines the rules.
 
-use super::backups::Backups;
+use super::backups::BackupService;
 use super::format::format2::BackupPreamble;
 use super::revision_jump;
 use crate::service::auth::AuditRecord;
 use crate::service::level::{require_request_limits, require_store_with_revisions};
-use crate::service::request::{Context, Error, Rejection};
+use crate::service::request::{Context, Error, RejectionReason};
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::RESTORE_BATCH_MAX;
 use paxos_model::mvcc::{
@@ -42,10 +42,10 @@ fn audit_batch_result(
         audited.discard_as_refused();
         return result;
     }
-    audited.end(result)
+    audited.finish_with_result(result)
 }
 
-impl Backups {
+impl BackupService {
     /// Returns whether a restore into the empty cluster has begun and has not finished.
     pub(crate) async fn is_restoring(&self, context: &Context<'_>) -> Result<bool, Error> {
         let state = self
@@ -60,7 +60,7 @@ impl Backups {
     /// `revision` is the old cluster's last known revision. Returns the new revision.
     pub(crate) async fn begin_restore(&self, context: &Context<'_>, revision: Revision) -> Result<Revision, Error> {
         let jump = self.node.deployment.serving.revision_jump;
-        let fields = jump.restore_begin_fields(revision, revision_jump::unix_time_us());
+        let fields = jump.restore_begin_revision_and_clock(revision, revision_jump::unix_time_us());
         let begin = Restore::Begin { revision: fields.revision, clock: fields.clock };
         let raised = self.submit_restore_request(context, "begin", begin).await?;
         revision_jump::warn_about_raised_revision(jump, raised);
@@ -100,11 +100,11 @@ impl Backups {
         require_store_with_revisions(&state.machine)?;
         let count = records.len();
         if let Some(present) = first_conflicting_record(&state.machine, &records) {
-            let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("{count} keys"));
+            let audited = self.audit.begin_record(context.caller, AUDIT_ACTION, format!("{count} keys"));
             return audit_batch_result(audited, Ok(RestoreBatchResult::Conflict(present)));
         }
         drop(state);
-        self.restore_keys(context, Restore::Records(records), count).await
+        self.submit_audited_key_batch(context, Restore::Records(records), count).await
     }
 
     /// Atomically writes the `entries` that the cluster lacks, with their versions. On a conflict,
@@ -114,7 +114,7 @@ impl Backups {
         context: &Context<'_>,
         entries: &[Entry],
     ) -> Result<RestoreBatchResult, Error> {
-        let required = permissions_to_restore(entries.iter().map(|entry| entry.key.clone()).collect());
+        let required = permissions_required_for_restore(entries.iter().map(|entry| entry.key.clone()).collect());
         self.gate.check_permissions_early(context, Consistency::Linearizable, || required.clone()).await?;
         self.gate.check_restore_entry_count(context, entries.len()).await?;
         if entries.len() > RESTORE_BATCH_MAX {
@@ -124,10 +124,11 @@ impl Backups {
         if entries.iter().map(|entry| entry.key.len() + entry.val.len() + ENTRY_OVERHEAD_BYTES).sum::<usize>()
             > RESTORE_BATCH_BYTES_MAX
         {
-            return Err(Rejection::TooLarge
-                .because(format!("the entries of this restore batch take more than {RESTORE_BATCH_BYTES_MAX} bytes")));
+            return Err(RejectionReason::TooLarge.into_error(format!(
+                "the entries of this restore batch take more than {RESTORE_BATCH_BYTES_MAX} bytes"
+            )));
         }
-        self.restore_keys(context, Restore::Entries(entries.to_vec()), entries.len()).await
+        self.submit_audited_key_batch(context, Restore::Entries(entries.to_vec()), entries.len()).await
     }
 
     /// Raises the version floor (the version reported for keys that do not exist) to at least
@@ -135,20 +136,25 @@ impl Backups {
     pub(crate) async fn restore_version_floor(&self, context: &Context<'_>, floor: u64) -> Result<u64, Error> {
         self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if floor > FLOOR_MAX {
-            return Err(Error::invalid(format!(
+            return Err(Error::invalid_argument(format!(
                 "the version floor (the version reported for missing keys) is {floor}, but the maximum is {FLOOR_MAX}"
             )));
         }
-        let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("the version floor {floor}"));
-        match &audited.end(self.store.call(context, Request::Restore(Restore::Floor(floor)), None).await)?.result {
+        let audited = self.audit.begin_record(context.caller, AUDIT_ACTION, format!("the version floor {floor}"));
+        match &audited
+            .finish_with_result(
+                self.store.execute_request(context, Request::Restore(Restore::Floor(floor)), None).await,
+            )?
+            .result
+        {
             Ok(Response::Floor(floor)) => Ok(*floor),
-            other => Err(Error::unexpected(other)),
+            other => Err(Error::unexpected_reply(other)),
         }
     }
 
     /// Finishes a restore by adding the users that the cluster lacks. Returns the names of the
     /// users that already exist with different data, which are left unchanged.
-    pub(crate) async fn end_restore(
+    pub(crate) async fn finish_restore(
         &self,
         context: &Context<'_>,
         accounts: Vec<Account>,
@@ -159,7 +165,7 @@ impl Backups {
         // are restored.
         let users = self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
         if roles != Roles::default() {
-            let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
+            let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
             require_request_limits(&state.machine, "roles and passwords")?;
         }
         let differs = |new: &&Account| users.all().iter().any(|old| old.name == new.name && old.account != **new);
@@ -182,39 +188,40 @@ impl Backups {
         what: &str,
         part: Restore,
     ) -> Result<Revision, Error> {
-        let audited = self.audit.begin(context.caller, AUDIT_ACTION, what);
-        let returned = audited.end(self.store.call(context, Request::Restore(part), None).await)?;
+        let audited = self.audit.begin_record(context.caller, AUDIT_ACTION, what);
+        let returned =
+            audited.finish_with_result(self.store.execute_request(context, Request::Restore(part), None).await)?;
         match &returned.result {
             Ok(Response::Done) => Ok(returned.revision),
-            other => Err(Error::unexpected(other)),
+            other => Err(Error::unexpected_reply(other)),
         }
     }
 
     /// Submits `part`, a batch of `count` keys to restore, and records the request in the audit
     /// log.
-    async fn restore_keys(
+    async fn submit_audited_key_batch(
         &self,
         context: &Context<'_>,
         part: Restore,
         count: usize,
     ) -> Result<RestoreBatchResult, Error> {
-        let audited = self.audit.begin(context.caller, AUDIT_ACTION, format!("{count} keys"));
-        audit_batch_result(audited, self.write_batch(context, part, count).await)
+        let audited = self.audit.begin_record(context.caller, AUDIT_ACTION, format!("{count} keys"));
+        audit_batch_result(audited, self.submit_key_batch(context, part, count).await)
     }
 
-    async fn write_batch(
+    async fn submit_key_batch(
         &self,
         context: &Context<'_>,
         part: Restore,
         count: usize,
     ) -> Result<RestoreBatchResult, Error> {
-        let written = match &self.store.call(context, Request::Restore(part), None).await?.result {
+        let written = match &self.store.execute_request(context, Request::Restore(part), None).await?.result {
             Ok(Response::Restored { written, .. }) => *written as usize,
             Ok(Response::Conflict(present)) => return Ok(RestoreBatchResult::Conflict(present.clone())),
             // The client has reused the sequence number of an ordinary write, so its session has
             // returned the cached reply to that write.
             Ok(Response::Written(_)) => 1,
-            other => return Err(Error::unexpected(other)),
+            other => return Err(Error::unexpected_reply(other)),
         };
         Ok(RestoreBatchResult::Done { written, present: count.saturating_sub(written) })
     }
@@ -229,7 +236,7 @@ fn first_conflicting_record(store: &Mvcc, records: &[Record]) -> Option<Record> 
 
 /// Returns the permissions that are required to restore `keys`. If `keys` is empty or longer than a
 /// batch may be, write access to all keys is required.
-pub(crate) fn permissions_to_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
+pub(crate) fn permissions_required_for_restore(keys: Vec<Arc<str>>) -> Vec<Required> {
     if !(1..=RESTORE_BATCH_MAX).contains(&keys.len()) {
         return vec![Required::Write(KeyRange::all())];
     }
@@ -243,7 +250,7 @@ fn check_restore_entry_limits(entry: &Entry) -> Result<(), Error> {
         let message = format!(
             "cannot restore the key {key:?}: a key must have 1 to {KEY_MAX} bytes, a value at most {VALUE_MAX} bytes, and a version must be 1 to {VERSION_MAX}"
         );
-        return Err(Error::invalid(message));
+        return Err(Error::invalid_argument(message));
     }
     Ok(())
 }

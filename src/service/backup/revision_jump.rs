@@ -1,7 +1,7 @@
-//! Supplies the wall clock to a [`RevisionJump`], which raises the revision after a restore or
+//! Supplies the wall clock to a [`RevisionBumpOptions`], which raises the revision after a restore or
 //! recovery, and logs warnings about the resulting revision.
 
-use paxos_model::mvcc::{Mvcc, Revision, RevisionJump};
+use paxos_model::mvcc::{Mvcc, Revision, RevisionBumpOptions};
 use paxos_model::replica::Replica;
 use paxos_model::replica::durable::Durable;
 use std::sync::Arc;
@@ -16,12 +16,12 @@ pub(super) fn unix_time_us() -> i64 {
 /// Returns the initial state of a new cluster that is recovered from `stored`, the durable state of
 /// the surviving `node`. `added` holds the peer address and the client address of each new member.
 /// See [`Mvcc::recover`].
-pub(crate) fn recover(
+pub(crate) fn recover_cluster_state(
     replica: &Replica<Mvcc>,
     node: usize,
     stored: Arc<Durable<Mvcc>>,
     added: &[[Arc<str>; 2]],
-    jump: RevisionJump,
+    jump: RevisionBumpOptions,
 ) -> Durable<Mvcc> {
     Mvcc::recover(replica, node, stored, rand::random::<u64>().max(1), added, jump, unix_time_us())
 }
@@ -30,11 +30,11 @@ pub(crate) fn recover(
 ///
 /// Logs nothing unless `jump` tries to keep revisions within 14 digits. Only then may clients have
 /// seen a higher revision in the old cluster, which the node cannot detect.
-pub(crate) fn warn_about_raised_revision(jump: RevisionJump, revision: Revision) {
+pub(crate) fn warn_about_raised_revision(jump: RevisionBumpOptions, revision: Revision) {
     if !jump.prefers_14_digits {
         return;
     }
-    if revision >= RevisionJump::FIRST_15_DIGIT_REVISION {
+    if revision >= RevisionBumpOptions::FIRST_15_DIGIT_REVISION {
         return tracing::warn!(
             revision,
             "the revision has more than 14 digits, so clients in Lua, such as APISIX, round it to a wrong value: \
@@ -47,7 +47,7 @@ pub(crate) fn warn_about_raised_revision(jump: RevisionJump, revision: Revision)
          version 0.3.0 gave revisions of 16 digits. If so, restore again with --revision-floor set to that \
          revision, or restart all clients"
     );
-    if revision > RevisionJump::ticks_since_2025(unix_time_us()) {
+    if revision > RevisionBumpOptions::revision_from_time_since_2025(unix_time_us()) {
         tracing::warn!(
             "the revision is ahead of this host's clock, from which a restore derives its revision. Until the \
              clock catches up, another restore needs --revision-floor to start above the current revision"

@@ -31,11 +31,11 @@ impl Legacy {
         }
         self.auth.refuse_anonymous_if_removed(context, record)?;
         let began = Timestamp::now();
-        let (users, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
+        let (users, _) = self.read_entry(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         // Give the authorizer the users that were just read before marking them as confirmed.
         // Otherwise another request could treat outdated permissions as confirmed.
         self.auth.newest_user_table(&permissions_record_from_entry(users));
-        self.auth_cache.confirm(began);
+        self.auth_cache.record_confirmation(began);
         Ok(self.auth.published_permissions(context).await?)
     }
 }

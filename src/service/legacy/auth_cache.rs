@@ -41,7 +41,7 @@ pub(super) struct UsersCacheFreshness(Mutex<Option<Timestamp>>);
 impl UsersCacheFreshness {
     /// Records that a linearizable read of the users has succeeded. `began` is the time at which
     /// that read started.
-    pub(super) fn confirm(&self, began: Timestamp) {
+    pub(super) fn record_confirmation(&self, began: Timestamp) {
         let mut confirmed = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *confirmed = confirmed.max(Some(began));
     }

@@ -235,7 +235,7 @@ fn table_session_marker(table: usize) -> String {
 
 /// Returns the first command of the session behind a new deduplication table. The command changes
 /// no data. Its cached result identifies the session as the table with the number `table`.
-pub(super) fn mark_session_as_table_command(table: usize) -> Command {
+pub(super) fn table_marker_command(table: usize) -> Command {
     Command::Write { puts: vec![dummy_put_carrying_metadata(table_session_marker(table))], atomic: false }
 }
 
@@ -331,7 +331,7 @@ impl DeduplicationTable {
 
     /// Builds an operation that writes no data, and only uses up the table's next sequence number.
     /// Once that number has a result, no delayed write with this or a lower number can be applied.
-    pub(super) fn next_empty_row(&self) -> AppendRowOperation {
+    pub(super) fn build_empty_row_operation(&self) -> AppendRowOperation {
         self.build_append_row_operation(0, 0, dummy_put_carrying_metadata(table_session_marker(self.number)))
     }
 

@@ -22,9 +22,9 @@ use super::deduplication::{
     self, AppendRowOperation, DEDUPLICATION_TABLE_COUNT, DeduplicationRow, DeduplicationTable, IdempotencyRecord,
 };
 use super::reads::to_write_result;
-use super::state::{Failure, IdempotencyHashesAtUserChange, Legacy, LegacyResult, fail_if_feature_level_raised};
+use super::state::{IdempotencyHashesAtUserChange, Legacy, LegacyResult, OldLevelError, fail_if_feature_level_raised};
 use crate::service::request::{
-    Context, Error, IdempotencyKey, Rejection, Unavailable, WriteResult, hash_idempotency_key,
+    Context, Error, IdempotencyKey, RejectionReason, UnavailableReason, WriteResult, hash_idempotency_key,
 };
 use paxos_model::kv::Put;
 use paxos_model::mvcc::{self, KeyRange, Required, Users};
@@ -76,7 +76,7 @@ impl Legacy {
         key: &IdempotencyKey<'_>,
         write: &mvcc::Write,
     ) -> Result<HashedIdempotencyKey, Error> {
-        key.check(context)?;
+        key.validate(context)?;
         let record = self.auth.published_permissions(context).await?;
         let required = Required::Write(KeyRange::one(write.key.clone()));
         self.auth.authorize_with_permissions(context, &required, &record)?;
@@ -97,14 +97,14 @@ impl Legacy {
             owner,
             users_version: record.0,
             required,
-            request_checksum: key.checksum(write),
+            request_checksum: key.write_request_checksum(write),
         })
     }
 
     /// Looks up the idempotency `key` in the deduplication tables, which were used before the
     /// cluster reached feature level 2. Returns the answer to the caller's earlier attempt at
     /// `write`, if there was one. Call this only after this node has applied the change to level 2.
-    pub(super) async fn answer_recorded_before_level_2(
+    pub(super) async fn find_result_before_level_2(
         &self,
         context: &Context<'_>,
         key: &IdempotencyKey<'_>,
@@ -121,7 +121,7 @@ impl Legacy {
             }
             let state = self.node.applied_state(context.deadline, 0).await?;
             if state.machine.released().is_some() {
-                return Err(Error::restarted());
+                return Err(Error::replica_restarted());
             }
             let record = {
                 let mut cached_table = self.lock_deduplication_table(context.deadline, number).await?;
@@ -138,7 +138,7 @@ impl Legacy {
                 key_hash == hashed_key.key_hash || record.request_checksum == hashed_key.request_checksum
             }) {
                 self.auth.authorize_by_quorum(context, &hashed_key.required).await?;
-                return Ok(Some(hashed_key.replay_answer(&record, write)?));
+                return Ok(Some(hashed_key.replay_result(&record, write)?));
             }
         }
         Ok(None)
@@ -158,10 +158,10 @@ impl HashedIdempotencyKey {
 
     /// Rebuilds the answer to a repeated `write` from its `record`. Fails if the record belongs to
     /// a different request.
-    fn replay_answer(&self, record: &IdempotencyRecord, write: &mvcc::Write) -> Result<WriteResult, Error> {
+    fn replay_result(&self, record: &IdempotencyRecord, write: &mvcc::Write) -> Result<WriteResult, Error> {
         if record.request_checksum != self.request_checksum {
             let why = "a different request has already used the same idempotency key; this request was not carried out";
-            return Err(Rejection::IdempotencyKeyReused.because(why));
+            return Err(RejectionReason::IdempotencyKeyReused.into_error(why));
         }
         let key = write.key.clone();
         let value = write.value.clone();
@@ -171,8 +171,8 @@ impl HashedIdempotencyKey {
 }
 
 fn table_lock_timeout_error() -> Error {
-    Unavailable::Busy
-        .because("timed out waiting for other writes with idempotency keys; the request was not carried out")
+    UnavailableReason::Busy
+        .into_error("timed out waiting for other writes with idempotency keys; the request was not carried out")
 }
 
 /// Converts the error of an operation that only prepares a deduplication table, such as opening its
@@ -191,7 +191,7 @@ impl Legacy {
     /// Returns the answer to an earlier attempt at the same request that was made before the users
     /// changed, if there was one. The idempotency key then had a different owner, and so a
     /// different hash.
-    pub(super) async fn answer_recorded_before_user_change(
+    pub(super) async fn find_result_before_user_change(
         &self,
         context: &Context<'_>,
         hashed_key: &HashedIdempotencyKey,
@@ -217,9 +217,12 @@ impl Legacy {
         self.refresh_deduplication_table(context, &former, &mut cached_table, 0).await?;
         if is_among_frozen().is_none() {
             if let Some(AppendRowOperation { id, acknowledged_below, command }) =
-                cached_table.as_ref().map(DeduplicationTable::next_empty_row)
+                cached_table.as_ref().map(DeduplicationTable::build_empty_row_operation)
             {
-                let done = self.node.act(context.deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
+                let done = self
+                    .node
+                    .submit_action(context.deadline, Some((id, acknowledged_below)), Act::Apply(command))
+                    .await;
                 fail_if_feature_level_raised(done.map_err(as_definite_failure)?)?;
                 self.refresh_deduplication_table(context, &former, &mut cached_table, 0).await?;
             }
@@ -229,7 +232,7 @@ impl Legacy {
         }
         // Ignore a different request with the same key, since it may come from another client.
         let record = cached_table.as_ref().and_then(|table| table.find_idempotency_record(key_hash));
-        Ok(record.and_then(|record| hashed_key.replay_answer(&record, write).ok()))
+        Ok(record.and_then(|record| hashed_key.replay_result(&record, write).ok()))
     }
 
     /// Applies `put`, which is `write` converted to the command of feature levels 0 and 1, and
@@ -254,11 +257,11 @@ impl Legacy {
                 continue;
             };
             if let Some(record) = table.find_idempotency_record(hashed_key.key_hash) {
-                return Ok(hashed_key.replay_answer(&record, write)?);
+                return Ok(hashed_key.replay_result(&record, write)?);
             }
             let AppendRowOperation { id, acknowledged_below, command } =
                 table.build_append_row_operation(hashed_key.key_hash, hashed_key.request_checksum, put.clone());
-            let done = self.node.act(deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
+            let done = self.node.submit_action(deadline, Some((id, acknowledged_below)), Act::Apply(command)).await;
             let done = done.map_err(|error| match error {
                 // Replace the error's text, which would mention the deduplication table's internal
                 // session. The client does not know that session.
@@ -280,7 +283,7 @@ impl Legacy {
     }
 
     /// Returns the answer to a completed request with the same idempotency key, if there is one.
-    pub(super) async fn answer_to_earlier_attempt(
+    pub(super) async fn find_earlier_attempt_result(
         &self,
         context: &Context<'_>,
         hashed_key: &HashedIdempotencyKey,
@@ -288,10 +291,10 @@ impl Legacy {
     ) -> LegacyResult<Option<WriteResult>> {
         let mut cached_table =
             self.lock_deduplication_table(context.deadline, hashed_key.deduplication_table_index()).await?;
-        let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await?;
+        let confirmed = self.node.run_read_barrier(context.deadline, Consistency::Linearizable).await?;
         self.refresh_deduplication_table(context, hashed_key, &mut cached_table, confirmed).await?;
         let record = cached_table.as_ref().and_then(|table| table.find_idempotency_record(hashed_key.key_hash));
-        Ok(record.map(|record| hashed_key.replay_answer(&record, write)).transpose()?)
+        Ok(record.map(|record| hashed_key.replay_result(&record, write)).transpose()?)
     }
 
     async fn lock_deduplication_table(
@@ -314,15 +317,15 @@ impl Legacy {
     ) -> LegacyResult<()> {
         let executor = self.node.applied_state(context.deadline, slot).await?;
         if executor.machine.released().is_none() {
-            return Err(Failure::Raised);
+            return Err(OldLevelError::Raised);
         }
         let permissions = executor.machine.permissions();
         self.auth.authorize_with_permissions(context, &hashed_key.required, &permissions)?;
         if idempotency_key_owner(&self.auth.user_table_from_record(&permissions), &context.caller.to_store_caller())
             != hashed_key.owner
         {
-            return Err(Unavailable::Busy
-                .because("the cluster's list of users has just changed; the request was not carried out")
+            return Err(UnavailableReason::Busy
+                .into_error("the cluster's list of users has just changed; the request was not carried out")
                 .into());
         }
         if !cached_table.as_mut().is_some_and(|table| table.catch_up(&executor)) {
@@ -334,15 +337,16 @@ impl Legacy {
     /// Opens a session to serve as the deduplication table for `hashed_key`. Other nodes may do so
     /// concurrently. All nodes then use the session whose second operation comes first in the log.
     async fn open_deduplication_table(&self, deadline: Instant, hashed_key: &HashedIdempotencyKey) -> LegacyResult<()> {
-        let session = match self.node.act(deadline, None, Act::OpenSession).await.map_err(as_definite_failure)? {
-            Done::Opened(session) => session,
-            other => return Err(Error::unexpected(&other).into()),
-        };
-        let marker = Act::Apply(deduplication::mark_session_as_table_command(hashed_key.deduplication_table_index()));
+        let session =
+            match self.node.submit_action(deadline, None, Act::OpenSession).await.map_err(as_definite_failure)? {
+                Done::Opened(session) => session,
+                other => return Err(Error::unexpected_reply(&other).into()),
+            };
+        let marker = Act::Apply(deduplication::table_marker_command(hashed_key.deduplication_table_index()));
         for (sequence, act) in [(1, marker), (2, Act::OpenSession)] {
             let id = OperationId { session, sequence };
             fail_if_feature_level_raised(
-                self.node.act(deadline, Some((id, 1)), act).await.map_err(as_definite_failure)?,
+                self.node.submit_action(deadline, Some((id, 1)), act).await.map_err(as_definite_failure)?,
             )?;
         }
         Ok(())
@@ -384,11 +388,7 @@ mod tests {
             let id = OperationId { session: node, sequence };
             let open = Operation::InSession { id, by_node: true, acknowledged_below: 1, act: Act::OpenSession };
             let Some(Done::Opened(session)) = self.apply(open) else { panic!("a session is opened") };
-            self.act(
-                OperationId { session, sequence: 1 },
-                1,
-                Act::Apply(deduplication::mark_session_as_table_command(0)),
-            );
+            self.act(OperationId { session, sequence: 1 }, 1, Act::Apply(deduplication::table_marker_command(0)));
             self.act(OperationId { session, sequence: 2 }, 1, Act::OpenSession);
         }
 

@@ -6,7 +6,7 @@
 //! conversions of requests, answers and states between the two are in this module.
 
 use crate::service::node::{
-    Link, MachineHandle, QueuedAnswerFuture, State, applied_state_stream, cast_operation_command_type,
+    AppliedState, MachineHandle, NodeLoopLink, QueuedAnswerFuture, applied_state_stream, cast_operation_command_type,
 };
 use futures_util::future::{BoxFuture, Either};
 use futures_util::stream::BoxStream;
@@ -17,7 +17,7 @@ use paxos_model::replica::executor::{Executor, Session};
 use paxos_model::replica::message::{Act, Done, Outcome, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::leases::Timers;
-use paxos_runtime::node::{ClientAnswer, NodeHandle, Overloaded, Waiter};
+use paxos_runtime::node::{ClientAnswer, NodeHandle, Overloaded, WaitMode};
 use paxos_runtime::options::Options;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -34,9 +34,9 @@ struct SessionCache {
     converted: Executor<Mvcc>,
 }
 
-impl From<NodeHandle<Kv>> for Link {
-    fn from(handle: NodeHandle<Kv>) -> Link {
-        Link::new(handle.clone(), KvNode { handle, converted: Arc::default() })
+impl From<NodeHandle<Kv>> for NodeLoopLink {
+    fn from(handle: NodeHandle<Kv>) -> NodeLoopLink {
+        NodeLoopLink::new(handle.clone(), KvNode { handle, converted: Arc::default() })
     }
 }
 
@@ -45,12 +45,12 @@ impl MachineHandle for KvNode {
     /// feature level 2.
     fn queue(
         &self,
-        waiter: Waiter,
+        waiter: WaitMode,
         is_alone: bool,
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
     ) -> Result<QueuedAnswerFuture, Overloaded> {
-        let answer = self.handle.queue_request_for_waiter(
+        let answer = self.handle.queue_with_wait_mode(
             waiter,
             is_alone,
             request_to_kv(request).ok_or(Overloaded)?,
@@ -59,7 +59,7 @@ impl MachineHandle for KvNode {
         Ok(Either::Right(answer.map(|answer| answer.map(answer_to_mvcc)).boxed()))
     }
 
-    fn states(&self) -> BoxStream<'static, State> {
+    fn states(&self) -> BoxStream<'static, AppliedState> {
         let converted = self.converted.clone();
         let convert_executor_to_mvcc = move |state| {
             Arc::new(

@@ -2,8 +2,8 @@
 //! the log holds no settings, so each node takes them from its configuration file.
 
 use super::state::{Legacy, LegacyResult};
-use crate::service::node::{Deployment, INTERNAL_OPERATION_TIMEOUT};
-use crate::service::request::Unavailable;
+use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, NodeEnvironment};
+use crate::service::request::UnavailableReason;
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::Act;
@@ -28,7 +28,7 @@ impl Legacy {
     /// run a release that ignores them.
     pub(crate) async fn try_raise_feature_level_from_0(&self) -> LegacyResult<bool> {
         let about = &self.node.about;
-        let Deployment { versions, file, .. } = &self.node.deployment;
+        let NodeEnvironment { versions, file, .. } = &self.node.deployment;
         // A node that joins an existing cluster has no members in its configuration file. It never
         // raises the level itself, but learns the level from its peers.
         if self.node.status().borrow().level > 0 || about.members.is_empty() {
@@ -38,7 +38,7 @@ impl Legacy {
         if !behind.is_empty() {
             let why =
                 format!("the feature level cannot be raised until nodes {behind:?} are connected and run this version");
-            return Err(Unavailable::NotUpgraded.because(why).into());
+            return Err(UnavailableReason::NotUpgraded.into_error(why).into());
         }
         // Ignore the result: the next call sees whether the level was raised.
         let raise = Act::RaiseLevel(first_settings(file, versions));

@@ -6,7 +6,7 @@
 //! idempotency keys.
 //!
 //! Only [`super::level`] calls this module. If an operation finds that the cluster has reached
-//! level 2, it does nothing and fails with [`Failure::Raised`]. The `level` module then retries the
+//! level 2, it does nothing and fails with [`OldLevelError::Raised`]. The `level` module then retries the
 //! operation with the code for level 2.
 
 mod admission;
@@ -23,4 +23,4 @@ mod users;
 mod writes;
 
 pub(crate) use requests::convert_legacy_reply;
-pub(crate) use state::{Failure, Legacy, LegacyResult, NO_REVISION};
+pub(crate) use state::{Legacy, LegacyResult, NO_REVISION, OldLevelError};

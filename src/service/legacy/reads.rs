@@ -2,7 +2,7 @@
 //! a query does not tell the state machine who the caller is, so the node checks the caller's
 //! permission itself.
 
-use super::state::{Failure, Legacy, LegacyResult, reply_without_revision};
+use super::state::{Legacy, LegacyResult, OldLevelError, reply_without_revision};
 use crate::service::request::{Context, Error, WriteResult};
 use paxos_model::kv::{Entry, Written};
 use paxos_model::mvcc::{Answer, KeyRange, Query, Read, Record, Required, Response, Returned};
@@ -55,7 +55,7 @@ impl Legacy {
     ) -> LegacyResult<(Record, Slot)> {
         let mut permissions = self.node.permissions().clone();
         permissions.mark_unchanged();
-        let (entry, applied) = self.read(context.deadline, key, consistency).await?;
+        let (entry, applied) = self.read_entry(context.deadline, key, consistency).await?;
         let unchanged = Some(permissions.borrow()).filter(|record| !record.has_changed()).and_then(|it| it.clone());
         let (found, permissions) = match unchanged {
             Some(permissions) => ((record_from_entry(entry), applied), permissions),
@@ -64,7 +64,7 @@ impl Legacy {
             // state.
             None => {
                 let state = self.node.applied_state(context.deadline, applied).await?;
-                let entry = state.machine.released().ok_or(Failure::Raised)?.get(key);
+                let entry = state.machine.released().ok_or(OldLevelError::Raised)?.get(key);
                 ((record_from_entry(entry), state.applied), state.machine.permissions())
             }
         };
@@ -73,7 +73,7 @@ impl Legacy {
     }
 
     /// Reads one entry, without authorization.
-    pub(super) async fn read(
+    pub(super) async fn read_entry(
         &self,
         deadline: Instant,
         key: &Arc<str>,
@@ -81,8 +81,8 @@ impl Legacy {
     ) -> LegacyResult<(Entry, Slot)> {
         match self.node.query(deadline, Query::Get(key.clone()), consistency).await? {
             (Answer::Entry(entry), applied) => Ok((entry, applied)),
-            (Answer::Outdated, _) => Err(Failure::Raised),
-            (other, _) => Err(Error::unexpected(&other).into()),
+            (Answer::Outdated, _) => Err(OldLevelError::Raised),
+            (other, _) => Err(Error::unexpected_reply(&other).into()),
         }
     }
 }

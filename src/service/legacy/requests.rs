@@ -34,13 +34,13 @@ impl Legacy {
     /// Returns the reply to an earlier attempt at `write` with the same idempotency `key`, if that
     /// attempt was made before the cluster was upgraded to feature level 2. Such replies are kept
     /// in the old deduplication tables. Call this only after this node has applied the upgrade.
-    pub(crate) async fn reply_before_level_2(
+    pub(crate) async fn find_reply_before_level_2(
         &self,
         context: &Context<'_>,
         key: &IdempotencyKey<'_>,
         write: &Write,
     ) -> Result<Option<Arc<Returned>>, Error> {
-        let earlier = self.answer_recorded_before_level_2(context, key, write).await?;
+        let earlier = self.find_result_before_level_2(context, key, write).await?;
         Ok(earlier.map(|answered| {
             Arc::new(Returned { revision: REVISION_OF_LEGACY_WRITES, ..write_result_to_reply(answered) })
         }))

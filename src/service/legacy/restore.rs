@@ -2,8 +2,8 @@
 //! feature level 2, where the state machine has no restore command.
 
 use super::reads::record_from_entry;
-use super::state::{Failure, Legacy, LegacyResult, fail_if_feature_level_raised};
-use crate::service::request::{Context, Error, Rejection};
+use super::state::{Legacy, LegacyResult, OldLevelError, fail_if_feature_level_raised};
+use crate::service::request::{Context, Error, RejectionReason};
 use paxos_model::kv::{Command, Entry, Kv, Put, Reply, Written};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{self, Required, Response};
@@ -19,7 +19,7 @@ impl Legacy {
             return Ok(());
         }
         match self.fail_as_unsupported(context).await {
-            Err(Failure::Error(Error::Rejected(Rejection::LevelTooLow, _))) => {
+            Err(OldLevelError::Error(Error::Rejected(RejectionReason::LevelTooLow, _))) => {
                 Err(Error::too_many_entries(RESTORE_MAX).into())
             }
             other => other,
@@ -29,10 +29,10 @@ impl Legacy {
     /// Raises the version floor (the version reported for keys that do not exist) to `floor`,
     /// unless it is already higher.
     pub(super) async fn restore_version_floor(&self, context: &Context<'_>, floor: u64) -> LegacyResult<Response> {
-        match self.node.apply(context, mvcc::Command::RaiseFloor { to: floor }).await? {
+        match self.node.replicate_command(context, mvcc::Command::RaiseFloor { to: floor }).await? {
             mvcc::Reply::Collected(floor) => Ok(Response::Floor(floor)),
-            mvcc::Reply::Outdated => Err(Failure::Raised),
-            other => Err(Error::unexpected(&other).into()),
+            mvcc::Reply::Outdated => Err(OldLevelError::Raised),
+            other => Err(Error::unexpected_reply(&other).into()),
         }
     }
 
@@ -56,26 +56,27 @@ impl Legacy {
         loop {
             // This node may lag, so use a linearizable read. A stale state could show outdated
             // permissions, or a conflict that no longer exists.
-            let executor = self.node.confirmed_state(context, Consistency::Linearizable).await?;
+            let executor = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
             let record = executor.machine.permissions();
             required
                 .iter()
                 .try_for_each(|required| self.auth.authorize_with_permissions(context, required, &record))?;
-            let missing = match puts_not_yet_applied(executor.machine.released().ok_or(Failure::Raised)?.clone(), &puts)
-            {
-                Ok(missing) => missing,
-                // An earlier attempt of this operation succeeded, and another client has written
-                // one of the keys since.
-                Err(_) if session.is_some_and(|(id, _)| executor.answer(&id, false).is_some()) => Vec::new(),
-                Err(present) => return Ok(Response::Conflict(record_from_entry(present))),
-            };
+            let missing =
+                match puts_not_yet_applied(executor.machine.released().ok_or(OldLevelError::Raised)?.clone(), &puts) {
+                    Ok(missing) => missing,
+                    // An earlier attempt of this operation succeeded, and another client has written
+                    // one of the keys since.
+                    Err(_) if session.is_some_and(|(id, _)| executor.answer(&id, false).is_some()) => Vec::new(),
+                    Err(present) => return Ok(Response::Conflict(record_from_entry(present))),
+                };
             // Send the command even if no entry is missing. The request may be a retry in a
             // client's session, and the session then answers with the result of the first attempt.
             let act = Act::Apply(mvcc::Command::Write { puts: missing, atomic: true });
-            let written = match fail_if_feature_level_raised(self.node.act(context.deadline, session, act).await?)? {
-                Done::Applied(mvcc::Reply::Written(written)) => written,
-                other => return Err(Error::unexpected(&other).into()),
-            };
+            let written =
+                match fail_if_feature_level_raised(self.node.submit_action(context.deadline, session, act).await?)? {
+                    Done::Applied(mvcc::Reply::Written(written)) => written,
+                    other => return Err(Error::unexpected_reply(&other).into()),
+                };
             if written.iter().all(|written| matches!(written, Written::Applied(_))) {
                 // The subtraction saturates, because the result may be a cached one of an earlier
                 // operation with more writes, if the client has reused that operation's sequence

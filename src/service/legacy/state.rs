@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex};
 pub(crate) const NO_REVISION: Revision = 0;
 
 /// Why an operation that was executed at feature level 0 or 1 has failed.
-pub(crate) enum Failure {
+pub(crate) enum OldLevelError {
     /// The cluster has reached feature level 2. Nothing was executed, and the caller must retry the
     /// operation with the code for level 2.
     Raised,
@@ -25,17 +25,17 @@ pub(crate) enum Failure {
 }
 
 /// The result of an operation that is executed at feature level 0 or 1.
-pub(crate) type LegacyResult<T> = Result<T, Failure>;
+pub(crate) type LegacyResult<T> = Result<T, OldLevelError>;
 
-impl From<Error> for Failure {
-    fn from(error: Error) -> Failure {
-        Failure::Error(error)
+impl From<Error> for OldLevelError {
+    fn from(error: Error) -> OldLevelError {
+        OldLevelError::Error(error)
     }
 }
 
-impl From<mvcc::Error> for Failure {
-    fn from(error: mvcc::Error) -> Failure {
-        Failure::Error(error.into())
+impl From<mvcc::Error> for OldLevelError {
+    fn from(error: mvcc::Error) -> OldLevelError {
+        OldLevelError::Error(error.into())
     }
 }
 
@@ -79,17 +79,17 @@ impl Legacy {
 
     /// Fails an operation that needs feature level 2. Checks the cluster's feature level with a
     /// linearizable read. If the cluster has reached level 2 by now, the error is
-    /// [`Failure::Raised`], so that the caller retries. Otherwise the error is "level too low".
+    /// [`OldLevelError::Raised`], so that the caller retries. Otherwise the error is "level too low".
     pub(crate) async fn fail_as_unsupported<T>(&self, context: &Context<'_>) -> LegacyResult<T> {
-        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
-        Err(state.machine.released().map_or(Failure::Raised, |_| mvcc::Error::LevelTooLow.into()))
+        let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
+        Err(state.machine.released().map_or(OldLevelError::Raised, |_| mvcc::Error::LevelTooLow.into()))
     }
 }
 
-/// Returns the result of a command for feature level 0 or 1. Fails with [`Failure::Raised`] if the
+/// Returns the result of a command for feature level 0 or 1. Fails with [`OldLevelError::Raised`] if the
 /// cluster had already moved to feature level 2 when the command was applied.
 pub(super) fn fail_if_feature_level_raised(done: Done<Reply>) -> LegacyResult<Done<Reply>> {
-    if matches!(done, Done::Applied(Reply::Outdated)) { Err(Failure::Raised) } else { Ok(done) }
+    if matches!(done, Done::Applied(Reply::Outdated)) { Err(OldLevelError::Raised) } else { Ok(done) }
 }
 
 /// Wraps `response` in a reply without a revision.

@@ -6,7 +6,7 @@
 
 use super::auth_cache::USER_CHANGE_PROPAGATION_TIME;
 use super::state::{Legacy, LegacyResult, fail_if_feature_level_raised};
-use crate::service::request::{Context, Error, Rejection, UserChangeOutcome, UserChangeResult};
+use crate::service::request::{Context, Error, RejectionReason, UserChangeOutcome, UserChangeResult};
 use paxos_model::kv::{Entry, Put, Written};
 use paxos_model::mvcc::{self, Account, Command, FirstToken, Permission, Reply, Required, TokenChange, UserChange};
 use paxos_model::replica::message::{Act, Done};
@@ -27,7 +27,11 @@ fn parse_users(entry: &Entry) -> Result<Users, Error> {
 }
 
 /// Applies `change` to `users`. Returns the account that was added or changed, if any.
-fn apply_change(change: &UserChange, users: &mut Users, takes_certificates: bool) -> Result<Option<Account>, Error> {
+fn apply_user_change(
+    change: &UserChange,
+    users: &mut Users,
+    takes_certificates: bool,
+) -> Result<Option<Account>, Error> {
     let account = match change {
         UserChange::Set { name, permissions, token } => {
             let before = users.users.get(&**name);
@@ -40,7 +44,9 @@ fn apply_change(change: &UserChange, users: &mut Users, takes_certificates: bool
             let kept = before.map(|user| user.permissions.clone());
             let permissions = permissions.clone().or(kept).ok_or(mvcc::Error::NoSuchUser)?;
             let tokens = token.as_deref().map(Into::into).into_iter().collect();
-            users.set(name, User { permissions: permissions.clone(), token }).map_err(Error::invalid)?;
+            users
+                .add_or_replace_user(name, User { permissions: permissions.clone(), token })
+                .map_err(Error::invalid_argument)?;
             Some(Account { name: name.clone(), permissions, tokens })
         }
         UserChange::Remove(name) if users.remove(name) => None,
@@ -51,7 +57,7 @@ fn apply_change(change: &UserChange, users: &mut Users, takes_certificates: bool
         }
         _ => return Err(mvcc::Error::LevelTooLow.into()),
     };
-    users.check_has_admin(takes_certificates).map_err(Error::invalid)?;
+    users.check_has_admin(takes_certificates).map_err(Error::invalid_argument)?;
     Ok(account)
 }
 
@@ -59,7 +65,7 @@ impl Legacy {
     /// Returns how long other nodes may keep using their cached copy of the user table after it has
     /// changed.
     fn user_change_propagation_time(&self) -> Duration {
-        let is_complete = self.node.common().borrow().is_complete;
+        let is_complete = self.node.cluster_settings().borrow().is_complete;
         if is_complete && self.node.members.all().len() <= 1 { Duration::ZERO } else { USER_CHANGE_PROPAGATION_TIME }
     }
 
@@ -72,7 +78,7 @@ impl Legacy {
     ) -> LegacyResult<UserChangeResult> {
         let answer_by = context.deadline - TIME_RESERVED_FOR_ANSWER;
         loop {
-            let (entry, _) = self.read(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
+            let (entry, _) = self.read_entry(context.deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
             self.auth.authorize_with_permissions(
                 context,
                 &Required::Admin,
@@ -85,9 +91,9 @@ impl Legacy {
                 return Err(mvcc::Error::NoUsers.into());
             }
             let before = users.clone();
-            let account = apply_change(change, &mut users, self.node.deployment.takes_certificates)?;
+            let account = apply_user_change(change, &mut users, self.node.deployment.takes_certificates)?;
             if users.value().len() > VALUE_MAX {
-                return Err(Error::invalid(format!(
+                return Err(Error::invalid_argument(format!(
                     "the users and their permissions would exceed the limit of {VALUE_MAX} bytes"
                 ))
                 .into());
@@ -98,7 +104,7 @@ impl Legacy {
                 && !user_change_propagation_time.is_zero()
                 && Instant::now() + user_change_propagation_time > answer_by
             {
-                return Err(Rejection::TooLittleTime.because(
+                return Err(RejectionReason::TooLittleTime.into_error(
                     "revoking a token or a permission takes more than a second, and the request has less time left: \
                      give it a timeout_ms of 2000 or more. Nothing was changed",
                 ).into());
@@ -122,7 +128,7 @@ impl Legacy {
                     )
                     .into());
                 }
-                Ok(other) => return Err(Error::unexpected(&fail_if_feature_level_raised(other)?).into()),
+                Ok(other) => return Err(Error::unexpected_reply(&fail_if_feature_level_raised(other)?).into()),
                 Err(error @ Error::Unknown(..)) => {
                     return Ok(UserChangeResult { account, progress: UserChangeOutcome::Unknown(error) });
                 }
@@ -137,7 +143,7 @@ impl Legacy {
     /// The call is safe to retry: the user table records the ID (`number`) of the latest such token
     /// from each node, and a token whose ID is already recorded is not added again.
     pub(crate) async fn add_first_token(&self, deadline: Instant, token: &FirstToken) -> LegacyResult<()> {
-        let (entry, _) = self.read(deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
+        let (entry, _) = self.read_entry(deadline, &USERS_KEY.into(), Consistency::Linearizable).await?;
         if !token.enforce {
             return Err(mvcc::Error::LevelTooLow.into());
         }
@@ -149,7 +155,9 @@ impl Legacy {
         if !permissions.contains(&Permission::Admin) {
             permissions.push(Permission::Admin);
         }
-        users.set(&token.name, User { permissions, token: Some(token.hash.to_string()) }).map_err(Error::invalid)?;
+        users
+            .add_or_replace_user(&token.name, User { permissions, token: Some(token.hash.to_string()) })
+            .map_err(Error::invalid_argument)?;
         if !is_successful_write(&fail_if_feature_level_raised(
             self.node.submit_in_temporary_session(deadline, conditional_users_write(&users, &entry)).await?,
         )?) {

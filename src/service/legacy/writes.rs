@@ -10,7 +10,7 @@
 
 use super::idempotency::HashedIdempotencyKey;
 use super::reads::to_write_result;
-use super::state::{Failure, Legacy, LegacyResult};
+use super::state::{Legacy, LegacyResult, OldLevelError};
 use crate::service::request::{
     Context, Error, IdempotencyKey, Identity, WriteResult, condition_holds, fail_if_write_skips_version, has_condition,
 };
@@ -49,7 +49,7 @@ impl Legacy {
         if !answered.is_conflict && (context.session.is_none() || is_as_sent()) {
             return Ok(answered);
         }
-        Ok(Box::pin(self.authorized_reply(context, users_before, answered)).await?)
+        Ok(Box::pin(self.authorize_write_result(context, users_before, answered)).await?)
     }
 
     /// Checks that the caller is allowed to read the record in the reply `answered`. The check is
@@ -58,7 +58,7 @@ impl Legacy {
     /// refused.
     ///
     /// `users_before` is the version that the user table had before the write was submitted.
-    async fn authorized_reply(
+    async fn authorize_write_result(
         &self,
         context: &Context<'_>,
         users_before: u64,
@@ -66,7 +66,9 @@ impl Legacy {
     ) -> Result<WriteResult, Error> {
         let required = Required::Read(KeyRange::one(answered.record.key.clone()));
         let permissions = self.auth.published_permissions(context).await?;
-        let check = |identity: &Identity| identity.check(&required).and_then(|()| context.check_session(identity));
+        let check = |identity: &Identity| {
+            identity.check_permission(&required).and_then(|()| context.check_session_owner(identity))
+        };
         self.auth.check_caller(context, &permissions, check)?;
         if permissions.0 == users_before || !answered.is_conflict {
             return Ok(answered);
@@ -90,7 +92,7 @@ impl Legacy {
         let mut hashed_key = None;
         if let Some(key) = key {
             let hashed_key = hashed_key.insert(self.authorize_and_hash_idempotency_key(context, key, write).await?);
-            if let Some(former) = self.answer_recorded_before_user_change(context, hashed_key, write).await? {
+            if let Some(former) = self.find_result_before_user_change(context, hashed_key, write).await? {
                 return Ok(former);
             }
         }
@@ -111,13 +113,13 @@ impl Legacy {
         if let Some(hashed_key) = hashed_key {
             return Box::pin(self.put_deduplicated(context, hashed_key, write, put)).await;
         }
-        match self.node.apply(context, Command::Write { puts: vec![put], atomic: false }).await? {
+        match self.node.replicate_command(context, Command::Write { puts: vec![put], atomic: false }).await? {
             Reply::Written(mut written) if written.len() == 1 => Ok(to_write_result(written.remove(0))),
             // Both replies mean that the cluster has been raised to feature level 2. `Returned` is
             // the cached reply to an earlier attempt of this write, through a node that already
             // used the commands of that level.
-            Reply::Outdated | Reply::Returned(_) => Err(Failure::Raised),
-            other => Err(Error::unexpected(&other).into()),
+            Reply::Outdated | Reply::Returned(_) => Err(OldLevelError::Raised),
+            other => Err(Error::unexpected_reply(&other).into()),
         }
     }
 
@@ -139,7 +141,7 @@ impl Legacy {
                 // This request may be a retry whose first attempt has changed the record. If so,
                 // return the answer to that attempt instead of a failure.
                 if let Some(hashed_key) = hashed_key
-                    && let Some(earlier) = self.answer_to_earlier_attempt(context, hashed_key, write).await?
+                    && let Some(earlier) = self.find_earlier_attempt_result(context, hashed_key, write).await?
                 {
                     return Ok(earlier);
                 }

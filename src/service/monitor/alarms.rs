@@ -17,7 +17,7 @@ impl Monitor {
     /// effect if nobody has raised it, but the node is out of disk space or memory.
     pub(crate) fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.node.health_samples().request_constraints().alarms[kind as usize]
-            || kind == AlarmKind::NoSpace && self.is_node_full()
+            || kind == AlarmKind::NoSpace && self.is_out_of_disk_or_memory()
     }
 
     /// Returns the raised alarms in this node's applied state. Alarms count as health information.
@@ -42,13 +42,13 @@ impl Monitor {
         let halfway = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
         let _ = self
             .node
-            .barrier(halfway.min(self.node.deadline_after(ALARM_CATCH_UP_TIMEOUT)), Consistency::Linearizable)
+            .run_read_barrier(halfway.min(self.node.deadline_after(ALARM_CATCH_UP_TIMEOUT)), Consistency::Linearizable)
             .await;
         Ok(())
     }
 
     /// Raises or disarms an alarm.
     pub(crate) async fn set_alarm(&self, context: &Context<'_>, alarm: Alarm, is_raised: bool) -> Result<(), Error> {
-        self.store.call_without_result(context, Request::Alarm { alarm, is_raised }).await
+        self.store.execute_without_result(context, Request::Alarm { alarm, is_raised }).await
     }
 }

@@ -22,7 +22,7 @@ pub(crate) struct DatabaseSize {
     pub(crate) in_use: u64,
 }
 
-/// Caches the size of the data at the compacted revision ([`Mvcc::compacted_revision_bytes`]),
+/// Caches the size of the data at the compacted revision ([`Mvcc::unreadable_bytes_at_compacted_revision`]),
 /// since computing that size is slow after a large delete.
 #[derive(Default)]
 pub(super) struct RecordSizeCache(Arc<Mutex<SizeAtCompactRevision>>);
@@ -36,7 +36,7 @@ struct SizeAtCompactRevision {
 impl RecordSizeCache {
     /// Returns the size of the keys and the readable history, in bytes. Returns `None` unless
     /// `node` is configured to behave like etcd.
-    pub(super) async fn measure(&self, node: &Node, store: &Mvcc) -> Option<u64> {
+    pub(super) async fn measure_keys_and_history_bytes(&self, node: &Node, store: &Mvcc) -> Option<u64> {
         if !node.deployment.serving.is_like_etcd {
             return None;
         }
@@ -44,8 +44,10 @@ impl RecordSizeCache {
         if cached.revision != store.compacted() {
             let store = store.clone();
             let count = move || {
-                *cached =
-                    SizeAtCompactRevision { revision: store.compacted(), bytes: store.compacted_revision_bytes() };
+                *cached = SizeAtCompactRevision {
+                    revision: store.compacted(),
+                    bytes: store.unreadable_bytes_at_compacted_revision(),
+                };
                 cached
             };
             cached = spawn_blocking(count).await.ok()?;
@@ -62,7 +64,7 @@ impl DatabaseSize {
         let Some(record_bytes) = record_bytes else {
             return DatabaseSize { total: physical_bytes, in_use: physical_bytes };
         };
-        let usage = node.health_samples().space().0;
+        let usage = node.health_samples().disk_space().0;
         // `record_bytes` overestimates small records, so limit it to the space that is in use on
         // disk.
         let in_use = record_bytes.min(usage.used).max(1).next_multiple_of(PAGE_BYTES);

@@ -50,7 +50,7 @@ impl LeaderTracker {
             let since = Instant::now();
             // Recompute the deadline each time, because the node's adaptive timeouts may grow
             // during the election.
-            let end = || since + self.health_samples.timeouts().leaderless_time_max();
+            let end = || since + self.health_samples.timeouts().quorum_loss_timeout();
             while timeout_at(end(), has_leader.wait_for(|has_leader| *has_leader)).await.is_err() {
                 if Instant::now() >= end() {
                     return;

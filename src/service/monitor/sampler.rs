@@ -78,8 +78,8 @@ impl HealthSampler {
         }
     }
 
-    fn replacements(&self) -> Vec<MemberReplacement> {
-        let settings = self.node.common().borrow().settings.clone();
+    fn pending_member_replacements(&self) -> Vec<MemberReplacement> {
+        let settings = self.node.cluster_settings().borrow().settings.clone();
         let number = |node| usize::from(node) as u64;
         let learners =
             settings.iter().flat_map(|all| all.registered.iter().filter(|(it, _)| !all.latest().is_voter(*it)));
@@ -90,7 +90,7 @@ impl HealthSampler {
         replacements.collect()
     }
 
-    pub(super) fn health_samples(&self) -> ReportedHealth {
+    pub(super) fn health_report(&self) -> ReportedHealth {
         let deployment = &self.node.deployment;
         let serving = &deployment.serving;
         let expiries =
@@ -106,7 +106,7 @@ impl HealthSampler {
                 .iter()
                 .chain(&deployment.peer_tls)
                 .find_map(|tls| tls.last_reload_error()),
-            replacements: self.replacements(),
+            replacements: self.pending_member_replacements(),
             exposed: self.node.deployment.is_exposed,
             tls: deployment.requires_tls,
             takes_certificates: deployment.takes_certificates || serving.tls.requires_client_certificate,

@@ -5,9 +5,9 @@ use super::diagnosis::Diagnosis;
 use super::diagnosis::status::{MemoryUsage, ReportedHealth};
 use super::sampler::HealthSampler;
 use crate::service::auth::Authorizer;
-use crate::service::level::LevelGate;
+use crate::service::level::FeatureLevelRouter;
 use crate::service::node::{About, Node};
-use crate::service::request::{Context, Error, Unavailable};
+use crate::service::request::{Context, Error, UnavailableReason};
 use crate::service::store::Store;
 use crate::service::watch::Watches;
 use futures_util::future::OptionFuture;
@@ -121,7 +121,7 @@ pub(super) struct CachedDiagnosis {
 pub(crate) struct Monitor {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<LevelGate>,
+    pub(super) gate: Arc<FeatureLevelRouter>,
     pub(super) store: Arc<Store>,
     watches: Watches,
     metrics: PrometheusHandle,
@@ -137,13 +137,13 @@ impl Monitor {
     /// clients can extend their own timeouts. Returns `None` if the extra time is under two
     /// seconds.
     pub(crate) fn extra_timeout_for_clients_ms(&self) -> Option<u32> {
-        Some(self.node.timeouts().extend_ms(0)).filter(|ms| *ms >= 2000)
+        Some(self.node.timeouts().add_request_latency_ms(0)).filter(|ms| *ms >= 2000)
     }
 
     pub(crate) fn new(
         node: Arc<Node>,
         auth: Arc<Authorizer>,
-        gate: Arc<LevelGate>,
+        gate: Arc<FeatureLevelRouter>,
         store: Arc<Store>,
         watches: Watches,
         metrics: PrometheusHandle,
@@ -171,7 +171,7 @@ impl Monitor {
     ///
     /// A readiness probe needs no token. But once permissions are enforced, only authenticated
     /// users learn why the node is not ready.
-    pub(crate) async fn ready(&self, context: &Context<'_>) -> Result<(), Error> {
+    pub(crate) async fn check_readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         if context.caller.has_token() {
             self.gate.authorize(context, &Required::User, Consistency::Local).await?;
             let readiness = self.evaluate_readiness(context).await;
@@ -182,16 +182,16 @@ impl Monitor {
         let may_know = self.auth.local_users().is_some_and(|users| {
             !users.are_enforced() || context.caller.has_credentials() && context.caller.identify(&users).is_ok()
         });
-        Err(if may_know { error } else { Unavailable::NotReady.because("not ready") })
+        Err(if may_know { error } else { UnavailableReason::NotReady.into_error("not ready") })
     }
 
     async fn evaluate_readiness(&self, context: &Context<'_>) -> Result<(), Error> {
-        let confirmed = self.node.barrier(context.deadline, Consistency::Linearizable).await;
+        let confirmed = self.node.run_read_barrier(context.deadline, Consistency::Linearizable).await;
         // Peers can repair a damaged data directory only after its disk ID is registered in the
         // log. Report "not ready" until then, so that a rolling restart waits for the registration.
-        if confirmed.is_ok() && timeout_at(context.deadline, self.gate.until_registered()).await.is_err() {
-            return Err(Unavailable::NotReady
-                .because("the node is registering its data directory's disk ID in the replicated log"));
+        if confirmed.is_ok() && timeout_at(context.deadline, self.gate.wait_for_disk_id_registration()).await.is_err() {
+            return Err(UnavailableReason::NotReady
+                .into_error("the node is registering its data directory's disk ID in the replicated log"));
         }
         let peers: Vec<String> = self.peers_refusing_disk_id().iter().map(|peer| format!("node {peer}")).collect();
         let refused = (!peers.is_empty()).then(|| {
@@ -204,17 +204,18 @@ impl Monitor {
         });
         let (kind, why) = match (confirmed, refused) {
             (Ok(_), _) if self.node.health_samples().request_constraints().awaits_restore => {
-                (Unavailable::NotReady, mvcc::Error::RestoreUnfinished.to_string())
+                (UnavailableReason::NotReady, mvcc::Error::RestoreUnfinished.to_string())
             }
             (Ok(_), None) if self.store.has_learned_lease_ages(context.deadline).await => return Ok(()),
-            (Ok(_), None) => {
-                (Unavailable::NotReady, "the node is still asking its peers how much time each lease has left".into())
-            }
-            (Ok(_), Some(refused)) => (Unavailable::StoreRefused, refused),
-            (Err(error), None) => (Unavailable::NotReady, error.to_string()),
-            (Err(error), Some(refused)) => (Unavailable::NotReady, format!("{refused}; {error}")),
+            (Ok(_), None) => (
+                UnavailableReason::NotReady,
+                "the node is still asking its peers how much time each lease has left".into(),
+            ),
+            (Ok(_), Some(refused)) => (UnavailableReason::StoreRefused, refused),
+            (Err(error), None) => (UnavailableReason::NotReady, error.to_string()),
+            (Err(error), Some(refused)) => (UnavailableReason::NotReady, format!("{refused}; {error}")),
         };
-        Err(kind.because(format!("not ready: {why}")))
+        Err(kind.into_error(format!("not ready: {why}")))
     }
 
     pub(crate) async fn status(&self, context: &Context<'_>, with_health_samples: bool) -> Result<NodeStatus, Error> {
@@ -232,7 +233,7 @@ impl Monitor {
         let probe = OptionFuture::from(with_health_samples.then(|| self.sampler.probe_disk_and_peers()));
         let data = &self.node.about.data;
         let (store_bytes, file_system, revisions, probed) =
-            tokio::join!(bytes_on_disk(data), file_system(data), self.store_stats(), probe);
+            tokio::join!(bytes_on_disk(data), query_file_system_info(data), self.store_stats(), probe);
         let has_state_timed_out = revisions.is_err();
         let revisions = revisions.ok().flatten();
         move || {
@@ -241,8 +242,8 @@ impl Monitor {
             // waits for this lock.
             let replica =
                 Status { requests: self.node.unanswered_request_count(), ..self.node.status().borrow().clone() };
-            let settings = self.node.common().borrow().settings.clone();
-            let settings = self.gate.membership(settings);
+            let settings = self.node.cluster_settings().borrow().settings.clone();
+            let settings = self.gate.membership_settings(settings);
             let members = self.node.members.of(Some(&settings));
             let votes = |node: &u64| settings.latest().is_voter((*node as usize).into());
             let others = &self.node.deployment.refused_stores.other_clusters;
@@ -251,25 +252,25 @@ impl Monitor {
                 replica,
                 voters: members.keys().copied().filter(votes).collect(),
                 members,
-                allowance_ms: self.node.timeouts().extend_ms(0),
-                highest_level: self.node.highest_level(),
+                allowance_ms: self.node.timeouts().add_request_latency_ms(0),
+                highest_level: self.node.highest_supported_level(),
                 cluster_id: self.cluster_id(),
-                health_samples: probed.map(|()| self.sampler.health_samples()),
-                refuses: self.node.deployment.refused_stores.of_peers(self.node.about.node),
+                health_samples: probed.map(|()| self.sampler.health_report()),
+                refuses: self.node.deployment.refused_stores.refused_peers_with_advice(self.node.about.node),
                 refused_by: self.peers_refusing_disk_id(),
                 removed: self.node.is_removed(),
-                fenced: self.node.fenced().map(|why| others.append_cluster_summaries(&why).into()),
+                fenced: self.node.fence_reason().map(|why| others.append_cluster_summaries(&why).into()),
                 other_clusters: others.nodes(),
                 store_bytes,
-                store_limit_bytes: self.node.health_samples().space().0.limit,
+                store_limit_bytes: self.node.health_samples().disk_space().0.limit,
                 is_too_full_to_vote: self.node.health_samples().is_too_full_to_vote(),
                 file_system,
                 memory: MemoryUsage {
-                    full: self.node.lacks_memory(),
+                    full: self.node.is_out_of_memory(),
                     outgrown: revisions.is_some_and(|it| it.is_outgrown),
                     stays_out: self.node.is_fenced_for_memory(),
                     used_bytes: memory::used(),
-                    quota_bytes: self.node.memory().limit(),
+                    quota_bytes: self.node.memory_gauge().limit(),
                     data_bytes: revisions.map(|it| it.data_bytes),
                     data_limit_bytes: revisions.and_then(|it| it.data_limit_bytes),
                     quota_needed_bytes: revisions.map(|it| it.quota_needed_bytes),
@@ -286,7 +287,7 @@ impl Monitor {
     pub(super) async fn store_stats(&self) -> Result<Option<StoreStats>, Error> {
         let state = self.gate.state_with_revisions(Instant::now() + APPLIED_STATE_TIMEOUT).await?;
         let record_bytes = match &state {
-            Some(state) => self.record_size_cache.measure(&self.node, &state.machine).await,
+            Some(state) => self.record_size_cache.measure_keys_and_history_bytes(&self.node, &state.machine).await,
             None => None,
         };
         Ok(state.as_ref().map(|state| (state, &state.machine)).map(|(state, store)| StoreStats {
@@ -296,10 +297,10 @@ impl Monitor {
             record_bytes,
             history_bytes: store.history_bytes(),
             leases: store.leases().len(),
-            data_bytes: store.data_bytes(),
+            data_bytes: store.data_memory_bytes(),
             data_limit_bytes: Mvcc::data_bytes_at_full_quota(state),
-            quota_needed_bytes: store.footprint().required_memory_quota(),
-            is_outgrown: Mvcc::data_has_outgrown_node(state, self.node.about.node),
+            quota_needed_bytes: store.memory_footprint().required_memory_quota(),
+            is_outgrown: Mvcc::is_node_short_of_memory(state, self.node.about.node),
         }))
     }
 
@@ -308,11 +309,11 @@ impl Monitor {
     fn set_store_gauges(&self, revisions: Option<StoreStats>) {
         let set = |name, value| ::metrics::gauge!(name, "node" => self.node.about.node.to_string()).set(value);
         set("paxos_store_damaged", f64::from(u8::from(self.node.health_samples().read().damage.is_some())));
-        set("paxos_memory_full", f64::from(u8::from(self.node.lacks_memory())));
+        set("paxos_memory_full", f64::from(u8::from(self.node.is_out_of_memory())));
         set("paxos_memory_used_bytes", memory::used().map_or(f64::NAN, |bytes| bytes as f64));
-        set("paxos_memory_quota_bytes", self.node.memory().limit() as f64);
+        set("paxos_memory_quota_bytes", self.node.memory_gauge().limit() as f64);
         set("paxos_election_timeout_seconds", self.node.timeouts().election.as_secs_f64());
-        set("paxos_watches", self.watches.count() as f64);
+        set("paxos_watches", self.watches.range_watch_count() as f64);
         if let Some(revisions) = revisions {
             set("paxos_revision", revisions.current_revision as f64);
             set("paxos_compacted_revision", revisions.compacted as f64);
@@ -328,7 +329,7 @@ impl Monitor {
         let peers = self.node.health_samples().read().peers;
         let is_heard = |voter: &&u64| **voter == own || peers.iter().any(|peer| peer.node == **voter && !peer.silent);
         let tolerated = match replica.leader {
-            _ if self.is_excluded() => -1.0,
+            _ if self.is_removed_or_fenced() => -1.0,
             None => -1.0,
             Some(_) if replica.role == "leader" => {
                 let silent = voters.iter().filter(|voter| !is_heard(voter)).count();
@@ -369,7 +370,7 @@ impl Monitor {
         metrics::tell_fenced(about.node, fenced.is_some());
         // Include all peers that this node has ever refused, so that the gauge of a removed peer is
         // reset instead of keeping its last value.
-        let peers = members.keys().copied().chain(self.node.deployment.refused_stores.ever_refused());
+        let peers = members.keys().copied().chain(self.node.deployment.refused_stores.peers_refused_since_start());
         for peer in peers.filter(|peer| *peer != about.node) {
             let is_refused = members.contains_key(&peer) && refuses.iter().any(|(node, _)| *node == peer);
             metrics::tell_refused(about.node, peer, is_refused);
@@ -385,20 +386,20 @@ impl Monitor {
     }
 
     fn database_size(&self, revisions: Option<StoreStats>) -> DatabaseSize {
-        let used = self.node.health_samples().space().0.used;
+        let used = self.node.health_samples().disk_space().0.used;
         DatabaseSize::new(&self.node, revisions.and_then(|it| it.record_bytes), used.max(1))
     }
 
     /// Returns the database size at which new values are refused.
     pub(super) fn quota_bytes(&self, revisions: Option<StoreStats>) -> u64 {
-        let limit = self.node.health_samples().space().0.limit;
+        let limit = self.node.health_samples().disk_space().0.limit;
         let configured = self.node.deployment.serving.quota_bytes.filter(|bytes| *bytes <= limit);
         let disk_quota = configured.unwrap_or(limit - limit / 10);
         // Memory or the file system may run out before the quota is reached. If that is about to
         // happen, report the database size at which writes will be refused, instead of the
         // configured quota.
         let memory_share = revisions.and_then(|it| Some(it.data_bytes as f64 / it.data_limit_bytes?.max(1) as f64));
-        let used_fraction = if self.is_node_full() { 1.0 } else { memory_share.unwrap_or(0.0) };
+        let used_fraction = if self.is_out_of_disk_or_memory() { 1.0 } else { memory_share.unwrap_or(0.0) };
         if used_fraction < 0.9 {
             return disk_quota;
         }
@@ -409,7 +410,7 @@ impl Monitor {
         EtcdMetrics {
             node: status.about.node,
             members: status.members.keys().copied().collect(),
-            has_leader: status.replica.leader.is_some() && !self.is_excluded(),
+            has_leader: status.replica.leader.is_some() && !self.is_removed_or_fenced(),
             is_learner: self.is_learner(),
             size: self.database_size(status.revisions),
             quota_bytes: self.quota_bytes(status.revisions),
@@ -420,20 +421,20 @@ impl Monitor {
 
     /// Returns whether this node is a member that does not vote.
     pub(crate) fn is_learner(&self) -> bool {
-        let settings = self.node.common().borrow().settings.clone();
+        let settings = self.node.cluster_settings().borrow().settings.clone();
         let own = stateright::actor::Id::from(self.node.about.node as usize);
-        self.gate.membership(settings).latest().members.get(&own) == Some(&Role::Learner)
+        self.gate.membership_settings(settings).latest().members.get(&own) == Some(&Role::Learner)
     }
 
-    /// Returns the cluster's ID, if this node knows it. See [`LevelGate::cluster_id`].
+    /// Returns the cluster's ID, if this node knows it. See [`FeatureLevelRouter::cluster_id`].
     pub(crate) fn cluster_id(&self) -> Option<u64> {
         self.gate.cluster_id()
     }
 
     /// Returns whether this node was removed from the cluster, or is fenced (barred from voting and
     /// from serving clients). In both cases it serves no clients until an operator acts.
-    pub(crate) fn is_excluded(&self) -> bool {
-        self.node.is_removed() || self.node.fenced().is_some()
+    pub(crate) fn is_removed_or_fenced(&self) -> bool {
+        self.node.is_removed() || self.node.fence_reason().is_some()
     }
 
     /// Counts a data request that took `time`. `outcome` is the request's label in the metrics.
@@ -447,7 +448,7 @@ impl Monitor {
         self.node
             .deployment
             .refused_stores
-            .by_peers()
+            .peers_refusing_this_node()
             .into_iter()
             .filter(|peer| self.gate.was_peer_ever_started(*peer))
             .collect()
@@ -457,9 +458,9 @@ impl Monitor {
 /// Returns the disk space that the files in `directory` occupy, in bytes, which for a sparse file
 /// is less than its length. Returns `None` if the disk does not respond in time.
 pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
-    static PERMIT: Semaphore = Semaphore::const_new(1);
+    static DISK_USAGE_QUERY_SEMAPHORE: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
-    query_disk_with_timeout(&PERMIT, DISK_QUERY_TIMEOUT, move || {
+    query_disk_with_timeout(&DISK_USAGE_QUERY_SEMAPHORE, DISK_QUERY_TIMEOUT, move || {
         let files = std::fs::read_dir(directory).ok()?;
         Some(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.blocks() * 512).sum())
     })
@@ -475,10 +476,10 @@ pub(crate) struct FileSystemInfo {
     free_bytes: u64,
 }
 
-async fn file_system(directory: &Path) -> Option<FileSystemInfo> {
-    static PERMIT: Semaphore = Semaphore::const_new(1);
+async fn query_file_system_info(directory: &Path) -> Option<FileSystemInfo> {
+    static FILE_SYSTEM_QUERY_SEMAPHORE: Semaphore = Semaphore::const_new(1);
     let directory = directory.to_owned();
-    query_disk_with_timeout(&PERMIT, DISK_QUERY_TIMEOUT, move || {
+    query_disk_with_timeout(&FILE_SYSTEM_QUERY_SEMAPHORE, DISK_QUERY_TIMEOUT, move || {
         let host = paxos_runtime::platform::boot_id()?;
         let device = directory.metadata().ok()?.dev();
         let status = rustix::fs::statvfs(&directory).ok()?;

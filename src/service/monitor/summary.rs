@@ -3,7 +3,7 @@
 
 use super::database_size::{DatabaseSize, PAGE_BYTES};
 use super::status::{Monitor, bytes_on_disk};
-use crate::service::node::State;
+use crate::service::node::AppliedState;
 use crate::service::request::{Context, Error};
 use paxos_model::mvcc::{Required, Revision};
 use paxos_runtime::cluster::Member;
@@ -40,41 +40,48 @@ impl Monitor {
     }
 
     /// Returns whether this node refuses new values because it is out of disk space or memory.
-    pub(crate) fn is_node_full(&self) -> bool {
+    pub(crate) fn is_out_of_disk_or_memory(&self) -> bool {
         let lacks_space = self.node.status().borrow().full;
-        lacks_space || self.node.lacks_memory()
+        lacks_space || self.node.is_out_of_memory()
     }
 
     async fn state_for_authenticated_caller(
         &self,
         context: &Context<'_>,
         consistency: Consistency,
-    ) -> Result<State, Error> {
+    ) -> Result<AppliedState, Error> {
         self.gate.authorize(context, &Required::User, consistency).await?;
         self.auth.read_state_if_authorized(context, &Required::User, consistency).await
     }
 
     /// Returns the revision that this node has applied.
-    pub(crate) async fn revision(&self, context: &Context<'_>) -> Result<Revision, Error> {
+    pub(crate) async fn applied_revision(&self, context: &Context<'_>) -> Result<Revision, Error> {
         Ok(self.state_for_authenticated_caller(context, Consistency::Local).await?.machine.revision())
     }
 
-    pub(crate) async fn summary(&self, context: &Context<'_>) -> Result<NodeStatusSummary, Error> {
+    pub(crate) async fn status_summary(&self, context: &Context<'_>) -> Result<NodeStatusSummary, Error> {
         self.gate.authorize(context, &Required::User, Consistency::Local).await?;
         let store_bytes = bytes_on_disk(&self.node.about.data).await.filter(|bytes| *bytes > 0);
-        let store_bytes = store_bytes.unwrap_or_else(|| self.node.health_samples().space().0.used.max(PAGE_BYTES));
+        let store_bytes = store_bytes.unwrap_or_else(|| self.node.health_samples().disk_space().0.used.max(PAGE_BYTES));
         let quota_bytes = self.quota_bytes(self.store_stats().await.ok().flatten());
         let store = &self.state_for_authenticated_caller(context, Consistency::Local).await?.machine;
         let replica = self.node.status().borrow().clone();
-        let size = DatabaseSize::new(&self.node, self.record_size_cache.measure(&self.node, store).await, store_bytes);
+        let size = DatabaseSize::new(
+            &self.node,
+            self.record_size_cache.measure_keys_and_history_bytes(&self.node, store).await,
+            store_bytes,
+        );
         Ok(NodeStatusSummary { replica, revision: store.revision(), size, quota_bytes })
     }
 
     /// Checks that the caller may request a hash of the store. A user who has only etcd-style roles
     /// needs the role `root`.
-    pub(crate) async fn authorize_hash(&self, context: &Context<'_>) -> Result<(), Error> {
+    pub(crate) async fn authorize_hash_request(&self, context: &Context<'_>) -> Result<(), Error> {
         let store = &self.state_for_authenticated_caller(context, Consistency::Local).await?.machine;
-        Ok(self.auth.user_table_from_record(&store.permissions()).authorize_hash(&context.caller.to_store_caller())?)
+        Ok(self
+            .auth
+            .user_table_from_record(&store.permissions())
+            .authorize_data_hash_request(&context.caller.to_store_caller())?)
     }
 
     /// Returns whether authentication is enabled. Needs no credentials, but refuses an invalid

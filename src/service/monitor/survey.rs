@@ -62,7 +62,7 @@ impl Monitor {
         let asker = PeerClient { tls: self.node.deployment.tls.clone(), token, allowance };
         // Query no peers if this node was removed or is fenced (barred from voting and serving
         // clients), because they would not accept it.
-        for (node, member) in members.into_iter().filter(|_| !self.is_excluded()) {
+        for (node, member) in members.into_iter().filter(|_| !self.is_removed_or_fenced()) {
             let asker = asker.clone();
             let address = member.store.clone();
             let status = spawn_blocking(move || diagnosis::ask(|path| peer_client::ask(&address, path, &asker)));

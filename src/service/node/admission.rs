@@ -62,7 +62,7 @@ pub(crate) fn queue_deadline(deadline: Instant) -> Instant {
     now + deadline.saturating_duration_since(now) / 3
 }
 
-async fn acquire(semaphore: &Semaphore, count: usize, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
+async fn acquire_permits(semaphore: &Semaphore, count: usize, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
     if let Ok(permit) = semaphore.try_acquire_many(count as u32) {
         return Ok(permit);
     }
@@ -82,7 +82,7 @@ impl AdmissionControl {
     pub(crate) async fn admit_read(&self, timeouts: Timeouts, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
         match self.requests.try_acquire_many(permits_per_request(timeouts) as u32) {
             Ok(permit) => Ok(permit),
-            Err(_) => acquire(&self.reads, 1, deadline).await,
+            Err(_) => acquire_permits(&self.reads, 1, deadline).await,
         }
     }
 

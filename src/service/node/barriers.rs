@@ -3,13 +3,13 @@
 //! A *read barrier* waits until this node has applied everything that a read must see.
 //! [`paxos_model::mvcc::ReadBarrierQueue`] decides which reads may share one.
 
-use super::link::State;
+use super::link::AppliedState;
 use super::local::Node;
 use super::reads::{ReadQueue, WaitingRead};
 use super::submit::{DEADLINE_GRACE_PERIOD, TIMED_OUT_MESSAGE};
 use crate::service::request::{Context, Error};
 use paxos_model::replica::message::Refusal;
-use paxos_runtime::node::{Consistency, Waiter};
+use paxos_runtime::node::{Consistency, WaitMode};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// Cancelled reads are removed from the queue each time its length reaches a multiple of this
 /// number.
-const CANCELLED_READ_SWEEP_INTERVAL: usize = 1024;
+const READS_PER_CANCELLATION_SWEEP: usize = 1024;
 /// The maximum number of concurrent barriers. Without a limit, they would pile up while there is no
 /// leader.
 const CONCURRENT_BARRIERS_MAX: usize = 64;
@@ -34,7 +34,7 @@ struct ReadBarrierTask {
     /// The sequence number that the read queue gives this barrier when it begins. `None` until
     /// then.
     number: Option<u64>,
-    result: Option<Result<State, Error>>,
+    result: Option<Result<AppliedState, Error>>,
 }
 
 impl ReadBarrierTask {
@@ -46,7 +46,7 @@ impl ReadBarrierTask {
         if self.node.lock_read_queue(self.consistency).has_concurrent_reads {
             yield_now().await;
         }
-        let (number, deadline) = self.node.lock_read_queue(self.consistency).begin();
+        let (number, deadline) = self.node.lock_read_queue(self.consistency).begin_barrier();
         self.number = Some(number);
         self.result = Some(self.node.state_after_barrier(deadline, self.consistency).await);
     }
@@ -69,8 +69,8 @@ impl ReadBarrierTask {
 
 impl Drop for ReadBarrierTask {
     fn drop(&mut self) {
-        let number = self.number.unwrap_or_else(|| self.node.lock_read_queue(self.consistency).begin().0);
-        let served = self.node.lock_read_queue(self.consistency).end(number);
+        let number = self.number.unwrap_or_else(|| self.node.lock_read_queue(self.consistency).begin_barrier().0);
+        let served = self.node.lock_read_queue(self.consistency).finish_barrier(number);
         if let Some(result) = &self.result {
             served.into_iter().for_each(|read| drop(read.reply.send(result.clone())));
         }
@@ -101,11 +101,11 @@ impl Node {
 
     /// Returns an applied state that is as recent as `consistency` requires. Before it reveals
     /// anything from that state, an operation must authorize its caller against the state.
-    pub(crate) async fn confirmed_state(
+    pub(crate) async fn state_at_consistency(
         self: &Arc<Self>,
         context: &Context<'_>,
         consistency: Consistency,
-    ) -> Result<State, Error> {
+    ) -> Result<AppliedState, Error> {
         if context.latest_deadline() > context.deadline {
             // If no other read is waiting, run the barrier in this task, since spawning a task
             // would wake another thread.
@@ -124,9 +124,9 @@ impl Node {
         }
         let result = self.state_after_shared_barrier(context.deadline, consistency).await;
         let is_late = result.is_err()
-            && context.waiter == Waiter::ExtendableDeadline
+            && context.waiter == WaitMode::ExtendableDeadline
             && Instant::now() + DEADLINE_GRACE_PERIOD >= context.deadline;
-        match is_late.then(|| self.timeouts().extension()).flatten() {
+        match is_late.then(|| self.timeouts().deadline_extension()).flatten() {
             Some(time) => Box::pin(self.state_after_shared_barrier(context.deadline + time, consistency)).await,
             None => result,
         }
@@ -176,13 +176,13 @@ impl Node {
         self: &Arc<Self>,
         deadline: Instant,
         consistency: Consistency,
-    ) -> Result<oneshot::Receiver<Result<State, Error>>, Error> {
+    ) -> Result<oneshot::Receiver<Result<AppliedState, Error>>, Error> {
         self.check_may_serve_clients()?;
         let (sender, result) = oneshot::channel();
         let has_pending_task = {
             let mut reads = self.lock_read_queue(consistency);
             reads.next_barrier_reads = reads.barriers.join(WaitingRead { deadline, reply: sender });
-            if reads.next_barrier_reads.is_multiple_of(CANCELLED_READ_SWEEP_INTERVAL) {
+            if reads.next_barrier_reads.is_multiple_of(READS_PER_CANCELLATION_SWEEP) {
                 reads.barriers.retain(|read| !read.reply.is_closed());
             }
             std::mem::replace(&mut reads.has_pending_task, true)
@@ -198,7 +198,7 @@ impl Node {
         self: &Arc<Self>,
         deadline: Instant,
         consistency: Consistency,
-    ) -> Result<State, Error> {
+    ) -> Result<AppliedState, Error> {
         let mut result = self.queue_read_for_next_barrier(deadline, consistency)?;
         let result = match timeout_at(deadline, &mut result).await {
             Ok(result) => result,

@@ -41,7 +41,7 @@ impl Node {
     /// Normally the renewal is proposed at this node, and is also sent directly to the leader if
     /// the reply is late. If this node is known to lag, the renewal goes to the leader first, and
     /// is proposed here only if the leader's reply is late.
-    pub(super) async fn renew(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
+    pub(super) async fn renew_lease(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let late = self.late_reply_threshold().min(context.deadline.saturating_duration_since(Instant::now()) / 2);
         let is_behind = self.link.handle.is_behind_leader();
         let mut has_delegated = false;

@@ -22,7 +22,7 @@ use paxos_runtime::cluster::{Member, Members, quotas};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::node::health_samples::HealthSamples;
-use paxos_runtime::node::{BarrierError, ClientAnswer, Common, Consistency, NodeHandle, Overloaded, Status, Waiter};
+use paxos_runtime::node::{BarrierError, ClientAnswer, Common, Consistency, NodeHandle, Overloaded, Status, WaitMode};
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::PeerVersions;
 use stateright::actor::Id;
@@ -31,7 +31,7 @@ use tokio::sync::oneshot::error::RecvError;
 use tokio::sync::{oneshot, watch};
 
 /// A view of the applied state. It shares memory with the node's own state, so it is cheap to get.
-pub(crate) type State = Arc<Executor<Mvcc>>;
+pub(crate) type AppliedState = Arc<Executor<Mvcc>>;
 
 /// A future that yields the answer to a queued request. The answer comes either directly from the
 /// node loop, or through a conversion if the loop runs a state machine other than [`Mvcc`].
@@ -45,17 +45,17 @@ type ReadBarrierFuture = BoxFuture<'static, Result<Slot, BarrierError>>;
 pub(crate) trait MachineHandle: Send + Sync {
     /// Queues a request for the node loop. If `is_alone` is true, no other request is in progress,
     /// so the loop should handle this request immediately: see
-    /// [`NodeHandle::queue_request_for_waiter`].
+    /// [`NodeHandle::queue_with_wait_mode`].
     fn queue(
         &self,
-        waiter: Waiter,
+        waiter: WaitMode,
         is_alone: bool,
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
     ) -> Result<QueuedAnswerFuture, Overloaded>;
     /// Streams the current applied state, and then the latest state after each change, until the
     /// node loop ends.
-    fn states(&self) -> BoxStream<'static, State>;
+    fn states(&self) -> BoxStream<'static, AppliedState>;
     /// Returns the background task that expires leases and compacts the history. `number` is this
     /// node's number.
     fn maintenance(&self, timers: Timers, config: &Options, number: u64) -> BoxFuture<'static, ()>;
@@ -85,7 +85,7 @@ pub(super) trait LoopHandle: Send + Sync {
 }
 
 /// A handle to the node loop, and receivers for the state that the loop publishes.
-pub(crate) struct Link {
+pub(crate) struct NodeLoopLink {
     pub(super) handle: Box<dyn LoopHandle>,
     pub(crate) machine: Box<dyn MachineHandle>,
     pub(crate) status: watch::Receiver<Status>,
@@ -95,11 +95,11 @@ pub(crate) struct Link {
     pub(super) highest_level: u32,
 }
 
-impl Link {
+impl NodeLoopLink {
     /// Creates a link to the node loop of `handle`. The caller has to pass a `machine` that refers
     /// to the same node.
-    pub(crate) fn new<M: Hosted>(handle: NodeHandle<M>, machine: impl MachineHandle + 'static) -> Link {
-        Link {
+    pub(crate) fn new<M: Hosted>(handle: NodeHandle<M>, machine: impl MachineHandle + 'static) -> NodeLoopLink {
+        NodeLoopLink {
             machine: Box::new(machine),
             status: handle.status(),
             common: handle.common(),
@@ -111,9 +111,9 @@ impl Link {
     }
 }
 
-impl From<NodeHandle<Mvcc>> for Link {
-    fn from(handle: NodeHandle<Mvcc>) -> Link {
-        Link::new(handle.clone(), handle)
+impl From<NodeHandle<Mvcc>> for NodeLoopLink {
+    fn from(handle: NodeHandle<Mvcc>) -> NodeLoopLink {
+        NodeLoopLink::new(handle.clone(), handle)
     }
 }
 
@@ -125,15 +125,15 @@ pub(crate) fn applied_state_stream<M: Hosted>(handle: &NodeHandle<M>) -> BoxStre
 impl MachineHandle for NodeHandle<Mvcc> {
     fn queue(
         &self,
-        waiter: Waiter,
+        waiter: WaitMode,
         is_alone: bool,
         request: RequestOf<Mvcc>,
         timeout_ms: u32,
     ) -> Result<QueuedAnswerFuture, Overloaded> {
-        self.queue_request_for_waiter(waiter, is_alone, request, timeout_ms).map(Either::Left)
+        self.queue_with_wait_mode(waiter, is_alone, request, timeout_ms).map(Either::Left)
     }
 
-    fn states(&self) -> BoxStream<'static, State> {
+    fn states(&self) -> BoxStream<'static, AppliedState> {
         applied_state_stream(self)
     }
 
@@ -149,7 +149,7 @@ impl MachineHandle for NodeHandle<Mvcc> {
         );
         Box::pin(async move {
             let declarations = join(quotas::run(&node, number, own_limits), labels::run(node.clone(), number, labels));
-            tokio::join!(leases::expire(&node, &timers), history::run(&node, policy, limits), declarations);
+            tokio::join!(leases::run_lease_expiry(&node, &timers), history::run(&node, policy, limits), declarations);
         })
     }
 
@@ -159,7 +159,7 @@ impl MachineHandle for NodeHandle<Mvcc> {
         session: Option<(OperationId, u64)>,
         command: Command,
     ) -> Option<BoxFuture<'_, Option<Reply>>> {
-        NodeHandle::delegate(self, leader, session, command).map(FutureExt::boxed)
+        NodeHandle::forward_lease_renewal(self, leader, session, command).map(FutureExt::boxed)
     }
 }
 
@@ -169,7 +169,7 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
     }
 
     fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<ReadBarrierFuture, Overloaded> {
-        Ok(NodeHandle::queue_barrier(self, consistency, timeout_ms)?.boxed())
+        Ok(NodeHandle::queue_read_barrier(self, consistency, timeout_ms)?.boxed())
     }
 
     fn queue_lengths(&self) -> [(&'static str, usize); 2] {
@@ -185,7 +185,7 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
     }
 
     fn is_fenced_for_memory(&self) -> bool {
-        NodeHandle::stays_out(self)
+        NodeHandle::is_fenced_for_memory(self)
     }
 
     fn memory(&self) -> Gauge {

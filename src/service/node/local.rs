@@ -2,7 +2,7 @@
 //! that its event loop publishes.
 
 use super::admission::AdmissionControl;
-use super::link::Link;
+use super::link::NodeLoopLink;
 use super::reads::ReadQueue;
 use paxos_model::mvcc::RequestLimits;
 use paxos_model::replica::configuration::Configuration;
@@ -10,16 +10,16 @@ use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::{Member, Members};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::memory::Pressure;
+use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::node::health_samples::HealthSamples;
 use paxos_runtime::node::{Common, Status, Timeouts};
 use paxos_runtime::options::{
-    CertificateLogin, Options, Port, RequestLimitOverrides, ServingOptions, TlsMode, WATCH_PROGRESS,
+    CertificateLogin, ListenEndpoint, Options, RequestLimitOverrides, ServingOptions, TlsMode, WATCH_PROGRESS,
 };
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use paxos_runtime::transport::pins::Pins;
-use paxos_runtime::transport::{AddressBook, PeerVersions, RefusedStores};
+use paxos_runtime::transport::{AddressBook, DiskRefusals, PeerVersions};
 use stateright::actor::Id;
 use std::fmt::Debug;
 use std::path::PathBuf;
@@ -48,10 +48,10 @@ pub struct About {
 
 /// The parts of a running node that are outside its event loop: peer connections, certificates and
 /// options.
-pub(crate) struct Deployment {
+pub(crate) struct NodeEnvironment {
     /// Tracks the peer connections that were refused because a node came with an unexpected data
     /// directory (disk ID), whether this node or the peer refused.
-    pub(crate) refused_stores: Arc<RefusedStores>,
+    pub(crate) refused_stores: Arc<DiskRefusals>,
     /// The software versions that the peers have reported.
     pub(crate) versions: Arc<PeerVersions>,
     /// The peers' addresses and disk IDs, which a handshake with a peer needs.
@@ -84,9 +84,9 @@ pub(crate) struct Deployment {
 }
 
 /// Describes a node loop that runs on its own, without peer connections, TLS or authorization.
-impl Default for Deployment {
-    fn default() -> Deployment {
-        Deployment {
+impl Default for NodeEnvironment {
+    fn default() -> NodeEnvironment {
+        NodeEnvironment {
             refused_stores: Arc::default(),
             versions: Arc::default(),
             transport: None,
@@ -106,14 +106,14 @@ impl Default for Deployment {
     }
 }
 
-impl Deployment {
+impl NodeEnvironment {
     /// Returns the deployment of a node that was started with `config`.
-    pub(crate) fn from_running<M: Hosted>(running: &Running<M>, config: &Options, is_exposed: bool) -> Deployment {
+    pub(crate) fn from_running<M: Hosted>(running: &Running<M>, config: &Options, is_exposed: bool) -> NodeEnvironment {
         let tls = config.tls.as_ref();
         let serving = config.serving.clone();
         let takes_certificates = serving.tls.login != CertificateLogin::Off
             && tls.is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
-        Deployment {
+        NodeEnvironment {
             refused_stores: running.pins.refused.clone(),
             versions: running.pins.versions.clone(),
             transport: Some((running.book.clone(), running.pins.clone())),
@@ -121,7 +121,7 @@ impl Deployment {
             peer_tls: running.peer_tls.clone(),
             requires_tls: config.requires_tls(),
             demands_certificates: serving.tls.requires_client_certificate
-                && !serving.ports.iter().any(Port::serves_keys_without_tls),
+                && !serving.ports.iter().any(ListenEndpoint::serves_keys_without_tls),
             allows_anonymous_metrics: serving.is_like_etcd || serving.tls.requires_client_certificate,
             serving,
             file: running.settings.clone(),
@@ -137,7 +137,7 @@ impl Deployment {
 /// The service's access to the local node. Its methods check no permissions, so the API handlers
 /// must call the service instead of using this type directly.
 pub(crate) struct Node {
-    pub(super) link: Link,
+    pub(super) link: NodeLoopLink,
     /// Notified of each request that is queued for the node loop.
     pub(super) queued: Notify,
     /// The number of requests that were submitted since the node loop last answered a request.
@@ -154,7 +154,7 @@ pub(crate) struct Node {
     /// the cluster finish restoring that snapshot.
     pub(super) awaits_initial_snapshot: AtomicBool,
     pub(crate) about: Arc<About>,
-    pub(crate) deployment: Deployment,
+    pub(crate) deployment: NodeEnvironment,
     /// The members with their addresses.
     pub(crate) members: Members,
     /// Becomes true when the node is asked to stop.
@@ -162,7 +162,7 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    pub(crate) fn memory(&self) -> Gauge {
+    pub(crate) fn memory_gauge(&self) -> Gauge {
         self.link.handle.memory()
     }
 
@@ -172,7 +172,12 @@ impl Node {
         self.link.handle.is_fenced_for_memory()
     }
 
-    pub(crate) fn new(link: Link, about: About, deployment: Deployment, stop: watch::Receiver<bool>) -> Node {
+    pub(crate) fn new(
+        link: NodeLoopLink,
+        about: About,
+        deployment: NodeEnvironment,
+        stop: watch::Receiver<bool>,
+    ) -> Node {
         let members = link.handle.members(&about.members);
         let admission = AdmissionControl::new(link.handle.memory());
         let awaits_initial_snapshot = deployment.serving.seed.is_some().into();
@@ -197,7 +202,7 @@ impl Node {
     }
 
     /// Returns the cluster's settings, as this node has applied them.
-    pub(crate) fn common(&self) -> &watch::Receiver<Common> {
+    pub(crate) fn cluster_settings(&self) -> &watch::Receiver<Common> {
         &self.link.common
     }
 
@@ -227,12 +232,13 @@ impl Node {
     }
 
     /// Returns whether this node refuses new values because it is out of memory.
-    pub(crate) fn lacks_memory(&self) -> bool {
-        self.health_samples().request_constraints().lacks_memory || self.memory().pressure() == Pressure::Exhausted
+    pub(crate) fn is_out_of_memory(&self) -> bool {
+        self.health_samples().request_constraints().lacks_memory
+            || self.memory_gauge().pressure() == MemoryPressure::Exhausted
     }
 
     /// Returns the highest feature level that this node supports.
-    pub(crate) fn highest_level(&self) -> u32 {
+    pub(crate) fn highest_supported_level(&self) -> u32 {
         self.link.highest_level
     }
 
@@ -245,19 +251,19 @@ impl Node {
     /// trusted report from a peer.
     pub(crate) fn is_removed(&self) -> bool {
         let handle = &self.link.handle;
-        let Deployment { refused_stores, versions, .. } = &self.deployment;
+        let NodeEnvironment { refused_stores, versions, .. } = &self.deployment;
         handle.is_removed() || (*refused_stores.removed().borrow() && handle.trusts_removal_report(versions))
     }
 
     /// Returns why this node is fenced, that is, neither votes nor serves clients. Returns `None`
     /// if it is not fenced.
-    pub(crate) fn fenced(&self) -> Option<Arc<str>> {
+    pub(crate) fn fence_reason(&self) -> Option<Arc<str>> {
         self.link.handle.fenced()
     }
 
     /// If this node is the leader, transfers the leadership to node `to`, or to any other voter if
     /// `to` is `None`.
-    pub(crate) fn hand_over(&self, to: Option<Id>) {
+    pub(crate) fn transfer_leadership(&self, to: Option<Id>) {
         self.link.handle.hand_over(to);
     }
 }

@@ -13,8 +13,8 @@ mod submit;
 
 pub(crate) use admission::queue_deadline;
 pub(crate) use link::{
-    Link, MachineHandle, QueuedAnswerFuture, State, applied_state_stream, cast_operation_command_type,
+    AppliedState, MachineHandle, NodeLoopLink, QueuedAnswerFuture, applied_state_stream, cast_operation_command_type,
 };
 pub use local::About;
-pub(crate) use local::{Deployment, Node};
+pub(crate) use local::{Node, NodeEnvironment};
 pub(crate) use submit::INTERNAL_OPERATION_TIMEOUT;

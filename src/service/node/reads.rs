@@ -2,7 +2,7 @@
 //! that a read has to see. One barrier serves many reads. A node has one queue for each consistency
 //! level.
 
-use super::link::State;
+use super::link::AppliedState;
 use crate::service::request::Error;
 use paxos_model::mvcc::ReadBarrierQueue;
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 /// enough.
 pub(super) struct WaitingRead {
     pub(super) deadline: Instant,
-    pub(super) reply: oneshot::Sender<Result<State, Error>>,
+    pub(super) reply: oneshot::Sender<Result<AppliedState, Error>>,
 }
 
 /// A read barrier that is in progress, with a summary of the reads that wait for it.
@@ -38,7 +38,7 @@ pub(super) struct ReadQueue {
     pub(super) single_read_guard: std::sync::Arc<()>,
     /// When the latest read barrier began. `None` before the first one.
     pub(super) last_begun: Option<Instant>,
-    /// The read barriers in progress, keyed by the number that [`ReadQueue::begin`] returned.
+    /// The read barriers in progress, keyed by the number that [`ReadQueue::begin_barrier`] returned.
     pub(super) running_barriers: watch::Sender<BTreeMap<u64, RunningBarrier>>,
     /// The number of reads that wait for the next barrier.
     pub(super) next_barrier_reads: usize,
@@ -47,7 +47,7 @@ pub(super) struct ReadQueue {
 impl ReadQueue {
     /// Assigns the waiting reads to a new barrier, and returns the barrier's number and deadline.
     /// The caller must then submit the barrier to the node loop.
-    pub(super) fn begin(&mut self) -> (u64, Instant) {
+    pub(super) fn begin_barrier(&mut self) -> (u64, Instant) {
         let (number, begun) = self.barriers.begin();
         let now = Instant::now();
         let deadline = begun.iter().map(|read| read.deadline).max().unwrap_or(now);
@@ -60,7 +60,7 @@ impl ReadQueue {
     }
 
     /// Ends barrier `number`, and returns the reads that it serves.
-    pub(super) fn end(&mut self, number: u64) -> Vec<WaitingRead> {
+    pub(super) fn finish_barrier(&mut self, number: u64) -> Vec<WaitingRead> {
         self.running_barriers.send_modify(|all| _ = all.remove(&number));
         let served = self.barriers.end(number);
         self.has_concurrent_reads = served.len() + self.next_barrier_reads > 1;

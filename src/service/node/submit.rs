@@ -4,9 +4,9 @@
 //! This module checks no permissions. The operations that use it must authorize their callers.
 
 use super::admission::{WritePermit, queue_deadline};
-use super::link::State;
+use super::link::AppliedState;
 use super::local::Node;
-use crate::service::request::{Context, Error, Unavailable};
+use crate::service::request::{Context, Error, UnavailableReason};
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use paxos_model::machine::StateMachine;
@@ -14,8 +14,8 @@ use paxos_model::mvcc::delegation::is_safe_to_submit_twice;
 use paxos_model::mvcc::{Answer, Command, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
-use paxos_runtime::memory::Pressure;
-use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, Waiter};
+use paxos_runtime::memory::MemoryPressure;
+use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, WaitMode};
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -47,36 +47,37 @@ fn remaining_ms(deadline: Instant) -> u32 {
 }
 
 fn store_full_error() -> Error {
-    Unavailable::StoreFull.because(
+    UnavailableReason::StoreFull.into_error(
         "this node, or a majority of the nodes, has too little disk space for this value, and accepts only \
          deletes; the request was not carried out",
     )
 }
 
 fn memory_quota_exhausted_error() -> Error {
-    Unavailable::StoreFull
-        .because("the memory quota of a node is used up, so only deletes are accepted; the request was not carried out")
+    UnavailableReason::StoreFull.into_error(
+        "the memory quota of a node is used up, so only deletes are accepted; the request was not carried out",
+    )
 }
 
 /// Returns the next state from `states`. Fails if that state has not applied every slot below
 /// `slot`, which means that the replica has restarted from an older state.
 async fn next_applied_state(
-    mut states: BoxStream<'static, State>,
+    mut states: BoxStream<'static, AppliedState>,
     deadline: Instant,
     slot: Slot,
-) -> Result<State, Error> {
+) -> Result<AppliedState, Error> {
     let state = timeout_at(deadline + DEADLINE_GRACE_PERIOD, states.next())
         .await
         .map_err(|_| Error::read_failed(TIMED_OUT_MESSAGE))?;
     let state = state.ok_or_else(Error::overloaded)?;
-    if state.applied < slot { Err(Error::restarted()) } else { Ok(state) }
+    if state.applied < slot { Err(Error::replica_restarted()) } else { Ok(state) }
 }
 
 impl Node {
     /// Returns the deadline of a request that begins now and has this `timeout`. The timeout is
     /// extended if links or disks are slow.
     pub(crate) fn deadline_after(&self, timeout: Duration) -> Instant {
-        Instant::now() + self.timeouts().extend(timeout)
+        Instant::now() + self.timeouts().add_request_latency(timeout)
     }
 
     /// Returns the message with which this node refuses requests after its removal from the
@@ -92,18 +93,18 @@ impl Node {
     /// voting because its data cannot be trusted (it is fenced).
     pub(crate) fn check_may_serve_clients(&self) -> Result<(), Error> {
         if self.is_removed() {
-            return Err(Unavailable::Removed.because(self.node_removed_message()));
+            return Err(UnavailableReason::Removed.into_error(self.node_removed_message()));
         }
-        if let Some(why) = self.fenced() {
-            return Err(Unavailable::NotReady.because(format!("this node is fenced: {why}")));
+        if let Some(why) = self.fence_reason() {
+            return Err(UnavailableReason::NotReady.into_error(format!("this node is fenced: {why}")));
         }
         Ok(())
     }
 
     /// Submits an operation to the node loop and waits for its outcome.
-    async fn submit(
+    async fn submit_to_node_loop(
         &self,
-        waiter: Waiter,
+        waiter: WaitMode,
         deadline: Instant,
         operation: RequestOf<Mvcc>,
     ) -> Result<OutcomeOf<Mvcc>, Error> {
@@ -135,7 +136,7 @@ impl Node {
             Some(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
             Some(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
             Some(ClientAnswer::Full) => {
-                Err(if self.lacks_memory() { memory_quota_exhausted_error() } else { store_full_error() })
+                Err(if self.is_out_of_memory() { memory_quota_exhausted_error() } else { store_full_error() })
             }
             Some(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED_MESSAGE)),
             None => Err(no_outcome(TIMED_OUT_MESSAGE)),
@@ -145,23 +146,23 @@ impl Node {
     /// Applies a command through the log, in the caller's session if there is one. Returns once
     /// this node has applied the command. A lease renewal may return earlier, as soon as the leader
     /// has applied it.
-    pub(crate) async fn apply(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
+    pub(crate) async fn replicate_command(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         if self.awaits_initial_snapshot.load(Relaxed) {
             let state = Box::pin(self.applied_state(context.deadline, 0)).await?;
             state.machine.check_initial_restore_begun(&context.caller.to_store_caller())?;
-            self.awaits_initial_snapshot.fetch_and(!state.machine.is_seeded(), Relaxed);
+            self.awaits_initial_snapshot.fetch_and(!state.machine.has_finished_initial_load(), Relaxed);
         }
         let reply = if is_safe_to_submit_twice(&command) {
-            Box::pin(self.renew(context, command)).await
+            Box::pin(self.renew_lease(context, command)).await
         } else {
-            self.write(context, command).await
+            self.admit_and_propose(context, command).await
         };
         reply.inspect_err(|_| metrics::counter!("paxos_writes_failed_total").increment(1))
     }
 
     /// Proposes `command`, after waiting until the limit on concurrent writes admits it and, if the
     /// memory quota is used up, until memory is freed.
-    async fn write(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
+    async fn admit_and_propose(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let mut context = context.clone();
         let bytes = Mvcc::size(&command);
         let _permit = match self.admission.try_admit_write(self.timeouts(), bytes) {
@@ -170,44 +171,45 @@ impl Node {
         };
         let mut memory_deadline = None;
         loop {
-            if self.memory().pressure() == Pressure::Exhausted && Mvcc::adds_data(&command) {
-                let relieved = self.memory().wait_for_pressure(|pressure| pressure < Pressure::Exhausted);
+            if self.memory_gauge().pressure() == MemoryPressure::Exhausted && Mvcc::adds_data(&command) {
+                let relieved = self.memory_gauge().wait_for_pressure(|pressure| pressure < MemoryPressure::Exhausted);
                 let memory_deadline = *memory_deadline
                     .get_or_insert_with(|| context.latest_deadline().min(Instant::now() + MEMORY_RECLAIM_WAIT_TIMEOUT));
                 Box::pin(timeout_at(memory_deadline, relieved)).await.map_err(|_| memory_quota_exhausted_error())?;
             }
             let done = self.propose(&context, command.clone()).await;
             // Retry if the memory ran out while the write was queued for the node loop.
-            let is_refused = matches!(done, Err(Error::Unavailable(Unavailable::StoreFull, _)));
-            if !(is_refused && self.memory().pressure() == Pressure::Exhausted && Mvcc::adds_data(&command)) {
+            let is_refused = matches!(done, Err(Error::Unavailable(UnavailableReason::StoreFull, _)));
+            if !(is_refused && self.memory_gauge().pressure() == MemoryPressure::Exhausted && Mvcc::adds_data(&command))
+            {
                 return done;
             }
         }
     }
 
     /// Waits until the limit on concurrent writes admits a write of this size. If the request's
-    /// deadline can be extended ([`Waiter::Sliding`]), records the time spent waiting in `context`.
+    /// deadline can be extended ([`WaitMode::Sliding`]), records the time spent waiting in `context`.
     async fn wait_for_admission(&self, context: &mut Context<'_>, bytes: usize) -> Result<WritePermit<'_>, Error> {
         let permit = self.admission.admit_write(self.timeouts(), bytes);
-        let Waiter::Sliding(mut sliding) = context.waiter else {
+        let WaitMode::Sliding(mut sliding) = context.waiter else {
             return timeout_at(queue_deadline(context.deadline), permit)
                 .await
                 .ok()
                 .flatten()
                 .ok_or_else(Error::overloaded);
         };
-        let _queued = self.health_samples().write_queues.enter(bytes);
+        let _queued = self.health_samples().write_queues.track_queued_write(bytes);
         let since = Instant::now();
         let permit = self.run_until_extensible_deadline(context, pin!(permit)).await.flatten();
         sliding.waited += since.elapsed();
-        context.waiter = Waiter::Sliding(sliding);
+        context.waiter = WaitMode::Sliding(sliding);
         permit.ok_or_else(Error::overloaded)
     }
 
-    /// Returns the current deadline of `context`. A sliding deadline ([`Waiter::Sliding`]) moves
+    /// Returns the current deadline of `context`. A sliding deadline ([`WaitMode::Sliding`]) moves
     /// forward whenever this node makes progress on its queued writes.
     fn current_deadline(&self, context: &Context<'_>) -> Instant {
-        let Waiter::Sliding(sliding) = context.waiter else { return context.deadline };
+        let WaitMode::Sliding(sliding) = context.waiter else { return context.deadline };
         let moved = self
             .health_samples()
             .write_queues
@@ -217,7 +219,7 @@ impl Node {
     }
 
     /// Runs `work`, and returns `None` if the deadline of `context` passes first. A sliding
-    /// deadline ([`Waiter::Sliding`]) is extended as long as this node makes progress on its queued
+    /// deadline ([`WaitMode::Sliding`]) is extended as long as this node makes progress on its queued
     /// writes.
     pub(crate) async fn run_until_extensible_deadline<F: Future + Unpin>(
         &self,
@@ -229,8 +231,9 @@ impl Node {
             if let Ok(done) = timeout_at(end, &mut work).await {
                 return Some(done);
             }
-            let extended =
-                context.latest_deadline().min(context.deadline + self.timeouts().extension().unwrap_or_default());
+            let extended = context
+                .latest_deadline()
+                .min(context.deadline + self.timeouts().deadline_extension().unwrap_or_default());
             end = Some(self.current_deadline(context).max(extended)).filter(|end| *end > Instant::now())?;
         }
     }
@@ -247,33 +250,33 @@ impl Node {
             .await?
         {
             Done::Applied(reply) => Ok(reply),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_reply(&other)),
         }
     }
 
     /// Submits the operation `act` to the log, and returns its result once it is applied. For an
     /// operation in a client session, `session` holds the operation's ID, and the sequence number
     /// below which the client has received all results.
-    pub(crate) async fn act(
+    pub(crate) async fn submit_action(
         &self,
         deadline: Instant,
         session: Option<(OperationId, u64)>,
         act: Act<Command>,
     ) -> Result<Done<Reply>, Error> {
-        self.submit_action_with_waiter(Waiter::FixedDeadline, deadline, session, act).await
+        self.submit_action_with_waiter(WaitMode::FixedDeadline, deadline, session, act).await
     }
 
-    /// Like [`Node::act`], but `waiter` decides whether the deadline can be extended.
+    /// Like [`Node::submit_action`], but `waiter` decides whether the deadline can be extended.
     pub(crate) async fn submit_action_with_waiter(
         &self,
-        waiter: Waiter,
+        waiter: WaitMode,
         deadline: Instant,
         session: Option<(OperationId, u64)>,
         act: Act<Command>,
     ) -> Result<Done<Reply>, Error> {
-        match self.submit(waiter, deadline, Request::Write { session, act }).await? {
+        match self.submit_to_node_loop(waiter, deadline, Request::Write { session, act }).await? {
             Outcome::Done(done) => Ok(done),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_reply(&other)),
         }
     }
 
@@ -285,15 +288,15 @@ impl Node {
         deadline: Instant,
         act: Act<Command>,
     ) -> Result<Done<Reply>, Error> {
-        let session = match self.act(deadline, None, Act::OpenSession).await? {
+        let session = match self.submit_action(deadline, None, Act::OpenSession).await? {
             Done::Opened(session) => session,
-            other => return Err(Error::unexpected(&other)),
+            other => return Err(Error::unexpected_reply(&other)),
         };
-        let done = self.act(deadline, Some((OperationId { session, sequence: 1 }, 1)), act).await;
+        let done = self.submit_action(deadline, Some((OperationId { session, sequence: 1 }, 1)), act).await;
         // Close the session in the background. If that fails, it expires like any idle session.
         let node = self.clone();
         let deadline = self.deadline_after(INTERNAL_OPERATION_TIMEOUT);
-        tokio::spawn(async move { node.act(deadline, None, Act::ExpireSession(session)).await });
+        tokio::spawn(async move { node.submit_action(deadline, None, Act::ExpireSession(session)).await });
         done
     }
 
@@ -310,15 +313,15 @@ impl Node {
             Consistency::Local => Request::LocalRead(query),
         };
         let _permit = self.admission.admit_read(self.timeouts(), deadline).await?;
-        match self.submit(Waiter::FixedDeadline, deadline, read).await? {
+        match self.submit_to_node_loop(WaitMode::FixedDeadline, deadline, read).await? {
             Outcome::Answer { answer, applied } => Ok((answer, applied)),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_reply(&other)),
         }
     }
 
     /// Runs a read barrier: waits until this node has applied everything that a read with this
     /// `consistency` must see. Returns the first slot that was not yet applied at that time.
-    pub(crate) async fn barrier(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
+    pub(crate) async fn run_read_barrier(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
         self.check_may_serve_clients()?;
         self.queue_barrier(deadline, consistency)?.await
     }
@@ -349,13 +352,13 @@ impl Node {
 
     /// Streams the current applied state, and then the latest state after each change, until the
     /// node loop ends. Writes are slower while the stream exists.
-    pub(crate) fn states(&self) -> BoxStream<'static, State> {
+    pub(crate) fn applied_state_stream(&self) -> BoxStream<'static, AppliedState> {
         self.link.machine.states()
     }
 
     /// Returns the applied state. Fails unless every slot below `slot` is applied in it.
-    pub(crate) async fn applied_state(&self, deadline: Instant, slot: Slot) -> Result<State, Error> {
-        next_applied_state(self.states(), deadline, slot).await
+    pub(crate) async fn applied_state(&self, deadline: Instant, slot: Slot) -> Result<AppliedState, Error> {
+        next_applied_state(self.applied_state_stream(), deadline, slot).await
     }
 
     /// Runs a new read barrier, and returns the applied state after it.
@@ -363,10 +366,10 @@ impl Node {
         &self,
         deadline: Instant,
         consistency: Consistency,
-    ) -> Result<State, Error> {
+    ) -> Result<AppliedState, Error> {
         // Subscribe before queueing the barrier. If there is a subscriber, the node loop publishes
         // its state before it answers the barrier, so the next state is recent enough.
-        let states = self.states();
+        let states = self.applied_state_stream();
         let interrupted_if_stopping =
             |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED_MESSAGE) } else { error };
         let passed = self.queue_barrier(deadline, consistency).map_err(interrupted_if_stopping)?;

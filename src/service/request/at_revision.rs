@@ -30,7 +30,7 @@ impl<T> WithRevision<T> {
 
 impl WithRevision<()> {
     /// Converts the reply to a request that returns no value.
-    pub(crate) fn done(returned: Arc<Returned>) -> Result<WithRevision<()>, Error> {
+    pub(crate) fn from_empty_reply(returned: Arc<Returned>) -> Result<WithRevision<()>, Error> {
         WithRevision::from_reply(returned, |response| if response == Response::Done { Ok(()) } else { Err(response) })
     }
 }

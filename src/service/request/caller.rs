@@ -1,6 +1,6 @@
 //! The sender of a request: its credentials, and the user that they identify.
 
-use super::error::{Error, Rejection, Unknown};
+use super::error::{Error, RejectionReason, UnknownOutcomeReason};
 use super::session_name::SessionName;
 use paxos_model::mvcc::{self, Permission, Required, Users};
 use paxos_runtime::machine::users::{hash, peer_token};
@@ -150,11 +150,11 @@ impl Caller {
                 users.identify(&caller)?
             }
             (Err(_), mvcc::Caller::Token(_) | mvcc::Caller::Login(..)) => {
-                return Err(Rejection::UnknownCaller.because("no user has this token"));
+                return Err(RejectionReason::UnknownCaller.into_error("no user has this token"));
             }
             (Err(_), mvcc::Caller::Certificate(name)) => {
                 let why = format!("the client certificate names {name:?}, but there is no such user");
-                return Err(Rejection::UnknownCaller.because(why));
+                return Err(RejectionReason::UnknownCaller.into_error(why));
             }
             (Err(error), _) => return Err(error.into()),
         };
@@ -190,7 +190,7 @@ impl fmt::Debug for Caller {
 impl Identity {
     /// Returns an error unless this user has the `required` permission. A permission on a lease
     /// passes this check only for administrators: see [`Required::is_granted_by`].
-    pub(crate) fn check(&self, required: &Required) -> Result<(), Error> {
+    pub(crate) fn check_permission(&self, required: &Required) -> Result<(), Error> {
         let by_roles = || self.caller != mvcc::Caller::Node && self.users.roles().allow(&self.name, required);
         if required.is_granted_by(&self.permissions) || by_roles() {
             return Ok(());
@@ -200,7 +200,7 @@ impl Identity {
 
     /// Fails unless this user has opened `session`. Pass `None` if the client sent a session name
     /// that could not be parsed; the check then always fails.
-    pub(crate) fn check_session(&self, session: Option<&SessionName>) -> Result<(), Error> {
+    pub(crate) fn check_session_owner(&self, session: Option<&SessionName>) -> Result<(), Error> {
         if session
             .zip(self.users.user_of(&self.caller))
             .is_some_and(|(it, user)| it.was_opened_by_user(&self.users, user))
@@ -209,6 +209,6 @@ impl Identity {
         }
         // The caller may have opened the session before access control was turned on. Report a lost
         // session instead of a denial, so that the client opens a new session.
-        Err(Unknown::SessionLost.because("the session is not open, or belongs to another user"))
+        Err(UnknownOutcomeReason::SessionLost.into_error("the session is not open, or belongs to another user"))
     }
 }

@@ -8,24 +8,24 @@ use std::fmt::{self, Debug, Display};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Error {
     /// The request is invalid. It was not executed, and a retry would fail again.
-    Rejected(Rejection, String),
-    /// An error of the key-value state machine that has no matching [`Rejection`] variant. The
+    Rejected(RejectionReason, String),
+    /// An error of the key-value state machine that has no matching [`RejectionReason`] variant. The
     /// request was not executed.
     Store(mvcc::Error),
     /// The condition of a write does not hold, so the write was not executed. The field is the
     /// key's current version, or `None` if the key has no value.
     ConditionFailed(Option<u64>),
     /// The request was not executed and never will be. A retry may succeed.
-    Unavailable(Unavailable, String),
+    Unavailable(UnavailableReason, String),
     /// The caller cannot know whether the operation took effect. It is executed at most once.
-    Unknown(Unknown, String),
+    Unknown(UnknownOutcomeReason, String),
     /// The node has a bug. The operation may have been executed.
     Internal(String),
 }
 
 /// What is wrong with a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Rejection {
+pub(crate) enum RejectionReason {
     /// Authentication is required because the cluster has users, but the caller has presented
     /// neither a token nor a valid certificate.
     NoCredentials,
@@ -61,7 +61,7 @@ pub(crate) enum Rejection {
 
 /// Why a node cannot currently execute an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unavailable {
+pub(crate) enum UnavailableReason {
     /// The node is overloaded: a queue is full, or a limit on concurrent work is reached.
     Busy,
     /// No leader was reached in time, or the leader is not the node that the caller asked for.
@@ -96,7 +96,7 @@ pub(crate) enum Unavailable {
 
 /// Why the outcome of a write is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Unknown {
+pub(crate) enum UnknownOutcomeReason {
     /// The write got no response in time, or the node was interrupted.
     NoAnswer,
     /// The client session in which the write was sent has ended, or never existed.
@@ -110,45 +110,45 @@ pub(crate) enum Unknown {
     Superseded,
 }
 
-impl Rejection {
-    pub(crate) fn because(self, why: impl Into<String>) -> Error {
+impl RejectionReason {
+    pub(crate) fn into_error(self, why: impl Into<String>) -> Error {
         Error::Rejected(self, why.into())
     }
 }
 
-impl Unavailable {
-    pub(crate) fn because(self, why: impl Into<String>) -> Error {
+impl UnavailableReason {
+    pub(crate) fn into_error(self, why: impl Into<String>) -> Error {
         Error::Unavailable(self, why.into())
     }
 }
 
-impl Unknown {
-    pub(crate) fn because(self, why: &str) -> Error {
+impl UnknownOutcomeReason {
+    pub(crate) fn into_error(self, why: &str) -> Error {
         Error::Unknown(self, format!("{why}; the outcome is unknown"))
     }
 }
 
 impl Error {
-    pub(crate) fn invalid(why: impl Into<String>) -> Error {
-        Rejection::InvalidArgument.because(why)
+    pub(crate) fn invalid_argument(why: impl Into<String>) -> Error {
+        RejectionReason::InvalidArgument.into_error(why)
     }
 
     /// Returns the error for a request that the node is too busy to accept.
     pub(crate) fn overloaded() -> Error {
-        Unavailable::Busy.because("the node is overloaded; the request was not carried out")
+        UnavailableReason::Busy.into_error("the node is overloaded; the request was not carried out")
     }
 
     /// Returns the error for a read that got no answer. The caller may retry, since reads change
     /// nothing.
     pub(crate) fn read_failed(why: &str) -> Error {
-        Unavailable::NoAnswer.because(format!("{why}; nothing was changed"))
+        UnavailableReason::NoAnswer.into_error(format!("{why}; nothing was changed"))
     }
 
     /// Returns the error for a node whose applied state has moved backwards. This happens when the
     /// store is full and the replica restarts from its saved state. Clients may already have seen a
     /// newer state.
-    pub(crate) fn restarted() -> Error {
-        Unavailable::NoAnswer.because(
+    pub(crate) fn replica_restarted() -> Error {
+        UnavailableReason::NoAnswer.into_error(
             "this node's replica has restarted from its saved state because its store is full; try another node",
         )
     }
@@ -171,12 +171,12 @@ impl Error {
 
     /// Returns the error for a write whose outcome is unknown.
     pub(crate) fn unknown_write_outcome(why: &str) -> Error {
-        Unknown::NoAnswer.because(why)
+        UnknownOutcomeReason::NoAnswer.into_error(why)
     }
 
     /// Returns the error for a restore request with more than `max` entries.
     pub(crate) fn too_many_entries(max: usize) -> Error {
-        Rejection::TooLarge.because(format!("at most {max} entries can be restored in one request"))
+        RejectionReason::TooLarge.into_error(format!("at most {max} entries can be restored in one request"))
     }
 
     /// Returns the error for a client that reuses a sequence number of its session. The session has
@@ -184,13 +184,13 @@ impl Error {
     pub(crate) fn sequence_number_reused() -> Error {
         let why = "the session already used this sequence number for another kind of request; the new request was not \
              carried out";
-        Rejection::IdempotencyKeyReused.because(why)
+        RejectionReason::IdempotencyKeyReused.into_error(why)
     }
 
     /// Returns the error for a reply that does not match its request. The message names only the
     /// kind of the reply, because a session may have cached it and the caller may not be allowed to
     /// see its contents.
-    pub(crate) fn unexpected(answer: &(impl Debug + ?Sized)) -> Error {
+    pub(crate) fn unexpected_reply(answer: &(impl Debug + ?Sized)) -> Error {
         let kind: String = format!("{answer:?}").chars().take_while(char::is_ascii_alphabetic).collect();
         Error::Internal(format!("the state machine replied with {kind}, which does not match the request"))
     }
@@ -199,31 +199,34 @@ impl Error {
 impl From<mvcc::Error> for Error {
     fn from(error: mvcc::Error) -> Error {
         let rejection = match error {
-            mvcc::Error::LevelTooLow => Rejection::LevelTooLow,
-            mvcc::Error::NoCredentials => Rejection::NoCredentials,
-            mvcc::Error::UnknownCaller => Rejection::UnknownCaller,
-            mvcc::Error::Denied(..) | mvcc::Error::LeaseOfAnotherUser(..) => Rejection::Denied,
-            mvcc::Error::NoUsers => Rejection::NoUsers,
-            mvcc::Error::NoSuchUser => Rejection::NoSuchUser,
-            mvcc::Error::IdempotencyKeyReused => Rejection::IdempotencyKeyReused,
-            mvcc::Error::RestoreUnfinished => return Unavailable::NotReady.because(error.to_string()),
-            mvcc::Error::Alarm(mvcc::AlarmKind::NoSpace) => return Unavailable::StoreFull.because(error.to_string()),
+            mvcc::Error::LevelTooLow => RejectionReason::LevelTooLow,
+            mvcc::Error::NoCredentials => RejectionReason::NoCredentials,
+            mvcc::Error::UnknownCaller => RejectionReason::UnknownCaller,
+            mvcc::Error::Denied(..) | mvcc::Error::LeaseOfAnotherUser(..) => RejectionReason::Denied,
+            mvcc::Error::NoUsers => RejectionReason::NoUsers,
+            mvcc::Error::NoSuchUser => RejectionReason::NoSuchUser,
+            mvcc::Error::IdempotencyKeyReused => RejectionReason::IdempotencyKeyReused,
+            mvcc::Error::RestoreUnfinished => return UnavailableReason::NotReady.into_error(error.to_string()),
+            mvcc::Error::Alarm(mvcc::AlarmKind::NoSpace) => {
+                return UnavailableReason::StoreFull.into_error(error.to_string());
+            }
             _ => return Error::Store(error),
         };
-        rejection.because(error.to_string())
+        rejection.into_error(error.to_string())
     }
 }
 
 impl From<Refusal> for Error {
     fn from(refusal: Refusal) -> Error {
         let (kind, why) = match refusal {
-            Refusal::Busy => (Unavailable::Busy, "the node is overloaded"),
-            Refusal::Deadline => (Unavailable::NoLeader, "no leader was reached in time"),
-            Refusal::SessionExpired => {
-                (Unavailable::NodeSessionEnded, "the node's internal session ended before the request was applied")
-            }
+            Refusal::Busy => (UnavailableReason::Busy, "the node is overloaded"),
+            Refusal::Deadline => (UnavailableReason::NoLeader, "no leader was reached in time"),
+            Refusal::SessionExpired => (
+                UnavailableReason::NodeSessionEnded,
+                "the node's internal session ended before the request was applied",
+            ),
         };
-        kind.because(format!("{why}; the request was not carried out"))
+        kind.into_error(format!("{why}; the request was not carried out"))
     }
 }
 
@@ -232,15 +235,15 @@ impl From<Uncertainty> for Error {
         match uncertainty {
             Uncertainty::Deadline => Error::unknown_write_outcome("no answer in time"),
             Uncertainty::SessionExpired => {
-                Unknown::SessionLost.because("the session is not open: it has ended or never existed")
+                UnknownOutcomeReason::SessionLost.into_error("the session is not open: it has ended or never existed")
             }
-            Uncertainty::Acknowledged => Unknown::Acknowledged
-                .because("the client has already acknowledged this operation, so the stored response was discarded"),
-            Uncertainty::BeyondWindow => Unknown::SequenceAhead.because(
+            Uncertainty::Acknowledged => UnknownOutcomeReason::Acknowledged
+                .into_error("the client has already acknowledged this operation, so the stored response was discarded"),
+            Uncertainty::BeyondWindow => UnknownOutcomeReason::SequenceAhead.into_error(
                 "the request's sequence number is too far ahead of the last one that the session acknowledged",
             ),
             Uncertainty::Superseded => Error::Unknown(
-                Unknown::Superseded,
+                UnknownOutcomeReason::Superseded,
                 "the operation was sent again, and only the newer request gets the response; the outcome is unknown \
                  for this request"
                     .into(),

@@ -3,7 +3,7 @@
 //! machine stores the keys.
 
 use super::context::Context;
-use super::error::{Error, Rejection};
+use super::error::{Error, RejectionReason};
 use crc32fast::Hasher;
 use paxos_model::mvcc::{self, Request, WithLease};
 use sha2::{Digest, Sha256};
@@ -26,8 +26,8 @@ pub(crate) fn hash_idempotency_key(text: &str) -> u128 {
 
 impl IdempotencyKey<'_> {
     /// Rejects an idempotency key that has an invalid length, or is combined with a session.
-    pub(crate) fn check(&self, context: &Context<'_>) -> Result<(), Error> {
-        let refused = |why: &str| Err(Rejection::InvalidIdempotencyKey.because(why));
+    pub(crate) fn validate(&self, context: &Context<'_>) -> Result<(), Error> {
+        let refused = |why: &str| Err(RejectionReason::InvalidIdempotencyKey.into_error(why));
         if !(1..=IDEMPOTENCY_KEY_BYTES_MAX).contains(&self.text.len()) {
             return refused(&format!("an idempotency key must have 1 to {IDEMPOTENCY_KEY_BYTES_MAX} bytes"));
         }
@@ -40,7 +40,7 @@ impl IdempotencyKey<'_> {
     /// Returns the checksum of `write`, which distinguishes a retry from another write with the
     /// same idempotency key. For a write without a lease, it equals the checksum that earlier
     /// releases store.
-    pub(crate) fn checksum(&self, write: &mvcc::Write) -> u32 {
+    pub(crate) fn write_request_checksum(&self, write: &mvcc::Write) -> u32 {
         let ver = write.ver.map(|ver| ver.to_string()).unwrap_or_default();
         let lease = (write.lease != WithLease::None).then(|| request_to_json_bytes(&write.lease));
         let parts = [&write.key, &write.value, ver.as_bytes()].into_iter().chain(self.condition.iter().copied());
@@ -59,9 +59,9 @@ impl IdempotencyKey<'_> {
         context: &Context<'_>,
         request: &Request,
     ) -> Result<mvcc::IdempotencyKey, Error> {
-        self.check(context)?;
+        self.validate(context)?;
         let checksum = match request {
-            Request::Write(write) => self.checksum(write),
+            Request::Write(write) => self.write_request_checksum(write),
             _ => crc32fast::hash(&request_to_json_bytes(request)),
         };
         let name = hash_idempotency_key(self.text);

@@ -1,6 +1,6 @@
 //! A key from a request, with its length validated.
 
-use super::error::{Error, Rejection};
+use super::error::{Error, RejectionReason};
 use paxos_model::mvcc::{Bytes, KeyRange};
 use paxos_runtime::KEY_MAX;
 use std::fmt::Debug;
@@ -14,12 +14,10 @@ impl Key {
     pub(crate) fn new(key: impl Into<Bytes>) -> Result<Key, Error> {
         let key = key.into();
         match key.len() {
-            0 => Err(Rejection::InvalidKey.because("the key is empty")),
+            0 => Err(RejectionReason::InvalidKey.into_error("the key is empty")),
             1..=KEY_MAX => Ok(Key(key)),
-            length => {
-                Err(Rejection::InvalidKey
-                    .because(format!("the key is {length} bytes long, but the maximum is {KEY_MAX}")))
-            }
+            length => Err(RejectionReason::InvalidKey
+                .into_error(format!("the key is {length} bytes long, but the maximum is {KEY_MAX}"))),
         }
     }
 
@@ -28,7 +26,7 @@ impl Key {
     }
 
     /// Returns the range that contains only this key.
-    pub(crate) fn range(&self) -> KeyRange {
+    pub(crate) fn to_single_key_range(&self) -> KeyRange {
         KeyRange::one(self.0.clone())
     }
 }

@@ -12,10 +12,12 @@ mod write;
 
 pub(crate) use at_revision::WithRevision;
 pub(crate) use caller::{Caller, Credentials, Identity};
-pub(crate) use context::{Context, SessionPosition};
-pub(crate) use error::{Error, Rejection, Unavailable, Unknown};
+pub(crate) use context::{Context, SessionOperationId};
+pub(crate) use error::{Error, RejectionReason, UnavailableReason, UnknownOutcomeReason};
 pub(crate) use idempotency_key::{IdempotencyKey, hash_idempotency_key};
 pub(crate) use key::Key;
 pub(crate) use session_name::SessionName;
 pub(crate) use user_change::{UserChangeOutcome, UserChangeResult};
-pub(crate) use write::{Condition, Write, WriteResult, condition_holds, fail_if_write_skips_version, has_condition};
+pub(crate) use write::{
+    VersionCondition, WriteRequest, WriteResult, condition_holds, fail_if_write_skips_version, has_condition,
+};

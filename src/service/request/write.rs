@@ -1,13 +1,13 @@
 //! A write of one key: its arguments, its condition and its result.
 
-use super::error::{Error, Rejection};
+use super::error::{Error, RejectionReason};
 use super::idempotency_key::IdempotencyKey;
 use super::key::Key;
 use paxos_model::mvcc::{self, Bytes, Record, Revision, Versions, WithLease};
 use std::fmt::Debug;
 
 /// A caller's request to write one key.
-pub(crate) struct Write<'a> {
+pub(crate) struct WriteRequest<'a> {
     pub(crate) key: Key,
     /// The value to write. An empty value deletes the key.
     pub(crate) val: Bytes,
@@ -15,14 +15,14 @@ pub(crate) struct Write<'a> {
     /// version.
     pub(crate) ver: Option<u64>,
     pub(crate) lease: WithLease,
-    pub(crate) condition: Option<Condition>,
+    pub(crate) condition: Option<VersionCondition>,
     pub(crate) idempotency_key: Option<IdempotencyKey<'a>>,
 }
 
 /// A precondition on the key's current version. The version must be in `one_of` and must not be in
 /// `none_of`, where these are given.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Condition {
+pub(crate) struct VersionCondition {
     pub(crate) one_of: Option<Versions>,
     pub(crate) none_of: Option<Versions>,
 }
@@ -56,7 +56,7 @@ pub(crate) fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
 pub(crate) fn fail_if_write_skips_version(write: &mvcc::Write, current: &Record) -> Result<(), Error> {
     if condition_holds(write, current) && write.ver.is_some_and(|ver| ver > current.ver + 1) {
         let why = "in a conditional write, `ver` must be omitted or be the key's current version plus 1";
-        return Err(Rejection::UnsupportedCondition.because(why));
+        return Err(RejectionReason::UnsupportedCondition.into_error(why));
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 
 use super::calls::Store;
 use crate::service::level::into_read_result;
-use crate::service::request::{Context, Error, Rejection, WithRevision};
+use crate::service::request::{Context, Error, RejectionReason, WithRevision};
 use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::shares::{self, MEMORY_BUDGET_PERMITS, permits_for_bytes};
@@ -28,7 +28,10 @@ struct SortMemoryBudget {
 }
 
 fn shared_sort_memory_budget(memory: Gauge) -> &'static SortMemoryBudget {
-    memory.pool(|| SortMemoryBudget { free: Semaphore::new(MEMORY_BUDGET_PERMITS), waiting: watch::Sender::default() })
+    memory.get_or_create_shared_pool(|| SortMemoryBudget {
+        free: Semaphore::new(MEMORY_BUDGET_PERMITS),
+        waiting: watch::Sender::default(),
+    })
 }
 
 /// Returns the maximum number of bytes that sorting the records of one response may use.
@@ -38,7 +41,7 @@ pub(super) fn sort_memory_bytes_max(memory: Gauge) -> u64 {
 }
 
 /// A sequence of items that is read page by page. A clone continues from the same position.
-pub(crate) trait Paged: Clone + Send + Sync + 'static {
+pub(crate) trait PageIterator: Clone + Send + Sync + 'static {
     type Item: Clone + Send + Sync;
 
     /// Returns the next page, or `None` at the end. A page may be empty.
@@ -72,19 +75,19 @@ impl MemoryHeldByResponse {
 
 /// The key-value records that a range read returns, or that a deletion has removed.
 #[derive(Clone, Default)]
-pub(crate) struct Records {
+pub(crate) struct PagedRecords {
     listing: Listing,
     pinned_resource: MemoryHeldByResponse,
     _memory: Option<Arc<SemaphorePermit<'static>>>,
 }
 
-impl Records {
+impl PagedRecords {
     pub(crate) fn is_empty(&self) -> bool {
-        self.listing.left() == 0
+        self.listing.remaining_records() == 0
     }
 }
 
-impl Paged for Records {
+impl PageIterator for PagedRecords {
     type Item = Record;
 
     fn next_page(&mut self) -> Option<Vec<Record>> {
@@ -96,7 +99,7 @@ impl Paged for Records {
     }
 }
 
-/// A [`Paged`] sequence whose items are already in memory.
+/// A [`PageIterator`] sequence whose items are already in memory.
 #[derive(Clone)]
 pub(crate) struct InMemoryPages<T> {
     items: Arc<Vec<T>>,
@@ -110,7 +113,7 @@ impl<T> From<Vec<T>> for InMemoryPages<T> {
     }
 }
 
-impl<T: Clone + Send + Sync + 'static> Paged for InMemoryPages<T> {
+impl<T: Clone + Send + Sync + 'static> PageIterator for InMemoryPages<T> {
     type Item = T;
 
     fn next_page(&mut self) -> Option<Vec<T>> {
@@ -123,7 +126,7 @@ impl<T: Clone + Send + Sync + 'static> Paged for InMemoryPages<T> {
 /// The key-value records of a response that have not been copied out of the store yet. There is one
 /// list for each range read or deletion, which is read page by page as the response is sent.
 #[derive(Default)]
-pub(crate) struct DeferredRecords(std::vec::IntoIter<Records>);
+pub(crate) struct DeferredRecords(std::vec::IntoIter<PagedRecords>);
 
 impl DeferredRecords {
     /// Whether the response already contains all its records.
@@ -136,8 +139,8 @@ impl DeferredRecords {
     ///
     /// `listed` holds the records that the response itself contains for the operation. They are
     /// returned if no records were left in the store to be read later.
-    pub(crate) fn next_deferred_or_inline(&mut self, listed: Vec<Record>) -> Records {
-        self.0.next().unwrap_or_else(|| Records { listing: listed.into(), ..Records::default() })
+    pub(crate) fn next_deferred_or_inline(&mut self, listed: Vec<Record>) -> PagedRecords {
+        self.0.next().unwrap_or_else(|| PagedRecords { listing: listed.into(), ..PagedRecords::default() })
     }
 
     fn new(listings: Vec<Listing>, memory: Option<SemaphorePermit<'static>>) -> DeferredRecords {
@@ -145,7 +148,7 @@ impl DeferredRecords {
             if memory.is_some() { MemoryHeldByResponse::SortingMemory } else { MemoryHeldByResponse::State };
         let memory = memory.map(Arc::new);
         DeferredRecords(
-            Vec::from_iter(listings.into_iter().map(|listing| Records {
+            Vec::from_iter(listings.into_iter().map(|listing| PagedRecords {
                 listing,
                 pinned_resource,
                 _memory: memory.clone(),
@@ -165,7 +168,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
         self.gate.check_permissions_early(context, consistency, || read.required()).await?;
-        self.node.health_samples().operations.add_read(&read);
+        self.node.health_samples().operations.count_read(&read);
         let is_point_read = match &read {
             Read::Get(_) | Read::Lease { keys: false, .. } => true,
             // A read at an old revision is not a cheap point read, because it visits all later
@@ -187,8 +190,8 @@ impl Store {
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
         self.gate.require_feature_level_2(context).await?;
-        self.gate.check_request_limits(context, |limits| read.validate_within(limits)).await?;
-        let state = self.node.confirmed_state(context, consistency).await?;
+        self.gate.check_request_limits(context, |limits| read.validate_with_limits(limits)).await?;
+        let state = self.node.state_at_consistency(context, consistency).await?;
         let slot = state.applied;
         let caller = self.auth.caller_for_state_machine(context, &state);
         if matches!(read, Read::Range(_) | Read::Txn(_))
@@ -197,11 +200,12 @@ impl Store {
             return Ok((into_read_result(Arc::new(returned))?, DeferredRecords::default()));
         }
         drop(state);
-        let (returned, listings) =
-            self.scan(context, slot, move |store, caller| store.read_with_paged_listings(caller, &read)).await?;
+        let (returned, listings) = self
+            .run_blocking_scan(context, slot, move |store, caller| store.read_with_paged_listings(caller, &read))
+            .await?;
         Ok((
             into_read_result(Arc::new(returned))?,
-            self.sort_listings(context, listings, sort_memory_bytes_max(self.node.memory())).await?,
+            self.sort_listings(context, listings, sort_memory_bytes_max(self.node.memory_gauge())).await?,
         ))
     }
 
@@ -214,8 +218,8 @@ impl Store {
         mut listings: Vec<Listing>,
         bytes_max: u64,
     ) -> Result<DeferredRecords, Error> {
-        let SortMemoryBudget { free, waiting } = shared_sort_memory_budget(self.node.memory());
-        let bytes = listings.iter().map(Listing::sort_bytes).sum::<usize>();
+        let SortMemoryBudget { free, waiting } = shared_sort_memory_budget(self.node.memory_gauge());
+        let bytes = listings.iter().map(Listing::sort_memory_bytes).sum::<usize>();
         if bytes == 0 {
             return Ok(DeferredRecords::new(listings, None));
         }
@@ -225,7 +229,7 @@ impl Store {
         // A small sort does not reserve sorting memory, so a request for the first few keys does
         // not wait behind a request for all keys.
         let is_small = bytes <= 2 * INLINE_READ_KEYS_MAX * size_of::<Record>();
-        let share = sort_memory_bytes_max(self.node.memory()) as usize / 2;
+        let share = sort_memory_bytes_max(self.node.memory_gauge()) as usize / 2;
         let permits = if is_small { 0 } else { permits_for_bytes(bytes, share) };
         let timed_out = |_| {
             Error::read_failed(
@@ -241,10 +245,10 @@ impl Store {
             }
         };
         let sort = move |_: &_, _: &_| {
-            listings.iter_mut().for_each(Listing::sort);
+            listings.iter_mut().for_each(Listing::load_and_sort_if_needed);
             DeferredRecords::new(listings, memory)
         };
-        self.scan(context, 0, sort).await
+        self.run_blocking_scan(context, 0, sort).await
     }
 
     /// Completes the response to the executed transaction `txn`. The state machine has left the
@@ -257,7 +261,7 @@ impl Store {
     ) -> Result<WithRevision<(TxnResponse, DeferredRecords)>, Error> {
         let WithRevision { revision, repeated, value: mut response } = abridged;
         let expand = move |store: &mvcc::Mvcc, caller: &mvcc::Caller| {
-            store.expand(caller, &txn, revision, &mut response).map(|listings| (response, listings))
+            store.read_omitted_records(caller, &txn, revision, &mut response).map(|listings| (response, listings))
         };
         // The write may have used up the deadline, so allow extra time for reading the records.
         let context = &Context {
@@ -266,15 +270,18 @@ impl Store {
             ..context.clone()
         };
         let expanded = async {
-            let (response, listings) = self.scan(context, 0, expand).await??;
+            let (response, listings) = self.run_blocking_scan(context, 0, expand).await??;
             // Allow twice the usual memory for sorting. Keys may have been added since
             // `check_memory_needs` estimated the need, and the write has already been executed, so
             // it can no longer be refused.
-            Ok((response, self.sort_listings(context, listings, 2 * sort_memory_bytes_max(self.node.memory())).await?))
+            Ok((
+                response,
+                self.sort_listings(context, listings, 2 * sort_memory_bytes_max(self.node.memory_gauge())).await?,
+            ))
         };
         match expanded.await {
             Ok(value) => Ok(WithRevision { revision, repeated, value }),
-            Err(error @ Error::Rejected(Rejection::IdempotencyKeyReused, _)) => Err(error),
+            Err(error @ Error::Rejected(RejectionReason::IdempotencyKeyReused, _)) => Err(error),
             // The write was executed, so this failure must not look like a refusal to the client.
             Err(error) => Err(Error::unknown_write_outcome(&format!(
                 "the transaction was executed, but the records for the response could not be read ({error})"

@@ -4,9 +4,9 @@
 
 use super::renewals::RenewalBatcher;
 use crate::service::auth::Authorizer;
-use crate::service::level::LevelGate;
+use crate::service::level::FeatureLevelRouter;
 use crate::service::node::Node;
-use crate::service::request::{Context, Error, IdempotencyKey, Unavailable};
+use crate::service::request::{Context, Error, IdempotencyKey, UnavailableReason};
 use paxos_model::mvcc::{self, Mvcc, Request, Returned};
 use paxos_model::replica::ballot::Slot;
 use paxos_runtime::cluster::leases::Timers;
@@ -25,7 +25,7 @@ const CONCURRENT_SCANS_MAX: usize = 4;
 pub(crate) struct Store {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<LevelGate>,
+    pub(super) gate: Arc<FeatureLevelRouter>,
     /// How long each lease has left, by this node's clock.
     pub(super) lease_timers: Timers,
     pub(super) renewals: RenewalBatcher,
@@ -41,7 +41,12 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<LevelGate>, lease_timers: Timers) -> Store {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        auth: Arc<Authorizer>,
+        gate: Arc<FeatureLevelRouter>,
+        lease_timers: Timers,
+    ) -> Store {
         Store {
             node,
             auth,
@@ -61,7 +66,7 @@ impl Store {
     /// number.
     ///
     /// A failure is returned as `Err`, so the `result` in the reply is always `Ok`.
-    pub(crate) async fn call(
+    pub(crate) async fn execute_request(
         &self,
         context: &Context<'_>,
         request: Request,
@@ -74,7 +79,7 @@ impl Store {
 
     /// Runs `read` on a blocking thread, against a state in which every slot below `slot` is
     /// applied. A connection runs only one scan at a time, so it cannot starve other connections.
-    pub(super) async fn scan<T: Send + 'static>(
+    pub(super) async fn run_blocking_scan<T: Send + 'static>(
         &self,
         context: &Context<'_>,
         slot: Slot,
@@ -95,7 +100,9 @@ impl Store {
             Ok(Err(error)) if error.is_panic() => {
                 Err(Error::Internal("the thread that was reading the keys has panicked".into()))
             }
-            Ok(Err(_)) => Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
+            Ok(Err(_)) => {
+                Err(UnavailableReason::Stopping.into_error("the node is shutting down; try another endpoint"))
+            }
             Err(_) => Err(Error::read_failed("timed out while reading the keys")),
         }
     }

@@ -25,15 +25,16 @@ impl Store {
     ) -> Result<WithRevision<StoreChecksum>, Error> {
         self.gate.authorize(context, &Required::Read(KeyRange::all()), consistency).await?;
         let read = move |store: &Mvcc, caller: &Caller| {
-            let value = StoreChecksum { hash: checksum(store, caller, revision)?, compacted: store.compacted() };
+            let value =
+                StoreChecksum { hash: checksum_at_revision(store, caller, revision)?, compacted: store.compacted() };
             Ok(WithRevision { revision: store.revision(), repeated: false, value })
         };
-        let slot = self.node.confirmed_state(context, consistency).await?.applied;
-        self.scan(context, slot, read).await?
+        let slot = self.node.state_at_consistency(context, consistency).await?.applied;
+        self.run_blocking_scan(context, slot, read).await?
     }
 }
 
-fn checksum(store: &Mvcc, caller: &Caller, revision: Revision) -> Result<u32, Error> {
+fn checksum_at_revision(store: &Mvcc, caller: &Caller, revision: Revision) -> Result<u32, Error> {
     let mut sum = crc32fast::Hasher::new();
     let (returned, listings) =
         store.read_with_paged_listings(caller, &Read::Range(Range { revision, ..Range::of(KeyRange::all()) }));

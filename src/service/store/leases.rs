@@ -55,10 +55,10 @@ impl Store {
         let returned = if id == 0 {
             self.gate.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
             self.gate
-                .grant(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_LEASE_ID_RANGE))
+                .grant_lease(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_LEASE_ID_RANGE))
                 .await?
         } else {
-            self.call(context, request, idempotency_key).await?
+            self.execute_request(context, request, idempotency_key).await?
         };
         WithRevision::from_reply(returned, |response| match response {
             Response::Granted { id, ttl } => Ok(GrantedLease { id, ttl }),
@@ -75,13 +75,13 @@ impl Store {
         // Do not delay the renewal if the lease is close to expiry. Do not delay it either if the
         // lease still has its full TTL: it was then renewed within the last timer tick, so its
         // client is renewing in a tight loop.
-        if remaining == ttl || remaining < self.node.timeouts().extend(ttl / 3) {
+        if remaining == ttl || remaining < self.node.timeouts().add_request_latency(ttl / 3) {
             return None;
         }
         let members = self.node.members.all().len();
         let now = Instant::now();
         let delay_max = (ttl / 10).min(deadline.saturating_duration_since(now) / 4);
-        self.renewals.join(
+        self.renewals.add_renewal(
             id,
             delay_max.min(RENEWAL_BATCH_TIME_PER_MEMBER * members as u32).min(RENEWAL_BATCH_TIME_MAX),
             now,
@@ -96,7 +96,7 @@ impl Store {
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<WithRevision<Vec<Option<i64>>>, Error> {
         let count = ids.len();
-        let returned = self.call(context, Request::Renew(ids), idempotency_key).await?;
+        let returned = self.execute_request(context, Request::Renew(ids), idempotency_key).await?;
         WithRevision::from_reply(returned, |response| match response {
             Response::Renewed(ttls) if ttls.len() == count => Ok(ttls),
             other => Err(other),
@@ -110,12 +110,12 @@ impl Store {
         id: LeaseId,
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<WithRevision<()>, Error> {
-        WithRevision::done(self.call(context, Request::Revoke(id), idempotency_key).await?)
+        WithRevision::from_empty_reply(self.execute_request(context, Request::Revoke(id), idempotency_key).await?)
     }
 
     /// Returns a lease, or `None` if it does not exist. If `keys` is true, includes the attached
     /// keys.
-    pub(crate) async fn lease(
+    pub(crate) async fn get_lease(
         &self,
         context: &Context<'_>,
         id: LeaseId,
@@ -129,7 +129,7 @@ impl Store {
             // the lease again. Use at most half of the time until the deadline, so that the second
             // read can finish.
             let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
-            let wait = self.node.timeouts().extend(LEASE_TIMER_CATCH_UP_TIMEOUT).min(half);
+            let wait = self.node.timeouts().add_request_latency(LEASE_TIMER_CATCH_UP_TIMEOUT).min(half);
             if self.gate.wait_for_lease_timers(&self.lease_timers, Instant::now() + wait).await {
                 returned = read().await?.0;
             }
@@ -161,19 +161,19 @@ impl Store {
     }
 
     /// Returns the IDs of all leases, in the order in which they expire.
-    pub(crate) async fn leases_by_expiry(
+    pub(crate) async fn list_leases_by_expiry(
         &self,
         context: &Context<'_>,
         consistency: Consistency,
     ) -> Result<WithRevision<Vec<LeaseId>>, Error> {
-        let mut found = self.leases(context, consistency).await?;
+        let mut found = self.list_lease_ids(context, consistency).await?;
         let state = self.node.applied_state(context.latest_deadline(), 0).await?;
         self.lease_timers.sort_by_expiry(&mut found.value, &state.machine);
         Ok(found)
     }
 
     /// Returns the IDs of all leases, sorted by ID.
-    pub(crate) async fn leases(
+    pub(crate) async fn list_lease_ids(
         &self,
         context: &Context<'_>,
         consistency: Consistency,

@@ -4,7 +4,7 @@
 
 use super::answers::{INLINE_READ_KEYS_MAX, sort_memory_bytes_max};
 use super::calls::Store;
-use crate::service::request::{Context, Error, Unavailable};
+use crate::service::request::{Context, Error, UnavailableReason};
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Operation, Record, Request, Txn};
 use paxos_runtime::memory::{self, MEMORY_BYTES_PER_DELETED_KEY};
 use paxos_runtime::telemetry::log_throttle;
@@ -61,7 +61,7 @@ impl Store {
     pub(super) async fn check_memory_needs(&self, context: &Context<'_>, request: Request) -> Result<Request, Error> {
         let upper_bound = |keys: &KeyRange| if keys.is_one() { 1 } else { u64::MAX };
         let lacks_headroom = self.node.health_samples().request_constraints().lacks_headroom;
-        let sorted_max = sort_memory_bytes_max(self.node.memory());
+        let sorted_max = sort_memory_bytes_max(self.node.memory_gauge());
         let estimate = move |request: &Request, count: RangeKeyCountFn<'_>, as_short_keys: RangeKeyCountFn<'_>| {
             let deleted = if lacks_headroom { deleted_key_count_max(request, as_short_keys) } else { 0 };
             MemoryEstimate {
@@ -87,12 +87,12 @@ impl Store {
             )
         };
         let (MemoryEstimate { sorts_too_much, large_deletion }, request) =
-            Box::pin(self.scan(context, 0, count)).await?;
+            Box::pin(self.run_blocking_scan(context, 0, count)).await?;
         if sorts_too_much {
             return Err(mvcc::Error::ReplyTooLarge(sorted_max).into());
         }
         let deletable =
-            large_deletion.map_or(0, |_| self.node.memory().allocatable_bytes() / MEMORY_BYTES_PER_DELETED_KEY);
+            large_deletion.map_or(0, |_| self.node.memory_gauge().allocatable_bytes() / MEMORY_BYTES_PER_DELETED_KEY);
         let Some(keys) = large_deletion.filter(|keys| *keys > deletable) else { return Ok(request) };
         let advised = (deletable / 2).max(INLINE_READ_KEYS_MAX as u64);
         let why =
@@ -100,6 +100,6 @@ impl Store {
         let why = why + ", where a long key counts as several keys";
         // Also log the advice, because clients of the etcd API get only etcd's fixed error text.
         log_throttle::warn("a delete is refused for lack of memory on this node", "deletion", &why);
-        Err(Unavailable::StoreFull.because(format!("{why}; the request was not carried out")))
+        Err(UnavailableReason::StoreFull.into_error(format!("{why}; the request was not carried out")))
     }
 }

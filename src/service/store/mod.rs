@@ -14,7 +14,9 @@ mod transactions;
 mod usage;
 mod writes;
 
-pub(crate) use answers::{DeferredRecords, InMemoryPages, KEYS_PER_PAGE, MemoryHeldByResponse, Paged, Records};
+pub(crate) use answers::{
+    DeferredRecords, InMemoryPages, KEYS_PER_PAGE, MemoryHeldByResponse, PageIterator, PagedRecords,
+};
 pub(crate) use calls::Store;
 pub(crate) use reads::KeyReadResult;
 pub(crate) use settings::supported_store_settings;

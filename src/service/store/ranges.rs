@@ -28,6 +28,8 @@ impl Store {
         revision: Revision,
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<WithRevision<()>, Error> {
-        WithRevision::done(self.call(context, Request::Compact(revision), idempotency_key).await?)
+        WithRevision::from_empty_reply(
+            self.execute_request(context, Request::Compact(revision), idempotency_key).await?,
+        )
     }
 }

@@ -1,9 +1,9 @@
 //! Reads a key, or lists keys.
 
-use super::answers::{KEYS_PER_PAGE, Paged};
+use super::answers::{KEYS_PER_PAGE, PageIterator};
 use super::calls::Store;
 use crate::service::level::{revision_in_reply, store_revision_if_supported};
-use crate::service::node::State;
+use crate::service::node::AppliedState;
 use crate::service::request::{Context, Error, Key};
 use paxos_model::mvcc::{Bytes, KeyRange, Mvcc, Read, Record, Required, Response, Revision};
 use paxos_model::replica::ballot::Slot;
@@ -12,14 +12,14 @@ use paxos_runtime::node::Consistency;
 /// A sorted listing of the keys that have a value.
 #[derive(Clone)]
 pub(crate) struct KeyListing {
-    state: State,
+    state: AppliedState,
     /// The part of the range that has not been listed yet.
     rest: KeyRange,
     /// How many more keys may be listed.
     limit: u64,
 }
 
-impl Paged for KeyListing {
+impl PageIterator for KeyListing {
     type Item = Bytes;
 
     fn next_page(&mut self) -> Option<Vec<Bytes>> {
@@ -54,7 +54,7 @@ pub(crate) struct KeyReadResult {
 }
 
 impl KeyReadResult {
-    pub(crate) fn read(machine: &Mvcc, applied: Slot, key: &Bytes) -> KeyReadResult {
+    pub(crate) fn from_store(machine: &Mvcc, applied: Slot, key: &Bytes) -> KeyReadResult {
         KeyReadResult { record: machine.get(key), revision: store_revision_if_supported(machine), applied }
     }
 }
@@ -67,25 +67,25 @@ impl Store {
         key: &Key,
         consistency: Consistency,
     ) -> Result<KeyReadResult, Error> {
-        self.gate.authorize(context, &Required::Read(key.range()), consistency).await?;
-        self.get_authorized(context, key, consistency).await
+        self.gate.authorize(context, &Required::Read(key.to_single_key_range()), consistency).await?;
+        self.get_preauthorized(context, key, consistency).await
     }
 
     /// Reads a key for a caller that is already authorized.
-    pub(in crate::service) async fn get_authorized(
+    pub(in crate::service) async fn get_preauthorized(
         &self,
         context: &Context<'_>,
         key: &Key,
         consistency: Consistency,
     ) -> Result<KeyReadResult, Error> {
         let read = Read::Get(key.bytes().clone());
-        self.node.health_samples().operations.add_read(&read);
+        self.node.health_samples().operations.count_read(&read);
         let (returned, applied) = self.gate.query(context, read, consistency).await?;
         match &returned.result {
             Ok(Response::Record(record)) => {
                 Ok(KeyReadResult { record: record.clone(), revision: revision_in_reply(&returned), applied })
             }
-            other => Err(Error::unexpected(other)),
+            other => Err(Error::unexpected_reply(other)),
         }
     }
 
@@ -102,7 +102,7 @@ impl Store {
         let mut rest = KeyRange::prefix(prefix);
         let required = Required::Read(rest.clone());
         self.gate.authorize(context, &required, consistency).await?;
-        let state = self.node.confirmed_state(context, consistency).await?;
+        let state = self.node.state_at_consistency(context, consistency).await?;
         self.auth.authorize_with_permissions(context, &required, &state.machine.permissions())?;
         state.machine.check_no_unfinished_restore()?;
         rest.key = rest.key.max(start.into());

@@ -79,7 +79,7 @@ impl RenewalBatcher {
     /// Adds the renewal of lease `id` to the open batch, where it waits for at most `wait_max`.
     /// Opens a batch if renewals are frequent. Returns `None` if the renewal should proceed at
     /// once.
-    pub(super) fn join(&self, id: LeaseId, wait_max: Duration, now: Instant) -> Option<RenewalDelay<'_>> {
+    pub(super) fn add_renewal(&self, id: LeaseId, wait_max: Duration, now: Instant) -> Option<RenewalDelay<'_>> {
         let mut arrivals = self.lock();
         arrivals.release_batch_if_due(now);
         let (before, _) = arrivals.last.replace((now, id)).filter(|(_, other)| *other != id)?;
@@ -134,7 +134,7 @@ mod tests {
             let now = start + Duration::from_millis(ms);
             renewals.lock().release_batch_if_due(now);
             if ms % gap_ms == 0 && waiting.len() < clients {
-                waiting.push((ms, renewals.join(count % leases, Duration::from_millis(WAIT_MS), now)));
+                waiting.push((ms, renewals.add_renewal(count % leases, Duration::from_millis(WAIT_MS), now)));
                 count += 1;
             }
             let before = waiting.len();

@@ -17,12 +17,12 @@ impl Store {
         let cluster_id = match self.gate.cluster_id() {
             // This node may not have applied the cluster's first log entry yet, which sets the
             // cluster ID. So read the ID after a linearizable read barrier.
-            None => cluster_id_in_state(&self.node.confirmed_state(context, Consistency::Linearizable).await?),
+            None => cluster_id_in_state(&self.node.state_at_consistency(context, Consistency::Linearizable).await?),
             known => known,
         };
-        match self.node.act(context.deadline, None, Act::OpenSession).await? {
+        match self.node.submit_action(context.deadline, None, Act::OpenSession).await? {
             Done::Opened(id) => Ok(SessionName::new(id, cluster_id, &users, &caller)),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_reply(&other)),
         }
     }
 
@@ -30,16 +30,16 @@ impl Store {
     pub(crate) async fn end_session(&self, context: &Context<'_>, session: &SessionName) -> Result<(), Error> {
         let users = self.auth.authorize_by_quorum(context, &Required::WriteAny).await?;
         if let Some(identity) = context.caller.identify(&users)? {
-            identity.check_session(Some(session))?;
+            identity.check_session_owner(Some(session))?;
         }
         // Do nothing if this cluster did not issue the session, for example because it predates a
         // restore. Such a session no longer exists, and its ID may now belong to another client.
         if !self.gate.has_issued_session(context, session).await? {
             return Ok(());
         }
-        match self.node.act(context.deadline, None, Act::ExpireSession(session.id)).await? {
+        match self.node.submit_action(context.deadline, None, Act::ExpireSession(session.id)).await? {
             Done::Expired => Ok(()),
-            other => Err(Error::unexpected(&other)),
+            other => Err(Error::unexpected_reply(&other)),
         }
     }
 }

@@ -26,14 +26,14 @@ pub(crate) fn supported_store_settings(store: &Mvcc) -> BTreeMap<&'static str, u
 
 /// Returns `value`, or an error that names the setting if `value` is outside `min..=max`.
 fn check_bounds(name: &str, value: u64, min: u64, max: u64) -> Result<u64, Error> {
-    let why = || Error::invalid(format!("{name} is {value}, and must be between {min} and {max}"));
+    let why = || Error::invalid_argument(format!("{name} is {value}, and must be between {min} and {max}"));
     if (min..=max).contains(&value) { Ok(value) } else { Err(why()) }
 }
 
 impl Store {
     /// Builds the request that applies the `wanted` settings to `store`. Returns `None` if none of
     /// them is a setting of the store.
-    pub(in crate::service) fn request_for_settings(
+    pub(in crate::service) fn build_settings_request(
         store: &Mvcc,
         wanted: &BTreeMap<String, u64>,
     ) -> Result<Option<Request>, Error> {
@@ -47,7 +47,9 @@ impl Store {
         // limit, the request limits and the cluster's other settings each need a different kind of
         // entry, so they cannot be combined.
         if wanted.len() > count {
-            return Err(Error::invalid(format!("{names} cannot be set in the same request as other settings")));
+            return Err(Error::invalid_argument(format!(
+                "{names} cannot be set in the same request as other settings"
+            )));
         }
         if let Some(mib) = wanted.get(HISTORY_MIB_SETTING) {
             let mib =
@@ -55,7 +57,7 @@ impl Store {
             return Ok(Some(Request::SetHistory(if mib == 0 { RETAIN_BY_AGE } else { mib << 20 })));
         }
         let current = require_request_limits(store, names)?;
-        let max = RequestLimits::CEILING;
+        let max = RequestLimits::HARD_LIMITS;
         let new = |name, value: Option<u64>, current: usize, max: usize| {
             value.map_or(Ok(current), |value| check_bounds(name, value, 1, max as u64).map(|value| value as usize))
         };
@@ -65,12 +67,12 @@ impl Store {
         })))
     }
 
-    /// Executes a request that has no result, such as one from [`Store::request_for_settings`].
-    pub(in crate::service) async fn call_without_result(
+    /// Executes a request that has no result, such as one from [`Store::build_settings_request`].
+    pub(in crate::service) async fn execute_without_result(
         &self,
         context: &Context<'_>,
         request: Request,
     ) -> Result<(), Error> {
-        WithRevision::done(self.call(context, request, None).await?).map(drop)
+        WithRevision::from_empty_reply(self.execute_request(context, request, None).await?).map(drop)
     }
 }

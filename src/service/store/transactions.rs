@@ -30,7 +30,7 @@ impl Store {
             // Keep a copy of the transaction: if the reply omits its records, they are looked up in
             // the history.
             let txn_copy = returns_records.then(|| txn.clone());
-            let returned = self.call(context, Request::Txn(txn), idempotency_key).await?;
+            let returned = self.execute_request(context, Request::Txn(txn), idempotency_key).await?;
             if let (Ok(Response::Abridged(response)), Some(txn)) = (&returned.result, txn_copy) {
                 let revision = returned.revision;
                 let repeated = returned.repeated;
@@ -58,7 +58,7 @@ impl Store {
         let end = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
         while consistency == Consistency::Linearizable && Instant::now() < end {
             let has_work = self.node.applied_state(end, 0).await.is_ok_and(|state| state.machine.needs_sweep());
-            if !has_work || self.node.act(end, None, Act::Apply(Maintenance::Sweep.into())).await.is_err() {
+            if !has_work || self.node.submit_action(end, None, Act::Apply(Maintenance::Sweep.into())).await.is_err() {
                 break;
             }
         }

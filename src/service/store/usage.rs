@@ -14,7 +14,7 @@ const REPORTED_NAME_BYTES_MAX: usize = 512;
 
 /// The number and size of the current keys below a prefix. Sizes include both keys and values.
 #[derive(Default)]
-pub(crate) struct Usage {
+pub(crate) struct PrefixUsage {
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
     /// The largest folders and keys, in descending order of size.
@@ -33,12 +33,12 @@ pub(crate) struct UsageEntry {
 impl Store {
     /// Returns the number and the size of the keys that begin with `prefix`, and the largest
     /// folders among them. Scans all these keys.
-    pub(crate) async fn usage(
+    pub(crate) async fn prefix_usage(
         &self,
         context: &Context<'_>,
         prefix: Bytes,
         consistency: Consistency,
-    ) -> Result<WithRevision<Usage>, Error> {
+    ) -> Result<WithRevision<PrefixUsage>, Error> {
         let required = Required::Read(KeyRange::prefix(&prefix));
         self.gate.authorize(context, &required, consistency).await?;
         self.gate.require_feature_level_2(context).await?;
@@ -47,13 +47,13 @@ impl Store {
             store.check_no_unfinished_restore()?;
             Ok(WithRevision { revision: store.revision(), repeated: false, value: sum_usage_by_folder(store, &prefix) })
         };
-        let slot = self.node.barrier(context.deadline, consistency).await?;
-        self.scan(context, slot, read).await?
+        let slot = self.node.run_read_barrier(context.deadline, consistency).await?;
+        self.run_blocking_scan(context, slot, read).await?
     }
 }
 
-impl Usage {
-    fn keep_largest(&mut self) {
+impl PrefixUsage {
+    fn keep_largest_entries(&mut self) {
         self.largest.sort_by_key(|part| Reverse(part.bytes));
         self.largest.truncate(USAGE_REPORT_ENTRIES_MAX);
     }
@@ -61,8 +61,8 @@ impl Usage {
 
 /// Sums the sizes of the keys below `prefix`, by folder. The keys are visited in sorted order, so
 /// all keys of a folder are adjacent.
-fn sum_usage_by_folder(store: &Mvcc, prefix: &[u8]) -> Usage {
-    let mut usage = Usage::default();
+fn sum_usage_by_folder(store: &Mvcc, prefix: &[u8]) -> PrefixUsage {
+    let mut usage = PrefixUsage::default();
     let keys = KeyRange::prefix(prefix);
     for record in store.records(&keys) {
         let rest = &record.key[prefix.len()..];
@@ -79,12 +79,12 @@ fn sum_usage_by_folder(store: &Mvcc, prefix: &[u8]) -> Usage {
             }
             _ => {
                 if usage.largest.len() == 2 * USAGE_REPORT_ENTRIES_MAX {
-                    usage.keep_largest();
+                    usage.keep_largest_entries();
                 }
                 usage.largest.push(UsageEntry { name: name.into(), is_prefix: cut.is_some(), keys: 1, bytes });
             }
         }
     }
-    usage.keep_largest();
+    usage.keep_largest_entries();
     usage
 }

@@ -3,7 +3,8 @@
 use super::calls::Store;
 use crate::service::level::revision_in_reply;
 use crate::service::request::{
-    Condition, Context, Error, Rejection, Write, WriteResult, fail_if_write_skips_version, has_condition,
+    Context, Error, RejectionReason, VersionCondition, WriteRequest, WriteResult, fail_if_write_skips_version,
+    has_condition,
 };
 use paxos_model::kv::VERSION_MAX;
 use paxos_model::mvcc::{self, Request, Required, Response};
@@ -12,22 +13,22 @@ use paxos_runtime::node::Consistency;
 
 impl Store {
     /// Writes one key. Returns once a quorum has stored the write and this node has applied it.
-    pub(crate) async fn write(&self, context: &Context<'_>, write: Write<'_>) -> Result<WriteResult, Error> {
-        let Write { key, val, ver, lease, condition, idempotency_key } = write;
-        self.gate.authorize(context, &Required::Write(key.range()), Consistency::Linearizable).await?;
+    pub(crate) async fn write(&self, context: &Context<'_>, write: WriteRequest<'_>) -> Result<WriteResult, Error> {
+        let WriteRequest { key, val, ver, lease, condition, idempotency_key } = write;
+        self.gate.authorize(context, &Required::Write(key.to_single_key_range()), Consistency::Linearizable).await?;
         if val.len() > VALUE_MAX {
             let length = val.len();
-            return Err(Rejection::TooLarge
-                .because(format!("the value is {length} bytes long, but the maximum is {VALUE_MAX}")));
+            return Err(RejectionReason::TooLarge
+                .into_error(format!("the value is {length} bytes long, but the maximum is {VALUE_MAX}")));
         }
         if ver.is_some_and(|ver| ver > VERSION_MAX) {
-            return Err(Error::invalid(format!("the version in the field ver may be at most {VERSION_MAX}")));
+            return Err(Error::invalid_argument(format!("the version in the field ver may be at most {VERSION_MAX}")));
         }
         if context.session.is_some() && condition.is_some() && idempotency_key.is_none() {
             let why = "a write in a session cannot have a condition: give the version to write in `ver` instead";
-            return Err(Rejection::UnsupportedCondition.because(why));
+            return Err(RejectionReason::UnsupportedCondition.into_error(why));
         }
-        let Condition { one_of, none_of } = condition.unwrap_or_default();
+        let VersionCondition { one_of, none_of } = condition.unwrap_or_default();
         let write = mvcc::Write { key: key.bytes().clone(), value: val, ver, lease, one_of, none_of };
         if has_condition(&write) && ver.is_some() {
             // Refuse the write if the requested version `ver` would skip a version of the key. It
@@ -35,7 +36,7 @@ impl Store {
             // open later.
             // `Box::pin` keeps this function's future small for the writes that do not take this
             // branch.
-            let current = Box::pin(self.get_authorized(context, &key, Consistency::Linearizable)).await?;
+            let current = Box::pin(self.get_preauthorized(context, &key, Consistency::Linearizable)).await?;
             fail_if_write_skips_version(&write, &current.record)?;
         }
         let returned = self.gate.submit(context, Request::Write(write), idempotency_key.as_ref()).await?;

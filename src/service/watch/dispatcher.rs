@@ -5,7 +5,7 @@
 
 use super::streams::RangeWatchers;
 use crate::service::node::Node;
-use crate::service::request::{Error, Unavailable};
+use crate::service::request::{Error, UnavailableReason};
 use futures_util::StreamExt;
 use paxos_runtime::node::Consistency;
 use std::future::pending;
@@ -41,9 +41,9 @@ pub(super) async fn dispatch_states_to_watchers(node: Arc<Node>, streams: Arc<Ra
 /// Passes each new state of the store to the watchers in `streams`, as log entries are applied.
 /// Never returns.
 async fn forward_applied_states(node: &Node, streams: &RangeWatchers) {
-    let mut states = node.states();
+    let mut states = node.applied_state_stream();
     while let Some(state) = states.next().await {
-        streams.advance(state);
+        streams.notify_of_applied_state(state);
     }
     // The node loop has ended. Do not return: `wait_until_quorum_contact_lost` runs concurrently,
     // notices the end of the loop, and supplies the error that ends the watches.
@@ -64,15 +64,15 @@ async fn wait_until_quorum_contact_lost(node: &Node, streams: &RangeWatchers) ->
         // election.
         let deadline = || since + node.timeouts().failover_timeout(READ_BARRIER_TIMEOUT);
         while streams.has_ungrouped_watchers()
-            && let Err(error) = node.barrier(deadline(), Consistency::Linearizable).await
+            && let Err(error) = node.run_read_barrier(deadline(), Consistency::Linearizable).await
         {
-            if matches!(error, Error::Unavailable(Unavailable::Removed | Unavailable::NotReady, _)) {
+            if matches!(error, Error::Unavailable(UnavailableReason::Removed | UnavailableReason::NotReady, _)) {
                 return error;
             }
             sleep(READ_BARRIER_RETRY_PAUSE).await;
             if Instant::now() >= deadline() {
                 let seconds = since.elapsed().as_secs();
-                return Unavailable::NoLeader.because(format!(
+                return UnavailableReason::NoLeader.into_error(format!(
                     "the node has not caught up with a leader for {seconds} s; resume the watch on another node"
                 ));
             }

@@ -4,10 +4,10 @@
 //! Any member may propose such a compaction at any time. So a revision counts as *expiring* once
 //! it is halfway to one of the limits in `docs/reference/limits.md`, "History".
 
-use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node, State};
+use crate::service::node::{AppliedState, INTERNAL_OPERATION_TIMEOUT, Node};
 use paxos_model::mvcc::limits::HISTORY_BYTES;
 use paxos_model::mvcc::{HistoryRetention, Mvcc, RETAIN_BY_AGE, Revision};
-use paxos_runtime::memory::Pressure;
+use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::options::WATCH_PROGRESS;
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,21 +27,22 @@ const DEFAULT_RETENTION_TIME: Duration = Duration::from_secs(300);
 /// Returns the newest revision that an automatic compaction may soon discard, because the history
 /// is halfway to its size limit or its age limit. The caller supplies the estimate for the age
 /// limit in `aging_revision`: a revision that was current at most half of the retention time ago.
-fn estimate_expiring_revision(node: &Node, state: &State, aging_revision: Revision) -> Revision {
+fn estimate_expiring_revision(node: &Node, state: &AppliedState, aging_revision: Revision) -> Revision {
     let store = &state.machine;
     let retention = node.deployment.serving.history_retention;
     let history_bytes = store.history_bytes();
     let current = store.revision();
-    let (usage, free_space) = node.health_samples().space();
+    let (usage, free_space) = node.health_samples().disk_space();
     let uses_default_retention = retention.is_none() && store.history_bytes_max() == RETAIN_BY_AGE;
     let lacks_space = free_space.is_some_and(|free_space| free_space.is_tight)
         || uses_default_retention && history_bytes > usage.limit / 6;
-    if history_bytes > 0 && (lacks_space || node.memory().pressure() >= Pressure::Short) {
+    if history_bytes > 0 && (lacks_space || node.memory_gauge().pressure() >= MemoryPressure::Short) {
         return current;
     }
-    let memory_share = store
-        .footprint()
-        .history_memory_max(Mvcc::memory_quota(state).unwrap_or(node.memory().quota()), retention.is_some());
+    let memory_share = store.memory_footprint().history_memory_max(
+        Mvcc::cluster_memory_quota(state).unwrap_or(node.memory_gauge().quota_bytes()),
+        retention.is_some(),
+    );
     let limit = memory_share
         .min(store.history_bytes_max())
         .min(usage.limit.saturating_sub(store.current_keys_disk_bytes()) / 2);
@@ -57,7 +58,8 @@ fn estimate_expiring_revision(node: &Node, state: &State, aging_revision: Revisi
     };
     // Include automatic compactions that were not predicted. Another member may have proposed one
     // because it was short of memory or disk space.
-    let already_compacted = if store.compacted() > store.compacted_by_client() { store.compacted() - 1 } else { 0 };
+    let already_compacted =
+        if store.compacted() > store.client_compacted_revision() { store.compacted() - 1 } else { 0 };
     by_size.max(by_age).max(already_compacted)
 }
 

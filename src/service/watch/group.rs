@@ -1,9 +1,9 @@
 //! Groups of watches that share one client stream. A single task polls them in turn.
 
-use super::streams::{Events, Watcher, WatcherNotifier};
+use super::streams::{PolledEvents, Watcher, WatcherNotifier};
 use super::watches::Watches;
 use crate::service::request::{Context, Error, WithRevision};
-use paxos_model::mvcc::dispatcher::stream_progress;
+use paxos_model::mvcc::dispatcher::common_progress_revision;
 use paxos_model::mvcc::{KeyRange, Required, Revision};
 use paxos_model::replica::ballot::Slot;
 use paxos_runtime::node::Consistency;
@@ -19,7 +19,7 @@ const EVENTS_PER_GROUP_POLL_MAX: usize = 4096;
 const WATCHES_PER_SHARED_POLL_MAX: usize = 128;
 
 /// A watch's number, with its next events or the error that ended it.
-pub(crate) type WatchPollResult = (u64, Result<Events, Error>);
+pub(crate) type WatchPollResult = (u64, Result<PolledEvents, Error>);
 
 /// The watches of one client stream. Dropping the group ends them. The API layer limits their
 /// number.
@@ -33,7 +33,7 @@ pub(crate) struct WatchGroup {
 }
 
 impl Watches {
-    pub(crate) fn group(&self) -> WatchGroup {
+    pub(crate) fn new_watch_group(&self) -> WatchGroup {
         WatchGroup { watches: self.clone(), notifier: Arc::default(), watchers: BTreeMap::new(), last_polled: 0 }
     }
 
@@ -57,7 +57,7 @@ impl Watches {
             std::future::pending().await
         };
         let state = tokio::select! {
-            state = self.node.confirmed_state(context, Consistency::Linearizable) => state?,
+            state = self.node.state_at_consistency(context, Consistency::Linearizable) => state?,
             never = ask_leader => never,
         };
         Ok(ReadBarrierPosition { slot: state.applied, revision: revision.min(state.machine.revision()) })
@@ -90,12 +90,12 @@ impl WatchGroup {
             &Required::Read(keys.clone()),
             &state.machine.permissions(),
         )?;
-        self.watches.validate(&keys)?;
+        self.watches.validate_key_range(&keys)?;
         let revision = confirmed.revision;
         let start = if start > 0 { start } else { revision + 1 };
         let WithRevision { repeated, value: mut watcher, .. } =
             self.watches.begin_watch(context, state, keys, start, Some(self.notifier.clone()))?;
-        watcher.set_wants_previous(wants_previous);
+        watcher.set_include_previous_record(wants_previous);
         let number = watcher.number;
         self.watchers.insert(number, watcher);
         self.notifier.notify(number);
@@ -109,19 +109,20 @@ impl WatchGroup {
 
     /// Returns the next batch of events for watch `number`. The batch may be empty. Returns `None`
     /// if the group has no such watch.
-    pub(crate) fn poll(&mut self, number: u64) -> Option<Result<Events, Error>> {
+    pub(crate) fn poll(&mut self, number: u64) -> Option<Result<PolledEvents, Error>> {
         Some(self.watchers.get_mut(&number)?.poll())
     }
 
     /// Waits until any watch has events or an error, and returns that result. Also returns the
     /// numbers of the watches that the result is for, since identical watches share one poll.
     /// Cancel safe: dropping the future loses no events.
-    pub(crate) async fn next(&mut self) -> (Vec<u64>, Result<Events, Error>) {
+    pub(crate) async fn next_events(&mut self) -> (Vec<u64>, Result<PolledEvents, Error>) {
         loop {
             consume_budget().await;
             self.last_polled = self.notifier.next_notified_watcher_after(self.last_polled).await;
             let Some(watcher) = self.watchers.get_mut(&self.last_polled) else { continue };
-            let (events, poll) = match watcher.resume().and_then(|poll| Ok((watcher.run(&poll)?, poll))) {
+            let (events, poll) = match watcher.prepare_poll().and_then(|poll| Ok((watcher.execute_poll(&poll)?, poll)))
+            {
                 Ok((events, _)) if events.batch.events.is_empty() => continue,
                 Ok(polled) => polled,
                 Err(error) => return (vec![self.last_polled], Err(error)),
@@ -148,7 +149,7 @@ impl WatchGroup {
     /// node loop does not answer by the deadline.
     pub(crate) async fn catch_up(&self, context: &Context<'_>) {
         if let Ok(state) = self.watches.node.applied_state(context.deadline, 0).await {
-            self.watches.streams.advance(state);
+            self.watches.streams.notify_of_applied_state(state);
         }
     }
 
@@ -165,15 +166,15 @@ impl WatchGroup {
                 progress.push(None);
                 continue;
             }
-            let polled = poll.and_then(|poll| watcher.run(&poll));
+            let polled = poll.and_then(|poll| watcher.execute_poll(&poll));
             events += polled.as_ref().map_or(0, |it| it.batch.events.len());
             progress.push(polled.as_ref().ok().and_then(|it| it.batch.progress));
             results.extend(has_events_or_error(&polled).then_some((*number, polled)));
         }
-        (results, stream_progress(progress))
+        (results, common_progress_revision(progress))
     }
 }
 
-fn has_events_or_error(polled: &Result<Events, Error>) -> bool {
+fn has_events_or_error(polled: &Result<PolledEvents, Error>) -> bool {
     !polled.as_ref().is_ok_and(|it| it.batch.events.is_empty())
 }

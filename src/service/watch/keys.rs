@@ -4,7 +4,7 @@
 //! watchers of changed keys. The states share structure, so the cost is proportional to the
 //! changes. Without watchers the diff is skipped.
 
-use crate::service::node::{Node, State};
+use crate::service::node::{AppliedState, Node};
 use crate::service::store::KeyReadResult;
 use futures_util::StreamExt;
 use paxos_model::mvcc::{Bytes, Item, ItemKey, Mvcc, TableItem};
@@ -108,8 +108,8 @@ impl KeyWatches {
         loop {
             self.added.notified().await;
             // Subscribe to applied states only while some request is waiting.
-            let mut states = node.states();
-            let mut latest: Option<State> = None;
+            let mut states = node.applied_state_stream();
+            let mut latest: Option<AppliedState> = None;
             while !self.lock_watched_keys().keys.is_empty() {
                 let state = tokio::select! {
                     state = states.next() => state,
@@ -149,7 +149,7 @@ impl KeyWatches {
         for key in changed {
             if let Some(sender) = registry.keys.get(&key) {
                 sender.send_replace(Some(KeyChange {
-                    found: KeyReadResult::read(machine, applied, &key),
+                    found: KeyReadResult::from_store(machine, applied, &key),
                     permissions: machine.permissions(),
                 }));
             }

@@ -8,5 +8,5 @@ mod streams;
 mod watches;
 
 pub(crate) use group::{ReadBarrierPosition, WatchGroup, WatchPollResult};
-pub(crate) use streams::{Events, Watcher};
+pub(crate) use streams::{PolledEvents, Watcher};
 pub(crate) use watches::Watches;

@@ -11,9 +11,9 @@
 //! - Every batch, even an empty one, comes from a poll, and every poll authorizes the caller.
 //! - Between batches, a watcher holds neither a state nor events, and blocks no other task.
 
-use crate::service::node::State;
-use crate::service::request::{Caller, Error, Unavailable};
-use crate::service::store::{KEYS_PER_PAGE, MemoryHeldByResponse, Paged};
+use crate::service::node::AppliedState;
+use crate::service::request::{Caller, Error, UnavailableReason};
+use crate::service::store::{KEYS_PER_PAGE, MemoryHeldByResponse, PageIterator};
 use paxos_model::mvcc::dispatcher::{Dispatcher, Poll};
 use paxos_model::mvcc::{self, Batch, Cursor, Event, Revision};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,17 +29,17 @@ const EVENT_BATCH_TARGET_BYTES: usize = 32 << 10;
 /// The events that one poll of a watch returns. The events of a very large revision stay in the
 /// store, and are read page by page.
 #[derive(Clone)]
-pub(crate) struct Events {
+pub(crate) struct PolledEvents {
     /// The result of the poll. If the events are too many to hold in memory, it contains only their
     /// first page.
     pub(crate) batch: Batch,
     /// The store's revision at the time of the poll.
     pub(crate) revision: Revision,
     /// The state from which the remaining pages ([`Batch::rest`]) are read, if there are any.
-    state: Option<State>,
+    state: Option<AppliedState>,
 }
 
-impl Paged for Events {
+impl PageIterator for PolledEvents {
     type Item = Event;
 
     fn next_page(&mut self) -> Option<Vec<Event>> {
@@ -55,7 +55,7 @@ impl Paged for Events {
     }
 }
 
-impl Events {
+impl PolledEvents {
     /// Replaces the events that have not been read yet with the complete list `all`. No more pages
     /// need to be read from the store, so this also releases the store state that was kept for that
     /// purpose.
@@ -67,7 +67,7 @@ impl Events {
 
     /// Removes and returns the events of all revisions except the last. Returns `None` if there are
     /// no such events.
-    pub(crate) fn split_off_earlier_revisions(&mut self) -> Option<Events> {
+    pub(crate) fn split_off_earlier_revisions(&mut self) -> Option<PolledEvents> {
         let Batch { events, rest, .. } = &mut self.batch;
         let last = rest.map_or(events.last()?.record.mod_revision, |rest| rest.revision);
         let count = Some(events.partition_point(|it| it.record.mod_revision < last)).filter(|count| *count > 0)?;
@@ -146,7 +146,7 @@ struct WatcherEntry {
 impl WatcherRegistry {
     /// Makes `state` the newest applied state, and notifies the watchers that it affects. Returns
     /// the previous state, so that the caller can free it after releasing the lock.
-    fn advance(&mut self, state: &State) -> Option<State> {
+    fn notify_of_applied_state(&mut self, state: &AppliedState) -> Option<AppliedState> {
         if self.watchers.is_empty() {
             return None;
         }
@@ -161,7 +161,7 @@ impl WatcherRegistry {
 
     /// Prepares the next poll of watcher `number`, which will read the newest applied state. Fails
     /// if the watch has ended.
-    fn resume(&mut self, number: u64, caller: mvcc::Caller, cursor: &mut Cursor) -> Result<Poll, Error> {
+    fn prepare_poll(&mut self, number: u64, caller: mvcc::Caller, cursor: &mut Cursor) -> Result<Poll, Error> {
         match self.dispatcher.resume(number, caller, cursor).zip(self.watchers.get(&number)) {
             Some((poll, entry)) => entry.ended.clone().map_or(Ok(poll), Err),
             None => Err(Error::Internal(
@@ -174,23 +174,23 @@ impl WatcherRegistry {
 }
 
 impl RangeWatchers {
-    fn registry(&self) -> MutexGuard<'_, WatcherRegistry> {
+    fn lock_registry(&self) -> MutexGuard<'_, WatcherRegistry> {
         self.registry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the number of watchers.
     pub(super) fn count(&self) -> usize {
-        self.registry().watchers.len()
+        self.lock_registry().watchers.len()
     }
 
     /// Registers a watcher and returns its number. The watcher will never poll a state older than
     /// `state`.
-    fn add(&self, state: State, notifier: Arc<WatcherNotifier>) -> u64 {
-        let mut registry = self.registry();
+    fn register_watcher(&self, state: AppliedState, notifier: Arc<WatcherNotifier>) -> u64 {
+        let mut registry = self.lock_registry();
         registry.last_number += 1;
         let number = registry.last_number;
         registry.watchers.insert(number, WatcherEntry { notifier, ..WatcherEntry::default() });
-        let _dropped_after_unlock = registry.advance(&state);
+        let _dropped_after_unlock = registry.notify_of_applied_state(&state);
         if registry.watchers.len() == 1 {
             self.has_watchers.send_replace(true);
         }
@@ -198,8 +198,8 @@ impl RangeWatchers {
         number
     }
 
-    fn remove(&self, number: u64) {
-        let mut registry = self.registry();
+    fn unregister_watcher(&self, number: u64) {
+        let mut registry = self.lock_registry();
         registry.dispatcher.remove(number);
         registry.watchers.remove(&number);
         registry.ungrouped.remove(&number);
@@ -214,8 +214,8 @@ impl RangeWatchers {
     }
 
     /// Passes a newly applied state to the watchers.
-    pub(super) fn advance(&self, state: State) {
-        let previous_state = self.registry().advance(&state);
+    pub(super) fn notify_of_applied_state(&self, state: AppliedState) {
+        let previous_state = self.lock_registry().notify_of_applied_state(&state);
         drop(previous_state);
     }
 
@@ -223,14 +223,16 @@ impl RangeWatchers {
     /// polls read the same applied state.
     pub(super) fn prepare_all_polls<'a>(&self, all: impl Iterator<Item = &'a mut Watcher>) -> Vec<Result<Poll, Error>> {
         let all: Vec<_> = all.map(|watcher| (watcher.caller.to_store_caller(), watcher)).collect();
-        let mut registry = self.registry();
-        all.into_iter().map(|(caller, watcher)| registry.resume(watcher.number, caller, &mut watcher.cursor)).collect()
+        let mut registry = self.lock_registry();
+        all.into_iter()
+            .map(|(caller, watcher)| registry.prepare_poll(watcher.number, caller, &mut watcher.cursor))
+            .collect()
     }
 
     /// Registers watcher `number`, which has just run `poll`, to be woken by the next change of its
     /// keys. Returns false if the watcher must instead poll again at once.
-    fn wait(&self, number: u64, poll: &Poll, cursor: &Cursor) -> bool {
-        let mut registry = self.registry();
+    fn try_register_wakeup(&self, number: u64, poll: &Poll, cursor: &Cursor) -> bool {
+        let mut registry = self.lock_registry();
         // The watch may have been ended since `poll` was prepared, and the notification about that
         // may already be consumed. The watcher must then poll again to see the error.
         let has_ended = registry.watchers.get(&number).is_some_and(|entry| entry.ended.is_some());
@@ -238,13 +240,13 @@ impl RangeWatchers {
     }
 
     pub(super) fn has_ungrouped_watchers(&self) -> bool {
-        !self.registry().ungrouped.is_empty()
+        !self.lock_registry().ungrouped.is_empty()
     }
 
     /// Ends all watches that do not belong to a `WatchGroup`, with the error `why`. If
     /// `ends_groups` is true, also ends the watches in groups.
     pub(super) fn end_all_watches(&self, why: &Error, ends_groups: bool) {
-        let WatcherRegistry { watchers, ungrouped, .. } = &mut *self.registry();
+        let WatcherRegistry { watchers, ungrouped, .. } = &mut *self.lock_registry();
         for (number, entry) in watchers.iter_mut().filter(|(number, _)| ends_groups || ungrouped.contains(number)) {
             entry.ended.get_or_insert_with(|| why.clone());
             entry.notifier.notify(*number);
@@ -274,15 +276,15 @@ impl Watcher {
     pub(super) fn new(
         streams: Arc<RangeWatchers>,
         stop: watch::Receiver<bool>,
-        state: State,
+        state: AppliedState,
         cursor: Cursor,
         caller: Caller,
         notifier: Arc<WatcherNotifier>,
         connection: Option<OwnedSemaphorePermit>,
     ) -> Watcher {
-        let number = streams.add(state, notifier.clone());
+        let number = streams.register_watcher(state, notifier.clone());
         if connection.is_some() {
-            streams.registry().ungrouped.insert(number);
+            streams.lock_registry().ungrouped.insert(number);
         }
         Watcher { streams, stop, caller, number, cursor, notifier, _connection: connection }
     }
@@ -295,19 +297,18 @@ impl Watcher {
 
     /// Sets whether each event includes the previous record of its key, which takes extra time to
     /// look up.
-    pub(crate) fn set_wants_previous(&mut self, wants_previous: bool) {
+    pub(crate) fn set_include_previous_record(&mut self, wants_previous: bool) {
         self.cursor.wants_previous = wants_previous;
     }
 
     /// Waits for the next events. Returns an empty batch if there are none by `until`. An error
     /// ends the watch. Cancel safe: dropping the future loses no events.
-    pub(crate) async fn next(&mut self, until: Instant) -> Result<Events, Error> {
+    pub(crate) async fn next_events(&mut self, until: Instant) -> Result<PolledEvents, Error> {
         let mut stop = self.stop.clone();
         loop {
             if *stop.borrow() || stop.has_changed().is_err() {
-                return Err(
-                    Unavailable::Stopping.because("the node is shutting down; resume the watch on another node")
-                );
+                return Err(UnavailableReason::Stopping
+                    .into_error("the node is shutting down; resume the watch on another node"));
             }
             let events = self.poll()?;
             if !events.batch.events.is_empty() || Instant::now() >= until {
@@ -323,25 +324,29 @@ impl Watcher {
     }
 
     /// Returns the next batch of events from the newest applied state. The batch may be empty.
-    pub(super) fn poll(&mut self) -> Result<Events, Error> {
-        let poll = self.resume()?;
-        self.run(&poll)
+    pub(super) fn poll(&mut self) -> Result<PolledEvents, Error> {
+        let poll = self.prepare_poll()?;
+        self.execute_poll(&poll)
     }
 
     /// Prepares this watcher's next poll, which will read the newest applied state. Fails if the
     /// watch has ended.
-    pub(super) fn resume(&mut self) -> Result<Poll, Error> {
+    pub(super) fn prepare_poll(&mut self) -> Result<Poll, Error> {
         let caller = self.caller.to_store_caller();
-        self.streams.registry().resume(self.number, caller, &mut self.cursor)
+        self.streams.lock_registry().prepare_poll(self.number, caller, &mut self.cursor)
     }
 
     /// Reads the next batch of events as `poll` specifies, and advances the cursor past them.
-    /// `poll` comes from [`Watcher::resume`]. The watcher is notified when there may be more
+    /// `poll` comes from [`Watcher::prepare_poll`]. The watcher is notified when there may be more
     /// events.
-    pub(super) fn run(&mut self, poll: &Poll) -> Result<Events, Error> {
+    pub(super) fn execute_poll(&mut self, poll: &Poll) -> Result<PolledEvents, Error> {
         let batch = poll.run(EVENT_BATCH_TARGET_BYTES)?;
         self.advance_cursor_past_batch(poll, &batch);
-        Ok(Events { state: batch.rest.map(|_| poll.state.clone()), revision: poll.state.machine.revision(), batch })
+        Ok(PolledEvents {
+            state: batch.rest.map(|_| poll.state.clone()),
+            revision: poll.state.machine.revision(),
+            batch,
+        })
     }
 
     /// Tries to reuse `batch`, the events that another watcher has read with `poll`. If this
@@ -349,7 +354,7 @@ impl Watcher {
     /// this only for a watcher with a pending notification.
     pub(super) fn try_reuse_event_batch(&mut self, poll: &Poll, batch: &Batch) -> bool {
         let is_same =
-            self.cursor.keys == poll.cursor.keys && self.resume().is_ok_and(|own| own.may_reuse_result_of(poll));
+            self.cursor.keys == poll.cursor.keys && self.prepare_poll().is_ok_and(|own| own.may_reuse_result_of(poll));
         if is_same {
             self.notifier.notified.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
             self.advance_cursor_past_batch(poll, batch);
@@ -361,7 +366,7 @@ impl Watcher {
     /// an error may already be waiting, notifies the watcher so that it polls again.
     fn advance_cursor_past_batch(&mut self, poll: &Poll, batch: &Batch) {
         self.cursor.next = batch.cursor.next;
-        if !self.streams.wait(self.number, poll, &self.cursor) {
+        if !self.streams.try_register_wakeup(self.number, poll, &self.cursor) {
             self.notifier.notify(self.number);
         }
     }
@@ -369,7 +374,7 @@ impl Watcher {
 
 impl Drop for Watcher {
     fn drop(&mut self) {
-        self.streams.remove(self.number);
+        self.streams.unregister_watcher(self.number);
     }
 }
 
@@ -382,7 +387,7 @@ mod tests {
     use paxos_model::replica::executor::Executor;
 
     /// Returns the state after writing each of `keys`, one per slot.
-    fn state_after(keys: &[&str]) -> State {
+    fn state_after(keys: &[&str]) -> AppliedState {
         let mut store = Mvcc::default();
         store.raise_level(LEVEL);
         for key in keys {
@@ -398,19 +403,19 @@ mod tests {
         let empty = state_after(&[]);
         let [(a, notifier_a), (b, notifier_b)] = ["a", "b"].map(|key| {
             let notifier = Arc::<WatcherNotifier>::default();
-            let number = streams.add(empty.clone(), notifier.clone());
+            let number = streams.register_watcher(empty.clone(), notifier.clone());
             let mut cursor = empty.machine.watch(KeyRange::one(key.into()), 0);
-            let poll = streams.registry().resume(number, mvcc::Caller::Anonymous, &mut cursor).unwrap();
-            assert!(streams.wait(number, &poll, &cursor));
+            let poll = streams.lock_registry().prepare_poll(number, mvcc::Caller::Anonymous, &mut cursor).unwrap();
+            assert!(streams.try_register_wakeup(number, &poll, &cursor));
             (number, notifier)
         });
-        streams.advance(state_after(&["a", "c"]));
+        streams.notify_of_applied_state(state_after(&["a", "c"]));
         assert_eq!(
             [&notifier_a, &notifier_b].map(|notifier| notifier.next_notified_watcher_after(0).now_or_never().is_some()),
             [true, false]
         );
-        streams.remove(a);
-        streams.remove(b);
-        assert!(streams.registry().dispatcher.newest().is_none(), "no state is kept without watchers");
+        streams.unregister_watcher(a);
+        streams.unregister_watcher(b);
+        assert!(streams.lock_registry().dispatcher.newest().is_none(), "no state is kept without watchers");
     }
 }

@@ -6,9 +6,9 @@ use super::expiry;
 use super::keys::KeyWatches;
 use super::streams::{RangeWatchers, Watcher, WatcherNotifier};
 use crate::service::auth::Authorizer;
-use crate::service::level::LevelGate;
-use crate::service::node::{Node, State};
-use crate::service::request::{Context, Error, Key, Rejection, Unavailable, WithRevision};
+use crate::service::level::FeatureLevelRouter;
+use crate::service::node::{AppliedState, Node};
+use crate::service::request::{Context, Error, Key, RejectionReason, UnavailableReason, WithRevision};
 use crate::service::store::{KeyReadResult, Store};
 use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
@@ -25,7 +25,7 @@ use tokio::time::timeout_at;
 pub(crate) struct Watches {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    gate: Arc<LevelGate>,
+    gate: Arc<FeatureLevelRouter>,
     pub(super) store: Arc<Store>,
     /// The registry of open watches on key ranges.
     pub(super) streams: Arc<RangeWatchers>,
@@ -41,7 +41,12 @@ pub(crate) struct Watches {
 impl Watches {
     /// Creates the registry of watches and long polls. It refuses all of them until
     /// [`Watches::limit_long_lived_requests`] gives it a connection limit.
-    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<LevelGate>, store: Arc<Store>) -> Watches {
+    pub(crate) fn new(
+        node: Arc<Node>,
+        auth: Arc<Authorizer>,
+        gate: Arc<FeatureLevelRouter>,
+        store: Arc<Store>,
+    ) -> Watches {
         Watches {
             node,
             auth,
@@ -72,7 +77,7 @@ impl Watches {
     }
 
     /// Returns the number of open range watches.
-    pub(crate) fn count(&self) -> usize {
+    pub(crate) fn range_watch_count(&self) -> usize {
         self.streams.count()
     }
 
@@ -83,7 +88,7 @@ impl Watches {
 
     /// Returns a receiver for the highest revision that automatic compaction may soon remove from
     /// the history.
-    pub(crate) fn expiring(&self) -> watch::Receiver<Revision> {
+    pub(crate) fn subscribe_to_expiring_revision(&self) -> watch::Receiver<Revision> {
         self.expiring.subscribe()
     }
 
@@ -96,16 +101,16 @@ impl Watches {
         above: u64,
         consistency: Consistency,
     ) -> Result<KeyReadResult, Error> {
-        let required = Required::Read(key.range());
+        let required = Required::Read(key.to_single_key_range());
         self.gate.authorize(context, &required, consistency).await?;
         // The watch begins before the first read, so that no change is missed in between.
         let mut watch = self.keys.watch(key.bytes());
-        let mut found = self.store.get_authorized(context, key, consistency).await?;
+        let mut found = self.store.get_preauthorized(context, key, consistency).await?;
         let mut stop = self.node.stop.clone();
         while found.record.ver <= above {
             let changed = tokio::select! {
                 changed = timeout_at(context.deadline, watch.wait_for_change_after_slot(found.applied)) => changed,
-                _ = stop.wait_for(|stop| *stop) => return Err(Unavailable::Stopping.because("the node is shutting down; try another endpoint")),
+                _ = stop.wait_for(|stop| *stop) => return Err(UnavailableReason::Stopping.into_error("the node is shutting down; try another endpoint")),
             };
             let Ok(change) = changed else { break };
             self.auth.authorize_with_permissions(context, &required, &change.permissions)?;
@@ -130,17 +135,17 @@ impl Watches {
                 Read::Range(Range::of(keys.clone())).required()
             })
             .await?;
-        self.validate(&keys)?;
-        let state = self.node.confirmed_state(context, Consistency::Linearizable).await?;
+        self.validate_key_range(&keys)?;
+        let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
         self.begin_watch(context, state, keys, start, None)
     }
 
     /// Rejects a range that is empty or exceeds the request limits.
-    pub(super) fn validate(&self, keys: &KeyRange) -> Result<(), Error> {
-        Read::Range(Range::of(keys.clone())).validate_within(self.node.request_limits())?;
+    pub(super) fn validate_key_range(&self, keys: &KeyRange) -> Result<(), Error> {
+        Read::Range(Range::of(keys.clone())).validate_with_limits(self.node.request_limits())?;
         if !keys.contains(&keys.key) {
-            return Err(Rejection::InvalidKey
-                .because("the range is empty: the end of the watched key range must sort after its first key"));
+            return Err(RejectionReason::InvalidKey
+                .into_error("the range is empty: the end of the watched key range must sort after its first key"));
         }
         Ok(())
     }
@@ -151,7 +156,7 @@ impl Watches {
     pub(super) fn begin_watch(
         &self,
         context: &Context<'_>,
-        state: State,
+        state: AppliedState,
         keys: KeyRange,
         start: Revision,
         group_notifier: Option<Arc<WatcherNotifier>>,
@@ -187,6 +192,6 @@ impl Watches {
         self.connections
             .resize_and_get_semaphore(watches_max)
             .try_acquire_owned()
-            .map_err(|_| Unavailable::Busy.because(why()))
+            .map_err(|_| UnavailableReason::Busy.into_error(why()))
     }
 }

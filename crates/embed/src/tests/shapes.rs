@@ -7,7 +7,7 @@ use paxos_model::encoding::Digest;
 use paxos_model::replica::message::{Message, MessageOf, Vote};
 use paxos_model::trace::Input;
 use paxos_model::trace::line::{At, Begin, Line, Taken};
-use paxos_runtime::machine::readable::check_command;
+use paxos_runtime::machine::readable::check_command_is_allowed_and_decodable;
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::disk::{DiskStore, peek_of};
 use paxos_runtime::transport::codec::{decode_for, encode_for};
@@ -61,7 +61,7 @@ fn promise(command: &Command, votes: u64) -> MessageOf<Machine> {
 
 fn assert_round_trips(key: Shape, value: Shape, other: Shape) {
     let command = Command::Put(key.clone(), value.clone());
-    assert_eq!(check_command::<Shapes>(&command), Ok(()));
+    assert_eq!(check_command_is_allowed_and_decodable::<Shapes>(&command), Ok(()));
     assert!(survives_wire_round_trip(&promise(&command, 1)));
 
     // The first write goes to the journal. The second triggers a snapshot, which includes its
@@ -139,7 +139,7 @@ fn a_command_that_peers_could_not_read_is_refused_with_the_remedy() {
         (Shape::Units(vec![(); 1000]), "empty values"),
         (Shape::Text("x".repeat(COMMAND_MAX)), "larger than 1048576 bytes"),
     ] {
-        let why = check_command::<Shapes>(&Command::Remove(value)).unwrap_err();
+        let why = check_command_is_allowed_and_decodable::<Shapes>(&Command::Remove(value)).unwrap_err();
         assert!(why.contains(remedy), "{why}");
     }
 }
@@ -150,9 +150,16 @@ fn a_promise_carries_exactly_the_commands_that_are_admitted() {
         for _ in 0..40 {
             value = Shape::List(vec![value]);
             let command = Command::Remove(value.clone());
-            assert_eq!(check_command::<Shapes>(&command).is_ok(), survives_wire_round_trip(&promise(&command, 1)));
+            assert_eq!(
+                check_command_is_allowed_and_decodable::<Shapes>(&command).is_ok(),
+                survives_wire_round_trip(&promise(&command, 1))
+            );
         }
-        assert!(check_command::<Shapes>(&Command::Remove(value)).unwrap_err().contains("NESTING_MAX"));
+        assert!(
+            check_command_is_allowed_and_decodable::<Shapes>(&Command::Remove(value))
+                .unwrap_err()
+                .contains("NESTING_MAX")
+        );
     }
     // The decoder counts each byte of a `Vec<u8>` as one element. So this message exceeds the limit
     // on elements that applies to the key-value store, and must still be decoded.

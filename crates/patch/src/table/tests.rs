@@ -1,4 +1,4 @@
-use super::read_all;
+use super::read_all_mutant_tables;
 use std::{fs, path::Path};
 
 const ACCEPTOR_SOURCE: &str = "\
@@ -27,7 +27,7 @@ fn apply_first_mutant(table: &str) -> Result<Vec<String>, String> {
     for (file, text) in [("acceptor.rs", ACCEPTOR_SOURCE), ("other.rs", "a(1);"), ("mutants/replica/a.toml", table)] {
         fs::write(root.path().join(file), text).unwrap();
     }
-    let changes = read_all(root.path(), "mutants")?[0].changes(root.path())?;
+    let changes = read_all_mutant_tables(root.path(), "mutants")?[0].changes(root.path())?;
     Ok(changes.into_iter().map(|change| change.after).collect())
 }
 
@@ -95,7 +95,7 @@ fn each_mutant_of_the_workspace_applies() {
     let root = Path::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../.."));
     let mut errors = Vec::new();
     for directory in ["spec/mutants", "tests/faults/mutants"] {
-        let entries = read_all(root, directory).unwrap();
+        let entries = read_all_mutant_tables(root, directory).unwrap();
         assert!(!entries.is_empty(), "{directory} has no mutant");
         errors.extend(entries.iter().filter_map(|entry| entry.changes(root).err()));
     }

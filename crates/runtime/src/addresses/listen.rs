@@ -5,7 +5,7 @@ use super::names::{host_looks_like_ip_address, resolve_to_socket_addresses};
 use super::own_host::{self, PeerLocation};
 use super::sockets::Sockets;
 use super::unix::UnixSocket;
-use crate::options::{Options, Port, PortAudience, split};
+use crate::options::{EndpointTraffic, ListenEndpoint, Options, split_host_port};
 use futures_util::future::BoxFuture;
 use rustix::io::Errno;
 use socket2::{Domain, Socket, Type};
@@ -69,7 +69,7 @@ impl NodeSockets {
     /// fault.
     #[doc(hidden)]
     pub fn of_node(config: &Options, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
-        let store = config.nodes.get(index).and_then(|node| split(&node.store));
+        let store = config.nodes.get(index).and_then(|node| split_host_port(&node.store));
         if config.nodes.len() > 1 && store.is_some_and(|(_, port)| port == 0) {
             tracing::warn!(
                 "{}: port 0 stands for any free port, so other nodes do not know this node's client port, and `kv \
@@ -121,7 +121,7 @@ struct ListenAddress {
     /// Whether this is also the node's advertised address.
     is_advertised: bool,
     addresses: Vec<SocketAddr>,
-    /// Whether other sockets may bind the same port (`SO_REUSEPORT`): see [`Port::is_shared`].
+    /// Whether other sockets may bind the same port (`SO_REUSEPORT`): see [`ListenEndpoint::is_shared`].
     is_shared: bool,
 }
 
@@ -129,7 +129,7 @@ impl ListenAddress {
     async fn resolve_from_config(config: &Options, index: usize, name: &str) -> Result<ListenAddress, ListenError> {
         let node = config.node(index).map_err(|error| ListenError::Fatal(error.to_string()))?;
         let advertised = if name == "rpc" { &node.rpc } else { &node.store };
-        let (is_advertised, (field, text)) = match config.listen(index, name) {
+        let (is_advertised, (field, text)) = match config.listen_option(index, name) {
             Some(listen) => (false, (listen.path, listen.address)),
             None => (true, (config.field(index, name), advertised.clone())),
         };
@@ -150,7 +150,7 @@ impl ListenAddress {
 
     /// Whether the node advertises an address that only this host can reach.
     fn advertises_loopback(&self) -> bool {
-        self.is_advertised && own_host::is_loopback(&self.addresses)
+        self.is_advertised && own_host::are_all_loopback(&self.addresses)
     }
 
     /// Whether the node advertises an ordinary host name that resolves to a loopback address on
@@ -174,15 +174,15 @@ impl ListenAddress {
     }
 }
 
-async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, ListenError> {
+async fn try_bind_ports(ports: &[ListenEndpoint]) -> Result<NodeSockets, ListenError> {
     let mut sockets = NodeSockets { peers: Vec::new().into(), datagrams: Vec::new(), clients: Vec::new().into() };
     let mut bound = Vec::new();
     // A node whose peer URL is a Unix socket has no peers, so nobody would connect to it.
-    for port in ports.iter().filter(|port| port.is_unix && port.audience != PortAudience::Peers) {
+    for port in ports.iter().filter(|port| port.is_unix && port.audience != EndpointTraffic::Peers) {
         let path = &port.address;
         let cannot_listen =
             |error| ListenError::Fatal(format!("cannot listen for clients on the Unix socket {path}: {error}"));
-        sockets.clients.add_unix(UnixSocket::bind(path.as_ref()).map_err(cannot_listen)?, port);
+        sockets.clients.add_unix_socket(UnixSocket::bind(path.as_ref()).map_err(cannot_listen)?, port);
     }
     for port in ports.iter().filter(|port| !port.is_unix) {
         let mut listen = ListenAddress::resolve_host_port(port.address.clone(), port.address.clone(), false).await?;
@@ -191,11 +191,11 @@ async fn try_bind_ports(ports: &[Port]) -> Result<NodeSockets, ListenError> {
         // `127.0.0.1`.
         listen.addresses.retain(|address| !bound.contains(&(*address, port.audience, port.is_plain)));
         bound.extend(listen.addresses.iter().map(|address| (*address, port.audience, port.is_plain)));
-        let is_for_peers = port.audience == PortAudience::Peers;
+        let is_for_peers = port.audience == EndpointTraffic::Peers;
         if !listen.addresses.is_empty() {
             let (listeners, datagrams) =
                 bind_all_resolved_addresses(&listen, if is_for_peers { "peers" } else { "clients" }, is_for_peers)?;
-            if is_for_peers { &mut sockets.peers } else { &mut sockets.clients }.add(listeners, port);
+            if is_for_peers { &mut sockets.peers } else { &mut sockets.clients }.add_tcp_listeners(listeners, port);
             sockets.datagrams.extend(datagrams);
         }
     }
@@ -279,7 +279,7 @@ fn try_listen_on_addresses(listen: &ListenAddress, whom: &str, datagrams: bool) 
     let mut port = addresses.first().map_or(0, SocketAddr::port);
     for mut at in addresses {
         at.set_port(port);
-        match bind(at, datagrams, listen.is_shared) {
+        match bind_tcp_and_optional_udp(at, datagrams, listen.is_shared) {
             Ok((listener, datagrams)) => {
                 port = listener.local_addr().map_err(|error| ListenError::Fatal(why(at, error)))?.port();
                 listeners.push(listener);
@@ -303,7 +303,11 @@ fn is_address_unavailable(error: &io::Error) -> bool {
 
 /// Binds a TCP listener at `at`. If `datagrams` is set, also binds a UDP socket at the same address
 /// and port.
-fn bind(at: SocketAddr, datagrams: bool, is_shared: bool) -> io::Result<(TcpListener, Option<UdpSocket>)> {
+fn bind_tcp_and_optional_udp(
+    at: SocketAddr,
+    datagrams: bool,
+    is_shared: bool,
+) -> io::Result<(TcpListener, Option<UdpSocket>)> {
     let socket = |at: SocketAddr, kind| {
         let socket = Socket::new(Domain::for_address(at), kind, None)?;
         if at.is_ipv6() {

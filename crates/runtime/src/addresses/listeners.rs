@@ -1,7 +1,7 @@
 //! Accepts connections on several addresses as if they were one.
 
 use super::unix::UnixSocket;
-use crate::options::Port;
+use crate::options::ListenEndpoint;
 use std::future::poll_fn;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -27,7 +27,7 @@ pub struct AcceptedClient<'a> {
     pub address: SocketAddr,
     /// The options of the port that the client has connected to. `None` if the node has no per-port
     /// options (`ServingOptions::ports`).
-    pub port: Option<&'a Port>,
+    pub port: Option<&'a ListenEndpoint>,
 }
 
 /// A set of listening sockets that accept connections as one, for example one socket for each IP
@@ -37,9 +37,9 @@ pub struct Listeners {
     sockets: Vec<TcpListener>,
     /// The options of each socket in `sockets`, at the same index. Empty if the node has no
     /// `ServingOptions::ports`.
-    ports: Vec<Port>,
+    ports: Vec<ListenEndpoint>,
     /// The Unix sockets with their options. Only clients connect to them.
-    unix_sockets: Vec<(UnixSocket, Port)>,
+    unix_sockets: Vec<(UnixSocket, ListenEndpoint)>,
     /// The socket to poll first. It rotates, so that a busy address cannot starve the others.
     first: AtomicUsize,
 }
@@ -58,12 +58,12 @@ impl Listeners {
         self.sockets.iter().all(is_loopback)
     }
 
-    pub(super) fn add(&mut self, other: Listeners, port: &Port) {
+    pub(super) fn add_tcp_listeners(&mut self, other: Listeners, port: &ListenEndpoint) {
         self.sockets.extend(other.sockets);
         self.ports.resize(self.sockets.len(), port.clone());
     }
 
-    pub(super) fn add_unix(&mut self, socket: UnixSocket, port: &Port) {
+    pub(super) fn add_unix_socket(&mut self, socket: UnixSocket, port: &ListenEndpoint) {
         self.unix_sockets.push((socket, port.clone()));
     }
 

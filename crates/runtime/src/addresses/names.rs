@@ -1,6 +1,6 @@
 //! Looks up the addresses of a peer.
 
-use crate::options::split;
+use crate::options::split_host_port;
 use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -35,7 +35,7 @@ impl HostName {
     /// Looks the name up again, and waits at most `time_limit` for the answer. If the lookup fails
     /// or times out, returns the addresses that were found last, or an error if none were ever
     /// found.
-    pub(crate) async fn addresses(&mut self, time_limit: Duration) -> Result<&[SocketAddr], String> {
+    pub(crate) async fn resolve_or_use_cached(&mut self, time_limit: Duration) -> Result<&[SocketAddr], String> {
         if let Ok(address) = self.text.parse() {
             self.known = vec![address];
             return Ok(&self.known);
@@ -62,7 +62,7 @@ impl HostName {
 /// Whether the host of `address` looks like an IP address, valid or not. Host names never end in a
 /// numeric label.
 pub(super) fn host_looks_like_ip_address(address: &str) -> bool {
-    let host = split(address).map_or(address, |(host, _)| host).trim_end_matches('.');
+    let host = split_host_port(address).map_or(address, |(host, _)| host).trim_end_matches('.');
     let last = host.rsplit('.').next().unwrap_or(host);
     host.contains(':') || last.bytes().all(|byte| byte.is_ascii_digit())
 }
@@ -103,12 +103,12 @@ mod tests {
     #[tokio::test]
     async fn the_last_addresses_are_used_while_the_name_server_is_silent() {
         let mut name = HostName::new("localhost:7".into());
-        let found = name.addresses(Duration::from_secs(20)).await.unwrap().to_vec();
+        let found = name.resolve_or_use_cached(Duration::from_secs(20)).await.unwrap().to_vec();
         assert!(!found.is_empty() && found.iter().all(|address| address.ip().is_loopback() && address.port() == 7));
         name.look_up = Some(tokio::spawn(std::future::pending()));
-        assert_eq!(name.addresses(Duration::ZERO).await.unwrap(), found);
+        assert_eq!(name.resolve_or_use_cached(Duration::ZERO).await.unwrap(), found);
         assert!(name.look_up.is_some(), "there is one look-up at a time");
         name.known.clear();
-        assert!(name.addresses(Duration::ZERO).await.unwrap_err().contains("does not answer"));
+        assert!(name.resolve_or_use_cached(Duration::ZERO).await.unwrap_err().contains("does not answer"));
     }
 }

@@ -7,7 +7,7 @@
 //! by resolving the peers' names.
 
 use super::names::{host_looks_like_ip_address, resolve_to_socket_addresses};
-use crate::options::{Options, split};
+use crate::options::{Options, split_host_port};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -27,7 +27,7 @@ pub(super) enum PeerLocation {
 }
 
 /// Whether all of `addresses` are loopback addresses.
-pub(super) fn is_loopback(addresses: &[SocketAddr]) -> bool {
+pub(super) fn are_all_loopback(addresses: &[SocketAddr]) -> bool {
     addresses.iter().all(|address| address.ip().to_canonical().is_loopback())
 }
 
@@ -36,7 +36,7 @@ pub(super) fn is_loopback(addresses: &[SocketAddr]) -> bool {
 /// The aliases are `localhost` and its variants in a typical `/etc/hosts`: `ip6-localhost`,
 /// `ip6-loopback`, `localhost4.localdomain4`.
 pub(super) fn has_host_name(address: &str) -> bool {
-    let host = split(address).map_or(address, |(host, _)| host).trim_end_matches('.').to_ascii_lowercase();
+    let host = split_host_port(address).map_or(address, |(host, _)| host).trim_end_matches('.').to_ascii_lowercase();
     let first = host.split('.').next().unwrap_or_default();
     let is_loopback_alias =
         ["localhost", "loopback"].iter().any(|word| first.contains(word)) || host.ends_with(".localhost");
@@ -45,14 +45,14 @@ pub(super) fn has_host_name(address: &str) -> bool {
 
 /// Looks up where the peers of node `index` are.
 pub(super) async fn locate_peers(config: &Options, index: usize) -> PeerLocation {
-    let host = |node: usize| split(&config.nodes[node].rpc).map(|(host, _)| host);
+    let host = |node: usize| split_host_port(&config.nodes[node].rpc).map(|(host, _)| host);
     let others = (0..config.nodes.len()).filter(|node| *node != index);
     let look_ups = others.map(|node| async move {
         if host(node) == host(index) {
             return PeerLocation::Here;
         }
         match timeout(PEER_DNS_LOOKUP_TIMEOUT, resolve_to_socket_addresses(config.nodes[node].rpc.clone())).await {
-            Ok(Ok(found)) if is_loopback(&found) => PeerLocation::Here,
+            Ok(Ok(found)) if are_all_loopback(&found) => PeerLocation::Here,
             Ok(Ok(_)) => PeerLocation::Elsewhere,
             Ok(Err(_)) | Err(_) => PeerLocation::Unknown,
         }

@@ -5,19 +5,19 @@
 //! | rule | applied by | compacts |
 //! |---|---|---|
 //! | retention | the leader | what the operator's retention no longer covers |
-//! | memory | the leader, and any node short of memory | by age and size: see [`Retention`] |
+//! | memory | the leader, and any node short of memory | by age and size: see [`HistoryTrimScheduler`] |
 //! | space | any node short of space | all history; with a retention, only the oldest part |
 //! | deleted values | the leader | the revision that a client compacted to, if it deleted much |
 //!
 //! The leader also frees the records of compacted revisions (a *sweep*), and makes the store forget
 //! old idempotency keys.
 
-use super::maintenance::{CounterSamples, Limits, submit, wait_for_feature_level};
-use crate::memory::{MemoryHeadroom, Pressure};
+use super::maintenance::{CounterSamples, Limits, submit_in_shared_session, wait_for_feature_level};
+use crate::memory::{MemoryHeadroom, MemoryPressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
 use paxos_model::mvcc::{
-    AutoCompaction, HistoryRetention, LEVEL, Maintenance, Mvcc, RETAIN_BY_AGE, Retention, Revision,
+    AutoCompaction, HistoryRetention, HistoryTrimScheduler, LEVEL, Maintenance, Mvcc, RETAIN_BY_AGE, Revision,
 };
 use paxos_model::replica::{executor::Executor, message::Act};
 use std::sync::Arc;
@@ -101,7 +101,7 @@ pub struct CompactionPolicy {
     /// retention is configured.
     auto_compaction: Option<AutoCompaction>,
     /// Tracks the age of revisions, to choose which ones to compact when freeing memory.
-    ages: Retention,
+    ages: HistoryTrimScheduler,
     freed_memory_at: Option<Instant>,
     /// The store's revision at the previous check of disk space. Compacting up to it does not
     /// disturb watchers that keep up, because they have read it by now.
@@ -119,7 +119,8 @@ impl CompactionPolicy {
     /// Creates the compaction policy for the node with this `number`. `retention` says how much
     /// history the operator wants to keep, if that is configured.
     pub fn new(number: Option<u64>, retention: Option<HistoryRetention>, store_bytes_max: u64) -> CompactionPolicy {
-        let ages = if retention.is_some() { Retention::by_size_only() } else { Retention::default() };
+        let ages =
+            if retention.is_some() { HistoryTrimScheduler::by_size_only() } else { HistoryTrimScheduler::default() };
         CompactionPolicy {
             number,
             store_bytes_max,
@@ -152,7 +153,7 @@ impl CompactionPolicy {
     ) -> DueMaintenance {
         let number = state.machine.hard_request_limits().and(self.number)?;
         let pressure = node.memory.pressure();
-        if pressure >= Pressure::Short || Mvcc::lacks_memory(&state) {
+        if pressure >= MemoryPressure::Short || Mvcc::is_memory_quota_exhausted(&state) {
             let detail =
                 "the memory quota is nearly used up: writes may be refused, but reads and deletes are still served";
             log_throttle::warn("the node or its cluster is short of memory", "memory", detail);
@@ -162,16 +163,16 @@ impl CompactionPolicy {
         // only when it comes close to the system's memory limit, to avoid dropping out of the
         // cluster.
         let may_help =
-            !Mvcc::data_has_outgrown_node(&state, number) || node.memory.headroom() != MemoryHeadroom::Enough;
-        let is_short = pressure >= Pressure::Short && may_help;
-        let quota = Mvcc::memory_quota(&state).filter(|_| !is_short).unwrap_or(node.memory.quota());
+            !Mvcc::is_node_short_of_memory(&state, number) || node.memory.headroom() != MemoryHeadroom::Enough;
+        let is_short = pressure >= MemoryPressure::Short && may_help;
+        let quota = Mvcc::cluster_memory_quota(&state).filter(|_| !is_short).unwrap_or(node.memory.quota_bytes());
         let shortage =
             (is_short || state.machine.history_bytes_max() == RETAIN_BY_AGE).then_some(ResourceShortage::Memory);
         // Log entries that were kept for an unreachable member are freed only by a snapshot at a
         // later slot. So a node that is out of memory proposes `Sweep` commands just to advance the
         // log until that snapshot is taken.
         let has_paused = self.freed_memory_at.is_none_or(|at| at.elapsed() >= OUT_OF_MEMORY_SWEEP_INTERVAL);
-        let mut due = (is_short && pressure == Pressure::Exhausted && has_paused).then_some(Maintenance::Sweep);
+        let mut due = (is_short && pressure == MemoryPressure::Exhausted && has_paused).then_some(Maintenance::Sweep);
         if (self.is_leader || is_short) && state.machine.history_bytes() > 0 {
             let ages = self.ages.clone();
             due = spawn_blocking(move || ages.due(now_ms, &state.machine, quota, is_short)).await.ok()?.or(due);
@@ -183,7 +184,7 @@ impl CompactionPolicy {
     /// take space until they are compacted), or when the history takes too much of the store's size
     /// limit.
     fn compaction_for_disk_space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> DueMaintenance {
-        let (usage, reserve) = node.health_samples().space();
+        let (usage, reserve) = node.health_samples().disk_space();
         let is_full = node.status().borrow().full;
         let is_tight = is_full || reserve.is_some_and(|reserve| reserve.is_tight);
         let is_full_follower = is_full && !self.is_leader;
@@ -212,14 +213,14 @@ impl CompactionPolicy {
     /// to revision R, the values that were deleted in R itself stay stored. Compacting R too frees
     /// them.
     async fn compaction_for_deleted_values(&mut self, state: AppliedState, now: Instant) -> DueMaintenance {
-        let revision = self.is_leader.then(|| state.machine.compacted_by_client())?;
+        let revision = self.is_leader.then(|| state.machine.client_compacted_revision())?;
         if self.client_compaction != revision {
             self.client_compaction = revision;
             self.check_deleted_at = Some(now + DELETED_VALUES_COMPACTION_DELAY);
         }
         self.check_deleted_at.filter(|due| now >= *due && revision == state.machine.compacted())?;
         let threshold = DELETED_BYTES_TO_COMPACT_MIN.max(state.machine.current_keys_disk_bytes() / 4);
-        let bytes = spawn_blocking(move || state.machine.compacted_revision_bytes()).await.unwrap_or(0);
+        let bytes = spawn_blocking(move || state.machine.unreadable_bytes_at_compacted_revision()).await.unwrap_or(0);
         self.check_deleted_at.take_if(|_| bytes < threshold);
         (bytes >= threshold).then_some((Maintenance::Trim(revision), None))
     }
@@ -249,7 +250,7 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: 
             due.extend(policy.command_to_free_memory(node, state.clone(), now_ms).await);
         }
         let writes_wait_for_space =
-            node.health_samples().space().1.is_some_and(|reserve| reserve.is_tight && reserve.free > 0);
+            node.health_samples().disk_space().1.is_some_and(|reserve| reserve.is_tight && reserve.free > 0);
         if now
             >= space_checked_at
                 + if writes_wait_for_space { LOW_SPACE_CHECK_INTERVAL } else { CounterSamples::check_interval(&limits) }
@@ -266,7 +267,7 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: 
         let should_sweep = (has_swept || space_checked_at == now) && policy.is_leader && store.needs_sweep();
         drop(state);
         for (command, shortage) in due {
-            let is_applied = submit(node, Act::Apply(command.clone().into())).await.is_some();
+            let is_applied = submit_in_shared_session(node, Act::Apply(command.clone().into())).await.is_some();
             if let (true, Maintenance::Trim(revision), Some(shortage)) = (is_applied, command, shortage) {
                 node.health_samples().record_forced_compaction(revision, shortage == ResourceShortage::Memory);
                 if shortage == ResourceShortage::Space {
@@ -277,7 +278,8 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: 
                 }
             }
         }
-        has_swept = should_sweep && submit(node, Act::Apply(Maintenance::Sweep.into())).await.is_some();
+        has_swept =
+            should_sweep && submit_in_shared_session(node, Act::Apply(Maintenance::Sweep.into())).await.is_some();
     }
 }
 

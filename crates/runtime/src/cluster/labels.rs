@@ -1,8 +1,8 @@
 //! Writes the labels (name and URLs) of this node and of the other initial members to the log.
 
-use super::maintenance::submit;
+use super::maintenance::submit_in_shared_session;
 use crate::node::NodeHandle;
-use paxos_model::mvcc::{Label, Maintenance, MemberLabelKind, Mvcc};
+use paxos_model::mvcc::{Maintenance, MemberLabel, MemberLabelKind, Mvcc};
 use paxos_model::replica::message::Act;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -17,10 +17,10 @@ const MISSING_LABELS_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Repeatedly proposes those `labels` (member names and URLs) that the store lacks. `number` is
 /// this node's number. Runs until the task is aborted.
-pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
+pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<MemberLabel>) {
     while !labels.is_empty() {
         let Ok(state) = node.applied_states().next().await else { return };
-        let is_missing = |label: &&Label| {
+        let is_missing = |label: &&MemberLabel| {
             let is_member = state
                 .settings
                 .as_ref()
@@ -36,7 +36,7 @@ pub async fn run(node: NodeHandle<Mvcc>, number: u64, labels: Vec<Label>) {
         drop(state);
         let is_done = is_labelled && missing.is_empty();
         if supports_labels && !missing.is_empty() {
-            submit(&node, Act::Apply(Maintenance::Label(missing).into())).await;
+            submit_in_shared_session(&node, Act::Apply(Maintenance::Label(missing).into())).await;
         }
         sleep(if is_done { LABEL_CHECK_INTERVAL } else { MISSING_LABELS_RETRY_INTERVAL }).await;
     }

@@ -1,8 +1,8 @@
 //! Drives [`LeaseTimers`] with a clock. Proposes the expiry of leases that have run out, and the
 //! reports by which nodes exchange the remaining times of leases.
 
-use super::maintenance::{submit, wait_for_feature_level};
-pub use crate::compat::start::maintain as run;
+use super::maintenance::{submit_in_shared_session, wait_for_feature_level};
+pub use crate::compat::start::run_store_maintenance as run;
 use crate::node::{Consistency, NodeHandle, Status, Timeouts};
 use crate::util::mutex::Mutex;
 use futures_util::FutureExt;
@@ -77,12 +77,12 @@ impl Timers {
     }
 
     /// Waits until the remaining times of the leases are reliable (see
-    /// [`LeaseTimers::is_catching_up`]), or until `deadline`. Returns whether it had to wait.
+    /// [`LeaseTimers::may_overstate_remaining_ttl`]), or until `deadline`. Returns whether it had to wait.
     #[doc(hidden)]
-    pub async fn catch_up(&self, level: u32, deadline: Instant) -> bool {
+    pub async fn wait_until_caught_up(&self, level: u32, deadline: Instant) -> bool {
         let mut ticked = self.ticked.subscribe();
         let unread_ms = |at: &Option<Instant>| at.map_or(0, |at| at.elapsed().as_millis() as u64);
-        let lags = |at: &Option<Instant>| self.timers.lock().is_catching_up(unread_ms(at), level);
+        let lags = |at: &Option<Instant>| self.timers.lock().may_overstate_remaining_ttl(unread_ms(at), level);
         let must_wait = lags(&ticked.borrow());
         if must_wait {
             let _ = timeout_at(deadline, ticked.wait_for(|at| !lags(at))).await;
@@ -106,7 +106,7 @@ impl Ticker {
         Ticker { timers, counted_until: now }
     }
 
-    fn elapsed_ms(&mut self, now: std::time::Instant) -> u64 {
+    fn take_elapsed_ms(&mut self, now: std::time::Instant) -> u64 {
         let elapsed_ms = now.duration_since(self.counted_until).as_millis() as u64;
         self.counted_until += Duration::from_millis(elapsed_ms);
         elapsed_ms
@@ -118,7 +118,7 @@ impl Ticker {
     pub fn observe(&mut self, now: std::time::Instant, status: &Status, has_passed: bool, state: &Executor<Mvcc>) {
         let contact =
             status.leader.map_or(Contact::NoLeader, |_| if has_passed { Contact::Quorum } else { Contact::Leader });
-        let elapsed_ms = self.elapsed_ms(now);
+        let elapsed_ms = self.take_elapsed_ms(now);
         self.timers.timers.lock().observe(elapsed_ms, contact, state);
     }
 
@@ -129,20 +129,20 @@ impl Ticker {
     /// timers were given those longer timeouts, they would count the outage against the leases'
     /// TTLs.
     pub fn set_timeouts(&self, timeouts: Timeouts) {
-        self.timers.timers.lock().set_allowance(timeouts.extend_ms(0));
+        self.timers.timers.lock().set_latency_allowance_ms(timeouts.add_request_latency_ms(0));
     }
 
     /// Advances the timers in the way of release 0.2: knowing a leader counts as contact with a
     /// quorum, without a read barrier. [`Ticker::observe`] is the current way.
     pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
-        let elapsed_ms = self.elapsed_ms(now);
+        let elapsed_ms = self.take_elapsed_ms(now);
         self.timers.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
     }
 
     /// Whether the timers need a read barrier to confirm contact with a quorum: see
-    /// [`LeaseTimers::needs_barrier`].
+    /// [`LeaseTimers::needs_read_barrier`].
     pub fn needs_barrier(&self) -> bool {
-        self.timers.timers.lock().needs_barrier()
+        self.timers.timers.lock().needs_read_barrier()
     }
 
     /// Returns the command that expires the leases whose time has run out, if there are any. The
@@ -160,16 +160,16 @@ impl Ticker {
     }
 
     /// Tells the timers whether the report from [`Ticker::take_report`] was applied: see
-    /// [`LeaseTimers::reported`].
+    /// [`LeaseTimers::record_report_outcome`].
     pub fn reported(&self, is_applied: bool) {
-        self.timers.timers.lock().reported(is_applied);
+        self.timers.timers.lock().record_report_outcome(is_applied);
     }
 }
 
 /// Advances `timers` every [`TICK`], and proposes the lease expiries and the reports of remaining
 /// times that are due. Runs until the task is aborted.
 #[doc(hidden)]
-pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
+pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
     wait_for_feature_level(node, LEVEL).await?;
     let mut proposal: Option<BoxFuture<'_, bool>> = None;
     let mut barrier = None;
@@ -200,20 +200,21 @@ pub async fn expire(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
         }
         timers.ticked.send_replace(Some(Instant::now()));
         if report.is_none() {
-            report = ticker.take_report(&status).map(|act| propose(node, act).boxed());
+            report = ticker.take_report(&status).map(|act| propose_after_rounding_delay(node, act).boxed());
         }
         if barrier.is_none() && ticker.needs_barrier() {
             barrier = Some(run_read_barrier(node).boxed());
         }
         if proposal.is_none() {
-            proposal = ticker.due(&status).map(|act| propose(node, act).boxed());
+            proposal = ticker.due(&status).map(|act| propose_after_rounding_delay(node, act).boxed());
         }
     }
 }
 
 /// Runs a linearizable read barrier, and returns whether it passed.
 async fn run_read_barrier(node: &NodeHandle<Mvcc>) -> bool {
-    if let Ok(barrier) = node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(BARRIER_TIMEOUT_MS))
+    if let Ok(barrier) =
+        node.queue_read_barrier(Consistency::Linearizable, node.timeouts().add_request_latency_ms(BARRIER_TIMEOUT_MS))
         && barrier.await.is_ok()
     {
         return true;
@@ -223,9 +224,9 @@ async fn run_read_barrier(node: &NodeHandle<Mvcc>) -> bool {
 }
 
 /// Proposes `act`, and returns whether it is known to be applied.
-async fn propose(node: &NodeHandle<Mvcc>, act: Act<Command>) -> bool {
+async fn propose_after_rounding_delay(node: &NodeHandle<Mvcc>, act: Act<Command>) -> bool {
     sleep(ROUNDING).await;
-    let is_applied = submit(node, act).await.is_some();
+    let is_applied = submit_in_shared_session(node, act).await.is_some();
     if !is_applied {
         sleep(TICK).await;
     }

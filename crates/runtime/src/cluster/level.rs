@@ -80,7 +80,7 @@ fn peers_not_ready_for_level(
 /// cluster ID.
 pub fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings> {
     let members = file.latest().members.keys().map(|node| usize::from(*node) as u64);
-    let snapshot_every = file.snapshot_every.min(versions.snapshot_every_max(members));
+    let snapshot_every = file.snapshot_every.min(versions.snapshot_interval_slots_max(members));
     let cluster_id = rand::random::<u64>().max(1);
     Arc::new(Settings { snapshot_every, cluster_id, ..file.clone() })
 }
@@ -125,7 +125,7 @@ pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u
 /// While this node leads, raises the feature level by one whenever all members have supported the
 /// next level for the duration `time`. Runs until the highest level is reached or the task is
 /// aborted. `file` has the settings of this node's configuration file.
-pub(crate) async fn run<M: Hosted>(
+pub(crate) async fn run_feature_level_upgrades<M: Hosted>(
     node: NodeHandle<M>,
     versions: Arc<PeerVersions>,
     this_node: u64,

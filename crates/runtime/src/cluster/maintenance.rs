@@ -77,7 +77,7 @@ impl CounterSamples {
     ) -> Option<u64> {
         let time = limits.session_timeout?;
         self.record_sample_if_due(now, present, CounterSamples::sample_interval(time));
-        self.value_at_age(now, time)
+        self.latest_sample_older_than(now, time)
     }
 
     /// Records `applied` as a new sample, unless less time than `step` has passed since the
@@ -90,7 +90,7 @@ impl CounterSamples {
 
     /// Returns the value of the latest sample whose age is at least the duration `time`. Returns
     /// `None` if this node has not run for that long.
-    fn value_at_age(&mut self, now: Instant, time: Duration) -> Option<Slot> {
+    fn latest_sample_older_than(&mut self, now: Instant, time: Duration) -> Option<Slot> {
         let old = |sample: Option<&(Instant, Slot)>| sample.is_some_and(|(at, _)| now.duration_since(*at) >= time);
         while old(self.0.get(1)) {
             self.0.pop_front();
@@ -127,7 +127,7 @@ pub async fn run<M: Hosted>(node: NodeHandle<M>, limits: Limits) {
         // since the last forced snapshot, wait `FORCED_SNAPSHOT_INTERVAL` before repeating it.
         // Until then the node may be keeping its log for a peer, so another snapshot might free
         // nothing.
-        let can_compact_log = node.health_samples().space().1.is_some();
+        let can_compact_log = node.health_samples().disk_space().1.is_some();
         if full
             && !can_compact_log
             && last_fill.is_none_or(|(at, slot)| slot != applied || now.duration_since(at) >= FORCED_SNAPSHOT_INTERVAL)
@@ -149,7 +149,7 @@ async fn expire_idle_client_sessions<M: Hosted>(node: &NodeHandle<M>, since: Slo
     {
         let before = executor.sessions.len();
         drop(executor);
-        if submit(node, Act::ExpireUnused(since)).await.is_some() {
+        if submit_in_shared_session(node, Act::ExpireUnused(since)).await.is_some() {
             tracing::info!(since, before, "ended sessions that were idle for longer than the session timeout");
         }
     }
@@ -170,7 +170,7 @@ async fn collect_tombstones<M: Hosted>(node: &NodeHandle<M>, tombstones_max: usi
         // forgotten.
         machine.apply(&command);
         let left = machine.tombstones();
-        if left >= there || submit(node, Act::Apply(command)).await.is_none() {
+        if left >= there || submit_in_shared_session(node, Act::Apply(command)).await.is_none() {
             return;
         }
         tracing::debug!(there, left, "forgot deleted keys");
@@ -192,7 +192,7 @@ async fn force_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<
     let end = begin.next_multiple_of(every) + SLOTS_UNTIL_SNAPSHOT_SAVED;
     while applied() < end {
         // This operation serves as a no-op, because no session was last used before slot 0.
-        submit(node, Act::ExpireUnused(0)).await?;
+        submit_in_shared_session(node, Act::ExpireUnused(0)).await?;
     }
     tracing::info!(begin, end, "the store is nearly full: proposed no-ops to force a snapshot, which frees the log");
     Some(applied())
@@ -201,11 +201,11 @@ async fn force_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<
 /// Submits a command to this node. Returns `None` if the command failed or its outcome is unknown.
 /// It is not retried here: callers try again in their next round.
 #[doc(hidden)]
-pub async fn submit<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
+pub async fn submit_in_shared_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
     submit_in_session(node, None, act).await
 }
 
-/// Like [`submit`], but in a temporary session: see [`submit_in_temporary_session`].
+/// Like [`submit_in_shared_session`], but in a temporary session: see [`submit_in_temporary_session`].
 #[doc(hidden)]
 pub async fn submit_in_own_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
     submit_in_temporary_session(node, act, |session, act| {
@@ -237,7 +237,7 @@ pub async fn submit_in_temporary_session<'a, M: Hosted, E>(
     };
     let done = perform(Some((OperationId { session, sequence: 1 }, 1)), act).await;
     let node = node.clone();
-    tokio::spawn(async move { submit(&node, Act::ExpireSession(session)).await });
+    tokio::spawn(async move { submit_in_shared_session(&node, Act::ExpireSession(session)).await });
     done
 }
 
@@ -247,7 +247,10 @@ async fn submit_in_session<M: Hosted>(
     act: Act<M::Command>,
 ) -> Option<Done<M::Reply>> {
     let answer = node
-        .request(Request::Write { session, act }, node.timeouts().extend_ms(MAINTENANCE_COMMAND_TIMEOUT_MS))
+        .request(
+            Request::Write { session, act },
+            node.timeouts().add_request_latency_ms(MAINTENANCE_COMMAND_TIMEOUT_MS),
+        )
         .ok()?;
     match answer.await {
         Ok(ClientAnswer::Outcome(Outcome::Done(done))) => Some(done),
@@ -274,7 +277,7 @@ mod tests {
         for ms in 0..100_000 {
             let now = begin + Duration::from_millis(ms);
             samples.record_sample_if_due(now, ms, second);
-            let ago = samples.value_at_age(now, 16 * second);
+            let ago = samples.latest_sample_older_than(now, 16 * second);
             assert_eq!(ago, (ms >= 16_000).then(|| ms / 1000 * 1000 - 16_000), "at {ms}");
             assert!(samples.0.len() <= 18, "{}", samples.0.len());
         }

@@ -66,7 +66,7 @@ pub(super) fn get(address: &str, path: &str, client: &PeerClient) -> Result<(u16
     else {
         return plain();
     };
-    match get_with_scheme("https", tls.agent(address, config())) {
+    match get_with_scheme("https", tls.new_https_client(address, config())) {
         Err(why) if tls.client_tls_mode() == TlsMode::Optional => plain().or(Err(why)),
         answer => answer,
     }

@@ -46,7 +46,7 @@ fn members_after_promotion(settings: &Settings, learners: &[Id]) -> Vec<(Id, Rol
 }
 
 /// Promotes learners while this node leads. Runs until the task is aborted.
-pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, pins: Arc<Pins>) {
+pub(crate) async fn run_learner_promotion<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, pins: Arc<Pins>) {
     let has_candidates = |common: &Common| {
         common.is_complete
             && common.settings.as_ref().is_some_and(|settings| !learners_awaiting_promotion(settings).is_empty())

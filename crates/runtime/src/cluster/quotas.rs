@@ -3,14 +3,14 @@
 //! The node records its memory quota and its request size limit in the log. A leader that runs out
 //! of memory hands the leadership over to a voter with a larger quota.
 
-use super::maintenance::{submit, wait_for_feature_level};
+use super::maintenance::{submit_in_shared_session, wait_for_feature_level};
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::memory::MemoryHeadroom;
-use crate::memory::{self, Pressure};
+use crate::memory::{self, MemoryPressure};
 use crate::node::NodeHandle;
 use crate::options::RequestLimitOverrides;
-use paxos_model::mvcc::{Declaration, LEVEL_3, Maintenance, Mvcc};
+use paxos_model::mvcc::{DeclaredNodeLimits, FEATURE_LEVEL_3, Maintenance, Mvcc};
 use paxos_model::replica::message::Act;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -26,8 +26,8 @@ const LEASE_MEMORY_ESTIMATE_INTERVAL: Duration = Duration::from_secs(1);
 /// The initial pause between two leadership handovers by a node that is out of memory. The pause
 /// doubles after each handover, because a new leader whose memory quota is unknown may be just as
 /// short of memory.
-const HAND_OVER_PAUSE_MIN: Duration = Duration::from_millis(500);
-const HAND_OVER_PAUSE_MAX: Duration = Duration::from_secs(600);
+const HANDOVER_PAUSE_MIN: Duration = Duration::from_millis(500);
+const HANDOVER_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Returns the memory needed to delete the keys of the largest lease, in bytes. If the data has
 /// grown without a memory quota, or beyond it, the node must reserve this much so that the lease
@@ -44,17 +44,17 @@ fn memory_to_delete_largest_lease(store: &Mvcc, memory: Gauge) -> u64 {
 /// leadership whenever this node is out of memory. `number` is this node's number. Runs until the
 /// task is aborted.
 pub async fn run(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) {
-    tokio::join!(record_node_limits_in_log(node, number, limits), hand_over_when_out_of_memory(node, number));
+    tokio::join!(record_node_limits_in_log(node, number, limits), transfer_leadership_when_out_of_memory(node, number));
 }
 
 /// Hands the leadership to a voter with more memory whenever this node leads and is out of memory.
 /// Such a leader proposes no values, so it would block the writes of all nodes.
-async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
-    let mut pause = HAND_OVER_PAUSE_MIN;
+async fn transfer_leadership_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
+    let mut pause = HANDOVER_PAUSE_MIN;
     let mut attempts = 0;
     loop {
         sleep(QUOTA_TASK_RETRY_INTERVAL).await;
-        node.memory.wait_for_pressure(|pressure| pressure == Pressure::Exhausted).await;
+        node.memory.wait_for_pressure(|pressure| pressure == MemoryPressure::Exhausted).await;
         if node.status().borrow().role != "leader" {
             continue;
         }
@@ -62,8 +62,8 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
         // If the operating system has no more memory to give, although the configured quota is not
         // reached, treat the memory in use as the quota.
         let granted = memory::used().filter(|_| node.memory.headroom() == MemoryHeadroom::Exhausted);
-        let quota = node.memory.quota().min(granted.unwrap_or(u64::MAX));
-        let is_outgrown = Mvcc::data_has_outgrown_node(&state, this_node);
+        let quota = node.memory.quota_bytes().min(granted.unwrap_or(u64::MAX));
+        let is_outgrown = Mvcc::is_node_short_of_memory(&state, this_node);
         let mut larger = Mvcc::voters_with_more_memory(&state, this_node, quota);
         let peers = node.health_samples().read().peers;
         drop(state);
@@ -72,8 +72,8 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
         let Some(&successor) = larger.get(attempts % larger.len().max(1)) else { continue };
         tracing::warn!(successor, "handing over the leadership, because this node is out of memory");
         node.hand_over(Some(Id::from(successor as usize)));
-        sleep(if is_outgrown { HAND_OVER_PAUSE_MIN } else { pause }).await;
-        pause = HAND_OVER_PAUSE_MAX.min(2 * pause);
+        sleep(if is_outgrown { HANDOVER_PAUSE_MIN } else { pause }).await;
+        pause = HANDOVER_PAUSE_MAX.min(2 * pause);
         attempts += 1;
     }
 }
@@ -81,21 +81,21 @@ async fn hand_over_when_out_of_memory(node: &NodeHandle<Mvcc>, this_node: u64) {
 /// Keeps the log's record of this node's memory quota and request size limit up to date. Also
 /// reserves the memory needed to delete the keys of an expiring lease.
 async fn record_node_limits_in_log(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) -> Option<()> {
-    wait_for_feature_level(node, LEVEL_3).await?;
+    wait_for_feature_level(node, FEATURE_LEVEL_3).await?;
     loop {
         let state = node.applied_states().next().await.ok()?;
         let memory = node.memory;
-        let declaration = state.machine.hard_request_limits().map(|_| Declaration {
-            memory_bytes: memory.enforce_default_quota(!state.machine.is_upgraded()),
+        let declaration = state.machine.hard_request_limits().map(|_| DeclaredNodeLimits {
+            memory_bytes: memory.enforce_default_quota(!state.machine.has_pre_quota_data()),
             request_bytes: limits.bytes,
         });
-        let is_declared = declaration == Some(state.machine.declaration(number));
+        let is_declared = declaration == Some(state.machine.declared_node_limits(number));
         let count = Some(state)
             .filter(|it| Mvcc::request_constraints(it).lacks_headroom)
             .map(|it| spawn_blocking(move || memory_to_delete_largest_lease(&it.machine, memory)));
-        memory.reserve(if let Some(count) = count { count.await.unwrap_or(0) } else { 0 });
+        memory.set_reserved_bytes(if let Some(count) = count { count.await.unwrap_or(0) } else { 0 });
         if let Some(declaration) = declaration.filter(|_| !is_declared) {
-            submit(node, Act::Apply(Maintenance::Declare(number, declaration).into())).await;
+            submit_in_shared_session(node, Act::Apply(Maintenance::Declare(number, declaration).into())).await;
         }
         sleep(if is_declared { LEASE_MEMORY_ESTIMATE_INTERVAL } else { QUOTA_TASK_RETRY_INTERVAL }).await;
     }

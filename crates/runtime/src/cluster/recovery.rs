@@ -5,7 +5,7 @@ use crate::StoredOf;
 use crate::identity::predecessors::PredecessorFile;
 use crate::machine::Hosted;
 use crate::options::Options;
-use crate::storage::disk::peek_locked;
+use crate::storage::disk::peek_with_optional_lock;
 use crate::storage::identity::Identity;
 use crate::storage::{Lock, OpenError, lock_for_reading};
 use paxos_model::identity::History;
@@ -13,7 +13,7 @@ use paxos_model::identity::succession::{Predecessor, Predecessors};
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
-use paxos_model::storage::planner::{Source, Survivor};
+use paxos_model::storage::planner::{Source, SurvivingStore};
 use stateright::actor::{Actor, Id, Out};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ pub fn digest(command: &[u8]) -> u32 {
 
 /// If the directory `data` has a [`RETIREMENT_MARKER_FILE`], returns the checksum of the command in
 /// that file, which starts the node that has taken over the data.
-pub fn retired_for(data: &Path) -> Option<u32> {
+pub fn retirement_marker_checksum(data: &Path) -> Option<u32> {
     let path = data.join(RETIREMENT_MARKER_FILE);
     path.exists().then(|| digest(&fs::read(path).unwrap_or_default()))
 }
@@ -46,7 +46,7 @@ pub struct OldStore<M: Hosted> {
     /// Whether the node has applied its own removal.
     pub has_left: bool,
     /// The facts about this node's data that the recovery planner needs.
-    pub facts: Survivor,
+    pub facts: SurvivingStore,
     pub data: PathBuf,
     _lock: Option<Lock>,
 }
@@ -57,14 +57,14 @@ impl<M: Hosted> OldStore<M> {
     /// joined later.
     pub fn read(data: &Path, initial_members: usize, config: &Options) -> Result<Self, OpenError> {
         let _lock = lock_for_reading(data);
-        let (identity, stored) = peek_locked::<M>(data, _lock.as_ref())?;
+        let (identity, stored) = peek_with_optional_lock::<M>(data, _lock.as_ref())?;
         let id = Id::from(identity.node as usize);
         let stored = stored.unwrap_or_default();
         let replica = Replica::<M>::new(Configuration::of_voters(initial_members), config.replica_options());
         let decided = replica.on_start(id, &Some(stored.clone()), &mut Out::new());
         let voted = replica.state_with_votes_applied(id, stored.clone());
-        let facts = Survivor {
-            source: Source::from_state(identity.store.0, &stored, retired_for(data)),
+        let facts = SurvivingStore {
+            source: Source::from_state(identity.store.0, &stored, retirement_marker_checksum(data)),
             ancestors: PredecessorFile::open(data).get().survivor_disk_ids(),
             has_data: History::of_stored(&stored) != History::Blank || stored.snapshot.machine != M::default(),
             has_peers: [&decided.executor, &voted].into_iter().any(|state| {

@@ -36,15 +36,15 @@ fn registration_update_if_outdated(
 /// Submits `own`, the addresses and disk ID of node `id`, to the log, and returns once the log has
 /// them. If the registration in the log is changed later, this node does not correct it until it
 /// restarts.
-pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
+pub(crate) async fn register_own_node<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
     let is_registering = &node.health_samples().is_registering;
     is_registering.send_replace(true);
     let mut common = node.common();
-    let keeps_rpc = pins.roster.leaves_address_to_operator().await;
+    let keeps_rpc = pins.roster.must_keep_registered_address().await;
     let is_member =
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {
-        let (needed, may_register) = pins.apply(|identity, view| {
+        let (needed, may_register) = pins.apply_identity_rule(|identity, view| {
             (
                 registration_update_if_outdated(view.settings.as_deref(), id, &own, keeps_rpc),
                 identity.may_register(view),

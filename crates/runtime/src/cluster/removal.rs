@@ -18,7 +18,7 @@ pub fn is_credible<M: Hosted>(node: &NodeHandle<M>, versions: &PeerVersions) -> 
 
 /// Interrupts pending client requests once peers report this node as removed, since a removed node
 /// will never learn the outcomes of those requests.
-pub(crate) async fn run<M: Hosted>(
+pub(crate) async fn interrupt_requests_on_removal<M: Hosted>(
     node: NodeHandle<M>,
     versions: impl AsRef<PeerVersions>,
     mut removed: watch::Receiver<bool>,
@@ -29,6 +29,6 @@ pub(crate) async fn run<M: Hosted>(
         if !node.is_removed() {
             tracing::warn!("peers report that this node was removed from the cluster, and can be switched off");
         }
-        node.interrupt();
+        node.fail_admitted_as_unknown();
     }
 }

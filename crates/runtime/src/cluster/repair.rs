@@ -75,12 +75,14 @@ impl Repair {
             Failure::NeedsReplacement(_) => return Err(advise_replacement("")),
             Failure::OutOfMemory(_) | Failure::Other(_) => return Err(error),
         };
-        let Ok(Some(content)) = IdentityFiles::new(data).read_record() else { return Err(advise_replacement("")) };
+        let Ok(Some(content)) = IdentityFiles::new(data).read_identity_file() else {
+            return Err(advise_replacement(""));
+        };
         let damage = Damage {
             may_repair: is_enabled,
-            has_files_aside: data.join(set_aside::DIRECTORY).try_exists().unwrap_or(true),
+            has_files_aside: data.join(set_aside::DAMAGED_FILES_DIRECTORY).try_exists().unwrap_or(true),
             is_new_version: content.opened_by != Some(binary_version()),
-            second_store_fits: set_aside::second_store_fits(data),
+            second_store_fits: set_aside::has_space_for_second_store(data),
         };
         let identity =
             Identity::start_damaged(Id::from(number as usize), content.record.clone(), damage, rand::random());
@@ -126,21 +128,27 @@ impl Repair {
     /// is opened, the damaged files are moved aside and the new store is created.
     pub fn save_new_identity(self, record: Record) -> Result<(), String> {
         let Repair { data, content, .. } = self;
-        if !set_aside::second_store_fits(&data) {
+        if !set_aside::has_space_for_second_store(&data) {
             return Err(format!("{} is damaged. {}", data.display(), explain_repair_obstacle(RepairObstacle::NoSpace)));
         }
         let content = IdentityContent { record, opened_by: None, awaits_store: true, ..content };
-        let saved = set_aside::prepare(&data, &[pins::RECORD_FILE, pins::FILE]);
-        let saved = saved.and_then(|()| IdentityFiles::new(&data).write_record(&content));
+        let saved = set_aside::prepare_move_aside(&data, &[pins::RECORD_FILE, pins::FILE]);
+        let saved = saved.and_then(|()| IdentityFiles::new(&data).write_identity_file(&content));
         saved.map_err(|error| format!("{} is damaged, and its files cannot be set aside: {error}", data.display()))
     }
 }
 
 /// Finishes a repair if the identity record of the new store has been saved: moves the damaged
 /// files aside, and creates the new store. `joins` says whether the node joined a running cluster.
-pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, number: u64, joins: bool) -> Result<(), String> {
+pub(crate) fn finish_pending_repair<M: Hosted>(
+    config: &Options,
+    index: usize,
+    number: u64,
+    joins: bool,
+) -> Result<(), String> {
     let data = &config.nodes[index].data;
-    let accepted = || IdentityFiles::new(data).read_record().ok().flatten().filter(|content| content.awaits_store);
+    let accepted =
+        || IdentityFiles::new(data).read_identity_file().ok().flatten().filter(|content| content.awaits_store);
     let Some(_lock) = accepted().map(|_| lock(data)).transpose().map_err(|error| error.to_string())? else {
         return Ok(());
     };
@@ -149,12 +157,12 @@ pub(crate) fn finish<M: Hosted>(config: &Options, index: usize, number: u64, joi
     let Some(content) = accepted() else { return Ok(()) };
     let store =
         StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&config.cluster_of::<M>(), number) };
-    set_aside::finish(data, &store, config.store_max_mib << 20).map_err(|error| error.to_string())?;
+    set_aside::finish_move_aside(data, &store, config.store_max_mib << 20).map_err(|error| error.to_string())?;
     let nodes = if joins { 0 } else { config.nodes.len() as u64 };
     let saved =
         IdentityFiles::new(data).write_for_new_store(nodes, &IdentityContent { awaits_store: false, ..content });
     saved.map_err(|error| format!("{} cannot be written: {error}", pins::RECORD_FILE))?;
-    let path = data.join(set_aside::DIRECTORY);
+    let path = data.join(set_aside::DAMAGED_FILES_DIRECTORY);
     tracing::warn!(
         path = %path.display(),
         "the damaged files are set aside. Once this node has caught up and votes again, move those files out of \
@@ -191,7 +199,7 @@ fn explain_repair_obstacle(why: RepairObstacle) -> String {
 /// Serves the repair requests that peers with damaged stores send in their handshakes. For each
 /// request, proposes the operation that advances the repair, if there is one. Runs until the task
 /// is aborted.
-pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
+pub(crate) async fn serve_repair_requests<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
     let mut requests = pins.repair_requests.subscribe();
     while requests.changed().await.is_ok() {
         let mut taken = Default::default();
@@ -200,7 +208,7 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
             false
         });
         for request in taken.into_values() {
-            if let Some(act) = pins.apply(|identity, view| identity.repair(&request, view)) {
+            if let Some(act) = pins.apply_identity_rule(|identity, view| identity.repair(&request, view)) {
                 submit_in_own_session(&node, act).await;
             }
         }

@@ -6,7 +6,7 @@
 
 #[cfg(feature = "server")]
 pub use super::stopped_node::StoppedNode;
-use crate::cluster::maintenance::{submit, submit_in_own_session};
+use crate::cluster::maintenance::{submit_in_own_session, submit_in_shared_session};
 #[cfg(feature = "server")]
 pub use crate::compat::start::check;
 use crate::identity::pins::Pins;
@@ -34,7 +34,7 @@ const MEMBER_CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Admits the new disk of each peer that the operator has declared replaced, as soon as that is
 /// safe. Runs until the task is aborted.
-pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
+pub(crate) async fn run_replacement_disk_admission<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
     loop {
         pins.wake_replacement_task.notified().await;
         let waiting = pins.newcomers().borrow().clone();
@@ -50,7 +50,7 @@ pub(crate) async fn run<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
                 log_throttle::warn("not admitted yet", "newcomer", why);
             }
         }
-        let owes_write = pins.apply(|identity, view| {
+        let owes_write = pins.apply_identity_rule(|identity, view| {
             identity.owes_vote(view) || identity.record().pins.keys().any(|peer| identity.owes_save(*peer, view))
         });
         if owes_write {
@@ -74,7 +74,9 @@ async fn admit_replacement_disk<M: Hosted>(
         if pins.newcomers().borrow().get(&peer) != Some(&store) {
             return;
         }
-        match pins.apply(|identity, view| identity.replace(Id::from(peer as usize), store.0, barrier, view)) {
+        match pins
+            .apply_identity_rule(|identity, view| identity.replace(Id::from(peer as usize), store.0, barrier, view))
+        {
             Step::Wait => sleep(MEMBER_CHANGE_POLL_INTERVAL).await,
             Step::Save => persist_progress_by_noop_writes(node).await,
             Step::Submit(act) => drop(submit_in_own_session(node, act).await),
@@ -87,15 +89,16 @@ async fn admit_replacement_disk<M: Hosted>(
 /// effect. When the node saves its vote for the second entry, it also saves that the first is
 /// decided.
 async fn persist_progress_by_noop_writes<M: Hosted>(node: &NodeHandle<M>) {
-    if let Some(Done::Opened(session)) = submit(node, Act::OpenSession).await {
-        submit(node, Act::ExpireSession(session)).await;
+    if let Some(Done::Opened(session)) = submit_in_shared_session(node, Act::OpenSession).await {
+        submit_in_shared_session(node, Act::ExpireSession(session)).await;
     }
 }
 
 /// Returns the read index of a linearizable read that begins now, or `None` if the read fails.
 async fn request_read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
-    let barrier =
-        node.queue_barrier(Consistency::Linearizable, node.timeouts().extend_ms(READ_BARRIER_TIMEOUT_MS)).ok()?;
+    let barrier = node
+        .queue_read_barrier(Consistency::Linearizable, node.timeouts().add_request_latency_ms(READ_BARRIER_TIMEOUT_MS))
+        .ok()?;
     node.ring();
     barrier.await.ok()
 }

@@ -4,7 +4,7 @@
 use crate::identity::identity_files;
 use crate::node::health::health_samples::HealthSamples;
 use crate::node::thread_spawn_error;
-use crate::storage::scrub::{Scrub, ScrubError};
+use crate::storage::scrub::{ScrubError, Scrubber};
 use crate::telemetry::group;
 use crate::telemetry::log_throttle;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
@@ -14,20 +14,20 @@ use tokio::time::Instant;
 
 /// The pause between two scrubs (checks of the data directory for damage) is this many times the
 /// duration of the last scrub, and at least [`SCRUB_PAUSE_MIN`].
-const PAUSE_PER_SCRUB_DURATION: u32 = 4;
+const PAUSE_TO_SCRUB_TIME_RATIO: u32 = 4;
 const SCRUB_PAUSE_MIN: Duration = Duration::from_secs(5);
 
 /// The handle of the thread that periodically checks the data directory for damage. Dropping the
 /// handle ends the thread.
 pub(crate) struct ScrubThread {
-    scrub: Arc<Scrub>,
+    scrub: Arc<Scrubber>,
     health_samples: Arc<HealthSamples>,
     _keep_alive: Sender<()>,
 }
 
 impl ScrubThread {
     pub(crate) fn start(
-        scrub: Scrub,
+        scrub: Scrubber,
         health_samples: Arc<HealthSamples>,
         node: u64,
         remedy: &'static str,
@@ -37,9 +37,9 @@ impl ScrubThread {
             ScrubThread { scrub: Arc::new(scrub), health_samples: health_samples.clone(), _keep_alive: keep_alive };
         let scrub = scrubbing.scrub.clone();
         // Register the metric now, because Prometheus may ask for it before the thread runs.
-        let passes = metrics::counter!("paxos_scrubs_total", group::labels(&[("node", &node)]));
+        let passes = metrics::counter!("paxos_scrubs_total", group::labels_with_group(&[("node", &node)]));
         passes.increment(0);
-        group::spawn("scrub", move || run(&scrub, &health_samples, remedy, &passes, &stop))
+        group::spawn_thread_in_group("scrub", move || run_scrub_loop(&scrub, &health_samples, remedy, &passes, &stop))
             .map_err(|error| thread_spawn_error(&error))?;
         Ok(scrubbing)
     }
@@ -59,7 +59,13 @@ impl ScrubThread {
     }
 }
 
-fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &metrics::Counter, stop: &Receiver<()>) {
+fn run_scrub_loop(
+    scrub: &Scrubber,
+    health_samples: &HealthSamples,
+    remedy: &str,
+    passes: &metrics::Counter,
+    stop: &Receiver<()>,
+) {
     let pause = |time| {
         health_samples.set_has_quarantined_files(scrub.has_damaged_files_directory());
         stop.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
@@ -67,14 +73,14 @@ fn run(scrub: &Scrub, health_samples: &HealthSamples, remedy: &str, passes: &met
     let mut wait = SCRUB_PAUSE_MIN;
     while pause(wait) {
         let begin = Instant::now();
-        let check_identity_files = || identity_files::find_identity_file_damage(|name| scrub.read(name));
+        let check_identity_files = || identity_files::find_identity_file_damage(|name| scrub.read_file_uncached(name));
         // The files that record the identities of this node and its peers count as damaged only if
         // two reads in a row find damage.
         let ended = match check_identity_files().and_then(|_| check_identity_files()) {
             Some(why) => Err(ScrubError::Damaged(why)),
-            None => scrub.pass(&pause),
+            None => scrub.run_pass(&pause),
         };
-        wait = SCRUB_PAUSE_MIN.max(PAUSE_PER_SCRUB_DURATION * begin.elapsed());
+        wait = SCRUB_PAUSE_MIN.max(PAUSE_TO_SCRUB_TIME_RATIO * begin.elapsed());
         let damage = match ended {
             _ if !pause(Duration::ZERO) => return,
             Ok(()) => None,

@@ -7,7 +7,7 @@
 
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
-use crate::node::health::health_samples::{Contact, EventKind, SLOW_SYNC_THRESHOLD, duration_as_ms};
+use crate::node::health::health_samples::{ClusterEventKind, Contact, SLOW_SYNC_THRESHOLD, duration_as_ms};
 use paxos_model::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -76,7 +76,7 @@ struct HandoverRateLimiter {
 impl HandoverRateLimiter {
     /// Records whether the latest periodic check found a voter with a much faster disk. Returns
     /// whether this node should hand the leadership over now.
-    fn record_check_and_decide(&mut self, has_successor: bool, now: Instant) -> bool {
+    fn record_check_and_decide_handover(&mut self, has_successor: bool, now: Instant) -> bool {
         self.checks = if has_successor { self.checks + 1 } else { 0 };
         if self.checks < DISK_CHECKS_BEFORE_HANDOVER || self.last.is_some_and(|(at, pause)| now < at + pause) {
             return false;
@@ -89,7 +89,7 @@ impl HandoverRateLimiter {
 }
 
 /// Checks the sync times of this node periodically. Runs until the task is aborted.
-pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
+pub(crate) async fn run_slow_disk_monitor<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
     let health_samples = node.health_samples();
     let mut disk_state = DiskSpeed::default();
     let mut damper = HandoverRateLimiter::default();
@@ -97,7 +97,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
     loop {
         sleep(DISK_SPEED_CHECK_INTERVAL).await;
         let reading = health_samples.read();
-        let last_sync = health_samples.last_sync();
+        let last_sync = health_samples.last_sync_completed_at();
         let is_new = std::mem::replace(&mut previous_sync, last_sync) != last_sync;
         let Some(sync_ms) = reading.sync_ms.filter(|_| is_new) else { continue };
         match (disk_state.record_sync_time(sync_ms), disk_state.is_slow) {
@@ -109,7 +109,7 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
         // At feature level 0 the log has no cluster settings, and a leader cannot hand over.
         let settings = node.common().borrow().settings.clone().filter(|_| status.role == "leader");
         let to = settings.and_then(|settings| successor_with_faster_disk(sync_ms, &reading.peers, settings.latest()));
-        if damper.record_check_and_decide(to.is_some(), Instant::now()) {
+        if damper.record_check_and_decide_handover(to.is_some(), Instant::now()) {
             let successor = to.map(usize::from);
             tracing::warn!(
                 this_node,
@@ -117,8 +117,8 @@ pub(crate) async fn run<M: Hosted>(node: NodeHandle<M>, this_node: u64) {
                 sync_ms,
                 "handing over the leadership: a majority has much faster disks than this node"
             );
-            health_samples.note_event(
-                EventKind::Other,
+            health_samples.record_event(
+                ClusterEventKind::Other,
                 format!("node {this_node} gave up ballot {} because of its slow disk", status.ballot),
             );
             node.hand_over(to);
@@ -149,7 +149,7 @@ mod tests {
             let start = Instant::now();
             (1..8000)
                 .filter(|check| {
-                    damper.record_check_and_decide(is_slow(*check), start + *check * DISK_SPEED_CHECK_INTERVAL)
+                    damper.record_check_and_decide_handover(is_slow(*check), start + *check * DISK_SPEED_CHECK_INTERVAL)
                 })
                 .collect::<Vec<_>>()
         };

@@ -31,7 +31,7 @@ const STORE_REFUSED_ERROR_CODE: &str = "store_refused";
 ///
 /// The error code [`STORE_REFUSED_ERROR_CODE`] counts as success: it means that the asked node is
 /// up to date, but that some peer still refuses its new store.
-fn is_up_to_date(address: &str, client: &PeerClient) -> Result<(), String> {
+fn check_node_is_up_to_date(address: &str, client: &PeerClient) -> Result<(), String> {
     let allowance = ask(address, "/status", client).map(|status| reported_extra_timeout(&status)).unwrap_or_default();
     let path = format!("/readyz?timeout_ms={}", (READYZ_TIMEOUT_MIN + allowance).as_millis());
     match get(address, &path, &PeerClient { allowance, ..client.clone() })? {
@@ -121,14 +121,14 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     }
 
     /// Returns the status of `peer`, if it is running with the disk ID `known`.
-    pub fn peer_status_with_disk_id(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
+    pub fn fetch_peer_status_if_disk_matches(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
         let status = self.fetch_node_status(peer, &self.new_peer_client()?).ok().map(|(_, status)| status);
         Ok(status.filter(|status| status["store"] == known.to_string()))
     }
 
     /// Fails if `peer` is running with the disk ID `known`, so that there is nothing to replace.
     pub fn check_peer_disk_is_lost(&self, peer: usize, known: StoreId) -> Result<(), String> {
-        match self.peer_status_with_disk_id(peer, known)? {
+        match self.fetch_peer_status_if_disk_matches(peer, known)? {
             Some(status) if status["fenced"].is_null() => Err(format!(
                 "node {peer} runs, and still has the store (data directory) that its peers know, so there is \
                  nothing to replace"
@@ -169,7 +169,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
             // form a majority. Otherwise compare the decided slots: `other` may lag behind this
             // node by at most `config.window` slots.
             if others.len() > members.voters().count() / 2 {
-                is_up_to_date(&address, client)
+                check_node_is_up_to_date(&address, client)
                     .map_err(|why| format!("node {other} is not ready (its /readyz says: {why}): {catch_up}"))?;
             } else if status["decided"].as_u64().unwrap_or(0).saturating_add(self.config.window) < decided {
                 return Err(format!("node {other} lacks writes that node {index} has: {catch_up}"));

@@ -251,7 +251,7 @@ impl Config {
     /// this option only when it creates its store. If its state machine does not support the level,
     /// the node uses the machine's highest level.
     pub fn initial_feature_level(&self) -> u32 {
-        Options::from(self).initial_level()
+        Options::from(self).effective_initial_feature_level()
     }
 
     /// Sets [`Config::initial_feature_level`].

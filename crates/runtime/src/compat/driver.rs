@@ -1,6 +1,6 @@
 //! [`Order`] and [`Report`], with which library users run a [`ReplicaDriver`] themselves.
 //!
-//! These two types carry less information than the internal [`Job`] and [`Completion`]. A driver
+//! These two types carry less information than the internal [`DiskJob`] and [`DiskJobCompletion`]. A driver
 //! that is run with them therefore differs in three ways. It counts the time until the report
 //! arrives as part of a commit's duration. It passes the applied state to the store with every
 //! commit. And it asks a full store only whether any space is free, not whether a particular state
@@ -9,7 +9,7 @@
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::driver::batch::Batch;
-use crate::node::driver::disk::{Completion, Job, Outcome};
+use crate::node::driver::disk::{DiskJob, DiskJobCompletion, Outcome};
 use crate::node::driver::timers::now;
 use crate::node::{self, NodeHandle, OutputRouter, Peers, ReplicaDriver, Settings};
 use crate::options::Options;
@@ -71,8 +71,8 @@ impl<M: Hosted> Order<M> {
     /// commit are sent through `router`, but only after `store` has synced the commit.
     pub fn carry_out<S: Store<M> + ?Sized>(self, store: &mut S, router: &OutputRouter<M>) -> Report<M> {
         let job = match self {
-            Order::Commit(batch) => Job::Commit(batch),
-            Order::Probe => Job::Probe(None),
+            Order::Commit(batch) => DiskJob::Commit(batch),
+            Order::Probe => DiskJob::Probe(None),
         };
         match job.run(store, router, &now).outcome {
             Outcome::Committed(to_self, stored) => Report::Committed(to_self, stored, store.usage()),
@@ -91,8 +91,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// pending message may depend on a commit that is still in progress.
     pub fn next_order(&mut self, now: Instant) -> Option<Order<M>> {
         Some(match self.next_disk_job(now)? {
-            Job::Commit(batch) => Order::Commit(batch),
-            Job::Probe(_) => Order::Probe,
+            DiskJob::Commit(batch) => Order::Commit(batch),
+            DiskJob::Probe(_) => Order::Probe,
         })
     }
 
@@ -105,7 +105,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             Report::Failed(why) => (Outcome::Failed(why.into()), None),
             Report::Room(has_room, usage) => (Outcome::Probed { has_room }, Some(usage)),
         };
-        Ok(self.complete(Completion { outcome, usage, at: now, wants_applied: true }, now)?)
+        Ok(self.handle_disk_completion(DiskJobCompletion { outcome, usage, at: now, wants_applied: true }, now)?)
     }
 }
 
@@ -139,7 +139,7 @@ pub fn start<M: Hosted, S: Store<M>>(
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
     let stored = store.load().map_err(|error| error.to_string())?;
     let admission = watch::channel(Default::default()).1;
-    node::launch(
+    node::spawn_node_threads(
         settings,
         None,
         node::NodeIo { store: Box::new(store), stored, peers, trace },

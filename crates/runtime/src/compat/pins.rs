@@ -1,7 +1,7 @@
 //! Methods that check peers' disk IDs ([`Pins`]), for library users whose own transport does not
 //! use this crate's handshake.
 
-use crate::identity::pins::{Pins, id};
+use crate::identity::pins::{Pins, node_id_from_number};
 use crate::storage::identity::StoreId;
 use paxos_model::identity::{Contact, Greeting, Holder, Identity, Pin};
 use std::path::Path;
@@ -14,13 +14,13 @@ impl Pins {
     /// number of nodes. Also fails if the file is missing although `used` is true, which means that
     /// this node's store already holds data.
     pub fn open(directory: Option<&Path>, nodes: u64, used: bool) -> Result<Pins, String> {
-        Pins::read(directory, nodes, used, false).map_err(String::from)
+        Pins::load_from_directory(directory, nodes, used, false).map_err(String::from)
     }
 
     /// Like [`Pins::open`], for a node that takes the cluster's members from the replicated log
     /// instead of its configuration file. Does not check the number of nodes in `peers.json`.
     pub fn open_in_log(directory: &Path, used: bool) -> Result<Pins, String> {
-        Pins::read(Some(directory), 0, used, true).map_err(String::from)
+        Pins::load_from_directory(Some(directory), 0, used, true).map_err(String::from)
     }
 
     /// Returns whether the peer `node` may connect with the disk ID `store`, that is, whether this
@@ -33,10 +33,10 @@ impl Pins {
         // placeholder that differs from the peer's number.
         if state.identity.record().store == 0 {
             state.node = node.wrapping_add(1);
-            state.edit(|_| ());
+            state.edit_record(|_| ());
         }
         drop(state);
-        let greeting = Greeting::new(id(node), store.0, None, None);
+        let greeting = Greeting::new(node_id_from_number(node), store.0, None, None);
         let verdict = self.apply_identity_rule_with_node_count(node.saturating_add(1), |identity, view| {
             identity.admit(&greeting, Contact::default(), view)
         });
@@ -51,10 +51,12 @@ impl Pins {
         if self.newcomers.borrow().get(&node) != Some(&store) {
             return;
         }
-        let own = id(self.lock().node);
-        self.apply(|identity, _| {
+        let own = node_id_from_number(self.lock().node);
+        self.apply_identity_rule(|identity, _| {
             let mut record = identity.record().clone();
-            if let Some(pin) = record.pins.get_mut(&id(node)).filter(|pin| pin.holder == Holder::Expected) {
+            if let Some(pin) =
+                record.pins.get_mut(&node_id_from_number(node)).filter(|pin| pin.holder == Holder::Expected)
+            {
                 *pin = Pin::new(Holder::Admitted(store.0));
                 *identity = Identity::start(own, record, None);
             }

@@ -53,7 +53,7 @@ pub fn open_store<M: Hosted>(
     (number, joins): (u64, bool),
     allow_network_disk: bool,
 ) -> Result<(DiskStore<M>, Pins), String> {
-    Ok(running::open_directory(&config.into(), index, number, joins, allow_network_disk)?)
+    Ok(running::open_data_directory(&config.into(), index, number, joins, allow_network_disk)?)
 }
 
 /// Lowers `store_max_mib` if `nodes` stores of that size would exceed the process's resource
@@ -109,27 +109,27 @@ impl From<Failure> for String {
 /// Fails if the node in `directory` was found to have a different state than the other nodes. Such
 /// a node must be replaced instead of restarted.
 pub fn refuse(directory: &Path) -> Result<(), String> {
-    Ok(differing_state::check(directory)?)
+    Ok(differing_state::check_no_state_differs_marker(directory)?)
 }
 
 /// Starts a task for each peer, which connects to the peer over TCP and sends the messages that are
 /// queued for it.
 pub fn connect_tcp(book: &Arc<AddressBook>, pins: &Arc<Pins>) -> PeerQueues {
-    tcp::queues(book, pins, Gauge::default())
+    tcp::start_peer_queues(book, pins, Gauge::default())
 }
 
 /// Starts a task for each peer, which sends the peer's queued messages as UDP datagrams from
 /// `sockets`.
 pub fn connect_udp(book: &Arc<AddressBook>, sockets: impl Into<UdpSockets>) -> PeerQueues {
-    udp::queues(book, sockets.into(), Gauge::default())
+    udp::start_peer_queues(book, sockets.into(), Gauge::default())
 }
 
 /// Runs the key-value store's periodic cleanup until the task is aborted: expires leases, compacts
 /// old revisions, and forgets idempotency keys. The cleanup begins once the cluster has feature
 /// level 2.
-pub async fn maintain(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_bytes_max: u64) {
+pub async fn run_store_maintenance(node: NodeHandle<Mvcc>, timers: Timers, limits: Limits, store_bytes_max: u64) {
     let policy = history::CompactionPolicy::new(None, None, store_bytes_max);
-    tokio::join!(leases::expire(&node, &timers), history::run(&node, policy, limits));
+    tokio::join!(leases::run_lease_expiry(&node, &timers), history::run(&node, policy, limits));
 }
 
 /// The default memory gauge, for library users who do not pass their own. All their nodes share

@@ -20,7 +20,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
              alone, with --force-new-cluster. If that flag was forgotten, stop that member, move its directory \
              aside, restore the snapshot there again, and start it without the flag: the writes since its restore \
              are then lost. If you want this node in that member's cluster, {}",
-            setup.add_member_steps()
+            setup.add_member_instructions()
         ));
     }
     if let Some(witness) = identity.paused_by_peer().map(usize::from) {
@@ -28,7 +28,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
             "this node waits with its restored snapshot, because node {witness} of an earlier restore of that \
              snapshot still runs. If you want the new restore, stop all such nodes, and this one continues \
              automatically. If you want this node in their cluster, {}",
-            setup.replace_member_steps()
+            setup.replace_member_instructions()
         ));
     }
     let Some(fence) = record.fence else {
@@ -37,7 +37,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
                 "this node's store is empty, and --require-init keeps it from bootstrapping a cluster. If this is \
                  the first start of a new cluster, {}. If its disk is not mounted, mount it. Otherwise the disk is \
                  lost. {}",
-                setup.init_steps(),
+                setup.init_instructions(),
                 setup.lost_disk_advice(true)
             )
         });
@@ -52,7 +52,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
             "Either cluster may have your data: {} prints the keys of this node. If this node has your data, switch \
              the other cluster off, {}",
             setup.show_keys_command(),
-            setup.unfence_steps()
+            setup.unfence_instructions()
         )
     };
     let remedy = match fence {
@@ -81,7 +81,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
             how_to_replace()
         ),
         Fence::Removed => {
-            format!("If you want to add this node again, under a new node ID, {}", setup.add_member_steps())
+            format!("If you want to add this node again, under a new node ID, {}", setup.add_member_instructions())
         }
         Fence::Damaged { .. } => format!(
             "The peers repair one node at a time. They repair this node only if most voters are healthy and reach it \
@@ -90,7 +90,11 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
             how_to_replace()
         ),
         Fence::Succeeded { .. } => {
-            format!("{}. If you want this node in the new cluster, {}", how_to_keep_data(), setup.add_member_steps())
+            format!(
+                "{}. If you want this node in the new cluster, {}",
+                how_to_keep_data(),
+                setup.add_member_instructions()
+            )
         }
         _ => how_to_replace(),
     };
@@ -100,7 +104,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
     let as_new = may_be_new.then(|| {
         format!(
             ". Only if you are bootstrapping a new cluster, and the other node is left from an old one, {}",
-            setup.unfence_steps()
+            setup.unfence_instructions()
         )
     });
     Some(format!("{}. {remedy}{}", describe_fence_cause(fence, false), as_new.unwrap_or_default()))

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | [`Hello`] | the first release |
 //! | [`Versions`], [`HandshakeAdvertisement`] | protocol 4 |
-//! | [`IdentityPart`] | the rules of [`paxos_model::identity`] |
+//! | [`HandshakeIdentity`] | the rules of [`paxos_model::identity`] |
 //! | [`HostsByNodeId`] | certificates that name only hosts |
 //! | the draft of the highest feature level, the request for a repair | feature level 3 |
 //! | whether the sender reads space reports, its cluster's [`Predecessors`] | feature level 3 |
@@ -18,10 +18,10 @@
 //!
 //! An answer is either `Ok` followed by a handshake, or a [`Rejection`]. Some rejections are also
 //! followed by a handshake, from which the dialer may learn that its own data directory is wrong.
-//! That happens if the dialer sent an [`IdentityPart`] and is refused because of a disk ID, by a
+//! That happens if the dialer sent an [`HandshakeIdentity`] and is refused because of a disk ID, by a
 //! recovered cluster, or by another cluster of the same name.
 
-use crate::identity::pins::id;
+use crate::identity::pins::node_id_from_number;
 use crate::identity::roster::{HandshakeAdvertisement, HostsByNodeId};
 use crate::machine::DataSummary;
 use crate::wire::codec::Hello;
@@ -37,7 +37,7 @@ use serde::{Deserialize, Serialize};
 /// The part of a handshake that [`paxos_model::identity`] needs to check that both nodes have the
 /// right data directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct IdentityPart {
+pub(crate) struct HandshakeIdentity {
     /// What the sender knows about its own disk and about the receiver's disk.
     pub(crate) testimony: Testimony,
     /// Whether the dialer only wants to find out which node answers at this address. No messages
@@ -56,7 +56,7 @@ pub(crate) struct Handshake {
     pub(crate) hello: Hello,
     pub(crate) versions: Versions,
     pub(crate) advertised: HandshakeAdvertisement,
-    pub(crate) identity_part: Option<IdentityPart>,
+    pub(crate) identity_part: Option<HandshakeIdentity>,
     /// The hosts of the members, as far as the sender knows them. Only nodes with TLS send any.
     pub(crate) hosts: HostsByNodeId,
     /// If the sender's highest feature level is still in development, the number of the development
@@ -99,7 +99,7 @@ fn decode_next<'a, T: Deserialize<'a>>(bytes: &mut &'a [u8]) -> Option<T> {
 
 impl Handshake {
     /// Decodes a handshake. Returns `None` if the `Hello` or the versions are malformed.
-    pub(crate) fn read(bytes: &[u8]) -> Option<Handshake> {
+    pub(crate) fn decode(bytes: &[u8]) -> Option<Handshake> {
         let rest = &mut &*bytes;
         let hello = decode_next(rest)?;
         let versions = if rest.is_empty() { Versions::RELEASED } else { decode_next(rest)? };
@@ -126,7 +126,7 @@ impl Handshake {
     }
 
     /// Appends the handshake to `bytes`.
-    pub(crate) fn write(&self, bytes: Vec<u8>) -> Vec<u8> {
+    pub(crate) fn encode_into(&self, bytes: Vec<u8>) -> Vec<u8> {
         let bytes = append_serialized(bytes, &(&self.hello, self.versions, &self.advertised));
         let Some(identity_part) = &self.identity_part else { return bytes };
         let bytes = append_serialized(bytes, identity_part);
@@ -159,21 +159,21 @@ impl Handshake {
     /// Decodes an answer: the verdict of the dialed node, and its handshake if it sent one.
     pub(crate) fn decode_verdict_and_handshake(bytes: &[u8]) -> Option<(Result<(), Rejection>, Option<Handshake>)> {
         let (verdict, rest) = postcard::take_from_bytes::<Result<(), Rejection>>(bytes).ok()?;
-        Some((verdict, Handshake::read(rest)))
+        Some((verdict, Handshake::decode(rest)))
     }
 
     /// Encodes the reply to a peer's handshake: `verdict` (accept or reject), followed by this
     /// node's handshake `own`, if given. [`Handshake::decode_verdict_and_handshake`] decodes it.
     pub(crate) fn encode_verdict_and_handshake(verdict: &Result<(), Rejection>, own: Option<&Handshake>) -> Vec<u8> {
-        own.into_iter().fold(append_serialized(Vec::new(), verdict), |bytes, own| own.write(bytes))
+        own.into_iter().fold(append_serialized(Vec::new(), verdict), |bytes, own| own.encode_into(bytes))
     }
 
     /// Converts this handshake to a [`Greeting`], which has only the fields that
     /// [`paxos_model::identity`] checks.
-    pub(crate) fn greeting(&self) -> Greeting {
+    pub(crate) fn to_identity_greeting(&self) -> Greeting {
         let cluster = Some(self.advertised.cluster_id).filter(|cluster| *cluster != 0);
         let testimony = self.identity_part.as_ref().map(|identity_part| identity_part.testimony.clone());
-        let mut greeting = Greeting::new(id(self.hello.from), self.hello.store.0, cluster, testimony);
+        let mut greeting = Greeting::new(node_id_from_number(self.hello.from), self.hello.store.0, cluster, testimony);
         greeting.successor = self.successor;
         greeting.lacks_quorum = self.lacks_quorum;
         greeting
@@ -197,16 +197,16 @@ mod tests {
     fn each_release_reads_its_own_part_of_a_handshake() {
         let me = Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: 3, from: 0, to: 1, store: StoreId(1) };
         let book = AddressBook { me: me.clone(), addresses: Default::default() };
-        let own = book.handshake(1, Contact::default(), &Pins::open(None, 3, false).unwrap());
-        let mut bytes = own.write(Vec::new());
+        let own = book.build_handshake(1, Contact::default(), &Pins::open(None, 3, false).unwrap());
+        let mut bytes = own.encode_into(Vec::new());
         bytes.push(9);
-        assert_eq!(Handshake::read(&bytes).as_ref(), Some(&own), "a later version may append more");
-        let of_0_4 = Handshake::read(&bytes[..bytes.len() - 4]);
+        assert_eq!(Handshake::decode(&bytes).as_ref(), Some(&own), "a later version may append more");
+        let of_0_4 = Handshake::decode(&bytes[..bytes.len() - 4]);
         assert_eq!(of_0_4, Some(Handshake { reads_delegations: false, ..own.clone() }));
         let (released, _) = postcard::take_from_bytes::<(Hello, Versions, HandshakeAdvertisement)>(&bytes).unwrap();
         assert_eq!(released, (me.clone(), Versions::OWN, own.advertised.clone()));
         assert_eq!(
-            Handshake::read(&append_serialized(Vec::new(), &released)),
+            Handshake::decode(&append_serialized(Vec::new(), &released)),
             Some(Handshake {
                 identity_part: None,
                 reads_reports: false,
@@ -216,14 +216,14 @@ mod tests {
             })
         );
         let first = append_serialized(Vec::new(), &me);
-        assert_eq!(Handshake::read(&first).map(|read| read.versions), Some(Versions::RELEASED));
-        assert_eq!(Handshake::read(&[first.as_slice(), &[0x80]].concat()), None);
+        assert_eq!(Handshake::decode(&first).map(|read| read.versions), Some(Versions::RELEASED));
+        assert_eq!(Handshake::decode(&[first.as_slice(), &[0x80]].concat()), None);
         let with_hosts = |count| Handshake { hosts: (0..count).map(|n| (n, "h".repeat(250))).collect(), ..own.clone() };
-        assert_eq!(Handshake::read(&with_hosts(3).write(Vec::new())), Some(with_hosts(3)));
+        assert_eq!(Handshake::decode(&with_hosts(3).encode_into(Vec::new())), Some(with_hosts(3)));
         let drafted = Handshake { draft: 7, initial_members_digest: 9, successor: Some(u128::MAX), ..with_hosts(1) };
-        assert_eq!(Handshake::read(&drafted.write(Vec::new())), Some(drafted));
-        let crowded = with_hosts(64).write(Vec::new());
-        assert!(crowded.len() <= HANDSHAKE_BYTES_MAX && Handshake::read(&crowded).unwrap().hosts.contains_key(&63));
+        assert_eq!(Handshake::decode(&drafted.encode_into(Vec::new())), Some(drafted));
+        let crowded = with_hosts(64).encode_into(Vec::new());
+        assert!(crowded.len() <= HANDSHAKE_BYTES_MAX && Handshake::decode(&crowded).unwrap().hosts.contains_key(&63));
         for verdict in [Ok(()), Err(Rejection::Store(1))] {
             let answer = Handshake::encode_verdict_and_handshake(&verdict, Some(&own));
             let (released, _) = postcard::take_from_bytes::<Result<Hello, Rejection>>(&answer).unwrap();

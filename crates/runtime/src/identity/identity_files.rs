@@ -9,7 +9,7 @@
 //! Without `peers.json`, the node would not notice that a peer has lost its disk. So each file has
 //! a checksum, and a missing `peers.json` is an error unless the store has never been used.
 
-use super::pins::{FILE, RECORD_FILE, id};
+use super::pins::{FILE, RECORD_FILE, node_id_from_number};
 use crate::errors::Failure;
 use crate::storage::identity::StoreId;
 use crate::util::private_files::NewFile;
@@ -72,7 +72,7 @@ impl PeersFile {
         PeersFile { checksum: Some(checksum(&(nodes, &stores))), nodes, stores }
     }
 
-    fn read(bytes: &[u8]) -> Result<PeersFile, String> {
+    fn parse_and_verify(bytes: &[u8]) -> Result<PeersFile, String> {
         let Object::<PeersFile>(peers) = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         peers.checksum.as_ref().map_or(Ok(()), |stored| verify_checksum(stored, &(peers.nodes, &peers.stores)))?;
         Ok(peers)
@@ -119,8 +119,8 @@ pub(crate) fn find_identity_file_damage(read: impl Fn(&str) -> io::Result<Vec<u8
         };
         Some(format!("{name}: {why}"))
     };
-    check(FILE, |bytes| PeersFile::read(bytes).err())
-        .or_else(|| check(RECORD_FILE, |bytes| IdentityJsonFile::read(bytes).err()))
+    check(FILE, |bytes| PeersFile::parse_and_verify(bytes).err())
+        .or_else(|| check(RECORD_FILE, |bytes| IdentityJsonFile::parse_and_verify(bytes).err()))
 }
 
 impl Default for IdentityContent {
@@ -145,7 +145,7 @@ struct IdentityJsonFile {
 }
 
 impl IdentityJsonFile {
-    fn read(bytes: &[u8]) -> Result<IdentityContent, String> {
+    fn parse_and_verify(bytes: &[u8]) -> Result<IdentityContent, String> {
         let Object(IdentityJsonFile { content, checksum }) =
             serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
         verify_checksum(&checksum, &content).map(|()| content)
@@ -175,7 +175,7 @@ impl IdentityFiles {
         let path = file.display();
         match fs::read(&file) {
             Ok(bytes) => {
-                self.peers = PeersFile::read(&bytes)
+                self.peers = PeersFile::parse_and_verify(&bytes)
                     .map_err(|why| Failure::DamagedDiskIds(format!("{path} is damaged: {why}. {PEERS_FILE_REMEDY}")))?
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound && used => {
@@ -185,7 +185,7 @@ impl IdentityFiles {
             }
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let peers = PeersFile::new(nodes, BTreeMap::new());
-                self.write_peers(peers).map_err(|error| format!("{FILE} cannot be written: {error}"))?;
+                self.write_peers_file(peers).map_err(|error| format!("{FILE} cannot be written: {error}"))?;
             }
             Err(error) => return Err(Failure::from_read_error(path, &error, Failure::DamagedDiskIds)),
         }
@@ -198,17 +198,17 @@ impl IdentityFiles {
             )
             .into());
         }
-        if let Err(error) = self.write_peers(PeersFile::new(self.peers.nodes, self.peers.stores.clone())) {
+        if let Err(error) = self.write_peers_file(PeersFile::new(self.peers.nodes, self.peers.stores.clone())) {
             tracing::warn!(%error, "{FILE} has no checksum, and rewriting the file with a checksum failed");
         }
-        let mut content = self.read_record()?.unwrap_or_default();
+        let mut content = self.read_identity_file()?.unwrap_or_default();
         for (node, store) in &self.peers.stores {
             let holder = match *store {
                 AWAITING_REPLACEMENT_DISK_ID => Holder::Expected,
                 WILDCARD_DISK_ID => Holder::Any,
                 StoreId(store) => Holder::Met(store),
             };
-            let pin = content.record.pins.entry(id(*node)).or_insert_with(|| Pin::new(holder));
+            let pin = content.record.pins.entry(node_id_from_number(*node)).or_insert_with(|| Pin::new(holder));
             if disk_id_in_peers_file(pin.holder) != *store {
                 *pin = Pin::new(holder);
             }
@@ -222,19 +222,21 @@ impl IdentityFiles {
         let file = self.directory.join(FILE);
         let path = file.display();
         let bytes = fs::read(&file).map_err(|error| format!("{path} cannot be read: {error}"))?;
-        Ok(PeersFile::read(&bytes).map_err(|why| format!("{path} is damaged: {why}. {PEERS_FILE_REMEDY}"))?.nodes)
+        Ok(PeersFile::parse_and_verify(&bytes)
+            .map_err(|why| format!("{path} is damaged: {why}. {PEERS_FILE_REMEDY}"))?
+            .nodes)
     }
 
     /// Reads `identity.json`. Returns `None` if the file does not exist, which is the case if only
     /// releases that predate this file have used the data directory.
-    pub(crate) fn read_record(&self) -> Result<Option<IdentityContent>, Failure> {
+    pub(crate) fn read_identity_file(&self) -> Result<Option<IdentityContent>, Failure> {
         let file = self.directory.join(RECORD_FILE);
         let path = file.display();
         let bytes = match fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| Failure::from_read_error(&path, &error, Failure::NeedsReplacement))?,
         };
-        IdentityJsonFile::read(&bytes).map(Some).map_err(|why| {
+        IdentityJsonFile::parse_and_verify(&bytes).map(Some).map_err(|why| {
             Failure::NeedsReplacement(format!(
                 "{path} is damaged: {why}. This file records whether this node may vote. Restore an exact copy of \
                  the file, or replace this node as one that lost its disk"
@@ -245,25 +247,25 @@ impl IdentityFiles {
     /// Writes and syncs `identity.json`, then `peers.json`. The order matters when a peer's disk is
     /// replaced. Only `identity.json` stores the slot below which the lost disk may have voted, and
     /// that slot has to be durable before the new disk ID takes effect.
-    pub(crate) fn write(&mut self, content: &IdentityContent) -> io::Result<()> {
-        self.write_record(content)?;
+    pub(crate) fn write_identity_and_peers_files(&mut self, content: &IdentityContent) -> io::Result<()> {
+        self.write_identity_file(content)?;
         let pins = content.record.pins.iter();
         let stores = pins.map(|(node, pin)| (usize::from(*node) as u64, disk_id_in_peers_file(pin.holder)));
-        self.write_peers(PeersFile::new(self.peers.nodes, stores.collect()))
+        self.write_peers_file(PeersFile::new(self.peers.nodes, stores.collect()))
     }
 
-    pub(crate) fn write_record(&self, content: &IdentityContent) -> io::Result<()> {
+    pub(crate) fn write_identity_file(&self, content: &IdentityContent) -> io::Result<()> {
         self.write_file(RECORD_FILE, &IdentityJsonFile { checksum: checksum(content), content: content.clone() })
     }
 
     /// Writes `peers.json` and `identity.json` for a new store, which knows no peer disk IDs.
     /// `nodes` is the number of nodes in the configuration file.
     pub(crate) fn write_for_new_store(&mut self, nodes: u64, content: &IdentityContent) -> io::Result<()> {
-        self.write_peers(PeersFile::new(nodes, BTreeMap::new()))?;
-        self.write_record(content)
+        self.write_peers_file(PeersFile::new(nodes, BTreeMap::new()))?;
+        self.write_identity_file(content)
     }
 
-    fn write_peers(&mut self, peers: PeersFile) -> io::Result<()> {
+    fn write_peers_file(&mut self, peers: PeersFile) -> io::Result<()> {
         if peers != self.peers {
             self.write_file(FILE, &peers)?;
             self.peers = peers;

@@ -67,7 +67,7 @@ impl OtherClusters {
 
     /// Runs the background task that counts the keys of `node` on request, for the data summary
     /// that handshakes send to nodes of other clusters. Runs until the task is aborted.
-    pub(crate) async fn count_keys<M: Hosted>(&self, node: NodeHandle<M>) {
+    pub(crate) async fn serve_data_summary_requests<M: Hosted>(&self, node: NodeHandle<M>) {
         loop {
             self.summary_wanted.notified().await;
             let Ok(state) = node.applied().await else { return };
@@ -87,7 +87,7 @@ impl OtherClusters {
             .map(|(_, data_summary)| data_summary)
     }
 
-    /// Asks [`OtherClusters::count_keys`] to compute a summary of this node's data, so that the
+    /// Asks [`OtherClusters::serve_data_summary_requests`] to compute a summary of this node's data, so that the
     /// next handshakes can include it.
     pub(crate) fn request_data_summary(&self) {
         self.summary_wanted.notify_one();
@@ -114,7 +114,7 @@ impl OtherClusters {
 
     /// Removes the node at `address` from the list of other clusters' nodes. Call this when this
     /// node has admitted it as a peer.
-    pub(crate) fn forget(&self, address: &str) {
+    pub(crate) fn forget_node_at_address(&self, address: &str) {
         self.lock_unexpired_summaries().others.retain(|(_, known)| known.address != address);
     }
 

@@ -7,11 +7,11 @@
 use super::explanation;
 use super::identity_files::{IdentityContent, IdentityFiles, binary_version};
 use super::predecessors::PredecessorFile;
-use super::refused_stores::RefusedStores;
+use super::refused_stores::DiskRefusals;
 use crate::errors::Failure;
 use crate::identity::arrivals::PeerConnectionSignals;
-use crate::identity::roster::Roster;
-use crate::node::Admission;
+use crate::identity::roster::PeerRoster;
+use crate::node::ParticipationStatus;
 use crate::node::deadlines::TimeoutSource;
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
@@ -41,7 +41,7 @@ pub const RECORD_FILE: &str = "identity.json";
 /// which the dialing peer waits for the answer.
 const IDENTITY_SAVE_TIMEOUT: Duration = Duration::from_millis(250);
 
-pub(crate) fn id(node: u64) -> Id {
+pub(crate) fn node_id_from_number(node: u64) -> Id {
     Id::from(node as usize)
 }
 
@@ -70,10 +70,10 @@ pub(crate) struct IdentityState {
 impl IdentityState {
     /// Applies `change` directly to the identity record, bypassing the checks of [`Identity`], and
     /// rebuilds `self.identity` from the changed record.
-    pub(crate) fn edit<T>(&mut self, change: impl FnOnce(&mut Record) -> T) -> T {
+    pub(crate) fn edit_record<T>(&mut self, change: impl FnOnce(&mut Record) -> T) -> T {
         let mut record = self.identity.record().clone();
         let result = change(&mut record);
-        self.identity = Identity::start(id(self.node), record, None);
+        self.identity = Identity::start(node_id_from_number(self.node), record, None);
         result
     }
 
@@ -119,7 +119,7 @@ pub struct Pins {
     view: OnceLock<watch::Receiver<View>>,
     /// Publishes whether this node may vote and serve. Receivers are also notified when this node
     /// starts or stops accepting one of its connected peers.
-    pub(crate) admission: watch::Sender<Admission>,
+    pub(crate) admission: watch::Sender<ParticipationStatus>,
     /// The new disk IDs of replaced peers that have dialed this node and are not admitted yet.
     pub(crate) newcomers: watch::Sender<BTreeMap<u64, StoreId>>,
     /// Wakes the task that admits the new disks of replaced peers (`cluster/replacement.rs`).
@@ -139,7 +139,7 @@ pub struct Pins {
     /// The peers whose disks this node currently refuses, and the peers that refuse this node's
     /// disk. They are reported to the operator.
     #[doc(hidden)]
-    pub refused: Arc<RefusedStores>,
+    pub refused: Arc<DiskRefusals>,
     /// The versions that the peers have advertised.
     #[doc(hidden)]
     pub versions: Arc<PeerVersions>,
@@ -148,7 +148,7 @@ pub struct Pins {
     pub(crate) arrivals: PeerConnectionSignals,
     /// The peers and their addresses.
     #[doc(hidden)]
-    pub roster: Roster,
+    pub roster: PeerRoster,
     /// How connections are encrypted, if they are.
     pub(crate) tls: Option<Arc<Tls>>,
     /// The local address from which this node connects to peers: see
@@ -166,7 +166,7 @@ pub struct Pins {
 /// `None` if it is not fenced. This may be called while the node is running.
 pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
     Ok(IdentityFiles::new(directory)
-        .read_record()?
+        .read_identity_file()?
         .and_then(|content| content.record.fence)
         .map(explanation::explain_fence))
 }
@@ -184,13 +184,15 @@ pub fn unfence_directory(directory: &Path) -> Result<bool, String> {
 /// `directory`.
 #[doc(hidden)]
 pub fn last_configured_peer_address(directory: &Path, node: u64) -> Option<String> {
-    IdentityFiles::new(directory).read_record().ok()??.addresses.remove(&node)
+    IdentityFiles::new(directory).read_identity_file().ok()??.addresses.remove(&node)
 }
 
 /// Whether a node has ever started on the data in `directory`.
 #[doc(hidden)]
 pub fn was_ever_started(directory: &Path) -> Result<bool, String> {
-    Ok(IdentityFiles::new(directory).read_record()?.is_some_and(|content| content.record.runs.latest().is_some()))
+    Ok(IdentityFiles::new(directory)
+        .read_identity_file()?
+        .is_some_and(|content| content.record.runs.latest().is_some()))
 }
 
 /// Whether the node with the data in `directory` joined a running cluster, and so is not listed in
@@ -204,7 +206,7 @@ impl Pins {
     /// Creates the identity state that a node uses while it asks its peers to repair its damaged
     /// store. This state is kept only in memory, and is never saved.
     pub(crate) fn for_repair(node: u64, identity: Identity, saved: IdentityContent) -> Result<Pins, String> {
-        let pins = Pins::read(None, 0, false, true)?;
+        let pins = Pins::load_from_directory(None, 0, false, true)?;
         *pins.lock() = IdentityState { identity, node, history: History::Voted, saved, handshakes: BTreeMap::new() };
         Ok(pins)
     }
@@ -212,11 +214,16 @@ impl Pins {
     /// Reads the identity files in `directory`. `nodes` is the number of nodes in the configuration
     /// file. `used` says whether the store in `directory` has data, and `in_log` says whether the
     /// members come from the log instead of that file.
-    pub(crate) fn read(directory: Option<&Path>, nodes: u64, used: bool, in_log: bool) -> Result<Pins, Failure> {
+    pub(crate) fn load_from_directory(
+        directory: Option<&Path>,
+        nodes: u64,
+        used: bool,
+        in_log: bool,
+    ) -> Result<Pins, Failure> {
         let mut files = directory.map(IdentityFiles::new);
         let saved =
             files.as_mut().map_or_else(|| Ok(IdentityContent::default()), |files| files.open(nodes, used, in_log))?;
-        let identity = Identity::start(id(0), saved.record.clone(), None);
+        let identity = Identity::start(node_id_from_number(0), saved.record.clone(), None);
         Ok(Pins {
             files: files.map(Mutex::new),
             state: Mutex::new(IdentityState {
@@ -239,7 +246,7 @@ impl Pins {
             versions: Arc::default(),
             predecessors: directory.map(PredecessorFile::open).unwrap_or_default(),
             arrivals: PeerConnectionSignals::default(),
-            roster: Roster::default(),
+            roster: PeerRoster::default(),
             tls: None,
             source: None,
             is_restored: false,
@@ -253,7 +260,7 @@ impl Pins {
 
     /// Returns the earlier clusters that this node's cluster has replaced by a recovery, for use in
     /// a handshake. The list is empty while this node is barred from voting and serving.
-    pub(crate) fn predecessors(&self) -> Predecessors {
+    pub(crate) fn predecessors_to_advertise(&self) -> Predecessors {
         if self.lock().identity.is_excluded() { Predecessors::default() } else { self.predecessors.get() }
     }
 
@@ -275,7 +282,7 @@ impl Pins {
     /// false for a temporary pause, which ends by itself.
     #[doc(hidden)]
     pub fn is_permanently_fenced(&self) -> bool {
-        self.apply(|identity, view| identity.record().fence.is_some() && !identity.is_paused(view))
+        self.apply_identity_rule(|identity, view| identity.record().fence.is_some() && !identity.is_paused(view))
     }
 
     /// Sets this node's number to `node` and its disk ID to `store`. Creates the identity record if
@@ -285,12 +292,16 @@ impl Pins {
         let history = opened.history();
         state.node = node;
         state.history = history;
-        state.edit(|record| record.adopt(store.0, opened, now_ms()));
+        state.edit_record(|record| record.adopt(store.0, opened, now_ms()));
         let is_new = history == History::Blank && state.saved.record.store != store.0;
         drop(state);
         // Save the record now only for a new store. A store with data must start even if the disk
         // is full.
-        if is_new { self.save().map_err(|error| format!("{RECORD_FILE} cannot be written: {error}")) } else { Ok(()) }
+        if is_new {
+            self.save_identity_if_changed().map_err(|error| format!("{RECORD_FILE} cannot be written: {error}"))
+        } else {
+            Ok(())
+        }
     }
 
     /// Makes the identity checks use `node` and `store`, the number and the disk ID that this node
@@ -299,7 +310,7 @@ impl Pins {
         let mut state = self.lock();
         if (state.node, state.identity.record().store) != (node, store.0) {
             state.node = node;
-            state.edit(|record| record.store = store.0);
+            state.edit_record(|record| record.store = store.0);
         }
     }
 
@@ -311,14 +322,14 @@ impl Pins {
             let mut state = self.lock();
             // The operator may correct the cluster ID as long as the store is empty.
             if cluster != 0 && (state.history == History::Blank || state.identity.record().cluster.is_none()) {
-                state.edit(|record| record.cluster = Some(cluster));
+                state.edit_record(|record| record.cluster = Some(cluster));
             }
             let before = state.identity.clone();
             let run = self.files.as_ref().map(|_| rand::random());
-            state.identity = Identity::start(id(node), before.record().clone(), run);
+            state.identity = Identity::start(node_id_from_number(node), before.record().clone(), run);
             before
         };
-        if let Err(error) = self.save() {
+        if let Err(error) = self.save_identity_if_changed() {
             // Undo the change, so that peers never see the unsaved run number (the random ID of
             // this start). After a restart, this node would not recognize that number as its own.
             self.lock().identity = before;
@@ -331,7 +342,7 @@ impl Pins {
     }
 
     /// Makes the identity checks read the state of the running replica from `view` from now on.
-    pub(crate) fn follow(&self, view: watch::Receiver<View>) {
+    pub(crate) fn subscribe_to_replica_view(&self, view: watch::Receiver<View>) {
         let _ = self.view.set(view);
     }
 
@@ -362,7 +373,7 @@ impl Pins {
         }
         let needs_immediate_save = state.needs_immediate_save();
         drop(state);
-        if needs_immediate_save && let Err(error) = self.save() {
+        if needs_immediate_save && let Err(error) = self.save_identity_if_changed() {
             // Throttle the warning, because anybody who claims to be a peer can trigger it
             // repeatedly.
             log_throttle::warn(
@@ -376,7 +387,7 @@ impl Pins {
     }
 
     /// Like [`Pins::apply_identity_rule_with_node_count`], for a node whose replica is running.
-    pub(crate) fn apply<T>(&self, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
+    pub(crate) fn apply_identity_rule<T>(&self, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
         self.apply_identity_rule_with_node_count(0, rule)
     }
 
@@ -390,7 +401,7 @@ impl Pins {
             if before.pins.get(node).is_some_and(|before| before.holder.store() != Some(store.0)) {
                 tracing::info!(peer, %store, "a peer whose disk was replaced is now admitted with its new disk");
                 self.newcomers.send_if_modified(|newcomers| newcomers.remove(&peer).is_some());
-                self.refused.admit(peer);
+                self.refused.clear_refusal(peer);
                 self.arrivals.signal_for(peer).notify_one();
             }
         }
@@ -405,7 +416,7 @@ impl Pins {
             let again = identity.recheck_admitted_peer(greeting, view);
             has_changed |= std::mem::replace(verdict, again) != again;
         }
-        let admission = Admission {
+        let admission = ParticipationStatus {
             is_too_small: false,
             participation: identity.participation(view),
             fenced: explanation::explain_why_node_is_excluded(
@@ -436,16 +447,16 @@ impl Pins {
         if reason == "recipient" && self.admission.borrow().fenced.is_some() {
             log_throttle::count_dropped(reason);
         } else {
-            log_throttle::dropped(reason, why);
+            log_throttle::count_and_log_dropped(reason, why);
         }
     }
 
     /// Writes and syncs the identity files, if the identity record has changed since the last save.
-    pub(crate) fn save(&self) -> io::Result<()> {
+    pub(crate) fn save_identity_if_changed(&self) -> io::Result<()> {
         self.edit_and_save_files(|_| ())
     }
 
-    /// Like [`Pins::save`], but first applies `change` to the content that is written.
+    /// Like [`Pins::save_identity_if_changed`], but first applies `change` to the content that is written.
     pub(crate) fn edit_and_save_files(&self, change: impl FnOnce(&mut IdentityContent)) -> io::Result<()> {
         let mut files = self.files.as_ref().map(|files| files.lock());
         let (saved, mut content) = {
@@ -459,7 +470,7 @@ impl Pins {
         }
         change(&mut content);
         if content != saved {
-            files.as_mut().map_or(Ok(()), |files| files.write(&content))?;
+            files.as_mut().map_or(Ok(()), |files| files.write_identity_and_peers_files(&content))?;
             self.lock().saved = content;
         }
         Ok(())
@@ -491,11 +502,13 @@ impl Pins {
         if state.history != History::Blank && fence.is_none() && !force {
             return Ok(false);
         }
-        if let (false, Some(fence)) = (state.edit(|record| record.init(force)), fence) {
+        if let (false, Some(fence)) = (state.edit_record(|record| record.init(force)), fence) {
             return Err(format!("this node is fenced: {}", explanation::explain_fence(fence)));
         }
         drop(state);
-        self.save().map(|()| true).map_err(|error| format!("{RECORD_FILE} cannot be written: {error}"))
+        self.save_identity_if_changed()
+            .map(|()| true)
+            .map_err(|error| format!("{RECORD_FILE} cannot be written: {error}"))
     }
 
     /// Keeps an empty store from bootstrapping a cluster by itself. Call this before the node
@@ -503,7 +516,7 @@ impl Pins {
     pub fn require_init(&self) {
         let mut state = self.lock();
         let history = state.history;
-        state.edit(|record| record.require_init(history));
+        state.edit_record(|record| record.require_init(history));
     }
 
     /// Subscribes to the new disk IDs of the replaced peers that wait to be admitted.
@@ -514,14 +527,14 @@ impl Pins {
     /// Returns the recorded disk ID of `node`. Returns `None` if there is none, or a new one is
     /// expected.
     pub fn known(&self, node: u64) -> Option<StoreId> {
-        self.lock().identity.record().pins.get(&id(node))?.holder.store().map(StoreId)
+        self.lock().identity.record().pins.get(&node_id_from_number(node))?.holder.store().map(StoreId)
     }
 
     /// Whether the disk that this node has recorded for the peer `node` is the replacement of a
     /// disk that the peer lost.
     #[doc(hidden)]
     pub fn is_successor(&self, node: u64) -> bool {
-        self.lock().identity.record().pins.get(&id(node)).is_some_and(|pin| pin.floor > 0)
+        self.lock().identity.record().pins.get(&node_id_from_number(node)).is_some_and(|pin| pin.floor > 0)
     }
 
     /// Returns the peers that were declared replaced and whose new disk is not admitted yet.
@@ -536,19 +549,19 @@ impl Pins {
     /// Returns whether this node had a disk ID for the peer. The peer is refused even if there was
     /// none: it may have sent votes to other nodes, and lost those votes with its old disk.
     pub fn expect_new(&self, node: u64) -> io::Result<bool> {
-        let was_known = self.lock().edit(|record| record.declare_lost(id(node), false));
-        self.save().map(|()| was_known)
+        let was_known = self.lock().edit_record(|record| record.declare_lost(node_id_from_number(node), false));
+        self.save_identity_if_changed().map(|()| was_known)
     }
 
     /// Forgets the disk ID of the peer `node`. The next ID that the peer presents is then accepted
     /// and recorded, even if the replicated log lists a different one. Returns false if no ID was
     /// recorded.
     pub fn forget(&self, node: u64) -> io::Result<bool> {
-        let was_known = self.lock().edit(|record| {
-            let is_any = record.pins.get(&id(node)).is_some_and(|pin| pin.holder == Holder::Any);
-            record.declare_lost(id(node), true) && !is_any
+        let was_known = self.lock().edit_record(|record| {
+            let is_any = record.pins.get(&node_id_from_number(node)).is_some_and(|pin| pin.holder == Holder::Any);
+            record.declare_lost(node_id_from_number(node), true) && !is_any
         });
-        self.save().map(|()| was_known)
+        self.save_identity_if_changed().map(|()| was_known)
     }
 
     /// Whether this node's store is known to lack nothing that the node ever stored. A store that
@@ -562,7 +575,7 @@ impl Pins {
     /// file, counting itself. `nodes` is the number of nodes in that file. If so, this node may use
     /// the file even though the replicated log defines the membership: see
     /// [`Identity::has_met_majority_of`].
-    pub(crate) fn has_met_majority_of(&self, nodes: usize) -> bool {
+    pub(crate) fn knows_at_least_half_of_disk_ids(&self, nodes: usize) -> bool {
         self.lock().identity.has_met_majority_of(nodes)
     }
 }

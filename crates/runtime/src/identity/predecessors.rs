@@ -50,7 +50,7 @@ impl PredecessorFile {
 
     /// Updates this node's list of replaced clusters from the list in a peer's handshake, and saves
     /// the result if it has changed.
-    pub(crate) fn adopt(&self, advertised: &Predecessors) {
+    pub(crate) fn merge_advertised_predecessors(&self, advertised: &Predecessors) {
         let mut known = self.known.lock();
         if known.adopt(advertised)
             && let Some(Err(error)) = self.directory.as_ref().map(|directory| Self::write(directory, &known))

@@ -74,7 +74,7 @@ impl<T: Copy> RecentPeerRecords<T> {
 /// Which peers this node currently refuses because of their disk IDs, and which peers refuse this
 /// node because of its disk ID.
 #[derive(Debug, Default)]
-pub struct RefusedStores {
+pub struct DiskRefusals {
     /// The peers whose connections this node refuses because of their disks, each with the reason.
     of_peers: RecentPeerRecords<RefusalReason>,
     /// The peers that refuse this node's connections because of its disk ID.
@@ -96,12 +96,12 @@ pub struct RefusedStores {
     pub setup: OnceLock<NodeSetup>,
 }
 
-impl RefusedStores {
+impl DiskRefusals {
     /// Returns this node's addresses and paths, for the commands that error messages suggest to the
     /// operator. Returns placeholders if they were never set, as in a node that is embedded as a
     /// library.
     pub(crate) fn node_setup_for_error_advice(&self, this_node: u64) -> &NodeSetup {
-        self.setup.get_or_init(|| NodeSetup::unknown(this_node))
+        self.setup.get_or_init(|| NodeSetup::with_placeholders(this_node))
     }
 
     /// Records that a peer has reported that this node was removed from the cluster.
@@ -122,19 +122,19 @@ impl RefusedStores {
     }
 
     /// Notes that this node has refused the store of `peer`.
-    pub(crate) fn refuse(&self, peer: u64, reason: RefusalReason) {
+    pub(crate) fn record_refusal(&self, peer: u64, reason: RefusalReason) {
         self.of_peers.lock().insert(peer, (reason, Instant::now()));
         self.refused_since_start.lock().insert(peer, ((), Instant::now()));
     }
 
     /// Clears the record that this node refuses the disk of `peer`, because that disk is now
     /// accepted.
-    pub(crate) fn admit(&self, peer: u64) {
+    pub(crate) fn clear_refusal(&self, peer: u64) {
         self.of_peers.lock().remove(&peer);
     }
 
     /// Records whether `peer` refused this node's disk in its answer to a handshake.
-    pub(crate) fn record_answer(&self, peer: u64, refuses: bool) {
+    pub(crate) fn record_handshake_answer(&self, peer: u64, refuses: bool) {
         let mut notes = self.by_peers.lock();
         if refuses {
             notes.insert(peer, ((), Instant::now()));
@@ -164,7 +164,7 @@ impl RefusedStores {
     /// Returns the peers whose store this node refuses. Each peer comes with a text that gives the
     /// reason and tells the operator what to do. `this_node` is this node's number, for use in that
     /// text.
-    pub fn of_peers(&self, this_node: u64) -> Vec<(u64, String)> {
+    pub fn refused_peers_with_advice(&self, this_node: u64) -> Vec<(u64, String)> {
         let refused = self.of_peers.unexpired_records(Instant::now());
         refused
             .into_iter()
@@ -173,12 +173,12 @@ impl RefusedStores {
     }
 
     /// Returns the peers whose disk this node has refused since its start.
-    pub fn ever_refused(&self) -> BTreeSet<u64> {
+    pub fn peers_refused_since_start(&self) -> BTreeSet<u64> {
         self.refused_since_start.lock().keys().copied().collect()
     }
 
     /// Returns the peers that currently refuse this node because of its disk ID.
-    pub fn by_peers(&self) -> Vec<u64> {
+    pub fn peers_refusing_this_node(&self) -> Vec<u64> {
         self.by_peers.unexpired_records(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
 }
@@ -228,18 +228,20 @@ mod tests {
 
     #[test]
     fn a_refusal_is_forgotten_when_it_is_withdrawn_or_not_repeated() {
-        let refused = RefusedStores::default();
-        refused.refuse(2, RefusalReason::Unexpected);
-        refused.record_answer(1, true);
-        assert!(matches!(&*refused.of_peers(0), [(2, why)] if why.contains("`node replace CONFIG 0 2`")));
-        assert_eq!(refused.by_peers(), [1]);
+        let refused = DiskRefusals::default();
+        refused.record_refusal(2, RefusalReason::Unexpected);
+        refused.record_handshake_answer(1, true);
+        assert!(
+            matches!(&*refused.refused_peers_with_advice(0), [(2, why)] if why.contains("`node replace CONFIG 0 2`"))
+        );
+        assert_eq!(refused.peers_refusing_this_node(), [1]);
         let later = Instant::now() + DISK_REFUSAL_RECORD_TTL;
         assert!(
             refused.of_peers.unexpired_records(later).is_empty()
                 && refused.by_peers.unexpired_records(later).is_empty()
         );
-        refused.admit(2);
-        refused.record_answer(1, false);
-        assert!(refused.of_peers(0).is_empty() && refused.by_peers().is_empty());
+        refused.clear_refusal(2);
+        refused.record_handshake_answer(1, false);
+        assert!(refused.refused_peers_with_advice(0).is_empty() && refused.peers_refusing_this_node().is_empty());
     }
 }

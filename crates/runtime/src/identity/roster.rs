@@ -12,9 +12,9 @@
 //! certificates it can verify. A joining node starts with the hosts on its command line.
 
 use super::address_book::AddressBook;
-use crate::identity::pins::id;
+use crate::identity::pins::node_id_from_number;
 use crate::node::Common;
-use crate::options::split;
+use crate::options::split_host_port;
 use paxos_model::identity::Calling;
 use paxos_model::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
@@ -62,7 +62,7 @@ struct AdvertisedAddress {
 
 /// Tracks which nodes are this node's peers, and at which addresses they can be reached.
 #[derive(Debug, Default)]
-pub struct Roster {
+pub struct PeerRoster {
     pub(crate) known: watch::Sender<PeerAddressSources>,
     own: OwnNodeProperties,
     /// Whether the log has this node's address.
@@ -108,9 +108,9 @@ pub(crate) struct HandshakeAdvertisement {
     pub(crate) since: Slot,
 }
 
-impl Roster {
-    pub(crate) fn new(own: OwnNodeProperties) -> Roster {
-        Roster { known: watch::Sender::default(), own, is_registered: AtomicBool::new(false) }
+impl PeerRoster {
+    pub(crate) fn new(own: OwnNodeProperties) -> PeerRoster {
+        PeerRoster { known: watch::Sender::default(), own, is_registered: AtomicBool::new(false) }
     }
 
     /// Waits until the node has applied the log that it has stored. Before that it does not know
@@ -137,19 +137,19 @@ impl Roster {
     /// changes are left to the operator, as in etcd.
     pub(crate) fn defer_dialing_if_address_moved(&self, dialing: &mut Calling, stored: &Common) {
         if let Some(log) = stored.settings.as_ref().filter(|_| self.own.leaves_address_to_operator) {
-            dialing.require_dial_after_move(id(self.own.number), log);
+            dialing.require_dial_after_move(node_id_from_number(self.own.number), log);
         }
     }
 
     /// Whether this node must leave its peer address in the log unchanged, for the operator to
     /// update. The exception is a cluster in which all nodes have new addresses: there each node
     /// registers its own. This function waits until the node knows whether that exception applies.
-    pub(crate) async fn leaves_address_to_operator(&self) -> bool {
+    pub(crate) async fn must_keep_registered_address(&self) -> bool {
         if !self.own.leaves_address_to_operator {
             return false;
         }
         self.wait_until_log_applied().await;
-        let _ = self.known.subscribe().wait_for(|known| !known.dialing.awaits_dial()).await;
+        let _ = self.known.subscribe().wait_for(|known| !known.dialing.awaits_incoming_dial()).await;
         let known = self.known.borrow();
         let own = self.own.number;
         known.registered_address(own).is_none_or(|address| known.dialing.calls(own, &address))
@@ -215,20 +215,20 @@ impl Roster {
     /// Returns the host that the certificate of peer `node` must name if it does not name the node.
     /// The address that the peer advertises for itself is never used, because any holder of a
     /// certificate could advertise its own host.
-    pub(crate) fn host(&self, node: u64, book: &AddressBook) -> Option<String> {
-        self.known.borrow().host(node, book).or_else(|| self.own.peer_hosts.get(&node).cloned())
+    pub(crate) fn expected_certificate_host(&self, node: u64, book: &AddressBook) -> Option<String> {
+        self.known.borrow().expected_certificate_host(node, book).or_else(|| self.own.peer_hosts.get(&node).cloned())
     }
 
     /// Returns the hosts of the members, for a peer whose log may not have them yet.
-    pub(crate) fn hosts(&self, book: &AddressBook) -> HostsByNodeId {
+    pub(crate) fn expected_certificate_hosts(&self, book: &AddressBook) -> HostsByNodeId {
         let known = self.known.borrow();
-        known.peers().filter_map(|node| Some((node, known.host(node, book)?))).collect()
+        known.peers().filter_map(|node| Some((node, known.expected_certificate_host(node, book)?))).collect()
     }
 
     /// Records the members' `hosts`, as reported by a peer whose handshake was accepted. `since` is
     /// the slot at which that peer's cluster settings took effect. The report is ignored if a peer
     /// with newer settings has already reported.
-    pub(crate) fn record_hosts(&self, since: Slot, hosts: &HostsByNodeId) {
+    pub(crate) fn record_certificate_hosts(&self, since: Slot, hosts: &HostsByNodeId) {
         self.known.send_if_modified(|known| {
             if !hosts.is_empty() && since >= known.reported_since {
                 known.reported_since = since;
@@ -280,7 +280,7 @@ impl PeerAddressSources {
 
     /// Returns the address of `node` in the log.
     fn registered_address(&self, node: u64) -> Option<String> {
-        let rpc = self.log.settings.as_ref()?.registration(id(node))?.rpc.to_string();
+        let rpc = self.log.settings.as_ref()?.registration(node_id_from_number(node))?.rpc.to_string();
         Some(rpc).filter(|address| !address.is_empty())
     }
 
@@ -290,8 +290,8 @@ impl PeerAddressSources {
 
     /// Returns the host of `node` from the most recent source that has it: the configuration, a
     /// peer's report or the log.
-    fn host(&self, node: u64, book: &AddressBook) -> Option<String> {
-        let host = |address: &String| split(address).map(|(host, _)| host.to_owned());
+    fn expected_certificate_host(&self, node: u64, book: &AddressBook) -> Option<String> {
+        let host = |address: &String| split_host_port(address).map(|(host, _)| host.to_owned());
         let registered = self.registered_address(node);
         let in_file = self.configured_address(node, book).and_then(host);
         let has_moved = self.dialing.abandoned().iter().any(|(other, _)| *other == node)
@@ -340,7 +340,8 @@ impl PeerAddressSources {
         match &self.log.settings {
             None => book.addresses.keys().chain(self.advertised.keys()).filter_map(|node| first(*node)).collect(),
             Some(settings) => {
-                let unnamed = self.advertised.keys().copied().filter(|node| !settings.has_had(id(*node)));
+                let unnamed =
+                    self.advertised.keys().copied().filter(|node| !settings.has_had(node_id_from_number(*node)));
                 self.peers().chain(unnamed).filter(|node| *node != book.me.from).filter_map(first).collect()
             }
         }
@@ -376,7 +377,7 @@ mod tests {
 
     #[test]
     fn addresses_come_from_the_log_once_it_lists_the_members() {
-        let roster = Roster::default();
+        let roster = PeerRoster::default();
         let book = book(3);
         let addresses = || roster.known.borrow().addresses(&book).into_values().collect::<Vec<_>>();
         assert_eq!(addresses(), ["file:1", "file:2"]);
@@ -425,12 +426,12 @@ mod tests {
     #[test]
     fn the_host_of_a_peer_comes_from_the_newest_source_and_never_from_its_own_claim() {
         let hosts = |node, host: &str| HostsByNodeId::from([(node, host.to_owned())]);
-        let roster = Roster::new(OwnNodeProperties {
+        let roster = PeerRoster::new(OwnNodeProperties {
             joins: true,
             peer_hosts: hosts(2, "command"),
             ..OwnNodeProperties::default()
         });
-        let host = |node| roster.host(node, &book(0));
+        let host = |node| roster.expected_certificate_host(node, &book(0));
         roster.record_advertised_address(
             3,
             &HandshakeAdvertisement { address: "claimed:1".into(), ..HandshakeAdvertisement::default() },
@@ -439,8 +440,8 @@ mod tests {
         assert_eq!((host(2).as_deref(), host(3)), (Some("command"), None));
         roster.known.send_modify(|known| known.log = log(3));
         assert_eq!(host(2).as_deref(), Some("log"));
-        roster.record_hosts(9, &hosts(2, "newer"));
-        roster.record_hosts(8, &hosts(2, "older"));
+        roster.record_certificate_hosts(9, &hosts(2, "newer"));
+        roster.record_certificate_hosts(8, &hosts(2, "older"));
         assert_eq!(host(2).as_deref(), Some("newer"));
         roster.known.send_modify(|known| Arc::make_mut(known.log.settings.as_mut().unwrap()).since = 9);
         assert_eq!(host(2).as_deref(), Some("log"));
@@ -448,7 +449,7 @@ mod tests {
 
     #[test]
     fn a_joining_node_accepts_advertised_addresses_up_to_a_limit() {
-        let roster = Roster::new(OwnNodeProperties { joins: true, ..OwnNodeProperties::default() });
+        let roster = PeerRoster::new(OwnNodeProperties { joins: true, ..OwnNodeProperties::default() });
         let book = AddressBook { addresses: BTreeMap::new(), ..book(0) };
         assert!(roster.has_members_from_log());
         for node in 1..100 {

@@ -8,10 +8,10 @@
 use super::explanation;
 use super::other_clusters::ClusterSummary;
 use super::pins::RECORD_FILE;
-use super::pins::{Pins, id, now_ms};
+use super::pins::{Pins, node_id_from_number, now_ms};
 use super::refused_stores::RefusalReason;
 use crate::identity::address_book::AddressBook;
-use crate::identity::handshake::{Handshake, IdentityPart};
+use crate::identity::handshake::{Handshake, HandshakeIdentity};
 use crate::machine::DataSummary;
 use crate::storage::identity::StoreId;
 use crate::wire::codec::{Hello, PROTOCOL};
@@ -27,57 +27,63 @@ const REMEMBERED_HANDSHAKES_MAX: usize = 128;
 
 /// Why a handshake is refused.
 #[derive(Clone, Debug)]
-pub(crate) enum Refused {
+pub(crate) enum HandshakeRefusal {
     /// The peer's cluster name, node numbers or versions are not acceptable.
     Outright(Rejection),
     /// The peer's disk ID or this node's own is not acceptable.
     Store(Refusal),
 }
 
-impl Refused {
+impl HandshakeRefusal {
     /// Whether the peer was refused because its data directory is the wrong one, such as a copy or
     /// another cluster's. False for a new data directory that only has yet to be admitted.
     pub(crate) fn is_for_wrong_disk(&self) -> bool {
-        matches!(self, Refused::Store(Refusal::OtherCluster | Refusal::OtherStore | Refusal::Copy | Refusal::Displaced))
+        matches!(
+            self,
+            HandshakeRefusal::Store(Refusal::OtherCluster | Refusal::OtherStore | Refusal::Copy | Refusal::Displaced)
+        )
     }
 
     /// Converts the reason to a [`Rejection`], the wire format that every release understands.
     /// `hello` is the `Hello` of the refused peer.
-    pub(crate) fn rejection(&self, hello: &Hello) -> Rejection {
+    pub(crate) fn to_rejection(&self, hello: &Hello) -> Rejection {
         match self {
-            Refused::Outright(rejection) => rejection.clone(),
-            Refused::Store(Refusal::OtherCluster) => Rejection::Namesake(hello.cluster.clone()),
-            Refused::Store(Refusal::Stranger) => Rejection::Sender(hello.from),
-            Refused::Store(Refusal::Removed) => Rejection::Removed(hello.from),
-            Refused::Store(Refusal::OtherStore | Refusal::NotAdmittedYet | Refusal::Copy | Refusal::Displaced) => {
-                Rejection::Store(hello.from)
-            }
+            HandshakeRefusal::Outright(rejection) => rejection.clone(),
+            HandshakeRefusal::Store(Refusal::OtherCluster) => Rejection::Namesake(hello.cluster.clone()),
+            HandshakeRefusal::Store(Refusal::Stranger) => Rejection::Sender(hello.from),
+            HandshakeRefusal::Store(Refusal::Removed) => Rejection::Removed(hello.from),
+            HandshakeRefusal::Store(
+                Refusal::OtherStore | Refusal::NotAdmittedYet | Refusal::Copy | Refusal::Displaced,
+            ) => Rejection::Store(hello.from),
             // This node is not the node that the peer is dialing, or cannot act as that node yet.
-            Refused::Store(_) => Rejection::Recipient(hello.to),
+            HandshakeRefusal::Store(_) => Rejection::Recipient(hello.to),
         }
     }
 }
 
 impl AddressBook {
     /// Builds this node's side of a handshake with `peer`.
-    pub(crate) fn handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
+    pub(crate) fn build_handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
         pins.set_own_node_and_disk_id(self.me.from, self.me.store);
-        let connected = pins.versions.levels().into_keys().map(id);
+        let connected = pins.versions.levels().into_keys().map(node_id_from_number);
         let (greeting, lacks_quorum) = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
-            (identity.greet(id(peer), contact, view), identity.lacks_quorum(id(peer), connected, view))
+            (
+                identity.greet(node_id_from_number(peer), contact, view),
+                identity.lacks_quorum(node_id_from_number(peer), connected, view),
+            )
         });
         let abandoned = pins.roster.known.borrow().dialing.told();
         Handshake {
             hello: Hello { to: peer, ..self.me.clone() },
             versions: pins.versions.own(),
             advertised: pins.roster.advertisement(greeting.cluster.unwrap_or(0)),
-            identity_part: greeting.testimony.map(|testimony| IdentityPart {
+            identity_part: greeting.testimony.map(|testimony| HandshakeIdentity {
                 testimony,
                 is_probe: false,
                 refusal: None,
                 abandoned,
             }),
-            hosts: pins.tls.as_ref().map(|_| pins.roster.hosts(self)).unwrap_or_default(),
+            hosts: pins.tls.as_ref().map(|_| pins.roster.expected_certificate_hosts(self)).unwrap_or_default(),
             draft: pins.versions.own_feature_level_draft(),
             successor: greeting.successor,
             reads_reports: true,
@@ -86,7 +92,7 @@ impl AddressBook {
             digests: pins.versions.capabilities(self.me.from).digests,
             lacks_quorum,
             data_summary: pins.data_summary(),
-            predecessors: pins.predecessors(),
+            predecessors: pins.predecessors_to_advertise(),
             initial_members_digest: pins.roster.initial_members_digest(),
         }
     }
@@ -126,10 +132,10 @@ impl AddressBook {
         verdict: Option<Result<(), Refusal>>,
         contact: Contact,
         pins: &Pins,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), HandshakeRefusal> {
         let Handshake { hello, versions, advertised, .. } = peer;
-        let greeting = peer.greeting();
-        self.check_hello_except_disk_id(hello, greeting.cluster.is_some(), pins).map_err(Refused::Outright)?;
+        let greeting = peer.to_identity_greeting();
+        self.check_hello_except_disk_id(hello, greeting.cluster.is_some(), pins).map_err(HandshakeRefusal::Outright)?;
         let checked = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| match verdict {
             None => identity.meet(&greeting, contact, view),
             Some(verdict) => identity.answered((&greeting, verdict), contact, view),
@@ -138,14 +144,14 @@ impl AddressBook {
             pins.successor.send_replace(Some(record));
         }
         pins.apply_admission_decision(&greeting, checked)?;
-        pins.refused.other_clusters.forget(&advertised.address);
+        pins.refused.other_clusters.forget_node_at_address(&advertised.address);
         pins.versions.update_capabilities(hello.from, |it| {
             it.draft = peer.draft;
             it.reads_reports = peer.reads_reports;
             it.digests = peer.digests;
         });
-        pins.predecessors.adopt(&peer.predecessors);
-        pins.versions.admit(hello.from, *versions).map_err(Refused::Outright)?;
+        pins.predecessors.merge_advertised_predecessors(&peer.predecessors);
+        pins.versions.record_and_check_versions(hello.from, *versions).map_err(HandshakeRefusal::Outright)?;
         let mut state = pins.lock();
         let has_capacity = state.handshakes.len() < REMEMBERED_HANDSHAKES_MAX
             || state.identity.record().pins.contains_key(&greeting.node);
@@ -159,7 +165,7 @@ impl AddressBook {
         if let Some(identity_part) = &peer.identity_part {
             adopt_abandoned_addresses(hello.from, &advertised.address, &identity_part.abandoned, pins);
         }
-        pins.roster.record_hosts(advertised.since, &peer.hosts);
+        pins.roster.record_certificate_hosts(advertised.since, &peer.hosts);
         pins.roster.record_advertised_address(hello.from, advertised, self);
         if *versions != Versions::RELEASED {
             pins.versions
@@ -169,23 +175,23 @@ impl AddressBook {
     }
 
     /// Checks whether this node would admit `peer` now, without recording anything about it.
-    pub(crate) fn check_peer_without_recording(&self, peer: &Greeting, pins: &Pins) -> Result<(), Refused> {
+    pub(crate) fn check_peer_without_recording(&self, peer: &Greeting, pins: &Pins) -> Result<(), HandshakeRefusal> {
         let checked = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
             identity.clone().admit(peer, Contact::default(), view)
         });
-        checked.map_err(Refused::Store)
+        checked.map_err(HandshakeRefusal::Store)
     }
 
     /// Waits until this node would refuse `peer`, which it admitted earlier.
-    pub(crate) async fn wait_until_chain_rejected(&self, peer: &Handshake, pins: &Pins) -> Refused {
+    pub(crate) async fn wait_until_peer_refused(&self, peer: &Handshake, pins: &Pins) -> HandshakeRefusal {
         let mut changes = pins.admission.subscribe();
-        let greeting = peer.greeting();
+        let greeting = peer.to_identity_greeting();
         loop {
             if let Err(refused) = self.check_peer_without_recording(&greeting, pins) {
                 return refused;
             }
             if let Err(rejection) = pins.versions.check_feature_level_support(peer.versions) {
-                return Refused::Outright(rejection);
+                return HandshakeRefusal::Outright(rejection);
             }
             // This cannot fail, because `pins` owns the sender.
             let _ = changes.changed().await;
@@ -202,9 +208,9 @@ impl AddressBook {
         });
         self.check_hello_except_disk_id(hello, last_handshake.is_some_and(|(knows_cluster, _)| knows_cluster), pins)?;
         let checked = match last_handshake.filter(|_| pins.is_replica_running()) {
-            Some((_, verdict)) => verdict.map_err(Refused::Store),
+            Some((_, verdict)) => verdict.map_err(HandshakeRefusal::Store),
             None => {
-                let greeting = Greeting::new(id(hello.from), hello.store.0, None, None);
+                let greeting = Greeting::new(node_id_from_number(hello.from), hello.store.0, None, None);
                 let contact = Contact::default();
                 let verdict = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
                     identity.admit(&greeting, contact, view)
@@ -212,18 +218,23 @@ impl AddressBook {
                 pins.apply_admission_decision(&greeting, verdict)
             }
         };
-        checked.map(|()| id(hello.from)).map_err(|refused| refused.rejection(hello))
+        checked.map(|()| node_id_from_number(hello.from)).map_err(|refused| refused.to_rejection(hello))
     }
 
     /// Explains to the operator why this node refused the sender of `hello`. If the sender's data
     /// directory was the cause, the text also says how to fix that.
-    pub(crate) fn explain(&self, refused: &Refused, hello: &Hello, pins: &Pins) -> String {
-        let rejection = refused.rejection(hello);
-        let advice =
-            pins.refused.of_peers(self.me.from).into_iter().find(|(node, _)| rejection == Rejection::Store(*node));
+    pub(crate) fn explain_refusal(&self, refused: &HandshakeRefusal, hello: &Hello, pins: &Pins) -> String {
+        let rejection = refused.to_rejection(hello);
+        let advice = pins
+            .refused
+            .refused_peers_with_advice(self.me.from)
+            .into_iter()
+            .find(|(node, _)| rejection == Rejection::Store(*node));
         let in_words = match refused {
-            Refused::Store(refusal) => explanation::explain_handshake_refusal(*refusal, self.me.from, hello.from),
-            Refused::Outright(_) => None,
+            HandshakeRefusal::Store(refusal) => {
+                explanation::explain_handshake_refusal(*refusal, self.me.from, hello.from)
+            }
+            HandshakeRefusal::Outright(_) => None,
         };
         advice.map(|(_, why)| why).or(in_words).unwrap_or_else(|| {
             explanation::explain_connection_rejection(
@@ -241,7 +252,7 @@ impl Pins {
 
     /// Reports the refused `peer` to the operator, if it has the data of another cluster.
     pub(crate) fn record_peer_of_other_cluster(&self, peer: &Handshake) {
-        let greeting = peer.greeting();
+        let greeting = peer.to_identity_greeting();
         let record = self.lock().identity.record().clone();
         let has_data = greeting.testimony.as_ref().is_some_and(|evidence| evidence.history != History::Blank);
         let is_foreign = match record.cluster.zip(greeting.cluster) {
@@ -283,7 +294,7 @@ impl Pins {
         &self,
         peer: &Greeting,
         verdict: Result<(), Refusal>,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), HandshakeRefusal> {
         let node = usize::from(peer.node) as u64;
         if peer.testimony.as_ref().is_some_and(|evidence| evidence.floor > 0) {
             self.wake_replacement_task.notify_one();
@@ -292,22 +303,22 @@ impl Pins {
             || self.lock().identity.record().pins.get(&peer.node).is_some_and(|pin| pin.holder.store().is_none());
         match verdict {
             Ok(()) if self.lock().has_unsaved_changes_for_peer(peer.node) => {
-                self.refused.refuse(node, RefusalReason::NotSaved);
-                return Err(Refused::Outright(Rejection::Store(node)));
+                self.refused.record_refusal(node, RefusalReason::NotSaved);
+                return Err(HandshakeRefusal::Outright(Rejection::Store(node)));
             }
             Err(Refusal::NotAdmittedYet) => {
                 let store = StoreId(peer.store);
                 self.newcomers.send_if_modified(|newcomers| newcomers.insert(node, store) != Some(store));
                 self.wake_replacement_task.notify_one();
-                self.refused.refuse(node, RefusalReason::NotSafeYet);
+                self.refused.record_refusal(node, RefusalReason::NotSafeYet);
             }
-            Err(Refusal::OtherCluster) if is_awaited() => self.refused.refuse(node, RefusalReason::NotEmpty),
-            Err(Refusal::OtherStore) => self.refused.refuse(node, RefusalReason::Unexpected),
-            Err(Refusal::Copy | Refusal::Displaced) => self.refused.refuse(node, RefusalReason::Copy),
-            Err(Refusal::Removed) => self.refused.admit(node),
+            Err(Refusal::OtherCluster) if is_awaited() => self.refused.record_refusal(node, RefusalReason::NotEmpty),
+            Err(Refusal::OtherStore) => self.refused.record_refusal(node, RefusalReason::Unexpected),
+            Err(Refusal::Copy | Refusal::Displaced) => self.refused.record_refusal(node, RefusalReason::Copy),
+            Err(Refusal::Removed) => self.refused.clear_refusal(node),
             Ok(()) | Err(_) => {}
         }
-        verdict.map_err(Refused::Store)
+        verdict.map_err(HandshakeRefusal::Store)
     }
 }
 
@@ -321,7 +332,7 @@ fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pi
             pins.edit_and_save_files(|content| content.abandoned.clone_from(known.borrow().dialing.abandoned())),
         );
     }
-    if known.send_if_modified(|known| known.dialing.end_wait_for_dial()) {
+    if known.send_if_modified(|known| known.dialing.end_wait_for_incoming_dial()) {
         let number = pins.roster.own_node_id();
         let address = pins.roster.own_address();
         warn_if_peer_records_unsaved(

@@ -21,22 +21,22 @@ impl OperationCounts {
     }
 
     /// Counts a read request that this node has accepted.
-    pub fn add_read(&self, read: &Read) {
+    pub fn count_read(&self, read: &Read) {
         match read {
             Read::Get(_) | Read::Range(_) => _ = self.ranges.fetch_add(1, Relaxed),
-            Read::Txn(txn) => self.add_txn(txn, None),
+            Read::Txn(txn) => self.count_txn(txn, None),
             _ => {}
         }
     }
 
-    pub(super) fn add_command(&self, command: &Command, reply: Option<&Reply>) {
+    pub(super) fn count_command(&self, command: &Command, reply: Option<&Reply>) {
         let Command::Call(call) = command else { return };
         let result = if let Some(Reply::Returned(returned)) = reply { Some(&returned.result) } else { None };
         match (&call.request, result) {
             (Request::Txn(txn), Some(Ok(Response::Txn(response) | Response::Abridged(response)))) => {
-                self.add_txn(txn, Some(response))
+                self.count_txn(txn, Some(response))
             }
-            (Request::Txn(txn), None) => self.add_txn(txn, None),
+            (Request::Txn(txn), None) => self.count_txn(txn, None),
             (Request::Write(write), Some(Ok(Response::Written(_))) | None) => {
                 if write.value.is_empty() { &self.deletes } else { &self.puts }.fetch_add(1, Relaxed);
             }
@@ -44,22 +44,22 @@ impl OperationCounts {
         }
     }
 
-    fn add_txn(&self, txn: &Txn, response: Option<&TxnResponse>) {
-        if self.add_branch(txn, response) > 1 {
+    fn count_txn(&self, txn: &Txn, response: Option<&TxnResponse>) {
+        if self.count_executed_branch(txn, response) > 1 {
             self.transactions.fetch_add(1, Relaxed);
         }
     }
 
     /// Counts the operations in the branch of `txn` that ran, and returns the number of its
     /// comparisons and operations. Without a response, the success branch is assumed.
-    fn add_branch(&self, txn: &Txn, response: Option<&TxnResponse>) -> usize {
+    fn count_executed_branch(&self, txn: &Txn, response: Option<&TxnResponse>) -> usize {
         let branch = if response.is_none_or(|response| response.succeeded) { &txn.success } else { &txn.failure };
         let add = |(index, operation): (usize, &Operation)| {
             let count = match (operation, response.and_then(|response| response.responses.get(index))) {
                 (Operation::Txn(nested), Some(OperationResponse::Txn(response))) => {
-                    return self.add_branch(nested, Some(response));
+                    return self.count_executed_branch(nested, Some(response));
                 }
-                (Operation::Txn(nested), _) => return self.add_branch(nested, None),
+                (Operation::Txn(nested), _) => return self.count_executed_branch(nested, None),
                 (Operation::Put(_), _) => &self.puts,
                 (Operation::Delete(_), _) => &self.deletes,
                 _ => &self.ranges,

@@ -2,7 +2,9 @@
 //! document, and on which the storage layer relies.
 
 use super::Hosted;
-use super::readable::{LMDB_KEY_BYTES_MAX, check_command, check_item_is_decodable, check_reply};
+use super::readable::{
+    LMDB_KEY_BYTES_MAX, check_command_is_allowed_and_decodable, check_item_is_decodable, check_reply_is_decodable,
+};
 use std::collections::BTreeMap;
 
 /// The number of steps for which [`broken_law`] cycles through the given commands.
@@ -29,14 +31,20 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
     for command in steps.filter_map(|step| commands.get(step % commands.len().max(1))) {
         let before = machine.clone();
         let reply = machine.apply(command);
-        let violation = find_misreported_changes(&before, &machine).or_else(|| check_disk_round_trip(&machine));
+        let violation =
+            find_misreported_changes(&before, &machine).or_else(|| find_disk_round_trip_violation(&machine));
         let violation = violation.or_else(|| {
             let items =
                 || machine.items(None).try_for_each(|(place, item)| check_item_is_decodable::<M>(&place, &item));
             // A command that `is_allowed` rejects never enters the log, so it need not survive
             // encoding.
-            let command_check = if M::is_allowed(command) { check_command::<M>(command) } else { Ok(()) };
-            command_check.and(check_reply::<M>(&reply)).and_then(|()| items()).err().filter(|_| !M::IS_BUILT_IN)
+            let command_check =
+                if M::is_allowed(command) { check_command_is_allowed_and_decodable::<M>(command) } else { Ok(()) };
+            command_check
+                .and(check_reply_is_decodable::<M>(&reply))
+                .and_then(|()| items())
+                .err()
+                .filter(|_| !M::IS_BUILT_IN)
         });
         if let Some(violation) = violation {
             return Some(format!("{violation}\nafter {command:?}, in the state {before:?}"));
@@ -61,7 +69,7 @@ fn find_misreported_changes<M: Hosted>(before: &M, after: &M) -> Option<String> 
 /// Checks that each entry of `machine` has its own key on disk, and that reading all records back
 /// restores an equal machine. Returns a description of the first violation, or `None` if there is
 /// none.
-fn check_disk_round_trip<M: Hosted>(machine: &M) -> Option<String> {
+fn find_disk_round_trip_violation<M: Hosted>(machine: &M) -> Option<String> {
     let mut records = BTreeMap::new();
     let mut restored = M::default();
     restored.set_floor(machine.floor());

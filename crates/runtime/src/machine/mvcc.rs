@@ -11,7 +11,7 @@ use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
 use paxos_model::mvcc::{
-    AGES_PER_REPORT_MAX, AlarmKind, Command, Item, ItemKey, Maintenance, Mvcc, Position, Query,
+    AlarmKind, Command, Item, ItemKey, LEASE_AGES_PER_REPORT_MAX, Maintenance, Mvcc, Position, Query,
     REQUEST_OVERHEAD_BYTES_MAX, RequestLimits, TableItem, Users,
 };
 use paxos_model::replica::executor::Executor;
@@ -22,7 +22,7 @@ use std::borrow::Cow;
 /// the encoding overhead and the credentials of the client that sent the request.
 const COMMAND_OVERHEAD_BYTES: usize = REQUEST_OVERHEAD_BYTES_MAX + (16 << 10);
 /// The size of the largest command, in bytes.
-pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::CEILING.bytes + COMMAND_OVERHEAD_BYTES;
+pub(crate) const COMMAND_BYTES_MAX: usize = RequestLimits::HARD_LIMITS.bytes + COMMAND_OVERHEAD_BYTES;
 /// An upper bound on the size of any snapshot item, in bytes. An item may be one revision of a key,
 /// or the whole user table.
 const SNAPSHOT_ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
@@ -94,16 +94,16 @@ impl Hosted for Mvcc {
     }
 
     fn count_operations(command: &Command, reply: Option<&Self::Reply>, counts: &super::OperationCounts) {
-        counts.add_command(command, reply);
+        counts.count_command(command, reply);
     }
 
     fn request_constraints(state: &Executor<Mvcc>) -> RequestConstraints {
         RequestConstraints {
             awaits_restore: state.machine.check_no_unfinished_restore().is_err(),
-            lacks_memory: Mvcc::lacks_memory(state),
-            lacks_headroom: state.machine.is_upgraded()
-                && Mvcc::memory_quota(state).is_none_or(|quota| {
-                    state.machine.footprint().is_at_data_memory_limit(quota.saturating_add(quota / 16))
+            lacks_memory: Mvcc::is_memory_quota_exhausted(state),
+            lacks_headroom: state.machine.has_pre_quota_data()
+                && Mvcc::cluster_memory_quota(state).is_none_or(|quota| {
+                    state.machine.memory_footprint().is_at_data_memory_limit(quota.saturating_add(quota / 16))
                 }),
             alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
                 .map(|kind| state.machine.alarms().iter().any(|it| it.kind == kind)),
@@ -130,10 +130,12 @@ impl Hosted for Mvcc {
     fn is_allowed(command: &Command) -> bool {
         let fits = || Mvcc::size(command) <= COMMAND_BYTES_MAX;
         match command {
-            Command::Call(call) => call.request.validate_within(Some(RequestLimits::CEILING)).is_ok() && fits(),
+            Command::Call(call) => {
+                call.request.validate_with_limits(Some(RequestLimits::HARD_LIMITS)).is_ok() && fits()
+            }
             Command::Maintain(maintenance) => match &**maintenance {
                 Maintenance::Expire(expiries) => expiries.len() <= LEASE_BATCH_MAX,
-                Maintenance::Ages(ages) => ages.len() <= AGES_PER_REPORT_MAX,
+                Maintenance::Ages(ages) => ages.len() <= LEASE_AGES_PER_REPORT_MAX,
                 _ => fits(),
             },
             _ => command.released().is_some_and(|command| Kv::is_allowed(&command)),

@@ -11,7 +11,7 @@ use std::fmt::Debug;
 pub(super) const LMDB_KEY_BYTES_MAX: usize = 511;
 
 /// Fails unless every node can decode and accept `command`.
-pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
+pub fn check_command_is_allowed_and_decodable<M: Hosted>(command: &M::Command) -> Result<(), String> {
     if !M::is_allowed(command) {
         return Err(format!("the command is larger than {COMMAND_MAX} bytes, or not allowed by `Hosted::is_allowed`"));
     }
@@ -23,7 +23,7 @@ pub fn check_command<M: Hosted>(command: &M::Command) -> Result<(), String> {
 
 /// Fails unless every node can decode `reply`. Replies must be decodable because sessions cache
 /// them, and snapshots contain the sessions.
-pub fn check_reply<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
+pub fn check_reply_is_decodable<M: Hosted>(reply: &M::Reply) -> Result<(), String> {
     check_round_trip(reply, ITEM_MAX, M::NESTING_MAX)
         .map_err(|why| format!("the reply {} {why}", truncated_debug_text(reply)))
 }

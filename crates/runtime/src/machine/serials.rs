@@ -22,7 +22,7 @@ pub(super) struct UserSerials {
     /// If so, any name may have had an earlier user, so every new user gets a serial number.
     forgotten: bool,
     /// The users that existed when all users were last removed at once. Each entry holds the user's
-    /// name with its serial number (see [`UserSerials::owner`]), and the hash of the user's token.
+    /// name with its serial number (see [`UserSerials::session_owner_name`]), and the hash of the user's token.
     /// Creating a user clears this list.
     pub(super) former: Vec<(String, Option<String>)>,
 }
@@ -31,12 +31,12 @@ impl UserSerials {
     /// Returns the string that identifies the user `name` as the owner of sessions: `NAME/SERIAL`,
     /// or just the name if the user has no serial number. The string is unambiguous because names
     /// contain no slash.
-    pub(super) fn owner(&self, name: &str) -> String {
+    pub(super) fn session_owner_name(&self, name: &str) -> String {
         self.by_name.get(name).map_or_else(|| name.to_owned(), |serial| format!("{name}/{serial}"))
     }
 
     /// Records that the user `name` was created.
-    pub(super) fn add(&mut self, name: &str) {
+    pub(super) fn record_user_added(&mut self, name: &str) {
         self.former.clear();
         if self.forgotten {
             self.assign_new_serial(name);
@@ -45,7 +45,7 @@ impl UserSerials {
 
     /// Records that the user `name` was removed, and reserves a new serial number for the next user
     /// with that name. `is_user` returns whether a user with a given name currently exists.
-    pub(super) fn remove(&mut self, name: &str, is_user: impl Fn(&str) -> bool) {
+    pub(super) fn record_user_removed(&mut self, name: &str, is_user: impl Fn(&str) -> bool) {
         self.assign_new_serial(name);
         if self.by_name.keys().filter(|name| !is_user(name)).count() > REMOVED_USER_NAMES_MAX {
             self.by_name.retain(|name, _| is_user(name));
@@ -68,15 +68,15 @@ mod tests {
     fn owners_are_never_reused_although_removed_names_are_forgotten() {
         let mut serials = UserSerials::default();
         let mut owners = BTreeSet::new();
-        serials.remove("stays", |_| false);
-        let stays = serials.owner("stays");
+        serials.record_user_removed("stays", |_| false);
+        let stays = serials.session_owner_name("stays");
         for name in (0..REMOVED_USER_NAMES_MAX + 5).chain(0..5).chain(0..5).map(|number| number.to_string()) {
-            serials.add(&name);
-            assert!(owners.insert(serials.owner(&name)), "{name}");
-            serials.remove(&name, |name| name == "stays");
+            serials.record_user_added(&name);
+            assert!(owners.insert(serials.session_owner_name(&name)), "{name}");
+            serials.record_user_removed(&name, |name| name == "stays");
             assert!(serials.by_name.len() <= REMOVED_USER_NAMES_MAX + 1);
         }
         assert!(owners.contains("0"), "the first user of a name has no number");
-        assert_eq!(serials.owner("stays"), stays);
+        assert_eq!(serials.session_owner_name("stays"), stays);
     }
 }

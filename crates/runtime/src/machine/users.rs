@@ -99,7 +99,7 @@ impl Users {
     /// keys. It consists of the name and a serial number, so it differs from the string of any past
     /// or future user with the same name.
     pub fn owner(&self, name: &str) -> String {
-        self.serials.owner(name)
+        self.serials.session_owner_name(name)
     }
 
     /// Returns the tag in a session's name that proves that `owner` opened the session. The tag is
@@ -116,8 +116,8 @@ impl Users {
 
     /// Adds a user, or replaces the user with that name. Fails if the name is invalid or a limit is
     /// exceeded.
-    pub fn set(&mut self, name: &str, user: User) -> Result<(), String> {
-        check_name(name)?;
+    pub fn add_or_replace_user(&mut self, name: &str, user: User) -> Result<(), String> {
+        check_user_name(name)?;
         if self.secret.is_empty() {
             self.secret = random_hex();
         }
@@ -125,7 +125,7 @@ impl Users {
             return Err(format!("a user can have at most {PERMISSIONS_MAX} permissions"));
         }
         if self.users.insert(name.to_owned(), user).is_none() {
-            self.serials.add(name);
+            self.serials.record_user_added(name);
         }
         if self.users.len() > USERS_MAX {
             return Err(format!("a cluster can have at most {USERS_MAX} users"));
@@ -137,7 +137,7 @@ impl Users {
     pub fn remove(&mut self, name: &str) -> bool {
         let was_user = self.users.remove(name).is_some();
         if was_user {
-            self.serials.remove(name, |name| self.users.contains_key(name));
+            self.serials.record_user_removed(name, |name| self.users.contains_key(name));
         }
         was_user
     }
@@ -147,7 +147,7 @@ impl Users {
     pub fn remove_all(&mut self) {
         self.serials.former = self.users.iter().map(|(name, user)| (self.owner(name), user.token.clone())).collect();
         for name in std::mem::take(&mut self.users).keys() {
-            self.serials.remove(name, |_| false);
+            self.serials.record_user_removed(name, |_| false);
         }
     }
 
@@ -212,7 +212,7 @@ pub(crate) fn is_users_record(value: &str) -> bool {
 }
 
 /// Validates a user name. User names also appear in certificates and in log messages.
-pub fn check_name(name: &str) -> Result<(), String> {
+pub fn check_user_name(name: &str) -> Result<(), String> {
     let is_plain = (1..=USER_NAME_BYTES_MAX).contains(&name.len()) && !name.chars().any(|c| c.is_control() || c == '/');
     if is_plain {
         Ok(())
@@ -267,11 +267,13 @@ mod tests {
             permissions: parse_permissions(&[permission]),
             token: Some(hash(token)),
         };
-        users.set("a", user("read:", "x")).expect("a user with read permission can be added");
+        users.add_or_replace_user("a", user("read:", "x")).expect("a user with read permission can be added");
         assert!(users.check_has_admin(true).is_err());
-        users.set("root", User { token: None, ..user("admin", "") }).expect("an administrator can be added");
+        users
+            .add_or_replace_user("root", User { token: None, ..user("admin", "") })
+            .expect("an administrator can be added");
         assert!(users.check_has_admin(true).is_ok() && users.check_has_admin(false).is_err());
-        users.set("root", user("admin", "y")).expect("an administrator can be added");
+        users.add_or_replace_user("root", user("admin", "y")).expect("an administrator can be added");
         assert_eq!(users.check_has_admin(false), Ok(()));
         let before = users.clone();
         assert!(
@@ -283,13 +285,13 @@ mod tests {
         let as_released: Users = serde_json::from_str(&users.value()).expect("the record has no new field");
         assert_eq!(Users::parse(&as_released.value()).as_ref(), Ok(&users));
         for name in ["", "a/b", "a\nb", &"n".repeat(USER_NAME_BYTES_MAX + 1)] {
-            assert!(check_name(name).is_err(), "{name:?}");
+            assert!(check_user_name(name).is_err(), "{name:?}");
         }
         assert_eq!(Users::parse(&users.value()).as_ref(), Ok(&users));
         assert_ne!(users.owner_tag("a", "1.0"), users.owner_tag("b", "1.0"));
         assert!(users.peer_token().is_some() && Users::default().peer_token().is_none());
         let mut others = Users::default();
-        others.set("root", user("admin", "y")).expect("an administrator can be added");
+        others.add_or_replace_user("root", user("admin", "y")).expect("an administrator can be added");
         assert_ne!(users.owner_tag("a", "1.0"), others.owner_tag("a", "1.0"));
         assert_eq!(Users::parse("").map(|users| users.are_enforced()), Ok(false));
         assert!(Users::parse("{}").is_err(), "an unreadable record must not grant access");

@@ -20,7 +20,7 @@ const CGROUP_LIMIT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The limits that are in force, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Limits {
+pub(super) struct MemoryLimits {
     pub(super) quota: u64,
     /// The hard memory limit, at which the system kills the process. If the operator has configured
     /// a memory quota, this field equals that quota instead.
@@ -29,7 +29,7 @@ pub(super) struct Limits {
     pub(super) resident_max: u64,
 }
 
-/// The inputs from which [`Limits`] are computed, in bytes.
+/// The inputs from which [`MemoryLimits`] are computed, in bytes.
 #[derive(Debug, Default)]
 pub(super) struct LimitSources {
     /// The memory limit that the operator has configured for the node, if any.
@@ -44,7 +44,7 @@ pub(super) struct LimitSources {
 }
 
 impl LimitSources {
-    pub(super) fn read(explicit_quota: Option<u64>) -> LimitSources {
+    pub(super) fn read_from_system(explicit_quota: Option<u64>) -> LimitSources {
         let mut sources = LimitSources {
             explicit_quota,
             machine: platform::machine_memory_bytes().unwrap_or(16 << 30),
@@ -84,20 +84,20 @@ impl LimitSources {
         self.cgroups.values().copied().min()
     }
 
-    pub(super) fn limits(&self) -> Limits {
+    pub(super) fn limits(&self) -> MemoryLimits {
         let machine = self.machine;
         let resident_max = self.cgroup_limit().unwrap_or(machine).min(machine);
         let lowest_limit = resident_max.min(self.data_max.unwrap_or(u64::MAX));
         match self.explicit_quota {
-            Some(quota) => Limits { quota, ceiling: quota, resident_max },
+            Some(quota) => MemoryLimits { quota, ceiling: quota, resident_max },
             // Use three quarters of the limit as the quota. The rest is left for the binary's code,
             // socket buffers and dirty pages.
             None if lowest_limit < machine => {
-                Limits { quota: lowest_limit / 4 * 3, ceiling: lowest_limit, resident_max }
+                MemoryLimits { quota: lowest_limit / 4 * 3, ceiling: lowest_limit, resident_max }
             }
             None => {
                 let quota = machine.saturating_sub(SYSTEM_RESERVE_BYTES).clamp(machine / 4, machine / 5 * 4);
-                Limits { quota, ceiling: machine, resident_max }
+                MemoryLimits { quota, ceiling: machine, resident_max }
             }
         }
     }
@@ -146,15 +146,15 @@ impl Gauge {
     }
 
     /// Returns the cgroup's limit, or else the machine's total memory, in bytes.
-    pub fn system_limit(self) -> u64 {
+    pub fn system_limit_bytes(self) -> u64 {
         self.0.limits.load().resident_max
     }
 
-    /// Waits until the [system's limit](Gauge::system_limit) exceeds `bytes`, and then lets
+    /// Waits until the [system's limit](Gauge::system_limit_bytes) exceeds `bytes`, and then lets
     /// [`Gauge::check_load`] succeed again. Pass the limit at which loading a node's data failed
     /// for lack of memory.
     pub async fn wait_until_limit_exceeds(self, bytes: u64) {
-        while self.system_limit() <= bytes {
+        while self.system_limit_bytes() <= bytes {
             sleep(CGROUP_LIMIT_POLL_INTERVAL).await;
         }
         self.0.load_failed_for_lack_of_memory.store(false, Relaxed);
@@ -167,7 +167,7 @@ mod tests {
 
     const GIB: u64 = 1 << 30;
 
-    fn limits_after_reading(sources: &mut LimitSources, files: &[(&str, Option<u64>)]) -> Limits {
+    fn limits_after_reading(sources: &mut LimitSources, files: &[(&str, Option<u64>)]) -> MemoryLimits {
         sources.update_cgroups(files.iter().map(|(file, limit)| (file.into(), *limit)).collect());
         sources.limits()
     }
@@ -196,7 +196,7 @@ mod tests {
         let mut sources = LimitSources { explicit_quota: Some(2 * GIB), machine: 20 * GIB, ..LimitSources::default() };
         for resident_max in [8 * GIB, GIB] {
             let limits = limits_after_reading(&mut sources, &[("own", Some(resident_max))]);
-            assert_eq!(limits, Limits { quota: 2 * GIB, ceiling: 2 * GIB, resident_max });
+            assert_eq!(limits, MemoryLimits { quota: 2 * GIB, ceiling: 2 * GIB, resident_max });
         }
     }
 }

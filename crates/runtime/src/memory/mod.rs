@@ -2,7 +2,7 @@
 //! operating system's limit.
 //!
 //! Memory use is measured as the kernel measures it: as the anonymous pages of the process. To
-//! enforce the quota, a program must call [`Gauge::measure`] frequently. Queues and buffers are
+//! enforce the quota, a program must call [`Gauge::measure_and_update_pressure`] frequently. Queues and buffers are
 //! sized by the quota even if it never does: see [`shares`]. The quota changes with the cgroup's
 //! limit, so do not cache the quota.
 //!
@@ -18,7 +18,7 @@ pub mod shares;
 use crate::platform;
 use crate::util::mutex::Mutex;
 use crossbeam_utils::atomic::AtomicCell;
-use limits::{LimitSources, Limits};
+use limits::{LimitSources, MemoryLimits};
 use rlimit::Resource;
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -43,13 +43,13 @@ pub const MEMORY_BYTES_PER_DELETED_KEY: u64 = 512;
 /// Returns the bytes of memory that the record of deleting `key` occupies until old revisions are
 /// compacted.
 pub fn deletion_record_memory_bytes(key: &[u8]) -> u64 {
-    MEMORY_BYTES_PER_DELETED_KEY + paxos_model::mvcc::long_key_deletion_bytes(key)
+    MEMORY_BYTES_PER_DELETED_KEY + paxos_model::mvcc::extra_memory_to_delete_key(key)
 }
 
 /// How close memory use is to the quota. Each variant describes what a node does to save memory at
 /// that pressure, in addition to what it does at the lower pressures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Pressure {
+pub enum MemoryPressure {
     /// Less than 5/8 of the quota is used. The node does nothing to save memory.
     #[default]
     Low,
@@ -73,10 +73,10 @@ pub(crate) enum MemoryHeadroom {
     Exhausted,
 }
 
-/// The memory pressure and the remaining headroom, as found by one call of [`Gauge::measure`].
+/// The memory pressure and the remaining headroom, as found by one call of [`Gauge::measure_and_update_pressure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MemoryReading {
-    pressure: Pressure,
+    pressure: MemoryPressure,
     headroom: MemoryHeadroom,
 }
 
@@ -89,12 +89,12 @@ struct SystemLimit {
     limit: u64,
 }
 
-fn pressure_for_usage(bytes: u64, limit: u64) -> Pressure {
+fn pressure_for_usage(bytes: u64, limit: u64) -> MemoryPressure {
     match bytes / (limit / 16).max(1) {
-        ..10 => Pressure::Low,
-        10..14 => Pressure::Tight,
-        14 => Pressure::Short,
-        15.. => Pressure::Exhausted,
+        ..10 => MemoryPressure::Low,
+        10..14 => MemoryPressure::Tight,
+        14 => MemoryPressure::Short,
+        15.. => MemoryPressure::Exhausted,
     }
 }
 
@@ -116,13 +116,13 @@ pub struct Gauge(&'static GaugeState);
 
 #[derive(Debug, Default)]
 struct GaugeState {
-    limits: AtomicCell<Limits>,
+    limits: AtomicCell<MemoryLimits>,
     sources: Mutex<LimitSources>,
     /// Held by the task that polls the cgroup's limit.
     poller: tokio::sync::Mutex<()>,
     /// Whether the default quota is enforced: see [`Gauge::enforce_default_quota`].
     is_enforced: AtomicBool,
-    /// Bytes that count as used although they are not allocated yet: see [`Gauge::reserve`].
+    /// Bytes that count as used although they are not allocated yet: see [`Gauge::set_reserved_bytes`].
     reserved: AtomicU64,
     /// The size of the largest recent request or message, in bytes. Each measurement lowers the
     /// value by 1/128, so that old requests are gradually forgotten.
@@ -147,21 +147,21 @@ impl Gauge {
     /// Creates a gauge. If `quota` is `None`, the quota is 3/4 of the process's memory limit or, if
     /// it has no limit, at most 4/5 of the machine's memory.
     pub fn new(quota: Option<u64>) -> Gauge {
-        let sources = LimitSources::read(quota);
+        let sources = LimitSources::read_from_system(quota);
         let limits = AtomicCell::new(sources.limits());
         Gauge(Box::leak(Box::new(GaugeState { limits, sources: Mutex::new(sources), ..GaugeState::default() })))
     }
 
     /// Returns the memory quota of the process, in bytes. [`Gauge::limit`] is the limit that is
     /// actually enforced.
-    pub fn quota(self) -> u64 {
+    pub fn quota_bytes(self) -> u64 {
         self.0.limits.load().quota
     }
 
     /// Returns a process-wide shared object of type `T`, such as a pool of buffers. All nodes that
     /// use this gauge get the same object. The first call for a type builds the object with
     /// `create`.
-    pub fn pool<T: Any + Send + Sync>(self, create: impl FnOnce() -> T) -> &'static T {
+    pub fn get_or_create_shared_pool<T: Any + Send + Sync>(self, create: impl FnOnce() -> T) -> &'static T {
         let mut pools = self.0.pools.lock();
         pools.iter().find_map(|pool| pool.downcast_ref()).unwrap_or_else(|| {
             let pool: &'static T = Box::leak(Box::new(create()));
@@ -188,7 +188,7 @@ impl Gauge {
         self.effective_limit(self.0.limits.load())
     }
 
-    fn effective_limit(self, Limits { quota, ceiling, .. }: Limits) -> u64 {
+    fn effective_limit(self, MemoryLimits { quota, ceiling, .. }: MemoryLimits) -> u64 {
         // Stay below the system's limit by a margin. The system charges the process for more memory
         // than [`used`] reports, and kills the process without warning.
         let safe_max = ceiling.saturating_sub((ceiling / 16).max(48 << 20));
@@ -206,7 +206,7 @@ impl Gauge {
     /// the limit on the data segment.
     fn nearest_system_limit(self) -> SystemLimit {
         let (used, mapped) = platform::process_memory().map_or((0, 0), |memory| (memory.anonymous, memory.data));
-        let used_max = self.system_limit();
+        let used_max = self.system_limit_bytes();
         let mapped_max = Resource::DATA.get().map_or(u64::MAX, |(soft, _)| soft);
         let resident = SystemLimit { free: used_max.saturating_sub(used), limit: used_max };
         let data_segment = SystemLimit { free: mapped_max.saturating_sub(mapped), limit: mapped_max };
@@ -215,23 +215,23 @@ impl Gauge {
 
     /// Counts `bytes` as used from now on, for a future allocation that cannot be refused. Replaces
     /// the previous reservation.
-    pub(crate) fn reserve(self, bytes: u64) {
+    pub(crate) fn set_reserved_bytes(self, bytes: u64) {
         self.0.reserved.store(bytes, Relaxed);
     }
 
     /// Records that a request or a message of `bytes` bytes has arrived. Only the largest recent
     /// size is kept. Further messages of that size may be in flight and can no longer be refused,
-    /// so [`Gauge::measure`] keeps memory free for such messages.
+    /// so [`Gauge::measure_and_update_pressure`] keeps memory free for such messages.
     pub(crate) fn record_message_size(self, bytes: usize) {
         if bytes as u64 > self.0.largest_recent_bytes.load(Relaxed) {
             self.0.largest_recent_bytes.fetch_max(bytes as u64, Relaxed);
         }
     }
 
-    /// Measures memory use and updates the [`Pressure`]. If memory is scarce, first calls `purge`,
+    /// Measures memory use and updates the [`MemoryPressure`]. If memory is scarce, first calls `purge`,
     /// which should return unused memory to the system. Returns roughly how many bytes the process
     /// can allocate before the pressure may rise.
-    pub fn measure(self, purge: impl FnOnce()) -> u64 {
+    pub fn measure_and_update_pressure(self, purge: impl FnOnce()) -> u64 {
         let limit = self.limit();
         let largest_recent_bytes = self.0.largest_recent_bytes.load(Relaxed);
         // Estimate the memory that will be allocated soon: several copies of the largest recent
@@ -240,7 +240,7 @@ impl Gauge {
         let expected = (REQUEST_COPIES_IN_MEMORY * largest_recent_bytes).saturating_sub(limit / 16).min(limit / 3)
             + self.0.reserved.load(Relaxed);
         self.0.largest_recent_bytes.fetch_sub(largest_recent_bytes / 128, Relaxed);
-        if pressure_for_usage(used().unwrap_or(0) + expected, limit) > Pressure::Low
+        if pressure_for_usage(used().unwrap_or(0) + expected, limit) > MemoryPressure::Low
             || self.headroom() != MemoryHeadroom::Enough
         {
             purge();
@@ -250,9 +250,9 @@ impl Gauge {
         // A quota that the operator has set may exceed the system's limit. So the pressure also
         // rises when little memory is free below the system's limit.
         let (pressure_min, headroom) = match free / safety_margin_bytes(system_limit) {
-            0 => (Pressure::Exhausted, MemoryHeadroom::Exhausted),
-            1 => (Pressure::Tight, MemoryHeadroom::Low),
-            _ => (Pressure::Low, MemoryHeadroom::Enough),
+            0 => (MemoryPressure::Exhausted, MemoryHeadroom::Exhausted),
+            1 => (MemoryPressure::Tight, MemoryHeadroom::Low),
+            _ => (MemoryPressure::Low, MemoryHeadroom::Enough),
         };
         let reading =
             Some(MemoryReading { pressure: pressure_for_usage(used + expected, limit).max(pressure_min), headroom });
@@ -261,8 +261,8 @@ impl Gauge {
     }
 
     /// Returns how close memory use was to the quota when it was last measured.
-    pub fn pressure(self) -> Pressure {
-        self.0.reading.borrow().map_or(Pressure::Low, |reading| reading.pressure)
+    pub fn pressure(self) -> MemoryPressure {
+        self.0.reading.borrow().map_or(MemoryPressure::Low, |reading| reading.pressure)
     }
 
     pub(crate) fn headroom(self) -> MemoryHeadroom {
@@ -270,19 +270,19 @@ impl Gauge {
     }
 
     /// Waits until `wanted` returns true for the current pressure.
-    pub async fn wait_for_pressure(self, wanted: impl Fn(Pressure) -> bool) {
+    pub async fn wait_for_pressure(self, wanted: impl Fn(MemoryPressure) -> bool) {
         let _ = self
             .0
             .reading
             .subscribe()
-            .wait_for(|last| wanted(last.map_or(Pressure::Low, |reading| reading.pressure)))
+            .wait_for(|last| wanted(last.map_or(MemoryPressure::Low, |reading| reading.pressure)))
             .await;
     }
 
     /// Returns whether the system is about to kill the process for its memory use, or the process
     /// has reached a quota that the operator has set.
     pub(crate) fn is_at_hard_limit(self) -> bool {
-        self.pressure() == Pressure::Exhausted
+        self.pressure() == MemoryPressure::Exhausted
             && used().is_some_and(|used| used / 15 >= self.0.limits.load().ceiling / 16)
     }
 

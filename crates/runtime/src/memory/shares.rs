@@ -3,7 +3,7 @@
 //!
 //! The shares are upper limits, and add up to more than the quota. The test below shows which
 //! shares can be fully used at the same time. If more are in use, the node relies on the measured
-//! [`Pressure`](super::Pressure) to save memory. The shares of the current data and of old
+//! [`MemoryPressure`](super::Pressure) to save memory. The shares of the current data and of old
 //! revisions depend on the keys, so the model computes them: see
 //! [`MemoryFootprint`](paxos_model::mvcc::MemoryFootprint).
 
@@ -19,7 +19,7 @@ impl super::Gauge {
     /// Returns the size of `share` in bytes, but at most `bytes_max`. The result changes with the
     /// quota.
     pub fn share(self, share: QuotaShare, bytes_max: usize) -> usize {
-        usize::try_from(self.quota() / share.divisor).map_or(bytes_max, |bytes| bytes.min(bytes_max))
+        usize::try_from(self.quota_bytes() / share.divisor).map_or(bytes_max, |bytes| bytes.min(bytes_max))
     }
 
     /// Returns the `configured` replica options, with the byte limits for the log and for undecided
@@ -115,7 +115,7 @@ pub fn permits_for_bytes(bytes: usize, bytes_max: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Pressure, pressure_for_usage};
+    use super::super::{MemoryPressure, pressure_for_usage};
     use super::*;
     use paxos_model::mvcc::MemoryFootprint;
 
@@ -137,13 +137,16 @@ mod tests {
         let history = MemoryFootprint { data, deletion: 0 }.history_memory_max(QUOTA, true);
         let writes = sum(&|name| name == "writes");
         assert!(
-            pressure_for_usage(data + history + writes, QUOTA) < Pressure::Short,
+            pressure_for_usage(data + history + writes, QUOTA) < MemoryPressure::Short,
             "writes alone must not force a compaction"
         );
         for (group, _) in ALL_QUOTA_SHARES {
             let used =
                 data + MemoryFootprint::history_memory_min(QUOTA) + sum(&|name| name == "writes" || name == *group);
-            assert!(pressure_for_usage(used, QUOTA) < Pressure::Exhausted, "values are refused because of {group}");
+            assert!(
+                pressure_for_usage(used, QUOTA) < MemoryPressure::Exhausted,
+                "values are refused because of {group}"
+            );
         }
         assert_eq!(data + history + sum(&|name| name != "per_item"), QUOTA / 64 * 102, "the sum in limits.md");
     }

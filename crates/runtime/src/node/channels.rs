@@ -1,6 +1,6 @@
 //! The channels between the node loop and other threads, and the values that they carry.
 
-use super::driver::{disk::Completion, output_router::Envelope};
+use super::driver::{disk::DiskJobCompletion, output_router::Envelope};
 use super::notifier::Notifier;
 use super::requests::applied_state::StatePublisher;
 use crate::RequestOf;
@@ -75,7 +75,7 @@ impl Common {
 /// Whether this node may vote and serve clients. The checks of its data directory's identity decide
 /// this: see [`paxos_model::identity`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Admission {
+pub(crate) struct ParticipationStatus {
     pub(crate) participation: Participation,
     /// A message for the operator that says why the node is fenced (it neither votes nor serves
     /// clients), and how to fix that. `None` if the node is not fenced.
@@ -88,12 +88,12 @@ pub(crate) struct Admission {
     pub(crate) is_too_small: bool,
 }
 
-impl Admission {
+impl ParticipationStatus {
     /// Returns the admission state of a node that lacks the memory to load its data, and so neither
     /// votes nor serves clients.
-    pub(crate) fn for_insufficient_memory() -> Admission {
+    pub(crate) fn for_insufficient_memory() -> ParticipationStatus {
         let fenced = Some(INSUFFICIENT_MEMORY_MESSAGE.into());
-        Admission { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
+        ParticipationStatus { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
     }
 }
 
@@ -110,10 +110,10 @@ pub struct PeerMessage<M: Hosted = Kv> {
 pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
 
 /// One input for the node loop.
-pub(super) enum Input<M: Hosted> {
+pub(super) enum NodeLoopInput<M: Hosted> {
     Message(PeerMessage<M>),
     Request(NumberedRequest<M>),
-    Committed(Completion<M>),
+    Committed(DiskJobCompletion<M>),
 }
 
 /// The receivers from which the node's event loop takes peer messages, client requests and control
@@ -127,7 +127,7 @@ pub(super) struct NodeLoopInbox<M: Hosted> {
     /// Requests to hand the leadership over, each to the given node, or to any voter if `None`.
     pub(super) handover_requests: Receiver<Option<Id>>,
     pub(super) stop: Receiver<()>,
-    pub(super) admission: watch::Receiver<Admission>,
+    pub(super) admission: watch::Receiver<ParticipationStatus>,
 }
 
 /// The senders through which the node's event loop publishes its state to other threads.

@@ -3,7 +3,7 @@
 
 use crate::TIMEOUT_MS_MAX;
 use crate::node::health_samples::HealthSamples;
-use crate::node::{Timeouts, Waiter};
+use crate::node::{Timeouts, WaitMode};
 use crate::options::{DEFAULT_REQUEST_TIMEOUT_MS, Options};
 use std::fmt;
 use std::sync::{Arc, OnceLock};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// The minimum time that a node must be without a leader before it reports a lost quorum.
-const LEADERLESS_TIME_MIN: Duration = Duration::from_secs(3);
+const QUORUM_LOSS_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 /// The most requests, one after another, that a change of members, users or settings needs. The
 /// timeout of such a change allows for this many requests.
 const REQUESTS_PER_ADMIN_CHANGE_MAX: u32 = 4;
@@ -22,26 +22,26 @@ const DEADLINE_REPORT_DELAY_MAX: Duration = Duration::from_millis(250);
 impl Timeouts {
     /// Returns the timeout for one small request: the base timeout `floor`, which suffices on fast
     /// links and disks, plus the measured network and disk delays.
-    pub fn extend(&self, floor: Duration) -> Duration {
+    pub fn add_request_latency(&self, floor: Duration) -> Duration {
         floor + self.request(0)
     }
 
-    /// Like [`Timeouts::extend`], in milliseconds.
-    pub fn extend_ms(&self, floor_ms: u32) -> u32 {
+    /// Like [`Timeouts::add_request_latency`], in milliseconds.
+    pub fn add_request_latency_ms(&self, floor_ms: u32) -> u32 {
         floor_ms.saturating_add(u32::try_from(self.request(0).as_millis()).unwrap_or(u32::MAX))
     }
 
     /// Returns the longest time for which an ordinary failover may leave a node without a leader.
     /// It is at least twice the maximum election timeout, because the node's peers can keep
     /// following the old leader for that long.
-    pub fn leaderless_time_max(&self) -> Duration {
-        self.extend(LEADERLESS_TIME_MIN.max(2 * self.election))
+    pub fn quorum_loss_timeout(&self) -> Duration {
+        self.add_request_latency(QUORUM_LOSS_TIMEOUT_MIN.max(2 * self.election))
     }
 
     /// Returns the timeout for a request that must survive a failover, counted from the old
     /// leader's last message. The result is at least `floor`.
     pub fn failover_timeout(&self, floor: Duration) -> Duration {
-        self.extend(floor.max(3 * self.election))
+        self.add_request_latency(floor.max(3 * self.election))
     }
 }
 
@@ -56,14 +56,14 @@ impl TimeoutSource {
         self.0.get_or_init(|| health_samples);
     }
 
-    pub(crate) fn get(&self) -> Timeouts {
+    pub(crate) fn current_timeouts(&self) -> Timeouts {
         self.0.get().map(|health_samples| health_samples.timeouts()).unwrap_or_default()
     }
 }
 
 impl fmt::Debug for TimeoutSource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.get().fmt(f)
+        self.current_timeouts().fmt(f)
     }
 }
 
@@ -87,8 +87,8 @@ impl DefaultTimeout {
 
     /// Returns the kind of deadline that a request with this timeout gets: fixed if the operator
     /// has configured the timeout, and otherwise extendable.
-    pub fn waiter(self) -> Waiter {
-        if matches!(self, DefaultTimeout::Fixed(_)) { Waiter::FixedDeadline } else { Waiter::ExtendableDeadline }
+    pub fn deadline_kind(self) -> WaitMode {
+        if matches!(self, DefaultTimeout::Fixed(_)) { WaitMode::FixedDeadline } else { WaitMode::ExtendableDeadline }
     }
 
     /// Returns the timeout for a read or a write of `bytes` bytes.
@@ -97,7 +97,7 @@ impl DefaultTimeout {
     }
 
     /// Returns the timeout for a change of members, users or settings.
-    pub fn for_admin(self, timeouts: Timeouts) -> Duration {
+    pub fn for_admin_change(self, timeouts: Timeouts) -> Duration {
         self.with_measured_delays(timeouts.election, REQUESTS_PER_ADMIN_CHANGE_MAX * timeouts.request(0))
     }
 
@@ -115,7 +115,7 @@ impl DefaultTimeout {
     }
 }
 
-impl Waiter {
+impl WaitMode {
     /// Waits until `end` for the answer from the node's event loop. Waits longer if this kind of
     /// deadline can be extended. Returns `None` if no answer arrives in time.
     pub async fn wait<F: Future + Unpin>(
@@ -125,14 +125,14 @@ impl Waiter {
         timeouts: impl FnOnce() -> Timeouts,
     ) -> Option<F::Output> {
         let end = match self {
-            Waiter::Sliding(sliding) => end.max(Instant::from_std(sliding.limit) + DEADLINE_REPORT_DELAY_MAX),
+            WaitMode::Sliding(sliding) => end.max(Instant::from_std(sliding.limit) + DEADLINE_REPORT_DELAY_MAX),
             _ => end,
         };
         match timeout_at(end, &mut answer).await {
             Ok(answer) => return Some(answer),
-            Err(_) if self != Waiter::ExtendableDeadline => return None,
+            Err(_) if self != WaitMode::ExtendableDeadline => return None,
             Err(_) => {}
         }
-        Box::pin(timeout(timeouts().extension()?, answer)).await.ok()
+        Box::pin(timeout(timeouts().deadline_extension()?, answer)).await.ok()
     }
 }

@@ -2,15 +2,16 @@
 //! thread its next job, and publishes the results. `run.rs` has the threads that run the loop.
 
 use super::channels::{
-    Admission, Common, Input, NodeLoopInbox, NodeStatePublishers, NodeThreadSignals, PeerMessage, Status,
+    Common, NodeLoopInbox, NodeLoopInput, NodeStatePublishers, NodeThreadSignals, ParticipationStatus, PeerMessage,
+    Status,
 };
-use super::driver::disk::{Completion, Job, Outcome};
+use super::driver::disk::{DiskJob, DiskJobCompletion, Outcome};
 use super::driver::output_router::OutputRouter;
 use super::driver::timers::now;
 use super::driver::{ReplicaDriver, Settings};
 use super::health::cluster_settings::SettingsMismatchLogger;
 use super::health::differing_state;
-use super::health::health_samples::{EventKind, EventLoopHealthSample};
+use super::health::health_samples::{ClusterEventKind, EventLoopHealthSample};
 use super::health::leadership::LeaderChangeLogger;
 use super::health::member_events;
 use super::health::peer_contact::PeerSilenceTracker;
@@ -19,7 +20,7 @@ use super::memory_guard::MemoryGuard;
 use super::stale_snapshot::StaleSnapshotDetector;
 use crate::errors::Failure;
 use crate::machine::Hosted;
-use crate::memory::Pressure;
+use crate::memory::MemoryPressure;
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
 use paxos_model::identity::Participation;
 use paxos_model::replica::Options;
@@ -55,13 +56,13 @@ pub(super) struct EventLoop<M: Hosted> {
     inbox: NodeLoopInbox<M>,
     publish: NodeStatePublishers<M>,
     signals: Arc<NodeThreadSignals>,
-    jobs: Sender<Job<M>>,
-    completions: Receiver<Completion<M>>,
+    jobs: Sender<DiskJob<M>>,
+    completions: Receiver<DiskJobCompletion<M>>,
     iterations: u64,
     /// The time at which the loop's own thread will wake up if no input arrives earlier.
     wakes_at: Instant,
     /// The latest value in `inbox.admission`, copied so that the loop can read it without a lock.
-    current_admission: Admission,
+    current_admission: ParticipationStatus,
     /// The status that was last published, copied so that the loop can read it without a lock.
     status: Status,
     leadership: LeaderChangeLogger,
@@ -83,8 +84,8 @@ pub(super) struct LoopChannels<M: Hosted> {
     pub(super) inbox: NodeLoopInbox<M>,
     pub(super) publish: NodeStatePublishers<M>,
     pub(super) signals: Arc<NodeThreadSignals>,
-    pub(super) jobs: Sender<Job<M>>,
-    pub(super) completions: Receiver<Completion<M>>,
+    pub(super) jobs: Sender<DiskJob<M>>,
+    pub(super) completions: Receiver<DiskJobCompletion<M>>,
 }
 
 impl<M: Hosted> EventLoop<M> {
@@ -107,7 +108,7 @@ impl<M: Hosted> EventLoop<M> {
             completions,
             iterations: 0,
             wakes_at: begin,
-            current_admission: Admission::default(),
+            current_admission: ParticipationStatus::default(),
             status: Status::default(),
             leadership: LeaderChangeLogger::new(*id, begin),
             contact: PeerSilenceTracker::new(*id, configuration.members.keys().copied(), options.election.end, begin),
@@ -174,21 +175,21 @@ impl<M: Hosted> EventLoop<M> {
         let NodeLoopInbox { peers, requests, urgent, admission, .. } = &self.inbox;
         let is_idle = peers.is_empty() && requests.is_empty() && urgent.is_empty() && self.completions.is_empty();
         let is_undisturbed =
-            self.router.memory.pressure() == Pressure::Low && !admission.has_changed().unwrap_or(false);
+            self.router.memory.pressure() == MemoryPressure::Low && !admission.has_changed().unwrap_or(false);
         is_idle && is_undisturbed && now < self.wakes_at && self.driver.has_only_quick_work()
     }
 
     /// Handles `input` on the calling thread, to avoid a thread switch. Returns whether work
     /// remains for which the loop's own thread must be woken.
-    pub(super) fn handle_input_inline(&mut self, input: Input<M>, now: Instant) -> bool {
+    pub(super) fn handle_input_inline(&mut self, input: NodeLoopInput<M>, now: Instant) -> bool {
         self.iterations += 1;
         self.router.keepalive.begin_iteration(self.iterations);
         match input {
-            Input::Message(delivered) => self.handle_peer_message(delivered, now),
-            Input::Request(request) => self.driver.take_request(request, now),
-            Input::Committed(completion) => self
+            NodeLoopInput::Message(delivered) => self.handle_peer_message(delivered, now),
+            NodeLoopInput::Request(request) => self.driver.take_request(request, now),
+            NodeLoopInput::Committed(completion) => self
                 .driver
-                .complete(completion, now)
+                .handle_disk_completion(completion, now)
                 .expect("completing the commit should succeed, because only successful commits are handled here"),
         }
         for _ in 0..SELF_MESSAGE_PASSES_MAX {
@@ -205,7 +206,7 @@ impl<M: Hosted> EventLoop<M> {
         !self.prepare_to_sleep() || has_status_to_handle || self.driver.next_wake().is_some_and(|at| at < self.wakes_at)
     }
 
-    pub(super) fn awaits_disk(&self) -> bool {
+    pub(super) fn is_waiting_for_disk(&self) -> bool {
         self.driver.awaits_disk()
     }
 
@@ -220,15 +221,18 @@ impl<M: Hosted> EventLoop<M> {
         let pressure = self.router.memory.pressure();
         self.driver.set_memory_pressure(pressure);
         if now >= self.next_memory_check_at {
-            self.next_memory_check_at =
-                now + if pressure == Pressure::Tight { TIGHT_MEMORY_SNAPSHOT_INTERVAL } else { LOOP_POLL_INTERVAL };
+            self.next_memory_check_at = now
+                + if pressure == MemoryPressure::Tight { TIGHT_MEMORY_SNAPSHOT_INTERVAL } else { LOOP_POLL_INTERVAL };
             self.apply_memory_quota();
-            self.memory_guard.update(&self.signals.is_fenced_for_memory, now);
+            self.memory_guard.update_fencing(&self.signals.is_fenced_for_memory, now);
             let has_long_log = M::IS_EMBEDDED
                 && !M::IS_BUILT_IN
                 && self.log_limiter.check_snapshot_due(self.driver.state(), &self.options, now);
             self.router.health_samples.snapshot_failure.send_replace(self.log_limiter.snapshot_failure.clone());
-            if has_long_log || pressure >= Pressure::Tight || self.stale_snapshot.is_due(self.driver.state(), now) {
+            if has_long_log
+                || pressure >= MemoryPressure::Tight
+                || self.stale_snapshot.check_snapshot_due(self.driver.state(), now)
+            {
                 self.driver.request_snapshot();
             }
         }
@@ -278,7 +282,7 @@ impl<M: Hosted> EventLoop<M> {
         let PeerMessage { src, mut envelope, bytes } = message;
         self.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.contact.record_message(src, now);
-        if !self.memory_guard.admits::<M>(&envelope.0, bytes, now) {
+        if !self.memory_guard.should_accept_message::<M>(&envelope.0, bytes, now) {
             return;
         }
         // The node keeps its old state in memory until the whole snapshot has arrived. To save
@@ -293,24 +297,24 @@ impl<M: Hosted> EventLoop<M> {
         self.driver.take_with_report(src, envelope, now);
     }
 
-    fn handle_disk_completion(&mut self, completion: Completion<M>) -> Result<(), Failure> {
-        if matches!(completion, Completion { outcome: Outcome::Full { .. }, .. }) {
+    fn handle_disk_completion(&mut self, completion: DiskJobCompletion<M>) -> Result<(), Failure> {
+        if matches!(completion, DiskJobCompletion { outcome: Outcome::Full { .. }, .. }) {
             self.leadership.record_restart();
         }
-        self.driver.complete(completion, now())
+        self.driver.handle_disk_completion(completion, now())
     }
 
     /// Gives the disk thread its next job, if it is idle and there is one.
     fn submit_disk_job(&mut self) {
         // Publish the applied state before any answer is sent, because a thread that sees an answer
         // or a new status may read the state immediately.
-        self.publish.state.update(self.driver.applied());
+        self.publish.state.publish_if_subscribed(self.driver.applied());
         if self.driver.take_state_changed_flag() {
             self.publish_replica_state();
         }
         if let Some(job) = self.driver.next_disk_job(now()) {
             self.jobs.send(job).expect("the disk thread should accept a job, because it outlives the node loop");
-            self.signals.disk.ring();
+            self.signals.disk.notify();
         }
     }
 
@@ -353,9 +357,9 @@ impl<M: Hosted> EventLoop<M> {
         self.driver.save_decisions_before_stop(now());
         loop {
             self.submit_disk_job();
-            self.driver.drop_own_messages();
+            self.driver.drop_messages_to_self();
             if !self.driver.awaits_disk() {
-                self.router.release(&mut Default::default(), end);
+                self.router.dispatch_messages(&mut Default::default(), end);
                 return Ok(());
             }
             // Requests that arrive meanwhile do not wake this thread, but their deadlines must
@@ -364,8 +368,8 @@ impl<M: Hosted> EventLoop<M> {
             match self.completions.recv_deadline(next) {
                 // The last batch did not fit in the store, so its messages are never sent. A
                 // running node would now restart its replica, but this node is stopping anyway.
-                Ok(Completion { outcome: Outcome::Full { .. }, .. }) => return Ok(()),
-                Ok(completion) => self.driver.complete(completion, now())?,
+                Ok(DiskJobCompletion { outcome: Outcome::Full { .. }, .. }) => return Ok(()),
+                Ok(completion) => self.driver.handle_disk_completion(completion, now())?,
                 Err(RecvTimeoutError::Disconnected) => {
                     return Err(Failure::Other(
                         "the disk thread ended during shutdown, before the last commit was done".into(),
@@ -394,7 +398,7 @@ impl<M: Hosted> EventLoop<M> {
             self.contact.log_silent_peers(false, now);
             return;
         }
-        self.leadership.observe(self.driver.leadership(), &self.router.health_samples, now);
+        self.leadership.log_if_changed(self.driver.leader_view(), &self.router.health_samples, now);
         self.contact.log_silent_peers(self.leadership.expects_messages_from_all_peers(), now);
     }
 
@@ -402,11 +406,14 @@ impl<M: Hosted> EventLoop<M> {
         if now >= self.next_health_sample_at {
             self.next_health_sample_at = now + LOOP_POLL_INTERVAL;
             self.router.health_samples.silent_peers.send_replace(self.contact.silent_peers());
-            self.router.health_samples.disagreement.store(self.disagreement.update(self.driver.state()));
+            self.router
+                .health_samples
+                .disagreement
+                .store(self.disagreement.update_from_comparison(self.driver.state()));
             if self.driver.state().following.is_some() {
                 self.router.health_samples.leader_known_at.store(Some(now));
             }
-            self.contact.silent_time = self.driver.timeouts().leaderless_time_max();
+            self.contact.silent_time = self.driver.timeouts().quorum_loss_timeout();
             let durable = &self.driver.state().durable;
             let heard = self.contact.last_message_times();
             let silent_time = self.contact.silent_time;
@@ -438,7 +445,7 @@ impl<M: Hosted> EventLoop<M> {
             if let Some(before) = &self.publish.common.borrow().settings {
                 member_events::describe_role_changes(before, settings)
                     .into_iter()
-                    .for_each(|text| self.router.health_samples.note_event(EventKind::Other, text));
+                    .for_each(|text| self.router.health_samples.record_event(ClusterEventKind::Other, text));
             }
             self.differences.log_if_changed(settings, M::IS_EMBEDDED);
             self.contact.set_watched_peers(settings.latest().members.keys().copied(), now());

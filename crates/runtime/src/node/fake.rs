@@ -40,7 +40,7 @@ impl Default for FakeLoop {
 
 impl FakeLoop {
     /// Publishes `state` as the applied state.
-    pub fn publish(&self, state: Executor<Kv>) {
+    pub fn publish_applied_state(&self, state: Executor<Kv>) {
         self.publisher.lock().publish(state);
     }
 

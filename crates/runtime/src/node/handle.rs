@@ -5,7 +5,8 @@
 //! is dropped and a request is refused.
 
 use super::channels::{
-    Admission, Common, Input, NodeLoopInbox, NodeStatePublishers, NumberedRequest, PeerMessage, Status,
+    Common, NodeLoopInbox, NodeLoopInput, NodeStatePublishers, NumberedRequest, ParticipationStatus, PeerMessage,
+    Status,
 };
 use super::driver::output_router::OutputRouter;
 use super::driver::quick::{is_quick_message, is_quick_request};
@@ -13,8 +14,8 @@ use super::driver::timers::now;
 use super::health::health_samples::HealthSamples;
 use super::requests::applied_state::{AppliedStates, StateChannel, StatePublisher};
 use super::requests::delegation::LeaseRenewalForwarder;
-use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_urgent};
-use super::requests::waiter::Waiter;
+use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_priority_request};
+use super::requests::waiter::WaitMode;
 use super::shared_loop::SharedLoop;
 use crate::machine::sizes;
 use crate::machine::{Hosted, PermissionsRecord};
@@ -56,7 +57,7 @@ pub struct NodeHandle<M: Hosted = Kv> {
     /// The part of the replica's state that the node needs in order to decide whether its own disk
     /// ID and those of its peers are acceptable. See [`paxos_model::identity`].
     pub(crate) view: watch::Receiver<View>,
-    pub(super) admission: watch::Receiver<Admission>,
+    pub(super) admission: watch::Receiver<ParticipationStatus>,
     pub(super) health_samples: Arc<HealthSamples>,
     pub(crate) links: Arc<super::Links>,
     pub(super) delegator: Arc<LeaseRenewalForwarder<M>>,
@@ -69,7 +70,7 @@ impl<M: Hosted> NodeHandle<M> {
     pub(super) fn new(
         router: &OutputRouter<M>,
         capacity: usize,
-        admission: watch::Receiver<Admission>,
+        admission: watch::Receiver<ParticipationStatus>,
     ) -> (Self, NodeLoopInbox<M>, NodeStatePublishers<M>) {
         let (peer_sender, peers) = bounded(capacity);
         let (request_sender, requests) = bounded(capacity);
@@ -123,7 +124,7 @@ impl<M: Hosted> NodeHandle<M> {
             && is_quick_message::<M>(&envelope.0)
             && let Some(idle_loop) = self.shared.try_lock_idle()
         {
-            idle_loop.run(Input::Message(PeerMessage { src, envelope, bytes }));
+            idle_loop.handle_input(NodeLoopInput::Message(PeerMessage { src, envelope, bytes }));
             return true;
         }
         let fits = queued_bytes == 0 || queued_bytes + bytes <= self.memory.share(shares::INBOX, INBOX_BYTES_MAX);
@@ -154,7 +155,7 @@ impl<M: Hosted> NodeHandle<M> {
         request: RequestOf<M>,
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
-        self.queue_request_for_waiter(Waiter::Detached, false, request, timeout_ms)
+        self.queue_with_wait_mode(WaitMode::Detached, false, request, timeout_ms)
     }
 
     /// Queues a request, like [`NodeHandle::queue`]. `waiter` says how the caller waits for the
@@ -164,24 +165,24 @@ impl<M: Hosted> NodeHandle<M> {
     /// loop. If the loop is idle and the request is small, the call instead handles the request on
     /// the calling thread.
     #[doc(hidden)]
-    pub fn queue_request_for_waiter(
+    pub fn queue_with_wait_mode(
         &self,
-        waiter: Waiter,
+        waiter: WaitMode,
         is_alone: bool,
         request: RequestOf<M>,
         timeout_ms: u32,
     ) -> Result<oneshot::Receiver<ClientAnswer<M>>, Overloaded> {
-        let (number, answer) = self.clients.begin_with_waiter(waiter, &request, timeout_ms, now())?;
+        let (number, answer) = self.clients.begin_with_wait_mode(waiter, &request, timeout_ms, now())?;
         if is_alone
             && is_quick_request::<M>(&request)
             && let Some(idle_loop) = self.shared.try_lock_idle()
         {
-            idle_loop.run(Input::Request((number, request)));
+            idle_loop.handle_input(NodeLoopInput::Request((number, request)));
             return Ok(answer);
         }
-        let requests = if is_urgent::<M>(&request) { &self.urgent } else { &self.requests };
+        let requests = if is_priority_request::<M>(&request) { &self.urgent } else { &self.requests };
         if requests.try_send((number, request)).is_err() {
-            self.clients.forget(number);
+            self.clients.remove_unanswered(number);
             return Err(Overloaded);
         }
         if is_alone {
@@ -193,7 +194,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// Wakes the node loop, so that it handles the queued requests.
     pub fn ring(&self) {
         // Repeated calls are harmless: one pending signal wakes the loop for all queued requests.
-        self.shared.signals.actor.ring();
+        self.shared.signals.actor.notify();
     }
 
     /// Returns a clone of this node's applied state. It reflects a prefix of the decided log, and
@@ -250,19 +251,19 @@ impl<M: Hosted> NodeHandle<M> {
     /// the remedy. See [`paxos_model::identity`].
     pub fn fenced(&self) -> Option<Arc<str>> {
         let fenced = self.admission.borrow().fenced.clone();
-        fenced.or_else(|| self.stays_out().then(|| INSUFFICIENT_MEMORY_MESSAGE.into()))
+        fenced.or_else(|| self.is_fenced_for_memory().then(|| INSUFFICIENT_MEMORY_MESSAGE.into()))
     }
 
     /// Whether this node neither votes nor serves clients because it has too little memory for the
     /// data.
     #[doc(hidden)]
-    pub fn stays_out(&self) -> bool {
+    pub fn is_fenced_for_memory(&self) -> bool {
         self.shared.signals.is_fenced_for_memory.load(Ordering::Relaxed) || self.admission.borrow().is_too_small
     }
 
     /// Answers every request that has already been passed to the replica with "outcome unknown".
     #[doc(hidden)]
-    pub fn interrupt(&self) {
+    pub fn fail_admitted_as_unknown(&self) {
         self.clients.fail_admitted_as_unknown();
     }
 
@@ -311,10 +312,14 @@ mod tests {
         let FakeLoop { handle, asked, .. } = FakeLoop::default();
         let read = || Request::Read(Query::Get("k".into()));
         let queued = handle.queue(read(), 1000).expect("the queue has space");
-        assert!(!handle.shared.signals.actor.take());
+        assert!(!handle.shared.signals.actor.take_notification());
         let others = [handle.request(read(), 1000), handle.request(read(), 1000)];
         assert_eq!(
-            (asked.len(), handle.shared.signals.actor.take(), handle.shared.signals.actor.take()),
+            (
+                asked.len(),
+                handle.shared.signals.actor.take_notification(),
+                handle.shared.signals.actor.take_notification()
+            ),
             (3, true, false)
         );
         drop((queued, others));

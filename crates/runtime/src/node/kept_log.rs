@@ -7,7 +7,7 @@
 //! at all, the node reports why, and refuses writes once the log has reached its size limit.
 
 use crate::machine::Hosted;
-use crate::storage::SNAPSHOT_IN_PARTS_BYTES_MIN;
+use crate::storage::INCREMENTAL_SNAPSHOT_BYTES_MIN;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::{Options, State};
@@ -18,7 +18,7 @@ pub const BYTES_COUNTED_AS_ONE_SLOT: u64 = 16 << 10;
 /// The log size, in bytes, from which each byte counts `LONG_LOG_BYTE_MULTIPLIER` times in deciding
 /// whether a snapshot is due. Without this weight, a log of inserts would never trigger a snapshot,
 /// because the state grows as fast as the log.
-const LONG_LOG_THRESHOLD_BYTES: u64 = SNAPSHOT_IN_PARTS_BYTES_MIN * 3 / 2;
+const LONG_LOG_THRESHOLD_BYTES: u64 = INCREMENTAL_SNAPSHOT_BYTES_MIN * 3 / 2;
 const LONG_LOG_BYTE_MULTIPLIER: u64 = 8;
 /// The memory that an entry takes in addition to its commands, in bytes.
 const ENTRY_OVERHEAD_BYTES: u64 = 256;

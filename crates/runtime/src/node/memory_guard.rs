@@ -50,7 +50,12 @@ impl MemoryGuard {
     }
 
     /// Whether to pass `message`, which takes `bytes` bytes, to the replica.
-    pub(super) fn admits<M: Hosted>(&mut self, message: &MessageOf<M>, bytes: usize, now: Instant) -> bool {
+    pub(super) fn should_accept_message<M: Hosted>(
+        &mut self,
+        message: &MessageOf<M>,
+        bytes: usize,
+        now: Instant,
+    ) -> bool {
         match message.properties().payload {
             _ if self.ignoring.is_some() => {}
             // Forwarded writes can be dropped safely: the node that forwarded them sends them
@@ -78,7 +83,7 @@ impl MemoryGuard {
     ///
     /// Sets `fenced_flag`, which stops the node from serving clients, while the peers have been
     /// ignored for at least [`SHORTAGE_TIME_BEFORE_FENCING`].
-    pub(super) fn update(&mut self, fenced_flag: &AtomicBool, now: Instant) {
+    pub(super) fn update_fencing(&mut self, fenced_flag: &AtomicBool, now: Instant) {
         self.ignoring = self.ignoring.filter(|shortage| self.lacks_memory(shortage.is_for_chunk));
         let is_fenced = self.ignoring.is_some_and(|shortage| now >= shortage.since + SHORTAGE_TIME_BEFORE_FENCING);
         if !fenced_flag.swap(is_fenced, Relaxed) && is_fenced {

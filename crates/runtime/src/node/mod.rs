@@ -54,10 +54,10 @@ pub(crate) mod side_frame;
 mod stale_snapshot;
 
 pub use crate::compat::driver::{Ended, Order, Report, start};
-pub(crate) use channels::Admission;
+pub(crate) use channels::ParticipationStatus;
 pub use channels::{Common, NumberedRequest, Status};
 #[doc(hidden)]
-pub use driver::disk::{Completion, Job, Outcome};
+pub use driver::disk::{DiskJob, DiskJobCompletion, Outcome};
 #[doc(hidden)]
 pub use driver::output_router::Envelope;
 pub use driver::output_router::{OutputRouter, Peers};
@@ -80,11 +80,11 @@ pub use requests::applied_state::AppliedStates;
 #[doc(hidden)]
 pub use requests::barrier::{BarrierError, Consistency};
 #[doc(hidden)]
-pub use requests::pending_requests::is_urgent;
+pub use requests::pending_requests::is_priority_request;
 pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 #[doc(hidden)]
-pub use requests::waiter::{QueuedWrite, SlidingDeadline, Waiter, WriteQueues};
-pub(crate) use run::{NodeIo, launch, thread_spawn_error};
+pub use requests::waiter::{QueuedWrite, SlidingDeadline, WaitMode, WriteQueues};
+pub(crate) use run::{NodeIo, spawn_node_threads, thread_spawn_error};
 
 // Aliases for the names that these types had in the first release.
 pub use {

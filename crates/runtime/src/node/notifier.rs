@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// A wake-up signal for a thread that consumes several queues. A producer calls [`Notifier::ring`]
+/// A wake-up signal for a thread that consumes several queues. A producer calls [`Notifier::notify`]
 /// after it adds an item to a queue. Only one thread may wait for the signal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notifier(Arc<NotifierState>);
@@ -22,14 +22,14 @@ struct NotifierState {
 }
 
 impl Notifier {
-    pub(super) fn ring(&self) {
+    pub(super) fn notify(&self) {
         if !self.0.is_rung.swap(true, SeqCst) {
             self.0.waiting_thread.get().into_iter().for_each(Thread::unpark);
         }
     }
 
     /// Clears the signal, and returns whether it was set.
-    pub(super) fn take(&self) -> bool {
+    pub(super) fn take_notification(&self) -> bool {
         self.0.is_rung.swap(false, SeqCst)
     }
 
@@ -37,9 +37,9 @@ impl Notifier {
     /// return early, so check all queues afterwards.
     pub(super) fn wait(&self, timeout: Duration) {
         self.0.waiting_thread.get_or_init(thread::current);
-        if !self.take() {
+        if !self.take_notification() {
             thread::park_timeout(timeout);
-            self.take();
+            self.take_notification();
         }
     }
 }
@@ -63,7 +63,7 @@ mod tests {
         });
         for number in (0..20_000).rev() {
             request_sender.send(number).unwrap();
-            notifier.ring();
+            notifier.notify();
             assert_eq!(answers.recv_timeout(Duration::from_secs(60)), Ok(number));
         }
     }

@@ -4,8 +4,8 @@
 //! commits one batch while the loop fills the next. The *keepalive* thread repeats heartbeats while
 //! either of them is busy: see `keepalive.rs`.
 
-use super::channels::{Admission, Input};
-use super::driver::disk::{Completion, Job, Outcome};
+use super::channels::{NodeLoopInput, ParticipationStatus};
+use super::driver::disk::{DiskJob, DiskJobCompletion, Outcome};
 use super::driver::output_router::{OutputRouter, Peers};
 use super::driver::{ReplicaDriver, Settings, timers::now};
 use super::event_loop::{EventLoop, LoopChannels};
@@ -47,11 +47,11 @@ pub(crate) struct NodeIo<M: Hosted> {
 ///
 /// If `configured` is given, the replica runs with those options, with their byte limits reduced to
 /// fit the memory quota.
-pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
+pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
     settings: Settings,
     configured: Option<replica::Options>,
     NodeIo { mut store, stored, peers, trace }: NodeIo<M>,
-    admission: watch::Receiver<Admission>,
+    admission: watch::Receiver<ParticipationStatus>,
     &Options { memory, pipeline, .. }: &Options,
 ) -> Result<LaunchedNode<M, E>, String> {
     settings.options.validate()?;
@@ -66,18 +66,19 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
     let (jobs, job_receiver) = bounded(1);
     let (completion_sender, completions) = bounded(1);
     let shared = handle.shared.clone();
-    let disk =
-        spawn("disk", move || run_disk_thread(&mut *store, &disk_router, &shared, &job_receiver, &completion_sender))?;
+    let disk = spawn_thread("disk", move || {
+        run_disk_thread(&mut *store, &disk_router, &shared, &job_receiver, &completion_sender)
+    })?;
     // The keepalive thread ends when the actor thread drops `keepalive_guard`.
     let (keepalive_guard, actor_ended) = bounded::<()>(0);
     let pause = settings.options.resend;
     let shared = handle.shared.clone();
-    let keepalive = spawn("keepalive", move || {
+    let keepalive = spawn_thread("keepalive", move || {
         while actor_ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
             keepalive_router.keep_alive(pause, now());
         }
     })?;
-    let actor = spawn("actor", move || {
+    let actor = spawn_thread("actor", move || {
         let closing = (NodeShutdownGuard { shared: &shared, router: router.clone() }, keepalive_guard);
         let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
         pipeline.into_iter().for_each(|_| driver.use_fixed_pipeline());
@@ -89,7 +90,7 @@ pub(crate) fn launch<M: Hosted, E: From<Failure> + Send + 'static>(
             let Ok(Some(at)) = next else { break next.map(drop) };
             shared.signals.actor.wait(at.saturating_duration_since(now()));
         };
-        let may_disk_hang = ended.is_err() && lock().as_ref().is_some_and(EventLoop::awaits_disk);
+        let may_disk_hang = ended.is_err() && lock().as_ref().is_some_and(EventLoop::is_waiting_for_disk);
         drop(closing);
         // Wait for the keepalive thread, because its reference to the router keeps the node's
         // sockets open.
@@ -107,8 +108,8 @@ fn run_disk_thread<M: Hosted>(
     store: &mut dyn Store<M>,
     router: &OutputRouter<M>,
     shared: &SharedLoop<M>,
-    jobs: &Receiver<Job<M>>,
-    completions: &Sender<Completion<M>>,
+    jobs: &Receiver<DiskJob<M>>,
+    completions: &Sender<DiskJobCompletion<M>>,
 ) {
     let mut last_saved = Weak::new();
     let mut idle_at = now() + STORE_IDLE_DELAY;
@@ -141,17 +142,20 @@ fn run_disk_thread<M: Hosted>(
         if matches!(completion.outcome, Outcome::Committed(..))
             && let Some(idle_loop) = shared.try_lock_idle()
         {
-            idle_loop.run(Input::Committed(completion));
+            idle_loop.handle_input(NodeLoopInput::Committed(completion));
         } else if completions.send(completion).is_ok()
             && (has_work || shared.signals.awaits_completion.swap(false, SeqCst))
         {
-            shared.signals.actor.ring();
+            shared.signals.actor.notify();
         }
     }
 }
 
-fn spawn<T: Send + 'static>(name: &str, work: impl FnOnce() -> T + Send + 'static) -> Result<JoinHandle<T>, String> {
-    group::spawn(name, work).map_err(|error| thread_spawn_error(&error))
+fn spawn_thread<T: Send + 'static>(
+    name: &str,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<JoinHandle<T>, String> {
+    group::spawn_thread_in_group(name, work).map_err(|error| thread_spawn_error(&error))
 }
 
 /// Returns the error message for a failure to start a thread.
@@ -171,7 +175,7 @@ struct NodeShutdownGuard<'a, M: Hosted> {
 impl<M: Hosted> Drop for NodeShutdownGuard<'_, M> {
     fn drop(&mut self) {
         *self.shared.event_loop.lock().unwrap_or_else(PoisonError::into_inner) = None;
-        self.shared.signals.disk.ring();
+        self.shared.signals.disk.notify();
         self.router.clients().close();
     }
 }

@@ -5,7 +5,7 @@
 //! [small input](super::driver::quick) itself. Such a thread never waits for the loop: if another
 //! thread is running the loop, it queues the input.
 
-use super::channels::{Input, NodeThreadSignals};
+use super::channels::{NodeLoopInput, NodeThreadSignals};
 use super::driver::timers::now;
 use super::event_loop::EventLoop;
 use crate::machine::Hosted;
@@ -41,11 +41,11 @@ impl<M: Hosted> SharedLoop<M> {
 
 impl<M: Hosted> IdleLoopGuard<'_, M> {
     /// Handles `input`, and wakes the actor thread if work remains.
-    pub(super) fn run(self, input: Input<M>) {
+    pub(super) fn handle_input(self, input: NodeLoopInput<M>) {
         let IdleLoopGuard { mut guard, signals, now } = self;
         if guard.as_mut().is_some_and(|event_loop| event_loop.handle_input_inline(input, now)) {
             drop(guard);
-            signals.actor.ring();
+            signals.actor.notify();
         }
     }
 }

@@ -1,7 +1,7 @@
 //! Side frames: the messages between peers that are not variants of the replica's `Message`.
 //!
 //! `Message` is part of the stable public API and cannot gain variants, so every new kind of
-//! message is a variant of [`SideFrame`]. This file lists the tags, and is the only one that
+//! message is a variant of [`RuntimeFrame`]. This file lists the tags, and is the only one that
 //! encodes and decodes them. `docs/internals/recipes.md` has the steps for adding a variant.
 //!
 //! A side frame travels over TCP only. Its body is one tag byte, followed by the payload in
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 const LINK_PROBE_FRAME_TAG: u8 = 0x7f;
 const DELEGATION_FRAME_TAG: u8 = 0x7e;
 
-/// The size limit of a frame with lease renewals for the leader ([`SideFrame::Delegation`]), in
+/// The size limit of a frame with lease renewals for the leader ([`RuntimeFrame::Delegation`]), in
 /// bytes, including its tag. The largest batch of renewals takes less than half of this limit.
 pub(crate) const DELEGATION_MESSAGE_BYTES_MAX: usize = 64 << 10;
 
@@ -35,19 +35,19 @@ pub(crate) const DELEGATION_MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// Only the variant `Delegation` depends on the state machine `M`. Code that uses other variants
 /// can leave `M` at its default.
 #[derive(Debug, PartialEq)]
-pub(crate) enum SideFrame<M: Hosted = Kv> {
+pub(crate) enum RuntimeFrame<M: Hosted = Kv> {
     /// Measures the round trip time and the bandwidth of the link. Sent only to peers whose
     /// handshake has `reads_probes`.
     Probe(Probe),
     /// A follower's request that the leader renew leases, or the leader's answer. Sent only to
     /// peers that have set `reads_delegations` in their handshake.
-    Delegation(Delegation<M::Command, M::Reply>),
+    Delegation(DelegationMessage<M::Command, M::Reply>),
 }
 
 /// A follower's request that the leader renew leases on its behalf, or the leader's answer. Other
 /// releases read this type, so variants and fields may only be added at the end.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) enum Delegation<C, R> {
+pub(crate) enum DelegationMessage<C, R> {
     /// Asks the leader to submit `command` as if the leader had received it from a client.
     Request {
         ticket: Ticket,
@@ -66,12 +66,12 @@ pub(crate) enum Delegation<C, R> {
     },
 }
 
-impl<M: Hosted> SideFrame<M> {
+impl<M: Hosted> RuntimeFrame<M> {
     /// Returns the body of the frame: the tag, then the payload.
     pub(crate) fn encode(&self) -> Vec<u8> {
         match self {
-            SideFrame::Probe(probe) => append_encoded(probe, vec![LINK_PROBE_FRAME_TAG]),
-            SideFrame::Delegation(delegation) => append_encoded(delegation, vec![DELEGATION_FRAME_TAG]),
+            RuntimeFrame::Probe(probe) => append_encoded(probe, vec![LINK_PROBE_FRAME_TAG]),
+            RuntimeFrame::Delegation(delegation) => append_encoded(delegation, vec![DELEGATION_FRAME_TAG]),
         }
     }
 
@@ -81,9 +81,9 @@ impl<M: Hosted> SideFrame<M> {
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let (&tag, payload) = body.split_first()?;
         match tag {
-            LINK_PROBE_FRAME_TAG => postcard::from_bytes(payload).ok().map(SideFrame::Probe),
+            LINK_PROBE_FRAME_TAG => postcard::from_bytes(payload).ok().map(RuntimeFrame::Probe),
             DELEGATION_FRAME_TAG if body.len() <= DELEGATION_MESSAGE_BYTES_MAX => {
-                decode_delegation_message::<M>(payload).map(SideFrame::Delegation)
+                decode_delegation_message::<M>(payload).map(RuntimeFrame::Delegation)
             }
             _ => None,
         }
@@ -92,17 +92,17 @@ impl<M: Hosted> SideFrame<M> {
 
 /// Decodes a follower's request to renew leases, or the leader's answer, in bounded memory. Rejects
 /// a request with a command that followers may not hand to the leader in this way.
-fn decode_delegation_message<M: Hosted>(payload: &[u8]) -> Option<Delegation<M::Command, M::Reply>> {
+fn decode_delegation_message<M: Hosted>(payload: &[u8]) -> Option<DelegationMessage<M::Command, M::Reply>> {
     let bounds = Bounds {
         elements: DELEGATION_MESSAGE_BYTES_MAX,
         element_bytes: BYTES_PER_DECODED_ELEMENT,
         nesting: M::NESTING_MAX,
     };
     let mut deserializer = postcard::Deserializer::from_bytes(payload);
-    let delegation: Delegation<M::Command, M::Reply> = encoding::deserialize(&mut deserializer, bounds).ok()?;
+    let delegation: DelegationMessage<M::Command, M::Reply> = encoding::deserialize(&mut deserializer, bounds).ok()?;
     let is_allowed = match &delegation {
-        Delegation::Request { command, .. } => M::is_safe_to_submit_twice(command) && M::is_allowed(command),
-        Delegation::Outcome { .. } => true,
+        DelegationMessage::Request { command, .. } => M::is_safe_to_submit_twice(command) && M::is_allowed(command),
+        DelegationMessage::Outcome { .. } => true,
     };
     is_allowed.then_some(delegation)
 }
@@ -112,15 +112,15 @@ mod tests {
     use super::*;
     use crate::node::flow::probe::{DiskSpeed, Micros, NodeLoad, PeerRole};
     use crate::wire::codec;
-    use paxos_model::mvcc::delegation::Delegations;
+    use paxos_model::mvcc::delegation::ForwardedLeaseRenewals;
     use paxos_model::mvcc::{Call, Caller, Mvcc, Reply, Request};
     use paxos_model::replica::ballot::Ballot;
     use paxos_model::replica::message::{Message, SessionId};
     use std::time::Duration;
 
-    fn probe() -> SideFrame<Mvcc> {
+    fn probe() -> RuntimeFrame<Mvcc> {
         let micros = |count| Micros::from_duration_saturating(Duration::from_micros(count));
-        SideFrame::Probe(Probe {
+        RuntimeFrame::Probe(Probe {
             stamp: 300,
             echo: 2,
             echo_age: micros(3),
@@ -147,25 +147,29 @@ mod tests {
     /// Returns a sample request ID: that of the first request that a node delegates in its run
     /// number 5.
     fn ticket() -> Ticket {
-        Delegations::new(5).begin(())
+        ForwardedLeaseRenewals::new(5).begin(())
     }
 
-    fn delegated_request(request: Request) -> SideFrame<Mvcc> {
+    fn delegated_request(request: Request) -> RuntimeFrame<Mvcc> {
         let operation = OperationId { session: SessionId { slot: 6, position: 7 }, sequence: 8 };
         let command = Call::new(Caller::Anonymous, request).into();
-        SideFrame::Delegation(Delegation::Request { ticket: ticket(), session: Some((operation, 9)), command })
+        RuntimeFrame::Delegation(DelegationMessage::Request {
+            ticket: ticket(),
+            session: Some((operation, 9)),
+            command,
+        })
     }
 
     /// A frame with its bytes on the wire.
     struct Sample {
-        frame: SideFrame<Mvcc>,
+        frame: RuntimeFrame<Mvcc>,
         bytes: Vec<u8>,
     }
 
     /// Returns one frame of each kind. Other releases read their bytes, so the bytes must never
     /// change.
     fn samples() -> [Sample; 3] {
-        let outcome = Delegation::Outcome { ticket: ticket(), reply: Some(Reply::Collected(6)), applied: 300 };
+        let outcome = DelegationMessage::Outcome { ticket: ticket(), reply: Some(Reply::Collected(6)), applied: 300 };
         [
             Sample {
                 frame: probe(),
@@ -175,7 +179,7 @@ mod tests {
                 frame: delegated_request(Request::Renew(vec![10])),
                 bytes: vec![0x7e, 0, 5, 1, 1, 6, 7, 8, 9, 3, 0, 0, 0, 4, 1, 20],
             },
-            Sample { frame: SideFrame::Delegation(outcome), bytes: vec![0x7e, 1, 5, 1, 1, 1, 6, 0xac, 0x02] },
+            Sample { frame: RuntimeFrame::Delegation(outcome), bytes: vec![0x7e, 1, 5, 1, 1, 1, 6, 0xac, 0x02] },
         ]
     }
 
@@ -183,7 +187,7 @@ mod tests {
     fn the_bytes_of_side_frames_never_change() {
         for Sample { frame, bytes } in samples() {
             assert_eq!(frame.encode(), bytes);
-            assert_eq!(SideFrame::<Mvcc>::decode(&bytes), Some(frame));
+            assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes), Some(frame));
         }
     }
 
@@ -191,10 +195,10 @@ mod tests {
     fn appended_bytes_are_ignored_and_a_truncated_frame_is_rejected() {
         for Sample { frame, mut bytes } in samples() {
             for length in 0..bytes.len() {
-                assert_eq!(SideFrame::<Mvcc>::decode(&bytes[..length]), None, "{length} bytes of {frame:?}");
+                assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes[..length]), None, "{length} bytes of {frame:?}");
             }
             bytes.push(1);
-            assert_eq!(SideFrame::<Mvcc>::decode(&bytes), Some(frame));
+            assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes), Some(frame));
         }
     }
 
@@ -202,22 +206,22 @@ mod tests {
     fn messages_and_unknown_tags_are_not_side_frames() {
         let message =
             codec::encode_for::<Mvcc>(&Message::Prepare { ballot: Ballot::default() }).expect("the message fits");
-        assert_eq!(SideFrame::<Mvcc>::decode(&message), None);
+        assert_eq!(RuntimeFrame::<Mvcc>::decode(&message), None);
         for Sample { mut bytes, .. } in samples() {
             assert_eq!(codec::decode_for::<Mvcc>(&bytes), None);
             bytes[0] = 0x40;
-            assert_eq!(SideFrame::<Mvcc>::decode(&bytes), None);
+            assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes), None);
         }
     }
 
     #[test]
     fn a_delegation_must_be_a_renewal_within_the_size_limit() {
-        assert_eq!(SideFrame::<Mvcc>::decode(&delegated_request(Request::Revoke(10)).encode()), None);
+        assert_eq!(RuntimeFrame::<Mvcc>::decode(&delegated_request(Request::Revoke(10)).encode()), None);
 
         let mut bytes = delegated_request(Request::Renew(vec![10])).encode();
         bytes.resize(DELEGATION_MESSAGE_BYTES_MAX, 0);
-        assert!(SideFrame::<Mvcc>::decode(&bytes).is_some());
+        assert!(RuntimeFrame::<Mvcc>::decode(&bytes).is_some());
         bytes.push(0);
-        assert_eq!(SideFrame::<Mvcc>::decode(&bytes), None);
+        assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes), None);
     }
 }

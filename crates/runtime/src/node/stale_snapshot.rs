@@ -35,7 +35,7 @@ impl StaleSnapshotDetector {
     }
 
     /// Whether the replica should take a snapshot now.
-    pub(super) fn is_due<M: Hosted>(&mut self, state: &State<M>, now: Instant) -> bool {
+    pub(super) fn check_snapshot_due<M: Hosted>(&mut self, state: &State<M>, now: Instant) -> bool {
         let snapshot = &state.durable.snapshot;
         let applied = &state.executor;
         // Count from the start again after a new snapshot, or if the applied slot has moved back.

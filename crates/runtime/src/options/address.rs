@@ -7,7 +7,7 @@ use std::net::Ipv6Addr;
 const FORBIDDEN_CHARACTERS: &str = "/?#@,;";
 
 /// Splits `host:port`.
-pub fn split(address: &str) -> Option<(&str, u16)> {
+pub fn split_host_port(address: &str) -> Option<(&str, u16)> {
     let (host, port) = address.rsplit_once(':').filter(|(host, _)| !host.is_empty())?;
     Some((host, port.parse().ok()?))
 }
@@ -28,7 +28,7 @@ fn is_ipv6(host: &str) -> bool {
 pub(super) fn reject_url_or_bad_characters(text: &str) -> Result<(), String> {
     if let Some((_, rest)) = text.split_once("://") {
         let address = rest.split(['/', '?', '#']).next().unwrap_or_default();
-        let address = if split(address).is_some() { format!("{address:?}") } else { "host:port".into() };
+        let address = if split_host_port(address).is_some() { format!("{address:?}") } else { "host:port".into() };
         return Err(format!("{text:?} is a URL, and an address is needed: write {address}"));
     }
     match text.chars().find(|char| char.is_whitespace() || char.is_control() || FORBIDDEN_CHARACTERS.contains(*char)) {
@@ -40,7 +40,7 @@ pub(super) fn reject_url_or_bad_characters(text: &str) -> Result<(), String> {
 /// Checks that `address` is `host:port`, and returns the port.
 pub fn check(address: &str) -> Result<u16, String> {
     reject_url_or_bad_characters(address)?;
-    let (host, port) = split(address).ok_or_else(|| format!("{address:?} is not host:port"))?;
+    let (host, port) = split_host_port(address).ok_or_else(|| format!("{address:?} is not host:port"))?;
     if host.contains([':', '[', ']']) && !is_ipv6(host) {
         return Err(format!(
             "{address:?} is not host:port. Write an IPv6 address in brackets, followed by the port: [2001:db8::1]:3000"

@@ -28,7 +28,7 @@ pub(super) fn deserialize_milliseconds<'de, D: Deserializer<'de>, T: TryFrom<u64
     deserialize_duration(MILLISECONDS, json)
 }
 
-pub(super) fn range_of_milliseconds<'de, D: Deserializer<'de>>(json: D) -> Result<[u64; 2], D::Error> {
+pub(super) fn deserialize_millisecond_range<'de, D: Deserializer<'de>>(json: D) -> Result<[u64; 2], D::Error> {
     #[derive(Deserialize)]
     struct RangeBoundMs(#[serde(deserialize_with = "deserialize_milliseconds")] u64);
     <[RangeBoundMs; 2]>::deserialize(json).map(|ends| ends.map(|RangeBoundMs(ms)| ms))

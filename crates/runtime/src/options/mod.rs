@@ -16,11 +16,11 @@ mod serving;
 mod tls;
 mod transport;
 
-pub use address::{check as check_address, check_advertised_address, split};
+pub use address::{check as check_address, check_advertised_address, split_host_port};
 pub use node::{Listen, NodeConfig};
 pub use serving::{
-    BootstrapSnapshot, CertificateFiles, CertificateLogin, PasswordLogin, Port, PortAudience, RequestLimitOverrides,
-    ServingOptions, TlsRules,
+    BootstrapSnapshot, CertificateFiles, CertificateLogin, EndpointTraffic, ListenEndpoint, PasswordLogin,
+    RequestLimitOverrides, ServingOptions, TlsRules,
 };
 pub use tls::{TlsMode, TlsOptions};
 pub use transport::Kind;
@@ -57,7 +57,7 @@ pub const WATCH_PROGRESS: Duration = Duration::from_secs(1);
 pub(crate) const DEFAULT_REQUEST_TIMEOUT_MS: u32 = 5000;
 /// The longest cluster name, in bytes. A longer one would not fit in a datagram.
 #[doc(hidden)]
-pub const CLUSTER_NAME_MAX: usize = paxos_model::identity::lineage::CLUSTER_NAME_MAX;
+pub const CLUSTER_NAME_BYTES_MAX: usize = paxos_model::identity::lineage::CLUSTER_NAME_BYTES_MAX;
 
 /// The limits that the leader enforces in its periodic maintenance task.
 #[derive(Clone, Copy, Debug)]
@@ -107,8 +107,8 @@ options! {
     /// The cluster's name. Nodes of different clusters refuse each other's messages.
     cluster: String = "paxos".into(),
         check |config| require_or_explain(
-            (1..=CLUSTER_NAME_MAX).contains(&config.cluster.len()),
-            &format!("be 1 to {CLUSTER_NAME_MAX} bytes long"),
+            (1..=CLUSTER_NAME_BYTES_MAX).contains(&config.cluster.len()),
+            &format!("be 1 to {CLUSTER_NAME_BYTES_MAX} bytes long"),
         );
 
     /// The nodes. A node's number is its index here.
@@ -124,14 +124,14 @@ options! {
     /// when it creates its store, and caps it at the highest level of its state machine.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     initial_feature_level: Option<u32> = None,
-        check |config| require_between(0..=NEWEST_LEVEL, config.initial_level());
+        check |config| require_between(0..=NEWEST_LEVEL, config.effective_initial_feature_level());
 
     /// How nodes send messages to each other.
     transport: Kind = Kind::default();
 
     /// The shortest and the longest time that a node waits for a leader before it starts an
     /// election. Each wait is drawn at random from this range.
-    #[serde(deserialize_with = "json::range_of_milliseconds")]
+    #[serde(deserialize_with = "json::deserialize_millisecond_range")]
     election_timeout_ms: [u64; 2] =
         [to_millis(replica_defaults().election.start), to_millis(replica_defaults().election.end)],
         check |config| {
@@ -166,7 +166,7 @@ options! {
     snapshot_every: u64 = replica_defaults().snapshot_every,
         check |config| {
             require_between(1..=1 << 20, config.snapshot_every)?;
-            let most = config.snapshot_every_max();
+            let most = config.snapshot_interval_slots_max();
             let what = format!("be at most {most} with a store_max_mib of {}", config.store_max_mib);
             require_or_explain(config.snapshot_every <= most, &what)
         };
@@ -203,9 +203,9 @@ options! {
     raise_level_after_ms: u64 = 0;
 
     /// The options for TLS. Without them, no connection is encrypted.
-    #[serde(deserialize_with = "tls::deserialize_options")]
+    #[serde(deserialize_with = "tls::deserialize_tls_options")]
     tls: Option<TlsOptions> = None,
-        check tls::check;
+        check tls::validate_tls_options;
 
     /// How many deleted keys are remembered with their versions. Beyond that number, the deleted
     /// keys with the lowest versions are forgotten. A read of a forgotten or never written key then
@@ -280,7 +280,7 @@ fn require_at_least<T: PartialOrd + Display>(least: T, value: T) -> Result<(), S
 #[error("{0}")]
 pub struct ConfigError(String);
 
-fn error<T>(why: impl Into<String>) -> Result<T, ConfigError> {
+fn config_error<T>(why: impl Into<String>) -> Result<T, ConfigError> {
     Err(ConfigError(why.into()))
 }
 
@@ -302,7 +302,7 @@ impl Options {
 
     /// Reads the configuration `file` of a node that joins an existing cluster. The file need not
     /// list any nodes. Pass the result to [`Options::of_joining`].
-    pub fn read_options(file: &Path) -> Result<Options, ConfigError> {
+    pub fn read_for_joining_node(file: &Path) -> Result<Options, ConfigError> {
         Options::read_file_with_parser(file, |text| {
             let options = Options::parse_unchecked(text)?;
             let rpc = "localhost:1".into();
@@ -319,7 +319,7 @@ impl Options {
     ) -> Result<Options, ConfigError> {
         let text = match text_file::read(file) {
             Ok(text) => text,
-            Err(why) => return error(format!("cannot read {}: {why}", file.display())),
+            Err(why) => return config_error(format!("cannot read {}: {why}", file.display())),
         };
         parse(&text).map_err(|ConfigError(why)| ConfigError(format!("{}: {why}", file.display())))
     }
@@ -333,7 +333,7 @@ impl Options {
 
     fn parse_unchecked(text: &str) -> Result<Options, ConfigError> {
         #[derive(Deserialize)]
-        struct Nodes {
+        struct NodesInFile {
             #[serde(default)]
             nodes: Vec<NodeInFile>,
         }
@@ -343,14 +343,14 @@ impl Options {
             let nodes: Vec<Object<NodeConfig>> = json::parse("nodes", text)?;
             (Options::of_nodes(nodes.into_iter().map(|Object(node)| node).collect()), json::parse("nodes", text)?)
         } else {
-            (json::parse("", text)?, json::parse::<Nodes>("", text)?.nodes)
+            (json::parse("", text)?, json::parse::<NodesInFile>("", text)?.nodes)
         };
         Ok(Options { details: nodes.into_iter().map(NodeOptions::from).collect(), ..options })
     }
 
     /// Returns the feature level at which a new cluster starts: the configured level, or else the
     /// newest.
-    pub(crate) fn initial_level(&self) -> u32 {
+    pub(crate) fn effective_initial_feature_level(&self) -> u32 {
         self.initial_feature_level.unwrap_or(NEWEST_LEVEL)
     }
 
@@ -404,7 +404,9 @@ impl Options {
     /// The hosts of the nodes that `self` lists move to `peer_hosts`, because these nodes'
     /// certificates may name them.
     pub fn of_joining(self, cluster: String, node: NodeConfig, listen: Listen) -> Result<Options, ConfigError> {
-        let hosts = (0..).zip(&self.nodes).filter_map(|(number, node)| Some((number, split(&node.rpc)?.0.to_owned())));
+        let hosts = (0..)
+            .zip(&self.nodes)
+            .filter_map(|(number, node)| Some((number, split_host_port(&node.rpc)?.0.to_owned())));
         let peer_hosts = hosts.collect();
         let nodes = vec![node];
         let details = vec![NodeOptions::with_listen_addresses(listen)];
@@ -417,7 +419,8 @@ impl Options {
     /// that are recorded in the log.
     pub fn with_peers(mut self, peers: impl IntoIterator<Item = (u64, String)>) -> Result<Options, ConfigError> {
         for (node, address) in peers {
-            address::check(&address).or_else(|why| error(format!("the address of node {node} is invalid: {why}")))?;
+            address::check(&address)
+                .or_else(|why| config_error(format!("the address of node {node} is invalid: {why}")))?;
             self.details.iter_mut().for_each(|details| drop(details.peers.insert(node, address.clone())));
         }
         Ok(self)
@@ -428,7 +431,7 @@ impl Options {
     pub fn with_peer_hosts(mut self, hosts: impl IntoIterator<Item = (u64, String)>) -> Result<Options, ConfigError> {
         for (node, host) in hosts {
             if address::reject_url_or_bad_characters(&host).is_err() || !address::is_host_without_port(&host) {
-                return error(format!(
+                return config_error(format!(
                     "the host of node {node}: {host:?} is not a host without a port; give only a \
                      host name or an IP address"
                 ));
@@ -442,7 +445,7 @@ impl Options {
     pub fn node(&self, index: usize) -> Result<&NodeConfig, ConfigError> {
         let count = self.nodes.len();
         self.nodes.get(index).map_or_else(
-            || error(format!("there is no node {index}: the configuration has {count} nodes, counted from 0")),
+            || config_error(format!("there is no node {index}: the configuration has {count} nodes, counted from 0")),
             Ok,
         )
     }
@@ -452,7 +455,7 @@ impl Options {
         self.validate_option_values()?;
         node::validate_node_options(self)?;
         // Also check the replica's options, which are derived from these options.
-        self.replica_options().validate().or_else(error)
+        self.replica_options().validate().or_else(config_error)
     }
 
     /// Derives the options of the Paxos replica, such as its timeouts and log limits, from the
@@ -496,7 +499,7 @@ impl Options {
     }
 
     /// Returns the largest snapshot interval, in slots, for which the store has space.
-    pub(crate) fn snapshot_every_max(&self) -> u64 {
+    pub(crate) fn snapshot_interval_slots_max(&self) -> u64 {
         SNAPSHOT_SLOTS_PER_STORE_MIB.saturating_mul(self.store_max_mib.max(1) as u64)
     }
 

@@ -1,8 +1,8 @@
 //! The options of one node: their names in the file, and the checks of their values.
 
 use super::Kind;
-use super::address::{self, is_host_without_port, split};
-use super::{ConfigError, Options, error};
+use super::address::{self, is_host_without_port, split_host_port};
+use super::{ConfigError, Options, config_error};
 use crate::util::strict_json::{Object, present};
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, MapAccess, Visitor};
@@ -202,7 +202,7 @@ impl Options {
     /// Looks up the `listen` option of node `index`. `name` is `rpc` for the peer address, or
     /// `store` for the client address. Returns `None` if the option is not set: the node then
     /// listens on its advertised address.
-    pub(crate) fn listen(&self, index: usize, name: &str) -> Option<ListenOption> {
+    pub(crate) fn listen_option(&self, index: usize, name: &str) -> Option<ListenOption> {
         let Listen { rpc, http } = self.details(index).listen;
         let node = self.nodes.get(index)?;
         let is_rpc = name == "rpc";
@@ -211,7 +211,7 @@ impl Options {
         let advertised = if is_rpc { &node.rpc } else { &node.store };
         let address = if is_host_without_port(&listen) {
             let host = if listen.parse::<Ipv6Addr>().is_ok() { format!("[{listen}]") } else { listen };
-            format!("{host}:{}", split(advertised)?.1)
+            format!("{host}:{}", split_host_port(advertised)?.1)
         } else {
             listen
         };
@@ -225,7 +225,7 @@ pub(super) fn validate_node_options(config: &Options) -> Result<(), ConfigError>
     // prints that address at startup. A node with peers may not use port 0 in `rpc` or `listen`,
     // because others cannot learn the chosen port.
     let any_port = |path: &str| {
-        error(format!(
+        config_error(format!(
             "{path}: port 0 stands for any free port, but peers and clients must know the port. \
              Choose a port other than 0"
         ))
@@ -236,37 +236,37 @@ pub(super) fn validate_node_options(config: &Options) -> Result<(), ConfigError>
     for (index, node) in config.nodes.iter().enumerate() {
         for (name, address) in [("rpc", &node.rpc), ("store", &node.store)] {
             let path = config.field(index, name);
-            let port = address::check(address).or_else(|why| error(format!("{path}: {why}")))?;
+            let port = address::check(address).or_else(|why| config_error(format!("{path}: {why}")))?;
             if port == 0 && has_peers && name == "rpc" {
                 return any_port(&path);
             }
             if port != 0
                 && let Some(other) = addresses.insert(address, path.clone())
             {
-                return error(format!("{path}: {address:?} is also used as {other}"));
+                return config_error(format!("{path}: {address:?} is also used as {other}"));
             }
         }
         let Listen { rpc, http } = &config.details(index).listen;
         for (name, address) in [("rpc", rpc), ("http", http)] {
             let Some(address) = address else { continue };
             let path = format!("nodes[{index}].listen.{name}");
-            address::reject_url_or_bad_characters(address).or_else(|why| error(format!("{path}: {why}")))?;
-            match split(address) {
+            address::reject_url_or_bad_characters(address).or_else(|why| config_error(format!("{path}: {why}")))?;
+            match split_host_port(address) {
                 _ if is_host_without_port(address) => {}
                 Some((_, 0)) if has_peers => return any_port(&path),
                 Some(_) => {}
-                None => return error(format!("{path}: {address:?} is neither a host nor host:port")),
+                None => return config_error(format!("{path}: {address:?} is neither a host nor host:port")),
             }
         }
         let path = config.field(index, "data");
         if node.data.as_os_str().is_empty() {
-            return error(format!("{path}: is empty"));
+            return config_error(format!("{path}: is empty"));
         }
         // Nodes on different hosts may use the same path. If one host appears under two names, this
         // check misses the conflict, but the lock on the data directory detects it at startup.
-        let host = split(&node.rpc).map_or("", |(host, _)| host);
+        let host = split_host_port(&node.rpc).map_or("", |(host, _)| host);
         if let Some(other) = directories.insert((host, &node.data), path.clone()) {
-            return error(format!(
+            return config_error(format!(
                 "{path}: the data directory {} is also {other}, on the same host",
                 node.data.display()
             ));

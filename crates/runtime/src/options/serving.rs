@@ -2,7 +2,9 @@
 
 use super::{Options, TlsMode, TlsOptions};
 use crate::memory::connections::ConnectionLimit;
-use paxos_model::mvcc::{HistoryRetention, Label, LoginLifetime, PasswordHash, RequestLimits, RevisionJump};
+use paxos_model::mvcc::{
+    HistoryRetention, LoginLifetime, MemberLabel, PasswordHash, RequestLimits, RevisionBumpOptions,
+};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
@@ -29,11 +31,11 @@ pub struct ServingOptions {
     /// backup format.
     pub has_etcd_snapshots: bool,
     /// By how much the revision is raised when a backup is restored through this node.
-    pub revision_jump: RevisionJump,
+    pub revision_jump: RevisionBumpOptions,
     /// The snapshot from which the cluster was bootstrapped.
     pub seed: Option<BootstrapSnapshot>,
     /// The ports on which the node listens. If empty, the addresses in its [`Options`] are used.
-    pub ports: Vec<Port>,
+    pub ports: Vec<ListenEndpoint>,
     /// The local IP address from which the node connects to peers. `None` lets the operating system
     /// choose.
     pub peer_source: Option<IpAddr>,
@@ -44,7 +46,7 @@ pub struct ServingOptions {
     /// The certificates for peers, if they are not those of [`Options::tls`].
     pub peer_tls: Option<(TlsOptions, TlsRules)>,
     /// The names and URLs of this node and of the other initial members.
-    pub labels: Vec<Label>,
+    pub labels: Vec<MemberLabel>,
     /// A digest of the list of initial members. All initial members must have the same digest. The
     /// value 0 matches any digest.
     pub initial_members_digest: u64,
@@ -70,7 +72,7 @@ impl ServingOptions {
     /// Whether other nodes can connect to this one. Unix sockets do not count, because nodes never
     /// connect to them.
     pub fn listens_for_peers(&self) -> bool {
-        self.ports.is_empty() || self.ports.iter().any(|port| port.audience == PortAudience::Peers && !port.is_unix)
+        self.ports.is_empty() || self.ports.iter().any(|port| port.audience == EndpointTraffic::Peers && !port.is_unix)
     }
 
     /// Whether `--client-cert-auth` lets clients log in with a TLS certificate at the HTTP/JSON
@@ -119,24 +121,24 @@ pub struct BootstrapSnapshot {
 
 /// An address at which a node listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Port {
+pub struct ListenEndpoint {
     /// `host:port`, or the path of a Unix socket.
     pub address: String,
     /// Whether `address` is the path of a Unix socket.
     pub is_unix: bool,
     /// The kind of traffic that the port serves.
-    pub audience: PortAudience,
+    pub audience: EndpointTraffic,
     /// Whether clients connect to this port without TLS, regardless of [`Options::tls`].
     pub is_plain: bool,
     /// What a TLS port serves to a client that does not use TLS. `None` refuses such clients.
-    pub plain_audience: Option<PortAudience>,
+    pub plain_audience: Option<EndpointTraffic>,
     /// Whether other sockets may listen at the same address (`SO_REUSEPORT`).
     pub is_shared: bool,
 }
 
 /// The kind of traffic that a port serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PortAudience {
+pub enum EndpointTraffic {
     /// The port serves other nodes.
     Peers,
     /// The port serves clients, with the APIs that the fields enable.
@@ -153,22 +155,22 @@ pub enum PortAudience {
     Probes,
 }
 
-impl PortAudience {
+impl EndpointTraffic {
     /// The value for a port that serves every client API: gRPC, HTTP and metrics.
-    pub const ALL: PortAudience = PortAudience::Clients { grpc: true, gateway: true, metrics: true };
+    pub const ALL: EndpointTraffic = EndpointTraffic::Clients { grpc: true, gateway: true, metrics: true };
 
     /// Whether the port serves gRPC.
     pub fn serves_grpc(self) -> bool {
-        matches!(self, PortAudience::Clients { grpc: true, .. })
+        matches!(self, EndpointTraffic::Clients { grpc: true, .. })
     }
 
     /// Whether the port serves keys over HTTP.
     pub fn serves_keys_over_http(self) -> bool {
-        matches!(self, PortAudience::Clients { gateway: true, .. })
+        matches!(self, EndpointTraffic::Clients { gateway: true, .. })
     }
 }
 
-impl Port {
+impl ListenEndpoint {
     /// Whether a client can read or write keys through this port without TLS.
     pub fn serves_keys_without_tls(&self) -> bool {
         let audience = if self.is_plain { Some(self.audience) } else { self.plain_audience };
@@ -220,7 +222,7 @@ impl TlsRules {
     /// Whether an incoming connection must also pass the checks in `tls/like_etcd.rs`. They are
     /// skipped if no CA for peers is configured (`accepts_server_certificates`), because etcd then
     /// neither requests nor checks a certificate.
-    pub(crate) fn checks_incoming_like_etcd(&self) -> bool {
+    pub(crate) fn requires_etcd_peer_checks(&self) -> bool {
         self.is_like_etcd && !self.accepts_server_certificates
     }
 }
@@ -248,7 +250,7 @@ impl RequestLimitOverrides {
     /// Returns the request limits that apply on this node: its overrides where they are set, and
     /// otherwise the cluster's `settings`.
     pub fn effective_limits(self, settings: RequestLimits) -> RequestLimits {
-        let RequestLimits { operations, bytes } = RequestLimits::CEILING;
+        let RequestLimits { operations, bytes } = RequestLimits::HARD_LIMITS;
         RequestLimits {
             operations: self.operations.unwrap_or(settings.operations).min(operations),
             bytes: self.bytes.unwrap_or(settings.bytes).min(bytes),
@@ -268,7 +270,7 @@ impl Options {
     /// Whether TLS is required on all connections, from both peers and clients.
     pub fn requires_tls(&self) -> bool {
         let ServingOptions { ports, peer_tls, .. } = &self.serving;
-        let has_plain_port = ports.iter().any(Port::serves_keys_without_tls);
+        let has_plain_port = ports.iter().any(ListenEndpoint::serves_keys_without_tls);
         self.tls.as_ref().is_some_and(|tls| {
             tls.clients == TlsMode::Required
                 && !has_plain_port

@@ -56,7 +56,7 @@ impl TlsOptions {
     }
 
     /// Returns the options of node `number`, with [`NODE_PLACEHOLDER`] replaced in the file names.
-    pub(crate) fn of_node(&self, number: u64) -> TlsOptions {
+    pub(crate) fn for_node(&self, number: u64) -> TlsOptions {
         let own = |path: &PathBuf| match path.to_str() {
             Some(text) => text.replace(NODE_PLACEHOLDER, &number.to_string()).into(),
             None => path.clone(),
@@ -80,13 +80,15 @@ impl TlsOptions {
 }
 
 /// Deserializes the option `tls`, whose value must be a JSON object.
-pub(super) fn deserialize_options<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<TlsOptions>, D::Error> {
+pub(super) fn deserialize_tls_options<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<TlsOptions>, D::Error> {
     Ok(Option::deserialize(deserializer)?.map(|Object(options)| options))
 }
 
 /// Validates the option `tls`. No file name may be empty, and TLS between peers needs a CA file and
 /// the TCP transport.
-pub(super) fn check(config: &Options) -> Result<(), String> {
+pub(super) fn validate_tls_options(config: &Options) -> Result<(), String> {
     let Some(tls) = &config.tls else { return Ok(()) };
     if let Some((name, _)) = tls.files().find(|(_, file)| file.as_os_str().is_empty()) {
         return Err(format!("{name} is empty, but this TLS option must name a file"));

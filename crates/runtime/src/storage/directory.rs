@@ -21,11 +21,11 @@ pub const NEW_TOKEN_HASH_FILE: &str = "new-token.json";
 pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
 /// The backup copy of [`BOOTSTRAP_FILE`].
 #[doc(hidden)]
-pub const SPARE_BOOTSTRAP_FILE: &str = "bootstrap.spare";
+pub const BOOTSTRAP_BACKUP_FILE: &str = "bootstrap.spare";
 
 /// The database file. A data directory contains a store if this file exists.
 #[doc(hidden)]
-pub const STORE_FILE: &str = file_names::FILE;
+pub const STORE_FILE: &str = file_names::DATA_FILE;
 
 /// The data directory of `paxos-etcd`, relative to etcd's `--data-dir`.
 #[doc(hidden)]
@@ -34,25 +34,25 @@ pub const ETCD_SUBDIRECTORY: &str = "member/paxos";
 /// Resolves `path` to a data directory: either `path` itself, or the subdirectory that `paxos-etcd`
 /// uses.
 #[doc(hidden)]
-pub fn data_directory(path: &Path) -> PathBuf {
+pub fn resolve_data_directory(path: &Path) -> PathBuf {
     // `path` may also be the `member` subdirectory of etcd's `--data-dir`, because operators move
     // that subdirectory aside. The store is then in `paxos` below it.
     let nested = Some(path.join(ETCD_SUBDIRECTORY)).filter(|directory| directory.is_dir());
     let nested =
         nested.or_else(|| Some(path.join("paxos")).filter(|directory| directory.join(BOOTSTRAP_FILE).exists()));
-    nested.filter(|_| !path.join(file_names::FILE).exists()).unwrap_or_else(|| path.into())
+    nested.filter(|_| !path.join(file_names::DATA_FILE).exists()).unwrap_or_else(|| path.into())
 }
 
 /// The names of all files that a node keeps in its data directory.
 const DATA_DIRECTORY_FILES: [&str; 11] = [
     LOCK_FILE,
-    file_names::FILE,
+    file_names::DATA_FILE,
     file_names::READER_TABLE_FILE,
-    journal::FILE,
-    reserve::FILE,
+    journal::JOURNAL_FILE,
+    reserve::RESERVE_FILE_NAME,
     NEW_TOKEN_HASH_FILE,
     BOOTSTRAP_FILE,
-    SPARE_BOOTSTRAP_FILE,
+    BOOTSTRAP_BACKUP_FILE,
     "started_with.json",
     "peers.json",
     "identity.json",
@@ -70,7 +70,7 @@ pub(super) fn make_private(path: &Path) -> io::Result<()> {
 ///
 /// The entry of `path` itself is synced even if the directory exists: the process that created it
 /// may have died before its own sync.
-pub(super) fn create(path: &Path) -> io::Result<()> {
+pub(super) fn create_and_sync(path: &Path) -> io::Result<()> {
     const IGNORED_PARENT_SYNC_ERRORS: [ErrorKind; 3] =
         [ErrorKind::PermissionDenied, ErrorKind::ReadOnlyFilesystem, ErrorKind::InvalidInput];
     let is_missing = |part: &&Path| !part.as_os_str().is_empty() && !part.exists();
@@ -147,7 +147,7 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
             // process is not a writer, so wait and retry.
             Err(fs::TryLockError::WouldBlock) if file.try_lock_shared().is_ok() => {
                 file.unlock().map_err(unusable)?;
-                pause(LOCK_RETRY_DELAY);
+                sleep(LOCK_RETRY_DELAY);
             }
             Err(fs::TryLockError::WouldBlock) => break,
         }
@@ -156,7 +156,7 @@ pub(crate) fn lock(path: &Path) -> Result<Lock, OpenError> {
 }
 
 #[allow(clippy::disallowed_methods, reason = "a file lock cannot be awaited for a bounded time")]
-fn pause(time: Duration) {
+fn sleep(time: Duration) {
     thread::sleep(time);
 }
 

@@ -12,7 +12,7 @@ use super::identity::Identity;
 use super::journal::files::StoreFiles;
 use super::lmdb::LmdbStore;
 use super::lmdb::peek;
-use super::scrub::Scrub;
+use super::scrub::Scrubber;
 use super::space::reserve::free_reserve_and_retry_if_full;
 use super::{CommitError, OpenError, Store, Usage, journal};
 use crate::machine::Hosted;
@@ -82,20 +82,20 @@ impl<M: Hosted> DiskStore<M> {
 
     /// Whether anything was ever committed to the store.
     pub fn is_used(&self) -> Result<bool, OpenError> {
-        self.files.lmdb.is_used()
+        self.files.lmdb.has_committed_state()
     }
 
     /// Whether the stored snapshot lists the members of the cluster. It is enough to look in LMDB,
     /// because snapshots are never written to the journal.
     pub fn names_members(&self) -> Result<bool, OpenError> {
-        self.files.lmdb.names_members()
+        self.files.lmdb.snapshot_lists_members()
     }
 
     /// Loads only as much of the durable state as a starting node needs for its checks, so that a
     /// large store is not read twice. If LMDB has any decided slots, only the field `decided` of
     /// the result is set. Otherwise the result is the whole durable state.
     pub(crate) fn load_for_startup_checks(&mut self) -> Result<StoredOf<M>, OpenError> {
-        match self.files.lmdb.decided()? {
+        match self.files.lmdb.first_undecided_slot()? {
             0 => Ok(self.load()?.unwrap_or_default()),
             decided => Ok(Durable { decided, ..Durable::default() }.into()),
         }
@@ -121,7 +121,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         // is short of space. There the repeated commit must run, because each commit compacts a
         // part of the log.
         if self.last_committed.as_ref().is_some_and(|last| Arc::ptr_eq(last, value))
-            && !self.storage.can_free_space(&self.files)
+            && !self.storage.should_compact_to_free_space(&self.files)
         {
             return Ok(());
         }
@@ -143,7 +143,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         // The check below tries the commit in an LMDB transaction that is then aborted. Skip that
         // dry run if LMDB is unusable, because only a real commit can recover from a failed sync or
         // report the error.
-        let is_usable = self.storage.end_checkpoint(&mut self.files).is_ok() && !self.files.lmdb.is_unusable();
+        let is_usable = self.storage.end_checkpoint(&mut self.files).is_ok() && !self.files.lmdb.needs_reopen();
         let has_room = self.has_room();
         if !is_usable {
             return has_room;
@@ -151,15 +151,15 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         let (class, compacted) = self.storage.space_class_and_smallest_state(&self.files, value);
         // Report that there is no space while a snapshot from a peer is only partly received. Its
         // remaining keys need further space, which the trial transaction would not measure.
-        value.arriving.is_none() && self.files.lmdb.has_room_for(class, &compacted)
+        value.arriving.is_none() && self.files.lmdb.has_space_for_commit(class, &compacted)
     }
 
     fn room(&self) -> Option<Room> {
-        Some(self.files.room(self.storage.journal_records_and_bytes()))
+        Some(self.files.free_space(self.storage.journal_records_and_bytes()))
     }
 
     fn compacts(&self) -> bool {
-        self.files.lmdb.budget.compacts(self.files.usage(self.storage.journal_records_and_bytes()))
+        self.files.lmdb.budget.must_compact_on_commit(self.files.usage(self.storage.journal_records_and_bytes()))
     }
 
     fn owe(&mut self, credit: Credit) {
@@ -194,8 +194,8 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         }
     }
 
-    fn scrub(&self) -> Option<Scrub> {
-        Some(Scrub {
+    fn scrub(&self) -> Option<Scrubber> {
+        Some(Scrubber {
             path: self.files.path.clone(),
             writer: self.files.lmdb.writer.clone(),
             memory: self.files.lmdb.memory,
@@ -213,19 +213,21 @@ pub fn peek(path: &Path) -> Result<(Identity, Option<Stored>), OpenError> {
 
 /// Like [`peek`], for any state machine.
 pub fn peek_of<M: Hosted>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
-    peek_locked(path, None)
+    peek_with_optional_lock(path, None)
 }
 
 /// Reads the identity and the last committed state of the store in `path`, like [`peek_of`]. If the
 /// caller passes the directory's `lock`, no file is modified, not even LMDB's reader table.
 #[doc(hidden)]
-pub fn peek_locked<M: Hosted>(
+pub fn peek_with_optional_lock<M: Hosted>(
     path: &Path,
     lock: Option<&super::Lock>,
 ) -> Result<(Identity, Option<StoredOf<M>>), OpenError> {
     let read = || {
         let peek::PeekedStore { identity, stored, journal: records } =
-            peek::peek(path, lock, |identity, start, has_writer| journal::records(path, identity, start, has_writer))?;
+            peek::peek_store(path, lock, |identity, start, has_writer| {
+                journal::read_records(path, identity, start, has_writer)
+            })?;
         Ok((identity, journal::replay(path, stored, &records)?))
     };
     read().map_err(|error| match error {
@@ -243,8 +245,8 @@ fn incompatible_store_error<M: Hosted>(path: &Path, why: &str) -> Option<OpenErr
     // Only embedded clusters can have a custom state machine. They are recognised by the slash in
     // their name, which has the form `<cluster>/<state machine>`.
     let cluster = super::identity_in(path).ok().filter(|identity| identity.cluster.contains('/'))?.cluster;
-    let scrub = Scrub { path: path.into(), writer: Arc::new(Mutex::new(Some(0))), memory: Gauge::default() };
-    scrub.pass(&|_| true).ok()?;
+    let scrub = Scrubber { path: path.into(), writer: Arc::new(Mutex::new(Some(0))), memory: Gauge::default() };
+    scrub.run_pass(&|_| true).ok()?;
     let why = format!(
         "the data directory is intact, but this version of the state machine {:?} cannot decode what \
          {cluster:?} has stored ({why})",
@@ -287,7 +289,7 @@ impl<M: Hosted> DiskStore<M> {
     /// Returns the durable state that the store holds. If the store has compacted its log, this
     /// differs from the state that the replica passed to `commit`.
     pub(super) fn committed(&self) -> &StoredOf<M> {
-        self.storage.committed().expect("something was committed")
+        self.storage.committed_state().expect("something was committed")
     }
 
     /// Makes the next commit bypass the journal and go to LMDB, as if the journal were full.

@@ -4,7 +4,7 @@
 //! caller can decide what to do next.
 
 use super::identity;
-use super::lmdb::file_names::FILE;
+use super::lmdb::file_names::DATA_FILE;
 use super::space::full_disk::is_lmdb_disk_full_error;
 use crate::errors::Failure;
 use crate::util::private_files::file_of_another_owner;
@@ -184,7 +184,7 @@ pub(super) fn classify_commit_error(path: &Path, error: heed::Error, bytes: u64)
         heed::Error::Mdb(MapFull) => Fault::Full("LMDB's memory map has no space for the changed pages".into()),
         heed::Error::Io(io) if is_lmdb_disk_full_error(path, io, bytes) => Fault::Full("the disk is full".into()),
         heed::Error::Mdb(Corrupted | PageNotFound | CursorFull | PageFull) => {
-            Fault::Damaged(format!("{FILE}: {error}"))
+            Fault::Damaged(format!("{DATA_FILE}: {error}"))
         }
         _ => Fault::Failed(error.to_string()),
     }

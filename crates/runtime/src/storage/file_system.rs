@@ -1,7 +1,7 @@
 //! Refuses network file systems, because their locks and memory maps lack the guarantees that LMDB
 //! needs.
 
-use super::lmdb::file_names::FILE;
+use super::lmdb::file_names::DATA_FILE;
 use crate::platform;
 use std::path::Path;
 
@@ -22,7 +22,7 @@ fn check_file_system_type(path: &Path, network_type: Option<String>, allows: boo
          and two nodes can open the same store",
         path.display()
     );
-    if allows || path.join(FILE).exists() {
+    if allows || path.join(DATA_FILE).exists() {
         tracing::warn!("{why}. Move the data directory to a local disk");
         return Ok(());
     }
@@ -41,7 +41,7 @@ mod tests {
         let why = check_file_system_type(directory.path(), nfs(), false).unwrap_err();
         assert!(why.contains("(NFS)") && why.contains("--allow-network-disk"), "{why}");
         assert_eq!(check_file_system_type(directory.path(), nfs(), true), Ok(()));
-        std::fs::write(directory.path().join(FILE), "").unwrap();
+        std::fs::write(directory.path().join(DATA_FILE), "").unwrap();
         assert_eq!(
             check_file_system_type(directory.path(), nfs(), false),
             Ok(()),

@@ -5,7 +5,7 @@
 
 use crate::machine::Hosted;
 use crate::{Stored, StoredOf};
-use paxos_model::mvcc::{DRAFT, NEWEST_LEVEL};
+use paxos_model::mvcc::{FEATURE_LEVEL_DRAFT_VERSION, NEWEST_LEVEL};
 use paxos_model::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -52,8 +52,8 @@ const _: () = {
         "`format_for_feature_level` should give the newest feature level a higher disk format than the previous level"
     );
     assert!(
-        draft == DRAFT,
-        "the draft number in the newest feature level's disk format (see `format_for_feature_level`) should equal `DRAFT`"
+        draft == FEATURE_LEVEL_DRAFT_VERSION,
+        "the draft number in the newest feature level's disk format (see `format_for_feature_level`) should equal `FEATURE_LEVEL_DRAFT_VERSION`"
     );
 };
 

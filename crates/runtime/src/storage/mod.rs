@@ -39,14 +39,14 @@ pub use crate::compat::storage::CommitError;
 use crate::machine::Hosted;
 #[doc(hidden)]
 pub use directory::{
-    BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, Lock, NEW_TOKEN_HASH_FILE, SPARE_BOOTSTRAP_FILE, STORE_FILE, data_directory,
-    has_no_earlier_store_files, is_in_use, lock_for_reading,
+    BOOTSTRAP_BACKUP_FILE, BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, Lock, NEW_TOKEN_HASH_FILE, STORE_FILE,
+    has_no_earlier_store_files, is_in_use, lock_for_reading, resolve_data_directory,
 };
 pub use errors::OpenError;
 pub(crate) use errors::SaveError;
 pub use file_system::refuse_network;
 use identity::Identity;
-pub(crate) use journal::gradual::SNAPSHOT_IN_PARTS_BYTES_MIN;
+pub(crate) use journal::gradual::INCREMENTAL_SNAPSHOT_BYTES_MIN;
 #[doc(hidden)]
 pub use journal::{decode as decode_record, encode as encode_record};
 use paxos_model::kv::Kv;
@@ -57,8 +57,8 @@ pub(crate) use paxos_model::storage::{SpaceClass, delta::changes_snapshots};
 pub(crate) use space::class::classify_commit_by_space_use;
 #[doc(hidden)]
 pub use space::{
-    estimates::{bytes_on_disk, required_free_bytes},
-    full_disk::free_bytes,
+    estimates::{estimate_record_disk_bytes, free_bytes_required_for_store},
+    full_disk::free_disk_bytes,
 };
 use std::path::Path;
 
@@ -154,14 +154,14 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// The scrubber, which checks the store's files for damage while the node runs. `None` if the
     /// store has no files.
     #[doc(hidden)]
-    fn scrub(&self) -> Option<scrub::Scrub> {
+    fn scrub(&self) -> Option<scrub::Scrubber> {
         None
     }
 }
 
 /// Reads the identity of the store in the directory `path`. Changes no file.
 pub fn identity_in(path: &Path) -> Result<Identity, OpenError> {
-    lmdb::open_check::verify(path).map(|(identity, _)| identity)
+    lmdb::open_check::verify_store(path).map(|(identity, _)| identity)
 }
 
 /// How full a store is, in bytes.

@@ -1,6 +1,6 @@
 //! The resource limits of this process (`ulimit`) that restrict the size of a store.
 
-use super::lmdb::map::MAP_SIZE_PER_STORE_LIMIT;
+use super::lmdb::map::MAP_TO_STORE_SIZE_RATIO;
 use crate::platform;
 use rlimit::Resource;
 use std::os::fd::AsRawFd;
@@ -22,7 +22,7 @@ const NON_STORE_ADDRESS_SPACE_BYTES: u64 = 512 << 20;
 /// The largest store size that the resource limits of this process allow, if it runs `stores`
 /// stores. `None` if neither the address space nor the file size is limited.
 ///
-/// Each store needs a memory map of `MAP_SIZE_PER_STORE_LIMIT` times its size. The data file can
+/// Each store needs a memory map of `MAP_TO_STORE_SIZE_RATIO` times its size. The data file can
 /// grow as large as the map, so the map must be within the file size limit. The unused address
 /// space is divided equally among the stores. A store's map may take at most half of that store's
 /// share, and must leave at least `NON_STORE_ADDRESS_SPACE_BYTES` of the share free.
@@ -39,7 +39,7 @@ pub fn store_mib_max(stores: usize) -> Option<SmallerStore> {
 pub(crate) fn largest_mappable_store(mib: usize, stores: usize) -> Option<SmallerStore> {
     let file = std::fs::File::open(std::env::current_exe().ok()?).ok()?;
     let fits = |mib: &usize| {
-        let bytes = mib.saturating_mul((stores * MAP_SIZE_PER_STORE_LIMIT) << 20);
+        let bytes = mib.saturating_mul((stores * MAP_TO_STORE_SIZE_RATIO) << 20);
         // SAFETY: the kernel places the test mappings at unused addresses, and nothing accesses
         // them.
         unsafe {
@@ -55,7 +55,7 @@ pub(crate) fn largest_mappable_store(mib: usize, stores: usize) -> Option<Smalle
 /// `in_use` is the part of it that is already used, and `file` is the limit of a file's size, all
 /// in bytes.
 fn largest_store_within_limits(address_space: u64, in_use: u64, file: u64, stores: u64) -> Option<SmallerStore> {
-    let mib = |bytes: u64| ((bytes / MAP_SIZE_PER_STORE_LIMIT as u64) >> 20) as usize;
+    let mib = |bytes: u64| ((bytes / MAP_TO_STORE_SIZE_RATIO as u64) >> 20) as usize;
     let stores = stores.max(1);
     let free = address_space.saturating_sub(in_use) / stores;
     let by_space = (address_space != rlimit::INFINITY).then(|| SmallerStore {

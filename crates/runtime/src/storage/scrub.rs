@@ -57,7 +57,7 @@ pub(crate) enum ScrubError {
 }
 
 /// Checks the files of one running store for damage, by reading them in the background.
-pub struct Scrub {
+pub struct Scrubber {
     pub(super) path: PathBuf,
     pub(super) writer: WriterLock,
     pub(super) memory: Gauge,
@@ -113,9 +113,9 @@ impl FileReader for SingleCommitReader<'_> {
     }
 }
 
-impl Scrub {
+impl Scrubber {
     /// Checks LMDB's data file and the journal once.
-    pub(crate) fn pass(&self, pause: PauseCallback<'_>) -> Result<(), ScrubError> {
+    pub(crate) fn run_pass(&self, pause: PauseCallback<'_>) -> Result<(), ScrubError> {
         let commit = *self.writer.lock();
         let last_seen_commit = Cell::new(commit);
         let slowdown_left = Cell::new(Duration::ZERO);
@@ -130,12 +130,15 @@ impl Scrub {
             slowdown_left.set(left.saturating_sub(time));
             pause(time)
         };
-        let file = self.open(file_names::FILE, pause)?;
+        let file = self.open_throttled(file_names::DATA_FILE, pause)?;
         let (identity, start) = self.read_and_confirm_damage(|| {
             let (identity, newest) = verify_commit_headers(&self.path, &file).map_err(describe_open_error)?;
             Ok((
                 identity,
-                schema::journal_start(newest.meta.get(JOURNAL_START_KEY).map(Vec::as_slice), newest.transaction)?,
+                schema::decode_journal_start(
+                    newest.meta.get(JOURNAL_START_KEY).map(Vec::as_slice),
+                    newest.transaction,
+                )?,
             ))
         })?;
         let sectors = journal::sector_codec_for_store(identity.store);
@@ -158,7 +161,7 @@ impl Scrub {
             && let Some(why) = check_record_sequence()?.filter(|_| is_same_commit())
             && check_record_sequence()?.is_some_and(|again| again == why && is_same_commit())
         {
-            return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
+            return Err(ScrubError::Damaged(format!("{}: {why}", journal::JOURNAL_FILE)));
         }
         for table in
             schema::table_names(identity.format).into_iter().filter(|table| !schema::is_record_tail_table(table))
@@ -171,7 +174,7 @@ impl Scrub {
             }
         }
         self.read_and_confirm_damage(|| {
-            verify_free_lists(&file).map_err(|why| format!("{}: {why}", file_names::FILE))
+            verify_free_lists(&file).map_err(|why| format!("{}: {why}", file_names::DATA_FILE))
         })?;
         self.verify_whole_commit(&file)
     }
@@ -180,23 +183,23 @@ impl Scrub {
     /// on the disk, instead of an intact cached copy. The store must be closed. The journal needs
     /// no eviction, because it is rewritten at each start.
     pub(crate) fn evict_from_page_cache(&self) -> io::Result<()> {
-        DirectIoFile::open(&self.path.join(file_names::FILE))?.evict()
+        DirectIoFile::open(&self.path.join(file_names::DATA_FILE))?.evict_from_page_cache()
     }
 
     /// Whether the data directory still has the subdirectory `damaged`, into which a repair moves
     /// the files of a damaged store.
     pub(crate) fn has_damaged_files_directory(&self) -> bool {
-        self.path.join(super::set_aside::DIRECTORY).exists()
+        self.path.join(super::set_aside::DAMAGED_FILES_DIRECTORY).exists()
     }
 
     /// Reads a small file of the data directory, bypassing the page cache.
-    pub(crate) fn read(&self, name: &str) -> io::Result<Vec<u8>> {
+    pub(crate) fn read_file_uncached(&self, name: &str) -> io::Result<Vec<u8>> {
         let file = DirectIoFile::open(&self.path.join(name))?;
         let mut bytes = vec![0; (file.length()? as usize).min(16 << 20)];
         file.read_bytes(&mut bytes, 0).map(|()| bytes)
     }
 
-    fn open<'a>(&self, name: &str, pause: PauseCallback<'a>) -> Result<ThrottledFile<'a>, ScrubError> {
+    fn open_throttled<'a>(&self, name: &str, pause: PauseCallback<'a>) -> Result<ThrottledFile<'a>, ScrubError> {
         match DirectIoFile::open(&self.path.join(name)) {
             Ok(file) => Ok(ThrottledFile { file, bytes: Cell::new(0), pause }),
             Err(error) if error.kind() == ErrorKind::NotFound => {
@@ -239,7 +242,7 @@ impl Scrub {
         pause: PauseCallback<'_>,
         is_valid_sector: &dyn Fn(usize, &[u8]) -> bool,
     ) -> Result<Vec<u8>, ScrubError> {
-        let file = self.open(journal::FILE, pause)?;
+        let file = self.open_throttled(journal::JOURNAL_FILE, pause)?;
         let mut all = vec![0; sectors * journal::SECTOR_BYTES];
         for (at, bytes) in (0..).step_by(JOURNAL_READ_BYTES).zip(all.chunks_mut(JOURNAL_READ_BYTES)) {
             let first = at / journal::SECTOR_BYTES;
@@ -261,7 +264,7 @@ impl Scrub {
             if let Some((why, _)) = found.filter(|found| {
                 pause(DAMAGED_SECTOR_REREAD_DELAY) && find_identity_file_damage().as_ref() == Some(found)
             }) {
-                return Err(ScrubError::Damaged(format!("{}: {why}", journal::FILE)));
+                return Err(ScrubError::Damaged(format!("{}: {why}", journal::JOURNAL_FILE)));
             }
             file.throttle()?;
         }
@@ -293,7 +296,7 @@ fn verify_next_record_batch(
         next = (file.bytes.get() - begin >= BYTES_CHECKED_PER_BATCH).then(|| [key, &[0]].concat());
         Ok(next.is_none())
     });
-    checked.map(|()| next).map_err(|why| format!("{}: {why}", file_names::FILE))
+    checked.map(|()| next).map_err(|why| format!("{}: {why}", file_names::DATA_FILE))
 }
 
 fn describe_open_error(error: OpenError) -> String {

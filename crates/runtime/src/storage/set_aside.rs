@@ -6,7 +6,7 @@
 use super::directory::sync;
 use super::identity::Identity;
 use super::lmdb::{create, file_names};
-use super::space::full_disk::free_bytes;
+use super::space::full_disk::free_disk_bytes;
 use super::space::reserve;
 use super::{OpenError, journal};
 use crate::util::private_files;
@@ -16,21 +16,21 @@ use std::path::Path;
 
 /// The name of the subdirectory into which a repair moves the damaged files. That subdirectory is
 /// itself a complete data directory.
-pub(crate) const DIRECTORY: &str = "damaged";
-/// The temporary name of [`DIRECTORY`], until all files have been moved into it.
+pub(crate) const DAMAGED_FILES_DIRECTORY: &str = "damaged";
+/// The temporary name of [`DAMAGED_FILES_DIRECTORY`], until all files have been moved into it.
 const TEMPORARY_DIRECTORY: &str = "damaged.new";
-const STORE_FILES: [&str; 3] = [journal::FILE, file_names::READER_TABLE_FILE, file_names::FILE];
+const STORE_FILES: [&str; 3] = [journal::JOURNAL_FILE, file_names::READER_TABLE_FILE, file_names::DATA_FILE];
 
 /// Whether the disk has space for a second store as large as the one in `path`.
-pub(crate) fn second_store_fits(path: &Path) -> bool {
+pub(crate) fn has_space_for_second_store(path: &Path) -> bool {
     let bytes: u64 =
         STORE_FILES.iter().filter_map(|file| fs::metadata(path.join(file)).ok()).map(|file| file.len()).sum();
-    free_bytes(path) >= bytes + reserve::BYTES as u64
+    free_disk_bytes(path) >= bytes + reserve::INITIAL_RESERVE_BYTES as u64
 }
 
 /// Performs the first step of moving a damaged store aside: creates the temporary subdirectory, and
 /// copies the small files named in `copied` into it. Does not change the store.
-pub(crate) fn prepare(path: &Path, copied: &[&str]) -> io::Result<()> {
+pub(crate) fn prepare_move_aside(path: &Path, copied: &[&str]) -> io::Result<()> {
     let aside = path.join(TEMPORARY_DIRECTORY);
     private_files::create_directory(&aside)?;
     for file in copied {
@@ -46,18 +46,18 @@ pub(crate) fn prepare(path: &Path, copied: &[&str]) -> io::Result<()> {
     sync(&aside).and_then(|()| sync(path))
 }
 
-/// Moves the store's files into the subdirectory that [`prepare`] created. Then creates an empty
+/// Moves the store's files into the subdirectory that [`prepare_move_aside`] created. Then creates an empty
 /// store with `identity` in `path`.
-pub(crate) fn finish(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
+pub(crate) fn finish_move_aside(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
     let aside = path.join(TEMPORARY_DIRECTORY);
     let move_files = || {
         if aside.try_exists()? {
             STORE_FILES.iter().try_for_each(|file| ignore_not_found(fs::rename(path.join(file), aside.join(file))))?;
             sync(&aside).and_then(|()| sync(path))?;
-            fs::rename(&aside, path.join(DIRECTORY))?;
+            fs::rename(&aside, path.join(DAMAGED_FILES_DIRECTORY))?;
         }
         sync(path)?;
-        path.join(file_names::FILE).try_exists()
+        path.join(file_names::DATA_FILE).try_exists()
     };
     let is_created = move_files().map_err(|error| OpenError::from_io(path, &error))?;
     if is_created { Ok(()) } else { create::create_without_leftover_check(path, identity, bytes_max) }

@@ -33,7 +33,7 @@ impl WarningThrottle {
 
     /// Records a warning for `reason`. Returns `None` if the warning must be suppressed. Otherwise
     /// returns how many warnings for `reason` were suppressed since the last one that was logged.
-    fn record(&mut self, reason: &'static str, now: Instant) -> Option<u64> {
+    fn check_and_count_warning(&mut self, reason: &'static str, now: Instant) -> Option<u64> {
         match self.0.get_mut(reason) {
             Some(last) if now < last.logged_at + WARNING_INTERVAL => {
                 last.suppressed += 1;
@@ -155,12 +155,12 @@ pub const DROP_REASONS: &[(&str, &str)] = &[
 /// Counts a dropped message or connection in the metrics. `reason` becomes a metrics label, so keep
 /// the set of reasons small, and list each one in [`DROP_REASONS`].
 pub(crate) fn count_dropped(reason: &'static str) {
-    metrics::counter!("paxos_dropped_total", group::labels(&[("reason", &reason)])).increment(1);
+    metrics::counter!("paxos_dropped_total", group::labels_with_group(&[("reason", &reason)])).increment(1);
 }
 
 /// Counts a dropped message or connection in the metrics under the label `reason`, and logs a
 /// rate-limited warning with the details `why`.
-pub(crate) fn dropped(reason: &'static str, why: impl Display) {
+pub(crate) fn count_and_log_dropped(reason: &'static str, why: impl Display) {
     count_dropped(reason);
     warn("dropped", reason, why);
 }
@@ -170,7 +170,7 @@ pub(crate) fn dropped(reason: &'static str, why: impl Display) {
 #[allow(clippy::disallowed_methods, reason = "only log output depends on the time")]
 pub fn warn(what: &'static str, reason: &'static str, why: impl Display) {
     static THROTTLE: Mutex<WarningThrottle> = Mutex::new(WarningThrottle::new());
-    let suppressed = THROTTLE.lock().record(reason, Instant::now());
+    let suppressed = THROTTLE.lock().check_and_count_warning(reason, Instant::now());
     if let Some(left_out) = suppressed {
         tracing::warn!(reason, %why, left_out, "{what}");
     }
@@ -185,11 +185,17 @@ mod tests {
     fn each_reason_is_logged_once_in_an_interval() {
         let now = Instant::now();
         let mut throttle = WarningThrottle::default();
-        assert_eq!(throttle.record("a", now), Some(0));
-        assert_eq!(throttle.record("b", now), Some(0));
-        assert_eq!((throttle.record("a", now), throttle.record("a", now + WARNING_INTERVAL / 2)), (None, None));
-        assert_eq!(throttle.record("a", now + WARNING_INTERVAL), Some(2));
-        assert_eq!(throttle.record("a", now + WARNING_INTERVAL), None);
+        assert_eq!(throttle.check_and_count_warning("a", now), Some(0));
+        assert_eq!(throttle.check_and_count_warning("b", now), Some(0));
+        assert_eq!(
+            (
+                throttle.check_and_count_warning("a", now),
+                throttle.check_and_count_warning("a", now + WARNING_INTERVAL / 2)
+            ),
+            (None, None)
+        );
+        assert_eq!(throttle.check_and_count_warning("a", now + WARNING_INTERVAL), Some(2));
+        assert_eq!(throttle.check_and_count_warning("a", now + WARNING_INTERVAL), None);
     }
 
     #[test]

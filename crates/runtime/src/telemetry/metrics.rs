@@ -21,25 +21,28 @@ pub fn tell_process() {
 
 /// Returns the gauge for the bytes that are queued at `node` for `peer`.
 pub(crate) fn peer_queue_bytes_gauge(node: u64, peer: u64) -> metrics::Gauge {
-    gauge!("paxos_peer_queue_bytes", group::labels(&[("node", &node), ("peer", &peer)]))
+    gauge!("paxos_peer_queue_bytes", group::labels_with_group(&[("node", &node), ("peer", &peer)]))
 }
 
 /// Sets the gauge that shows whether `node` rejects `peer` because the peer does not have the
 /// expected disk ID, for example after losing its disk.
 pub fn tell_refused(node: u64, peer: u64, is_refused: bool) {
-    let gauge = gauge!("paxos_peer_store_refused", group::labels(&[("node", &node), ("peer", &peer)]));
+    let gauge = gauge!("paxos_peer_store_refused", group::labels_with_group(&[("node", &node), ("peer", &peer)]));
     gauge.set(f64::from(u8::from(is_refused)));
 }
 
 /// Sets the gauge that shows whether `node` is fenced, which means that it runs but neither votes
 /// nor serves clients.
 pub fn tell_fenced(node: u64, is_fenced: bool) {
-    gauge!("paxos_fenced", group::labels(&[("node", &node)])).set(f64::from(u8::from(is_fenced)));
+    gauge!("paxos_fenced", group::labels_with_group(&[("node", &node)])).set(f64::from(u8::from(is_fenced)));
 }
 
 /// Sets the gauge for the days until a certificate of `node` expires. `None` means that the
 /// certificate is no longer in use.
 pub(crate) fn set_certificate_expiry_gauge(node: u64, file: &'static str, subject: &str, days: Option<u64>) {
-    gauge!("paxos_certificate_days", group::labels(&[("node", &node), ("file", &file), ("subject", &subject)]))
-        .set(days.map_or(f64::NAN, |days| days as f64));
+    gauge!(
+        "paxos_certificate_days",
+        group::labels_with_group(&[("node", &node), ("file", &file), ("subject", &subject)])
+    )
+    .set(days.map_or(f64::NAN, |days| days as f64));
 }

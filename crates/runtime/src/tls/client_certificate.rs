@@ -22,7 +22,7 @@ impl ClientCertificate {
     ) -> Option<ClientCertificate> {
         let presented_chain =
             PresentedChain::from_stream((tls.rules().login != CertificateLogin::Off).then_some(tls), stream)?;
-        let holder = tls.holder(presented_chain.chain())?;
+        let holder = tls.certificate_holder(presented_chain.chain())?;
         Some(ClientCertificate { presented_chain: Arc::new(presented_chain), holder })
     }
 
@@ -51,7 +51,7 @@ impl ClientCertificate {
             Holder::Node(_) => Credentials::verify_incoming_peer_chain,
             Holder::User(_) => Credentials::verify_user_chain,
         };
-        self.presented_chain.check(check).is_ok().then_some(&self.holder)
+        self.presented_chain.verify_cached(check).is_ok().then_some(&self.holder)
     }
 }
 

@@ -34,7 +34,7 @@ pub(crate) struct LocalNode {
 
 impl LocalNode {
     /// Returns the names that peers accept in this node's certificate.
-    fn names(&self) -> Vec<ServerName<'static>> {
+    fn own_certificate_names(&self) -> Vec<ServerName<'static>> {
         self.accepted_peer_certificate_names(self.number, Some(&self.host))
     }
 
@@ -228,7 +228,7 @@ impl Credentials {
                 self.certificates.iter().find(|monitored| monitored.option == option).map(|monitored| &monitored.path);
             format!("{option}: {}: {why}", path.map(|path| path.display().to_string()).unwrap_or_default())
         };
-        self.verify_dialed_peer_chain(&self.chain, &node.names())
+        self.verify_dialed_peer_chain(&self.chain, &node.own_certificate_names())
             .map_err(|why| option_error(INCOMING_CERTIFICATE_OPTIONS.certificate, why))?;
         match &self.outgoing_chain {
             Some(chain) => self
@@ -259,7 +259,7 @@ impl Credentials {
         };
         let name_verifier = self.any_name_verifier(verifier, names);
         let (first, rest) = chain.split_first().ok_or("no certificate was presented by the peer")?;
-        describe_if_rejected(name_verifier.check(first, rest, &[], UnixTime::now()))
+        describe_if_rejected(name_verifier.verify_for_any_name(first, rest, &[], UnixTime::now()))
     }
 
     fn any_name_verifier(
@@ -334,7 +334,7 @@ struct AnyNameVerifier {
 }
 
 impl AnyNameVerifier {
-    fn check(
+    fn verify_for_any_name(
         &self,
         certificate: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
@@ -348,7 +348,9 @@ impl AnyNameVerifier {
         let mut last_error = None;
         for name in names {
             match self.verifier.verify_server_cert(certificate, intermediates, name, ocsp, now) {
-                Ok(verified) => return self.revoked.check(certificate, intermediates).map(|()| verified),
+                Ok(verified) => {
+                    return self.revoked.check_chain_not_revoked(certificate, intermediates).map(|()| verified);
+                }
                 Err(error) => last_error = Some(error),
             }
         }
@@ -366,7 +368,7 @@ impl ServerCertVerifier for AnyNameVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(certificate, intermediates, ocsp, now)
+        self.verify_for_any_name(certificate, intermediates, ocsp, now)
     }
 
     super::rules::delegate_signatures!();

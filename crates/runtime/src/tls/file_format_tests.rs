@@ -17,7 +17,8 @@ fn sample(name: &str) -> String {
 
 /// Returns the certificates in the named sample files, without their keys.
 fn chain(names: &[&str]) -> String {
-    let blocks = names.iter().flat_map(|name| pem::blocks(sample(&format!("{name}.pem")).as_bytes()).unwrap());
+    let blocks =
+        names.iter().flat_map(|name| pem::parse_pem_blocks(sample(&format!("{name}.pem")).as_bytes()).unwrap());
     blocks.filter(pem::PemBlock::is_certificate).map(|block| block.text()).collect()
 }
 
@@ -234,7 +235,7 @@ fn a_pipe_is_read_once() {
     let tls = open(&TlsOptions { certificate: both.clone(), key: both, ..files.options() }).unwrap();
     let before = tls.credentials();
     files.write("ca.pem", files.read("ca.pem") + &chain(&["company"]));
-    tls.reload(false);
+    tls.reload_certificates(false);
     assert!(!Arc::ptr_eq(&before, &tls.credentials()), "the other files are still read again");
 }
 
@@ -253,7 +254,7 @@ fn a_certificate_is_loaded_as_soon_as_it_becomes_valid() {
     while is_loaded != [true; 2] {
         for (index, node) in nodes.iter().enumerate() {
             let is_due = SystemTime::now() > not_before;
-            node.reload(false);
+            node.reload_certificates(false);
             is_loaded[index] = !Arc::ptr_eq(&before[index], &node.credentials());
             // Certificates store times in whole seconds, so allow one second of rounding.
             let is_early = SystemTime::now() + Duration::from_secs(1) < not_before;

@@ -111,7 +111,7 @@ impl TlsFiles {
         if options_with_path == 1 || self.path("revoked") != file.path {
             return Ok(Some(file.text.clone()));
         }
-        let blocks = pem::blocks(file.text.as_bytes()).map_err(|why| self.option_error(option, why))?;
+        let blocks = pem::parse_pem_blocks(file.text.as_bytes()).map_err(|why| self.option_error(option, why))?;
         Ok(Some(
             blocks
                 .iter()

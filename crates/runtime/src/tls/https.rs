@@ -22,7 +22,7 @@ use ureq::{Agent, Error, Timeout};
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// Returns an HTTPS client for one request to the node at `address`.
-pub(super) fn agent(
+pub(super) fn new_https_client(
     credentials: &Credentials,
     uses_own_connector: bool,
     address: &str,

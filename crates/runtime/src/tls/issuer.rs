@@ -178,8 +178,8 @@ impl Issuer {
     /// CA's name, and signs the result again. Returns a PEM block of the type `label`.
     fn resign_with_ca_name(&self, label: &str, der: &[u8]) -> Result<String, String> {
         let sign = |message: &[u8]| self.unnamed_issuer.key().signer.sign(message).ok();
-        let reissued = SignedDer::read(der)
-            .and_then(|original| original.set_issuer_and_sign(&SignedDer::read(&self.certificate)?, sign));
+        let reissued = SignedDer::from_der(der)
+            .and_then(|original| original.set_issuer_and_sign(&SignedDer::from_der(&self.certificate)?, sign));
         reissued.map(|der| encode_pem(label, der)).map_err(|error| error.to_string())
     }
 }

@@ -36,8 +36,9 @@ fn intermediate_cas_max(ca: &[u8]) -> Option<usize> {
 
 /// Returns whether `certificate` names `ca` as its issuer. Does not check the signature.
 fn certificate_names_ca_as_issuer(certificate: &[u8], ca: &[u8]) -> bool {
-    let issuer = SignedDer::read(certificate).and_then(|signed| signed.issuer());
-    issuer.is_ok_and(|issuer| SignedDer::read(ca).and_then(|ca| ca.subject()).is_ok_and(|subject| subject == issuer))
+    let issuer = SignedDer::from_der(certificate).and_then(|signed| signed.issuer());
+    issuer
+        .is_ok_and(|issuer| SignedDer::from_der(ca).and_then(|ca| ca.subject()).is_ok_and(|subject| subject == issuer))
 }
 
 /// Fails unless `chain` leads to a CA in `roots` that is currently valid and is allowed to sign the
@@ -82,7 +83,7 @@ pub(super) fn check_issuing_authorities(roots: &Chain, chain: &Chain) -> Result<
 /// regardless of the issuer. Every call reads the file, and so blocks the thread.
 pub(super) fn check_not_revoked(file: &Path, chain: &Chain) -> Result<(), String> {
     let lists = read_revocation_lists(file);
-    let mut serials = chain.iter().filter_map(|certificate| SignedDer::read(certificate).ok()?.serial().ok());
+    let mut serials = chain.iter().filter_map(|certificate| SignedDer::from_der(certificate).ok()?.serial().ok());
     if serials.any(|serial| lists.iter().any(|list| list.serials.contains(&serial))) {
         return Err(format!("the serial number of a presented certificate is revoked in {}", file.display()));
     }
@@ -114,7 +115,7 @@ pub(super) fn check_source_address(chain: &Chain, from: IpAddr) -> Result<(), St
 }
 
 /// Returns whether the certificate lists `address`, or has a DNS name that resolves to it.
-pub(super) async fn certificate_names_address(chain: &Chain, address: IpAddr) -> bool {
+pub(super) async fn certificate_matches_address(chain: &Chain, address: IpAddr) -> bool {
     let Some(Ok(certificate)) = chain.first().map(|certificate| CertificateInfo::parse(certificate)) else {
         return false;
     };

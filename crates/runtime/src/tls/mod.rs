@@ -48,7 +48,7 @@ mod tests;
 
 pub(crate) use credentials::{Chain, Credentials};
 pub(crate) use presented_chain::PresentedChain;
-pub(crate) use secured::WritingHalf;
+pub(crate) use secured::MaybeTlsWriteHalf;
 #[doc(hidden)]
 pub use {
     client_certificate::ClientCertificate, names::Holder, paxos_certificates::tls_errors::describe_io_error,
@@ -56,7 +56,7 @@ pub use {
 };
 
 use crate::memory::{Gauge, shares};
-use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split};
+use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split_host_port};
 use crate::telemetry::{group, log_throttle, metrics};
 use crate::util::mutex::Mutex;
 use credentials::{LocalNode, MonitoredCertificate};
@@ -103,7 +103,7 @@ pub fn read_again() -> bool {
 /// The result of accepting a connection: whether the connection satisfies the configured
 /// [`TlsMode`].
 #[doc(hidden)]
-pub enum Incoming<S> {
+pub enum AcceptOutcome<S> {
     /// The connection may be used. It is encrypted, or the mode allows plain connections.
     MaybeTlsStream(MaybeTlsStream<S>),
     /// The other side does not use TLS, although TLS is required.
@@ -157,7 +157,7 @@ impl Tls {
 
     /// Reads the files that `options` name. An error begins with the name of the option at fault.
     pub(crate) fn open(options: &TlsOptions, node: LocalNode) -> Result<Tls, String> {
-        let options = options.of_node(node.number);
+        let options = options.for_node(node.number);
         let with_prefix = |why| format!("tls.{why}");
         let texts = TlsFiles::read(&options, &node.rules, None).map_err(with_prefix)?;
         let credentials = Credentials::new(&options, &texts, &node).map_err(with_prefix)?;
@@ -168,7 +168,7 @@ impl Tls {
             log_throttle::warn(message, "own certificate", why);
         }
         Ok(Tls {
-            group: group::current(),
+            group: group::current_group_label(),
             memory: None,
             options,
             node,
@@ -208,7 +208,7 @@ impl Tls {
     /// Returns whether the certificate `chain` is accepted as that of the peer with the node number
     /// `number`. `host` is the host in that peer's address, if known.
     pub(crate) fn is_chain_valid_for_node(&self, chain: &Chain, number: u64, host: Option<&str>) -> bool {
-        rules::is_valid_for_any_host(self.rules(), chain)
+        rules::is_exempt_from_host_check(self.rules(), chain)
             || chain.first().is_some_and(|certificate| {
                 credentials::is_valid_for_any_name(certificate, &self.accepted_peer_certificate_names(number, host))
             })
@@ -216,7 +216,7 @@ impl Tls {
 
     /// Returns whether `chain` is valid for a peer at `host`.
     pub(crate) fn is_chain_valid_for_host(&self, chain: &Chain, host: &str) -> bool {
-        rules::is_valid_for_any_host(self.rules(), chain) || rules::is_chain_valid_for_host(chain, host)
+        rules::is_exempt_from_host_check(self.rules(), chain) || rules::is_chain_valid_for_host(chain, host)
     }
 
     /// Returns whether `chain` names `source`, the IP address that a peer connects from. This is
@@ -228,7 +228,7 @@ impl Tls {
     /// to `source`. Without that rule, any machine with a certificate of the CA could pose as a
     /// member.
     pub(crate) async fn certifies_source_address(&self, chain: &Chain, source: IpAddr, host: Option<&str>) -> bool {
-        if !self.rules().is_like_etcd || !like_etcd::certificate_names_address(chain, source).await {
+        if !self.rules().is_like_etcd || !like_etcd::certificate_matches_address(chain, source).await {
             return false;
         }
         match host {
@@ -242,7 +242,7 @@ impl Tls {
     /// handshake.
     async fn check_incoming_cert_chain(&self, chain: Vec<CertificateDer<'static>>) -> Result<(), String> {
         rules::check_allowed_names_and_hosts(self.rules(), &chain)?;
-        if !self.rules().checks_incoming_like_etcd() || chain.is_empty() {
+        if !self.rules().requires_etcd_peer_checks() || chain.is_empty() {
             return Ok(());
         }
         let credentials = self.credentials();
@@ -261,16 +261,16 @@ impl Tls {
     pub fn certificate_has_node_name(&self) -> bool {
         let credentials = self.credentials();
         let own = credentials.certificates.iter().find(|monitored| monitored.option == "certificate");
-        own.is_some_and(|own| matches!(own.content.holder(&self.node.cluster), Holder::Node(_)))
+        own.is_some_and(|own| matches!(own.content.certificate_holder(&self.node.cluster), Holder::Node(_)))
     }
 
     /// Returns the node or user that `chain` identifies.
-    pub(crate) fn holder(&self, chain: &Chain) -> Option<Holder> {
+    pub(crate) fn certificate_holder(&self, chain: &Chain) -> Option<Holder> {
         Some(
             names::CertificateInfo::parse(chain.first()?)
                 .ok()?
                 .with_common_name_chosen_by_rules(self.rules())
-                .holder(&self.node.cluster),
+                .certificate_holder(&self.node.cluster),
         )
     }
 
@@ -278,25 +278,25 @@ impl Tls {
     pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<MaybeTlsStream<TcpStream>, String> {
         let config = self.credentials().peer_server_config.clone();
         let from = stream.peer_addr().map_err(|error| describe_io_error(&error))?.ip();
-        match accept(stream, self.peer_tls_mode(), config, self.send_buffer_bytes())
+        match accept_with_tls_mode(stream, self.peer_tls_mode(), config, self.send_buffer_bytes())
             .await
             .map_err(|error| describe_io_error(&error))?
         {
-            Incoming::MaybeTlsStream(stream) => {
-                let chain = stream.certificates().unwrap_or_default();
-                if self.rules().checks_incoming_like_etcd() && !self.rules().allows_any_peer_host {
+            AcceptOutcome::MaybeTlsStream(stream) => {
+                let chain = stream.peer_certificates().unwrap_or_default();
+                if self.rules().requires_etcd_peer_checks() && !self.rules().allows_any_peer_host {
                     like_etcd::check_source_address(&chain, from)?;
                 }
                 self.check_incoming_cert_chain(chain).await.map(|()| stream)
             }
-            Incoming::Refused(_) => Err("the peer does not use TLS, which this node requires".into()),
+            AcceptOutcome::Refused(_) => Err("the peer does not use TLS, which this node requires".into()),
         }
     }
 
     /// Accepts a connection from a client. A client that offers both HTTP versions gets HTTP/2,
     /// unless `prefers_http1` is set.
     #[doc(hidden)]
-    pub async fn accept_client<S>(&self, stream: S, prefers_http1: bool) -> io::Result<Incoming<S>>
+    pub async fn accept_client<S>(&self, stream: S, prefers_http1: bool) -> io::Result<AcceptOutcome<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
@@ -304,9 +304,10 @@ impl Tls {
         if prefers_http1 {
             Arc::make_mut(&mut config).alpn_protocols.reverse();
         }
-        let incoming = accept(stream, self.client_tls_mode(), Some(config), self.send_buffer_bytes()).await?;
-        if let Incoming::MaybeTlsStream(stream) = &incoming {
-            let chain = stream.certificates().unwrap_or_default();
+        let incoming =
+            accept_with_tls_mode(stream, self.client_tls_mode(), Some(config), self.send_buffer_bytes()).await?;
+        if let AcceptOutcome::MaybeTlsStream(stream) = &incoming {
+            let chain = stream.peer_certificates().unwrap_or_default();
             self.check_incoming_cert_chain(chain).await.map_err(io::Error::other)?;
         }
         Ok(incoming)
@@ -329,21 +330,21 @@ impl Tls {
             .clone();
         let stream = TlsConnector::from(Arc::new(config)).connect(name, secured::PeekedStream::new(stream)).await;
         let stream = MaybeTlsStream::Encrypted(Box::new(stream?.into()));
-        rules::check_allowed_names_and_hosts(self.rules(), &stream.certificates().unwrap_or_default())
+        rules::check_allowed_names_and_hosts(self.rules(), &stream.peer_certificates().unwrap_or_default())
             .map(|()| stream)
             .map_err(io::Error::other)
     }
 
     /// Returns an HTTPS client for one request to the node at `address`.
     #[cfg(feature = "server")]
-    pub(crate) fn agent(&self, address: &str, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
+    pub(crate) fn new_https_client(&self, address: &str, config: ConfigBuilder<AgentScope>) -> ureq::Agent {
         let uses_own_connector = self.options.revoked.is_some() || self.rules().skips_verification;
-        https::agent(&self.credentials(), uses_own_connector, address, config)
+        https::new_https_client(&self.credentials(), uses_own_connector, address, config)
     }
 
     /// Reloads the certificate files if they have changed. If any file is unusable, all the old
     /// certificates stay in use. If `always_logs` is set, logs the result even if nothing changed.
-    fn reload(&self, always_logs: bool) {
+    fn reload_certificates(&self, always_logs: bool) {
         let mut last_read = self.last_read.lock();
         let texts = match TlsFiles::read(&self.options, self.rules(), Some(&last_read)) {
             Ok(texts) => {
@@ -475,9 +476,9 @@ pub fn open(
     number: u64,
     address: &str,
 ) -> Result<Tls, String> {
-    let host = split(address).map_or("", |(host, _)| host).to_owned();
+    let host = split_host_port(address).map_or("", |(host, _)| host).to_owned();
     let tls = Tls::open(options, LocalNode { cluster: config.cluster.clone(), number, host, rules })?;
-    Ok(Tls { group: group::current(), memory: Some(config.memory), ..tls })
+    Ok(Tls { group: group::current_group_label(), memory: Some(config.memory), ..tls })
 }
 
 /// Checks the TLS files that `config` names. Fails if they would prevent node `number`, at
@@ -491,28 +492,32 @@ pub fn check_tls_files(config: &Options, number: u64, address: &str) -> Result<(
 
 /// Accepts a plain or TLS connection according to `mode`. Only the TLS handshake has a timeout
 /// here, so the caller must limit how long it waits for the connection's first bytes.
-async fn accept<S>(
+async fn accept_with_tls_mode<S>(
     stream: S,
     mode: TlsMode,
     config: Option<Arc<ServerConfig>>,
     send_buffer_bytes: usize,
-) -> io::Result<Incoming<S>>
+) -> io::Result<AcceptOutcome<S>>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut peeked = secured::PeekedStream::new(stream);
     let Some(config) = config.filter(|_| mode != TlsMode::Off) else {
-        return Ok(Incoming::MaybeTlsStream(MaybeTlsStream::Plain(peeked)));
+        return Ok(AcceptOutcome::MaybeTlsStream(MaybeTlsStream::Plain(peeked)));
     };
     if !peeked.starts_with_tls_handshake().await? {
         let plain = MaybeTlsStream::Plain(peeked);
-        return Ok(if mode == TlsMode::Optional { Incoming::MaybeTlsStream(plain) } else { Incoming::Refused(plain) });
+        return Ok(if mode == TlsMode::Optional {
+            AcceptOutcome::MaybeTlsStream(plain)
+        } else {
+            AcceptOutcome::Refused(plain)
+        });
     }
     let timed_out = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake was not completed in time");
     let mut stream =
         timeout(HANDSHAKE_TIMEOUT, TlsAcceptor::from(config).accept(peeked)).await.map_err(timed_out)??;
     stream.get_mut().1.set_buffer_limit(Some(send_buffer_bytes));
-    Ok(Incoming::MaybeTlsStream(MaybeTlsStream::Encrypted(Box::new(stream.into()))))
+    Ok(AcceptOutcome::MaybeTlsStream(MaybeTlsStream::Encrypted(Box::new(stream.into()))))
 }
 
 /// Reloads a node's TLS files when they change or on request, until the task is aborted.
@@ -531,7 +536,7 @@ pub(crate) async fn reload_on_change(tls: Arc<Tls>) {
         let reload = tokio::task::spawn_blocking(move || {
             let _entered = span.enter();
             // Repeat the warning about unusable files once a day, like the expiry warnings.
-            task_tls.reload(is_requested || should_warn && task_tls.has_validation_error());
+            task_tls.reload_certificates(is_requested || should_warn && task_tls.has_validation_error());
             task_tls.report_expiry(should_warn);
         });
         let _ = reload.await;

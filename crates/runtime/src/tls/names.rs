@@ -112,7 +112,7 @@ impl CertificateInfo {
     }
 
     /// Returns the node of `cluster` that the certificate names, or else the user in its subject.
-    pub(crate) fn holder(&self, cluster: &str) -> Holder {
+    pub(crate) fn certificate_holder(&self, cluster: &str) -> Holder {
         let node_suffix = format!(".{}{NODE_DOMAIN_SUFFIX}", cluster_name_to_dns_label(cluster));
         let node = self.names.iter().find(|name| name.ends_with(&node_suffix));
         node.map_or_else(|| Holder::User(self.subject.clone()), |name| Holder::Node(name.clone()))

@@ -31,7 +31,7 @@ impl PresentedChain {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let chain = stream.certificates()?;
+        let chain = stream.peer_certificates()?;
         let not_after = chain
             .iter()
             .filter_map(|certificate| CertificateInfo::parse(certificate).ok())
@@ -47,7 +47,10 @@ impl PresentedChain {
     /// Verifies the chain by calling `check`. A success is cached until the node reloads its TLS
     /// files or a certificate expires. Because of this cache, callers must pass the same `check`
     /// every time.
-    pub(crate) fn check(&self, check: impl Fn(&Credentials, &Chain) -> Result<(), String>) -> Result<(), String> {
+    pub(crate) fn verify_cached(
+        &self,
+        check: impl Fn(&Credentials, &Chain) -> Result<(), String>,
+    ) -> Result<(), String> {
         let credentials = self.tls.credentials();
         #[allow(clippy::disallowed_methods, reason = "certificates end by the clock")]
         let has_expired = self.not_after.is_some_and(|not_after| not_after < SystemTime::now());
@@ -69,7 +72,7 @@ impl PresentedChain {
     ) -> String {
         let mut reloads = self.tls.credentials.subscribe();
         loop {
-            if let Err(why) = self.check(&check) {
+            if let Err(why) = self.verify_cached(&check) {
                 return why;
             }
             let _ = timeout(EXPIRY_CHECK_INTERVAL, reloads.changed()).await;

@@ -31,7 +31,7 @@ impl RevocationList {
     /// Parses the revocation lists in a PEM text. Fails if the text has no revocation list, or also
     /// has other kinds of PEM blocks.
     pub(super) fn parse_all(text: &str) -> Result<Vec<RevocationList>, String> {
-        let blocks = pem::blocks(text.as_bytes())?;
+        let blocks = pem::parse_pem_blocks(text.as_bytes())?;
         if !blocks.iter().any(pem::PemBlock::is_revocation_list) {
             return Err("the file has no revocation list (`BEGIN X509 CRL`)".into());
         }
@@ -49,7 +49,7 @@ impl RevocationList {
 
     fn from_pem_block(block: &pem::PemBlock) -> Result<RevocationList, String> {
         let damaged = |_: der::Error| "a revocation list is damaged: copy the file again".to_owned();
-        let signed = SignedDer::read(&block.der()?).map_err(damaged)?;
+        let signed = SignedDer::from_der(&block.decode_der()?).map_err(damaged)?;
         let issuer = signed.issuer().map_err(damaged)?;
         let mut serials = BTreeSet::new();
         for (serial, extensions) in signed.revoked_entries().map_err(damaged)? {
@@ -83,7 +83,7 @@ impl RevocationLists {
         lists: Vec<RevocationList>,
         cas: impl Iterator<Item = &'a CertificateDer<'static>>,
     ) -> Result<RevocationLists, String> {
-        let cas: Vec<SignedDer> = cas.filter_map(|ca| SignedDer::read(ca).ok()).collect();
+        let cas: Vec<SignedDer> = cas.filter_map(|ca| SignedDer::from_der(ca).ok()).collect();
         let mut revoked = RevocationLists::default();
         for list in lists {
             let cas_with_name: Vec<_> =
@@ -114,12 +114,16 @@ impl RevocationLists {
     }
 
     /// Fails if any certificate of a chain is revoked.
-    pub(super) fn check(&self, first: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>]) -> Result<(), Error> {
+    pub(super) fn check_chain_not_revoked(
+        &self,
+        first: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<(), Error> {
         if self.lists.is_empty() {
             return Ok(());
         }
         for certificate in intermediates.iter().map(|other| &other[..]).chain([&first[..]]) {
-            let lookup = SignedDer::read(certificate).and_then(|certificate| self.is_revoked(&certificate));
+            let lookup = SignedDer::from_der(certificate).and_then(|certificate| self.is_revoked(&certificate));
             if lookup.map_err(|_| CertificateError::BadEncoding)? {
                 return Err(CertificateError::Revoked.into());
             }
@@ -151,7 +155,7 @@ impl ClientCertVerifier for RevocationCheckingVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         let verified = self.verifier.verify_client_cert(certificate, intermediates, now)?;
-        self.revoked.check(certificate, intermediates).map(|()| verified)
+        self.revoked.check_chain_not_revoked(certificate, intermediates).map(|()| verified)
     }
 
     super::rules::delegate_signatures!();

@@ -46,7 +46,7 @@ pub(super) fn is_chain_valid_for_host(chain: &Chain, host: &str) -> bool {
 
 /// Returns whether a peer that connects with `chain` is accepted even if its certificate does not
 /// name the peer's host. The chain must already be verified.
-pub(super) fn is_valid_for_any_host(rules: &TlsRules, chain: &Chain) -> bool {
+pub(super) fn is_exempt_from_host_check(rules: &TlsRules, chain: &Chain) -> bool {
     // If the nodes have separate certificates for outgoing connections, accept a certificate that
     // names no host, as etcd does. Otherwise refuse it: such a certificate probably belongs to a
     // user, who must not be able to act as a peer.

@@ -99,7 +99,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> MaybeTlsStream<S> {
     }
 
     /// Returns the certificate chain that the other side presented.
-    pub(crate) fn certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
+    pub(crate) fn peer_certificates(&self) -> Option<Vec<CertificateDer<'static>>> {
         match self {
             MaybeTlsStream::Plain(_) => None,
             MaybeTlsStream::Encrypted(stream) => stream.get_ref().1.peer_certificates().map(<[_]>::to_vec),
@@ -159,14 +159,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for MaybeTlsStream<S> {
 
 /// The read half of a connection.
 #[derive(Debug)]
-pub(crate) enum ReadingHalf {
+pub(crate) enum MaybeTlsReadHalf {
     Plain(OwnedReadHalf),
     Encrypted(ReadHalf<TlsStream<PeekedStream<TcpStream>>>),
 }
 
 /// The write half of a connection.
 #[derive(Debug)]
-pub(crate) enum WritingHalf {
+pub(crate) enum MaybeTlsWriteHalf {
     Plain(OwnedWriteHalf),
     Encrypted(WriteHalf<TlsStream<PeekedStream<TcpStream>>>),
 }
@@ -181,31 +181,31 @@ impl MaybeTlsStream<TcpStream> {
 
     /// Splits the connection into its read and write halves. Bytes that were read ahead must
     /// already have been consumed.
-    pub(crate) fn into_halves(self) -> (ReadingHalf, WritingHalf) {
+    pub(crate) fn into_halves(self) -> (MaybeTlsReadHalf, MaybeTlsWriteHalf) {
         match self {
             MaybeTlsStream::Plain(peeked) => {
                 let (read, write) = peeked.stream.into_split();
-                (ReadingHalf::Plain(read), WritingHalf::Plain(write))
+                (MaybeTlsReadHalf::Plain(read), MaybeTlsWriteHalf::Plain(write))
             }
             MaybeTlsStream::Encrypted(stream) => {
                 let (read, write) = split(*stream);
-                (ReadingHalf::Encrypted(read), WritingHalf::Encrypted(write))
+                (MaybeTlsReadHalf::Encrypted(read), MaybeTlsWriteHalf::Encrypted(write))
             }
         }
     }
 }
 
-impl ReadingHalf {
+impl MaybeTlsReadHalf {
     /// Waits for the next byte, or for the end of the connection.
-    pub(crate) async fn next(&mut self) -> io::Result<u8> {
+    pub(crate) async fn read_byte(&mut self) -> io::Result<u8> {
         match self {
-            ReadingHalf::Plain(stream) => stream.read_u8().await,
-            ReadingHalf::Encrypted(stream) => stream.read_u8().await,
+            MaybeTlsReadHalf::Plain(stream) => stream.read_u8().await,
+            MaybeTlsReadHalf::Encrypted(stream) => stream.read_u8().await,
         }
     }
 }
 
-/// The result of [`WritingHalf::try_write`].
+/// The result of [`MaybeTlsWriteHalf::try_write`].
 pub(crate) struct PartialWrite {
     /// The number of bytes that were accepted.
     pub(crate) accepted_bytes: usize,
@@ -213,15 +213,15 @@ pub(crate) struct PartialWrite {
     pub(crate) is_flushed: bool,
 }
 
-impl WritingHalf {
-    /// Writes without blocking. To finish, call [`WritingHalf::write_all`] with the bytes that were
+impl MaybeTlsWriteHalf {
+    /// Writes without blocking. To finish, call [`MaybeTlsWriteHalf::write_all`] with the bytes that were
     /// not accepted; it also flushes the accepted ones.
     pub(crate) fn try_write(&mut self, bytes: &[u8]) -> PartialWrite {
         let stream = match self {
-            WritingHalf::Plain(stream) => {
+            MaybeTlsWriteHalf::Plain(stream) => {
                 return PartialWrite { accepted_bytes: stream.try_write(bytes).unwrap_or(0), is_flushed: true };
             }
-            WritingHalf::Encrypted(stream) => stream,
+            MaybeTlsWriteHalf::Encrypted(stream) => stream,
         };
         let mut cx = Context::from_waker(Waker::noop());
         let mut count = 0;
@@ -237,8 +237,8 @@ impl WritingHalf {
     /// Writes all of `bytes`, and flushes any data that an earlier call left in the TLS buffer.
     pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
-            WritingHalf::Plain(stream) => stream.write_all(bytes).await,
-            WritingHalf::Encrypted(stream) => {
+            MaybeTlsWriteHalf::Plain(stream) => stream.write_all(bytes).await,
+            MaybeTlsWriteHalf::Encrypted(stream) => {
                 stream.write_all(bytes).await?;
                 stream.flush().await
             }
@@ -246,8 +246,8 @@ impl WritingHalf {
     }
 }
 
-impl From<OwnedWriteHalf> for WritingHalf {
+impl From<OwnedWriteHalf> for MaybeTlsWriteHalf {
     fn from(stream: OwnedWriteHalf) -> Self {
-        WritingHalf::Plain(stream)
+        MaybeTlsWriteHalf::Plain(stream)
     }
 }

@@ -45,7 +45,7 @@ fn find_serial(fields: &[Any]) -> Result<Vec<u8>> {
 }
 
 impl SignedDer {
-    pub(super) fn read(der: &[u8]) -> Result<SignedDer> {
+    pub(super) fn from_der(der: &[u8]) -> Result<SignedDer> {
         let [fields, algorithm, signature] =
             <[Any; 3]>::try_from(Vec::<Any>::from_der(der)?).map_err(|_| missing_field_error())?;
         Ok(SignedDer {

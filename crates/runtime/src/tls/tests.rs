@@ -47,12 +47,15 @@ async fn try_connect(server: &Tls, client: &Tls, number: u64) -> ConnectionOutco
     let serve = async {
         let (stream, _) = listener.accept().await.expect("a connection");
         let config = server.credentials().peer_server_config.clone();
-        match accept(stream, TlsMode::Required, config, 1 << 16).await.map_err(|error| describe_io_error(&error))? {
-            Incoming::MaybeTlsStream(mut stream) => {
+        match accept_with_tls_mode(stream, TlsMode::Required, config, 1 << 16)
+            .await
+            .map_err(|error| describe_io_error(&error))?
+        {
+            AcceptOutcome::MaybeTlsStream(mut stream) => {
                 let written = async { stream.write_all(b"x").await.and(stream.flush().await) };
                 written.await.map_err(|error| describe_io_error(&error))
             }
-            Incoming::Refused(_) => Err("it is not encrypted".into()),
+            AcceptOutcome::Refused(_) => Err("it is not encrypted".into()),
         }
     };
     let connect = async {
@@ -163,7 +166,7 @@ async fn a_certificate_identifies_one_node_or_its_host() {
             && !good.is_chain_valid_for_node(&chain("node1.pem"), 0, None)
     );
     assert!(!good.is_chain_valid_for_node(&chain("user-node 1.pem"), 1, Some("10.0.0.1")));
-    let holder = |name: &str| good.holder(&chain(name)).expect("a certificate");
+    let holder = |name: &str| good.certificate_holder(&chain(name)).expect("a certificate");
     assert_eq!(holder("node1.pem"), Holder::Node(names::of_node(CLUSTER, 1)));
     assert_eq!(holder("user-node 1.pem"), Holder::User("node 1".into()));
     // A node certificate that was issued for another cluster counts as a user's certificate here.
@@ -182,13 +185,13 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     let peer = open(&options(directory, "node1", "ca.pem"), 1).unwrap();
     let chain = peer.credentials().chain_for_tests();
     let before = good.credentials();
-    good.reload(true);
+    good.reload_certificates(true);
     assert!(Arc::ptr_eq(&before, &good.credentials()), "unchanged files must not be reloaded");
 
     // A key that does not match the certificate is rejected, and the old credentials stay in use.
     let key = std::fs::read(directory.join("node0.key")).unwrap();
     std::fs::copy(directory.join("node1.key"), directory.join("node0.key")).unwrap();
-    good.reload(true);
+    good.reload_certificates(true);
     assert!(Arc::ptr_eq(&before, &good.credentials()));
     let refused = open(&options(directory, "node0", "ca.pem"), 0).expect_err("the key belongs to another certificate");
     assert!(refused.contains("does not belong to the certificate"), "{refused}");
@@ -196,7 +199,7 @@ async fn a_reload_is_atomic_and_applies_revocations() {
 
     assert_eq!(good.credentials().verify_incoming_peer_chain(&chain), Ok(()));
     authority.revoke(&directory.join("node1.pem")).unwrap();
-    good.reload(true);
+    good.reload_certificates(true);
     assert_eq!(
         good.credentials().verify_incoming_peer_chain(&chain),
         Err("it was revoked: its holder needs a new one".into())
@@ -209,10 +212,10 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     let first = pem::certificates(&pem::read_pem(&directory.join("user-twice.pem")).unwrap()).unwrap();
     assert_eq!(authority.certify(&Wanted::User("twice".into()), 90, false), Ok(None));
     authority.certify(&Wanted::User("twice".into()), 90, true).unwrap();
-    good.reload(true);
+    good.reload_certificates(true);
     assert_eq!(good.credentials().verify_incoming_peer_chain(&first), Ok(()));
     authority.revoke(&directory.join("user-twice.pem")).unwrap();
-    good.reload(true);
+    good.reload_certificates(true);
     assert_eq!(
         good.credentials().verify_incoming_peer_chain(&first),
         Err("it was revoked: its holder needs a new one".into())
@@ -225,7 +228,7 @@ async fn a_reload_is_atomic_and_applies_revocations() {
     assert!(refused.contains("earlier CA"), "{refused}");
     authority.certify(&Wanted::User("later".into()), 90, false).unwrap();
     authority.revoke(&directory.join("user-later.pem")).unwrap();
-    good.reload(true);
+    good.reload_certificates(true);
     assert_eq!(
         good.credentials().verify_incoming_peer_chain(&chain),
         Err("it was revoked: its holder needs a new one".into()),
@@ -240,10 +243,10 @@ async fn a_reload_is_atomic_and_applies_revocations() {
         "all other certificates were revoked"
     );
     authority.certify(&Wanted::Node(0, Vec::new()), 90, true).unwrap();
-    good.reload(true);
+    good.reload_certificates(true);
     assert_eq!(try_connect(&good, &good, 0).await, CONNECTED);
     authority.forget_others().unwrap();
-    good.reload(true);
+    good.reload_certificates(true);
     assert_eq!(try_connect(&good, &good, 0).await, CONNECTED);
     assert!(good.credentials().verify_incoming_peer_chain(&chain).is_err_and(|why| why.contains("signed by no CA")));
 }
@@ -270,11 +273,11 @@ async fn an_open_connection_notices_that_its_certificate_expired() {
     };
     let (stream, _connected) = tokio::join!(serve, connect);
     let shown = PresentedChain::from_stream(Some(&good), &stream).expect("a certificate");
-    assert_eq!(shown.check(Credentials::verify_incoming_peer_chain), Ok(()));
-    while shown.check(Credentials::verify_incoming_peer_chain).is_ok() {
+    assert_eq!(shown.verify_cached(Credentials::verify_incoming_peer_chain), Ok(()));
+    while shown.verify_cached(Credentials::verify_incoming_peer_chain).is_ok() {
         sleep(Duration::from_millis(100)).await;
     }
-    assert_eq!(shown.check(Credentials::verify_incoming_peer_chain), Err("it has expired: renew it".into()));
+    assert_eq!(shown.verify_cached(Credentials::verify_incoming_peer_chain), Err("it has expired: renew it".into()));
 }
 
 #[test]

@@ -6,10 +6,10 @@
 use crate::addresses::{Listeners, resolve_and_connect};
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
-use crate::options::{Options, split};
+use crate::options::{Options, split_host_port};
 use crate::tls::{self, MaybeTlsStream, Tls};
 use crate::wire::codec::Seal;
-use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read, write};
+use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read_frame, write_frame};
 use futures_util::future::{join_all, select_all};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
@@ -103,31 +103,33 @@ pub struct ClusterJoinParameters {
 }
 
 /// Decodes `frame` as a join request. Returns `None` if it is something else.
-pub(super) fn decode_request(frame: &[u8]) -> Option<JoinRequest> {
+pub(super) fn decode_join_request(frame: &[u8]) -> Option<JoinRequest> {
     let ((mark, question), rest): ((u16, JoinRequest), _) = postcard::take_from_bytes(frame).ok()?;
     (mark == JOIN_REQUEST_TAG && rest.is_empty()).then_some(question)
 }
 
 /// Returns this node's encoded answer to a join request.
-pub(super) fn encode_answer(request: &JoinRequest, book: &AddressBook, pins: &Pins) -> Vec<u8> {
+pub(super) fn encode_join_response(request: &JoinRequest, book: &AddressBook, pins: &Pins) -> Vec<u8> {
     let JoinRequest { address, members_digest, number } = request;
     let is_initial_member = *members_digest == pins.roster.initial_members_digest() && *members_digest != 0;
     let initial_member = is_initial_member.then(|| (*number as usize).into());
-    let join_answer = pins.apply(|identity, view| identity.vacancy(address, initial_member, view));
-    let own_host =
-        pins.roster.host(book.me.from, book).or_else(|| Some(split(&pins.roster.own_address())?.0.to_owned()));
+    let join_answer = pins.apply_identity_rule(|identity, view| identity.vacancy(address, initial_member, view));
+    let own_host = pins
+        .roster
+        .expected_certificate_host(book.me.from, book)
+        .or_else(|| Some(split_host_port(&pins.roster.own_address())?.0.to_owned()));
     let encode_with = |mut hosts: BTreeMap<u64, String>| {
         hosts.extend(own_host.clone().map(|host| (book.me.from, host)));
         let answer = JoinResponse { join_answer: join_answer.clone(), cluster: book.me.cluster.clone(), hosts };
         postcard::to_stdvec(&answer).expect("a join response should serialize, because it holds only plain data")
     };
-    let whole = pins.tls.as_ref().map(|_| encode_with(pins.roster.hosts(book)));
+    let whole = pins.tls.as_ref().map(|_| encode_with(pins.roster.expected_certificate_hosts(book)));
     // If the answer is too long with the hosts of the other members, omit them. The new node learns
     // them when this node dials it.
     whole.filter(|bytes| bytes.len() <= HANDSHAKE_BYTES_MAX).unwrap_or_else(|| encode_with(BTreeMap::new()))
 }
 
-fn peer_tls(config: &Options, own: &str) -> Result<Option<Tls>, String> {
+fn load_peer_tls(config: &Options, own: &str) -> Result<Option<Tls>, String> {
     config.serving.peer_tls.clone().map(|(options, rules)| tls::open(config, &options, rules, 0, own)).transpose()
 }
 
@@ -149,15 +151,15 @@ async fn send_join_request_on_stream(
 ) -> Result<JoinResponse, String> {
     let mut stream = match tls {
         Some(tls) => tls
-            .connect(stream, &tls.accepted_peer_certificate_names(0, split(member).map(|(host, _)| host)))
+            .connect(stream, &tls.accepted_peer_certificate_names(0, split_host_port(member).map(|(host, _)| host)))
             .await
             .map_err(|it| describe_io_error(&it))?,
         None => MaybeTlsStream::plain(stream),
     };
     let request = postcard::to_stdvec(&(JOIN_REQUEST_TAG, request))
         .expect("a join request should serialize, because it holds only plain data");
-    write(&mut stream, &request).await.map_err(|error| describe_io_error(&error))?;
-    let answer = read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok();
+    write_frame(&mut stream, &request).await.map_err(|error| describe_io_error(&error))?;
+    let answer = read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok();
     let not_a_node = "the server at this address does not answer the join request. Check that the server's TLS \
          settings match this node's, that the server accepts this node's peer certificate, and that it is not an \
          etcd server, which cannot be in one cluster with this node";
@@ -167,7 +169,7 @@ async fn send_join_request_on_stream(
 /// Asks the nodes at the addresses `members` for their cluster's name and ID, and for this node's
 /// number. The members find that number by looking up `own`, this node's peer addresses, in their
 /// member list. The connections use the peer certificates of `config`.
-pub async fn find_join_info(
+pub async fn fetch_join_parameters(
     members: &[String],
     own: &[String],
     initial_member: InitialMemberId,
@@ -175,7 +177,7 @@ pub async fn find_join_info(
 ) -> Result<ClusterJoinParameters, String> {
     let first = own.first().ok_or("cannot join a cluster, because this node has no peer address")?;
     let questions = Vec::from_iter(members.iter().flat_map(|member| own.iter().map(move |own| (member, own))));
-    let tls = peer_tls(config, first)?;
+    let tls = load_peer_tls(config, first)?;
     let begin = Instant::now();
     let mut logged = String::new();
     let mut answer_timeout = JOIN_ANSWER_TIMEOUT;
@@ -250,7 +252,7 @@ pub async fn find_join_info(
 ///
 /// Meanwhile this node answers join requests on its `listeners`, although it has not started, so
 /// that two nodes that search at the same time find each other. `own` is this node's peer address.
-pub async fn find_initial_member(
+pub async fn find_running_member(
     others: &[String],
     own: &str,
     listeners: &Listeners,
@@ -259,7 +261,7 @@ pub async fn find_initial_member(
     if others.is_empty() {
         return Ok(None);
     }
-    let tls = peer_tls(config, own)?;
+    let tls = load_peer_tls(config, own)?;
     let until_found = async |other: &String| {
         while !send_join_request(other, JoinRequest::anonymous(own), tls.as_ref(), config)
             .await
@@ -306,10 +308,10 @@ async fn answer_join_requests_before_start(
             Some(tls) => tls.accept_peer(stream).await.ok()?,
             None => MaybeTlsStream::plain(stream),
         };
-        decode_request(&read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok()?)?;
+        decode_join_request(&read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok()?)?;
         let answer =
             JoinResponse { join_answer: JoinAnswer::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
-        write(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
+        write_frame(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
     };
     let callers = stream::unfold((), async |()| Some((listeners.accept().await.ok()?.0, ())));
     // The timeout keeps a silent connection from counting against the limit on concurrent requests
@@ -336,7 +338,7 @@ pub async fn all_members_allow_bootstrap(
     initial_member: InitialMemberId,
     config: &Options,
 ) -> Result<bool, String> {
-    let tls = peer_tls(config, own)?;
+    let tls = load_peer_tls(config, own)?;
     let is_new_to = async |member: &String| {
         // First ask the member to look up its own address. An answer of `Unknown` shows that the
         // member does not belong to a cluster yet.

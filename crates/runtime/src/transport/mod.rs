@@ -40,8 +40,8 @@ pub(crate) use peers::follow::{follow_cluster_settings, keep_identity_record_upd
 pub use peers::peer_queue::PeerQueues;
 #[doc(hidden)]
 pub use {
-    crate::identity::other_clusters::ClusterSummary, crate::identity::refused_stores::RefusedStores,
-    crate::identity::roster::Roster, crate::transport::probe::answers, crate::transport::probe::has_quorum,
+    crate::identity::other_clusters::ClusterSummary, crate::identity::refused_stores::DiskRefusals,
+    crate::identity::roster::PeerRoster, crate::transport::probe::answers, crate::transport::probe::has_quorum,
 };
 
 // Aliases for compatibility: the first release exported these types under these names.

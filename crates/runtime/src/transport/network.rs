@@ -9,7 +9,7 @@ use crate::machine::append_encoded;
 use crate::node::AddressedMessages;
 use crate::node::{Links, Peers};
 use crate::options::Kind;
-use crate::telemetry::log_throttle::dropped;
+use crate::telemetry::log_throttle::count_and_log_dropped;
 use crate::wire::codec::{self, EncodedMessage, MESSAGE_MAX};
 use crate::wire::versions::PeerVersions;
 use paxos_model::kv::Kv;
@@ -52,15 +52,15 @@ impl<M: Hosted> Peers<M> for Network<M> {
     }
 
     fn send_all(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>) {
-        self.queue(messages, None);
+        self.encode_and_enqueue(messages, None);
     }
 
     fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
-        self.queue(messages, Some(report));
+        self.encode_and_enqueue(messages, Some(report));
     }
 
     fn send_to_destinations(&self, messages: AddressedMessages<M>, report: Report) {
-        self.queue(messages, Some(report));
+        self.encode_and_enqueue(messages, Some(report));
     }
 
     fn links(&self) -> Option<Arc<Links>> {
@@ -77,7 +77,7 @@ impl<M: Hosted> Peers<M> for Network<M> {
 }
 
 impl<M: Hosted> Network<M> {
-    fn queue(
+    fn encode_and_enqueue(
         &self,
         messages: impl IntoIterator<Item = (impl IntoIterator<Item = Id>, MessageOf<M>)>,
         report: Option<Report>,
@@ -85,7 +85,7 @@ impl<M: Hosted> Network<M> {
         let mut by_tcp = SmallVec::<[(Id, EncodedMessage); 8]>::new();
         for (to, message) in messages {
             let Some(encoded) = codec::encode_for::<M>(&message) else {
-                dropped(
+                count_and_log_dropped(
                     "too_large",
                     format_args!(
                         "a message to a peer was not sent, because the message has more than {MESSAGE_MAX} bytes"

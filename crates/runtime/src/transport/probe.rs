@@ -4,7 +4,7 @@
 use crate::addresses::HostName;
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::Handshake;
-use crate::identity::pins::{Pins, id};
+use crate::identity::pins::{Pins, node_id_from_number};
 use crate::transport::peers::dial::{DialTarget, dial};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -20,7 +20,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(1500);
 async fn dial_for_handshake(node: u64, address: String, book: &AddressBook, pins: &Pins) -> Result<Handshake, String> {
     let call = DialTarget { node, address: &address, is_probe: true };
     // A probe may run during another handshake, and must end before that handshake times out.
-    let time = pins.timeouts.get().extend(PROBE_TIMEOUT).min(2 * PROBE_TIMEOUT);
+    let time = pins.timeouts.current_timeouts().add_request_latency(PROBE_TIMEOUT).min(2 * PROBE_TIMEOUT);
     let reached = dial(call, &mut HostName::new(address.clone()), None, time, book, pins).await;
     reached.map(|reached| reached.peer).map_err(|not| not.why)
 }
@@ -33,7 +33,7 @@ pub async fn answers(node: u64, address: String, book: &AddressBook, pins: &Pins
 /// Whether a majority of the voters among `members` answers now, counting this node.
 pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins) -> bool {
     let configuration = Configuration { members: members.iter().copied().collect(), ..Configuration::of_voters(0) };
-    let mut alive = BTreeSet::from([id(book.me.from)]);
+    let mut alive = BTreeSet::from([node_id_from_number(book.me.from)]);
     let mut probes = FuturesUnordered::new();
     for node in configuration.voters().filter(|node| !alive.contains(node)) {
         let number = usize::from(node) as u64;
@@ -64,9 +64,9 @@ pub async fn has_quorum(members: &[(Id, Role)], book: &AddressBook, pins: &Pins)
 /// Detects two processes that run on copies of one data directory. Call this when `peer` has
 /// connected to this node after a restart. Returns true if the peer's previous process, which has
 /// the same disk ID, still answers.
-pub(crate) async fn rival_answers(peer: &Handshake, book: &AddressBook, pins: &Pins) -> bool {
+pub(crate) async fn is_duplicate_peer_running(peer: &Handshake, book: &AddressBook, pins: &Pins) -> bool {
     let node = peer.hello.from;
-    let greeting = peer.greeting();
+    let greeting = peer.to_identity_greeting();
     let Some(rival) = pins.lock().identity.rival_of(&greeting) else { return false };
     let Some(address) = pins.roster.addresses_of(node, book).into_iter().next() else { return false };
     // After an ordinary restart, the peer has the same address and its old connection is closed.

@@ -13,21 +13,21 @@ use crate::addresses::{HostName, Listeners};
 pub use crate::compat::start::connect_tcp as connect;
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::Handshake;
-use crate::identity::pins::{Pins, id};
-use crate::identity::verification::Refused;
+use crate::identity::pins::{Pins, node_id_from_number};
+use crate::identity::verification::HandshakeRefusal;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::NodeHandle;
-use crate::node::side_frame::SideFrame;
-use crate::options::split;
+use crate::node::side_frame::RuntimeFrame;
+use crate::options::split_host_port;
 use crate::telemetry::group;
-use crate::telemetry::log_throttle::{self, DisconnectReasons, dropped};
+use crate::telemetry::log_throttle::{self, DisconnectReasons, count_and_log_dropped};
 use crate::tls::{self, Credentials, MaybeTlsStream, PresentedChain};
-use crate::transport::probe::rival_answers;
+use crate::transport::probe::is_duplicate_peer_running;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, EncodedMessage, Hello, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
-use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read, read_with_progress, write};
+use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read_frame, read_frame_with_progress, write_frame};
 use crate::wire::versions::has_incomparable_digests;
 use crate::wire::versions::{NEWEST, Versions};
 use paxos_model::identity::lineage::{
@@ -72,7 +72,7 @@ const WRITE_BATCH_BYTES: usize = 256 << 10;
 const CLIENT_REQUEST_PREFIXES: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
 
 /// Starts a queue and a sending task for each peer.
-pub(crate) fn queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -> PeerQueues {
+pub(crate) fn start_peer_queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -> PeerQueues {
     let task_book = book.clone();
     let pins = pins.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
@@ -98,12 +98,14 @@ async fn run_peer_sender(
     let mut reached_at = None;
     let links = queue.links.clone();
     let [own, peer] = [book.me.from, node].map(|number| number.to_string());
-    let failures =
-        metrics::counter!("paxos_peer_connect_failures_total", group::labels(&[("node", &own), ("peer", &peer)]));
+    let failures = metrics::counter!(
+        "paxos_peer_connect_failures_total",
+        group::labels_with_group(&[("node", &own), ("peer", &peer)])
+    );
     failures.increment(0);
     loop {
         let call = DialTarget { node, address: &address, is_probe: false };
-        let time = answer_timeout + HANDSHAKE_TIMEOUT_ROUND_TRIPS * links.round_trip(id(node));
+        let time = answer_timeout + HANDSHAKE_TIMEOUT_ROUND_TRIPS * links.round_trip(node_id_from_number(node));
         let dialed_at = Instant::now();
         let (why, moved_to) = match dial(call, &mut name, reached_at, time, &book, &pins).await {
             Ok(PeerConnection { stream, peer, at, failed }) => {
@@ -118,7 +120,7 @@ async fn run_peer_sender(
                 let begun = Instant::now();
                 let seal = Seal::of(&Hello { to: node, ..book.me.clone() });
                 let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
-                let host = pins.roster.host(node, &book);
+                let host = pins.roster.expected_certificate_host(node, &book);
                 let names = pins
                     .tls
                     .as_ref()
@@ -133,21 +135,21 @@ async fn run_peer_sender(
                         None => std::future::pending().await,
                     }
                 };
-                links.connected(id(node), peer.reads_probes);
-                let stalls = adjust_stall_timeout(stream.socket(), id(node), links.clone());
+                links.record_connection(node_id_from_number(node), peer.reads_probes);
+                let stalls = adjust_stall_timeout(stream.socket(), node_id_from_number(node), links.clone());
                 // Watch here for the peer's certificate or identity becoming invalid.
                 // `write_queued_messages` cannot check that for each message, because other threads
                 // write to the connection while it sleeps.
                 let ended = tokio::select! {
                     biased;
                     why = distrusted => Err(io::Error::other(format!("the peer's certificate is no longer accepted: {why}"))),
-                    refused = book.wait_until_chain_rejected(&peer, &pins) => {
-                        Err(io::Error::other(book.explain(&refused, &peer.hello, &pins)))
+                    refused = book.wait_until_peer_refused(&peer, &pins) => {
+                        Err(io::Error::other(book.explain_refusal(&refused, &peer.hello, &pins)))
                     }
                     ended = write_queued_messages(stream, seal, &mut queue, peer.reads_delegations) => ended,
                     never = stalls => match never {},
                 };
-                links.record_disconnection(id(node));
+                links.record_disconnection(node_id_from_number(node));
                 queue.connected_address.store(None);
                 drop(queue.take_back_connection());
                 match ended {
@@ -205,7 +207,7 @@ async fn write_queued_messages(
     let (mut from_peer, to_peer) = stream.into_halves();
     let mut writing_half = Some(to_peer);
     let mut buffer = Vec::new();
-    let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
+    let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels_with_group(&[]));
     loop {
         queue.lend_connection(&mut writing_half, seal);
         let mut first_urgent = None;
@@ -217,7 +219,7 @@ async fn write_queued_messages(
             received = timeout(KEEP_ALIVE_INTERVAL, queue.receiver.recv()) => received,
             // The peer sends nothing on this connection. Reading from it shows at once when the
             // peer closes it, before more messages are written and lost.
-            closed = from_peer.next() => return Err(closed.err().unwrap_or(io::ErrorKind::InvalidData.into())),
+            closed = from_peer.read_byte() => return Err(closed.err().unwrap_or(io::ErrorKind::InvalidData.into())),
         };
         buffer.clear();
         if let Some((lent, mut rest)) = queue.take_back_connection() {
@@ -236,7 +238,7 @@ async fn write_queued_messages(
                 while let Some(message) = next {
                     queue.mark_dequeued(&message);
                     if message.len() > WRITE_BATCH_BYTES {
-                        codec::append_header(&mut buffer, seal, &message);
+                        codec::append_frame_header(&mut buffer, seal, &message);
                         large = message;
                         break;
                     }
@@ -333,7 +335,7 @@ pub async fn listen<M: Hosted>(
         let (stream, from) = match listeners.accept().await {
             Ok(accepted) => accepted,
             Err(error) => {
-                dropped("receive", format_args!("cannot accept a connection on the peer port: {error}"));
+                count_and_log_dropped("receive", format_args!("cannot accept a connection on the peer port: {error}"));
                 sleep(RECONNECT_BACKOFF_MIN).await;
                 continue;
             }
@@ -346,7 +348,7 @@ pub async fn listen<M: Hosted>(
             connections.next += 1;
             let number = connections.next;
             let task = tokio::spawn(async move {
-                let fault = receive(stream, from, number, &weak).await;
+                let fault = serve_incoming_connection(stream, from, number, &weak).await;
                 if let Some(listening) = weak.upgrade() {
                     if let Some((reason, why)) = fault {
                         listening
@@ -363,7 +365,7 @@ pub async fn listen<M: Hosted>(
             // task to end, so that the number of open sockets stays bounded even if many
             // connections arrive at once.
             let _ = evicted.await;
-            dropped(
+            count_and_log_dropped(
                 "strangers",
                 format_args!(
                     "{STRANGERS_MAX} connections have not completed their handshake, so the oldest was \
@@ -380,7 +382,7 @@ type ConnectionDropReason = (&'static str, String);
 /// Receives the messages of one connection until it ends. Returns the reason if the handshake
 /// fails, or if this node rejects the peer or one of its frames. Returns `None` if the connection
 /// ends otherwise, for example because the peer closes it.
-async fn receive<M: Hosted>(
+async fn serve_incoming_connection<M: Hosted>(
     stream: TcpStream,
     from: SocketAddr,
     number: u64,
@@ -392,8 +394,8 @@ async fn receive<M: Hosted>(
             Ok(Ok(None)) => return None,
             Ok(Ok(Some((peer, stream)))) => {
                 let node = peer.hello.from;
-                if listening.connections.lock().assign_to_peer(number, id(node)) {
-                    dropped(
+                if listening.connections.lock().assign_to_peer(number, node_id_from_number(node)) {
+                    count_and_log_dropped(
                         "replaced",
                         format_args!("node {node} connected again, from {from}, so its older connection was closed"),
                     );
@@ -420,9 +422,9 @@ async fn receive<M: Hosted>(
             Err(refused) => refused,
             Ok(fault) => return Some(fault),
         },
-        refused = book.wait_until_chain_rejected(&peer, &pins) => refused,
+        refused = book.wait_until_peer_refused(&peer, &pins) => refused,
     };
-    Some((refused.rejection(&peer.hello).name(), book.explain(&refused, &peer.hello, &pins)))
+    Some((refused.to_rejection(&peer.hello).name(), book.explain_refusal(&refused, &peer.hello, &pins)))
 }
 
 /// Passes the messages of an accepted peer to the node's event loop, until the connection ends.
@@ -435,18 +437,20 @@ async fn receive_frames<M: Hosted>(
     stream: MaybeTlsStream<TcpStream>,
     handshake: &Handshake,
     to: &Weak<ListenerState<M>>,
-) -> Option<Result<ConnectionDropReason, Refused>> {
+) -> Option<Result<ConnectionDropReason, HandshakeRefusal>> {
     let peer = handshake.hello.from;
     let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
     let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
     let links = to.upgrade()?.node.links.clone();
     let mut body = Vec::new();
-    let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
+    let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels_with_group(&[]));
     let mut stream = BufReader::with_capacity(WRITE_BATCH_BYTES, stream);
     loop {
-        let observe = |bytes, length, waited, now| links.arrived(id(peer), bytes, length, waited, now);
-        body = match read_with_progress(&mut stream, seal, MESSAGE_MAX, body, observe).await {
+        let observe = |bytes, length, waited, now| {
+            links.record_bytes_received(node_id_from_number(peer), bytes, length, waited, now)
+        };
+        body = match read_frame_with_progress(&mut stream, seal, MESSAGE_MAX, body, observe).await {
             Ok(body) => body,
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return Some(Ok(("frame", error.to_string()))),
             Err(_) => return None,
@@ -456,12 +460,12 @@ async fn receive_frames<M: Hosted>(
         // it applied the new settings, so it must be checked against them.
         if log.has_changed().unwrap_or(false) {
             log.mark_unchanged();
-            if let Err(refused) = book.check_peer_without_recording(&handshake.greeting(), &pins) {
+            if let Err(refused) = book.check_peer_without_recording(&handshake.to_identity_greeting(), &pins) {
                 return Some(Err(refused));
             }
         }
         if let Some(Err(why)) =
-            presented.as_ref().map(|presented| presented.check(Credentials::verify_incoming_peer_chain))
+            presented.as_ref().map(|presented| presented.verify_cached(Credentials::verify_incoming_peer_chain))
         {
             return Some(Ok(("certificate", format!("the certificate of node {peer} is no longer accepted: {why}"))));
         }
@@ -469,10 +473,14 @@ async fn receive_frames<M: Hosted>(
             continue;
         }
         received_bytes.increment(body.len() as u64);
-        if let Some(frame) = SideFrame::<M>::decode(&body) {
+        if let Some(frame) = RuntimeFrame::<M>::decode(&body) {
             match frame {
-                SideFrame::Probe(probe) => links.record_probe(id(peer), probe, Instant::now().into_std()),
-                SideFrame::Delegation(delegation) => to.upgrade()?.node.handle_delegation_message(id(peer), delegation),
+                RuntimeFrame::Probe(probe) => {
+                    links.record_probe(node_id_from_number(peer), probe, Instant::now().into_std())
+                }
+                RuntimeFrame::Delegation(delegation) => {
+                    to.upgrade()?.node.handle_delegation_message(node_id_from_number(peer), delegation)
+                }
             }
             continue;
         }
@@ -487,8 +495,8 @@ async fn receive_frames<M: Hosted>(
         if has_incomparable_digests::<M>(&envelope.0, || handshake.digests) {
             continue;
         }
-        if !to.upgrade()?.node.deliver_envelope(id(peer), envelope, true) {
-            dropped("inputs_full", "the node's queue of incoming messages is full");
+        if !to.upgrade()?.node.deliver_envelope(node_id_from_number(peer), envelope, true) {
+            count_and_log_dropped("inputs_full", "the node's queue of incoming messages is full");
         }
     }
 }
@@ -515,40 +523,46 @@ async fn accept_handshake(
         log_throttle::warn("a client has called the peer port", "client", why);
         return Err(("introduction", "the connection comes from a client, not from a peer".into()));
     }
-    let hello = read(&mut start.as_slice().chain(&mut stream), Seal::NONE, HANDSHAKE_BYTES_MAX).await.map_err(fault)?;
-    let certifies_host = |stream: &MaybeTlsStream<_>, address: &str| match (&pins.tls, stream.certificates()) {
-        (Some(tls), Some(chain)) => split(address).is_some_and(|(host, _)| tls.is_chain_valid_for_host(&chain, host)),
+    let hello =
+        read_frame(&mut start.as_slice().chain(&mut stream), Seal::NONE, HANDSHAKE_BYTES_MAX).await.map_err(fault)?;
+    let certifies_host = |stream: &MaybeTlsStream<_>, address: &str| match (&pins.tls, stream.peer_certificates()) {
+        (Some(tls), Some(chain)) => {
+            split_host_port(address).is_some_and(|(host, _)| tls.is_chain_valid_for_host(&chain, host))
+        }
         _ => true,
     };
-    let chain = stream.certificates();
+    let chain = stream.peer_certificates();
     // Checks the certificate against the caller's IP address. This may need a DNS lookup, so it is
     // called only after the other certificate checks have failed.
     let certifies_source_address = async |host: Option<&str>| match (&pins.tls, &chain) {
         (Some(tls), Some(chain)) => tls.certifies_source_address(chain, caller, host).await,
         _ => false,
     };
-    if let Some(question) = joining::decode_request(&hello) {
+    if let Some(question) = joining::decode_join_request(&hello) {
         let address = &question.address;
         // A join request normally names the sender's address, which its certificate must cover. The
         // exception is an initial member that only asks whether this node already has a cluster:
         // that request names this node's address.
         let asks_about_this_node = *address == pins.roster.own_address();
-        let host = split(address).map(|(host, _)| host);
+        let host = split_host_port(address).map(|(host, _)| host);
         if !asks_about_this_node && !certifies_host(&stream, address) && !certifies_source_address(host).await {
             return Err((
                 "certificate",
                 format!("the remote node asks to join at {address:?}, which its certificate does not name"),
             ));
         }
-        return write(&mut stream, &joining::encode_answer(&question, book, pins)).await.map(|()| None).map_err(fault);
+        return write_frame(&mut stream, &joining::encode_join_response(&question, book, pins))
+            .await
+            .map(|()| None)
+            .map_err(fault);
     }
-    let peer = Handshake::read(&hello)
+    let peer = Handshake::decode(&hello)
         .ok_or_else(|| ("introduction", "the first frame received is not a handshake".to_owned()))?;
     let hello = &peer.hello;
     // Check the certificate before anything is recorded about the peer.
     let is_certified = match (&pins.tls, &chain) {
         (Some(tls), Some(chain)) => {
-            let host = pins.roster.host(hello.from, book);
+            let host = pins.roster.expected_certificate_host(hello.from, book);
             tls.is_chain_valid_for_node(chain, hello.from, host.as_deref())
                 || certifies_source_address(host.as_deref()).await
         }
@@ -560,11 +574,14 @@ async fn accept_handshake(
     let is_removed = !is_certified
         && name_check.is_ok()
         && certifies_host(&stream, &peer.advertised.address)
-        && matches!(book.check_peer_without_recording(&peer.greeting(), pins), Err(Refused::Store(Refusal::Removed)));
+        && matches!(
+            book.check_peer_without_recording(&peer.to_identity_greeting(), pins),
+            Err(HandshakeRefusal::Store(Refusal::Removed))
+        );
     if !is_certified {
         if name_check.is_ok() && !peer.is_probe() {
             pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
-                identity.overhear(&peer.greeting(), view)
+                identity.overhear(&peer.to_identity_greeting(), view)
             });
         }
         name_check = Err(Rejection::Certificate(hello.from));
@@ -591,23 +608,23 @@ async fn accept_handshake(
     if (has_same_cluster_name || is_renamed) && name_check.is_err() && !peer.is_probe() {
         let is_proven = certifies_host(&stream, &peer.advertised.address);
         pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
-            identity.handle_misdirected_dial(&peer.greeting(), is_proven, view)
+            identity.handle_misdirected_dial(&peer.to_identity_greeting(), is_proven, view)
         });
     }
     let mut contact =
         Contact::new(pins.roster.is_known_address_of_node(hello.from, &peer.advertised.address, book), false);
     let checked = match name_check {
-        Err(_) if is_removed => Err(Refused::Store(Refusal::Removed)),
-        Err(rejection) => Err(Refused::Outright(rejection)),
-        Ok(()) if peer.is_probe() => book.check_peer_without_recording(&peer.greeting(), pins),
+        Err(_) if is_removed => Err(HandshakeRefusal::Store(Refusal::Removed)),
+        Err(rejection) => Err(HandshakeRefusal::Outright(rejection)),
+        Ok(()) if peer.is_probe() => book.check_peer_without_recording(&peer.to_identity_greeting(), pins),
         Ok(()) => {
-            contact.rival_answers = rival_answers(&peer, book, pins).await;
+            contact.rival_answers = is_duplicate_peer_running(&peer, book, pins).await;
             let checked = book.check_handshake(&peer, None, contact, pins);
             pins.wait_until_identity_saved().await;
             checked
         }
     };
-    let verdict = checked.as_ref().map(drop).map_err(|refused| match refused.rejection(hello) {
+    let verdict = checked.as_ref().map(drop).map_err(|refused| match refused.to_rejection(hello) {
         // Nodes of the first release cannot decode these rejections, so they are told that the
         // protocol version differs.
         Rejection::Versions(..) | Rejection::Level(..) | Rejection::Removed(_) | Rejection::Namesake(_)
@@ -623,21 +640,21 @@ async fn accept_handshake(
         pins.record_peer_of_other_cluster(&peer);
     }
     let own = match &checked {
-        Ok(()) => Some(book.handshake(hello.from, contact, pins)),
-        Err(Refused::Store(refusal)) if peer.identity_part.is_some() => {
-            let mut own = book.handshake(hello.from, contact, pins);
+        Ok(()) => Some(book.build_handshake(hello.from, contact, pins)),
+        Err(HandshakeRefusal::Store(refusal)) if peer.identity_part.is_some() => {
+            let mut own = book.build_handshake(hello.from, contact, pins);
             own.identity_part.iter_mut().for_each(|identity_part| identity_part.refusal = Some(*refusal));
             Some(own)
         }
-        Err(Refused::Outright(_))
-            if peer.identity_part.is_some() && (is_relative || !pins.predecessors().is_empty()) =>
+        Err(HandshakeRefusal::Outright(_))
+            if peer.identity_part.is_some() && (is_relative || !pins.predecessors_to_advertise().is_empty()) =>
         {
-            Some(book.handshake(hello.from, contact, pins))
+            Some(book.build_handshake(hello.from, contact, pins))
         }
         Err(_) => None,
     };
-    let answered = write(&mut stream, &Handshake::encode_verdict_and_handshake(&verdict, own.as_ref())).await;
-    checked.map_err(|refused| (refused.rejection(hello).name(), book.explain(&refused, hello, pins)))?;
+    let answered = write_frame(&mut stream, &Handshake::encode_verdict_and_handshake(&verdict, own.as_ref())).await;
+    checked.map_err(|refused| (refused.to_rejection(hello).name(), book.explain_refusal(&refused, hello, pins)))?;
     answered.map_err(fault)?;
     Ok((!peer.is_probe()).then_some((peer, stream)))
 }

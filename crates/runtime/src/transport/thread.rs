@@ -36,14 +36,14 @@ impl PeerThread {
             }
             Err(error) => drop(handle_sender.send(Err(format!("cannot start: {error}")))),
         };
-        group::spawn("peers", work).map_err(|error| thread_spawn_error(&error))?;
+        group::spawn_thread_in_group("peers", work).map_err(|error| thread_spawn_error(&error))?;
         let runtime =
             handle_receiver.recv().map_err(|_| "the thread that handles the connections to peers has panicked")??;
         Ok(PeerThread { runtime, keep_alive, closed })
     }
 
     /// Ends the thread, and waits until the sockets of its tasks are closed.
-    pub(crate) async fn close(self) {
+    pub(crate) async fn shut_down(self) {
         drop(self.keep_alive);
         let _ = self.closed.await;
     }

@@ -6,12 +6,12 @@ use crate::addresses::HostName;
 pub use crate::compat::start::connect_udp as connect;
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
-use crate::identity::verification::Refused;
+use crate::identity::verification::HandshakeRefusal;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::NodeHandle;
 use crate::telemetry::group;
-use crate::telemetry::log_throttle::dropped;
+use crate::telemetry::log_throttle::count_and_log_dropped;
 use crate::wire::codec::{self, HEADER, Hello, Seal};
 use crate::wire::versions::has_incomparable_digests;
 use std::io;
@@ -74,18 +74,18 @@ impl UdpSockets {
 }
 
 /// Starts a queue and a sending task for each peer.
-pub(crate) fn queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge) -> PeerQueues {
+pub(crate) fn start_peer_queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge) -> PeerQueues {
     let me = book.me.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
-        tokio::spawn(send_to(address, end, Hello { to: node, ..me.clone() }, sockets.clone()));
+        tokio::spawn(run_peer_sender(address, end, Hello { to: node, ..me.clone() }, sockets.clone()));
     })
 }
 
 /// Sends what is queued for one peer, until the queue is closed.
-async fn send_to(address: String, mut queue: PeerQueueReceiver, hello: Hello, sockets: UdpSockets) {
+async fn run_peer_sender(address: String, mut queue: PeerQueueReceiver, hello: Hello, sockets: UdpSockets) {
     let hello = postcard::to_stdvec(&hello).expect("serializing a `Hello` into a vector should never fail");
     let mut name = HostName::new(address.clone());
-    let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
+    let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels_with_group(&[]));
     // Use the first resolved address until a TCP connection shows which one works.
     let mut first: Option<SocketAddr> = None;
     let mut looked_up: Option<Instant> = None;
@@ -93,7 +93,7 @@ async fn send_to(address: String, mut queue: PeerQueueReceiver, hello: Hello, so
         queue.mark_dequeued(&message);
         let connected_address = queue.connected_address.load();
         if connected_address.is_none() && looked_up.is_none_or(|at| at.elapsed() > DNS_LOOKUP_INTERVAL) {
-            first = name.addresses(DNS_LOOKUP_TIMEOUT).await.ok().and_then(|found| found.first().copied());
+            first = name.resolve_or_use_cached(DNS_LOOKUP_TIMEOUT).await.ok().and_then(|found| found.first().copied());
             looked_up = Some(Instant::now());
         }
         let mut framed = Vec::with_capacity(HEADER + hello.len() + message.len());
@@ -104,7 +104,7 @@ async fn send_to(address: String, mut queue: PeerQueueReceiver, hello: Hello, so
         };
         match sent {
             Ok(length) => sent_bytes.increment(length as u64),
-            Err(error) => dropped("unreachable", format_args!("{address}/udp: {error}")),
+            Err(error) => count_and_log_dropped("unreachable", format_args!("{address}/udp: {error}")),
         }
     }
 }
@@ -112,12 +112,12 @@ async fn send_to(address: String, mut queue: PeerQueueReceiver, hello: Hello, so
 /// Receives datagrams until the task is aborted.
 pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, pins: Arc<Pins>, node: NodeHandle<M>) {
     let mut buffer = vec![0; RECEIVED_DATAGRAM_BYTES_MAX];
-    let received = metrics::counter!("paxos_peer_received_bytes_total", group::labels(&[]));
+    let received = metrics::counter!("paxos_peer_received_bytes_total", group::labels_with_group(&[]));
     loop {
         let (length, from) = match socket.recv_from(&mut buffer).await {
             Ok(received) => received,
             Err(error) => {
-                dropped("receive", format_args!("cannot receive a datagram: {error}"));
+                count_and_log_dropped("receive", format_args!("cannot receive a datagram: {error}"));
                 sleep(RECEIVE_RETRY_DELAY).await;
                 continue;
             }
@@ -131,7 +131,7 @@ pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, p
 /// Why a datagram was dropped: a label for metrics, and a sentence for the log.
 type DropReason = (&'static str, String);
 
-fn drop_reason(reason: &'static str, why: &str) -> impl FnOnce() -> DropReason {
+fn lazy_drop_reason(reason: &'static str, why: &str) -> impl FnOnce() -> DropReason {
     move || (reason, why.to_owned())
 }
 
@@ -145,26 +145,31 @@ fn deliver_datagram<M: Hosted>(
 ) -> Result<(), DropReason> {
     let (header, body) = datagram
         .split_first_chunk::<HEADER>()
-        .ok_or_else(drop_reason("frame", "the datagram is shorter than a frame header"))?;
-    let altered = drop_reason("frame", "the length field in the datagram's header fails its checksum");
+        .ok_or_else(lazy_drop_reason("frame", "the datagram is shorter than a frame header"))?;
+    let altered = lazy_drop_reason("frame", "the length field in the datagram's header fails its checksum");
     let (length, checksum) = codec::header(Seal::NONE, *header).ok_or_else(altered)?;
     if length != body.len() || Seal::NONE.checksum(body) != checksum {
-        return Err(drop_reason("frame", "the datagram's body does not match the length or checksum in its header")());
+        return Err(lazy_drop_reason(
+            "frame",
+            "the datagram's body does not match the length or checksum in its header",
+        )());
     }
     let introduction = postcard::take_from_bytes::<Hello>(body);
     let (hello, message) = introduction.map_err(|_| {
-        drop_reason("introduction", "the datagram does not begin with a handshake that identifies its sender")()
+        lazy_drop_reason("introduction", "the datagram does not begin with a handshake that identifies its sender")()
     })?;
-    let src = book.check(&hello, pins).and_then(|src| pins.versions.admit_datagram(hello.from).map(|()| src));
-    let src = src.map_err(|rejection| (rejection.name(), book.explain(&Refused::Outright(rejection), &hello, pins)))?;
+    let src = book.check(&hello, pins).and_then(|src| pins.versions.check_datagram_sender(hello.from).map(|()| src));
+    let src = src.map_err(|rejection| {
+        (rejection.name(), book.explain_refusal(&HandshakeRefusal::Outright(rejection), &hello, pins))
+    })?;
     received.increment(message.len() as u64);
     let envelope = codec::decode_envelope::<M>(message)
-        .ok_or_else(drop_reason("undecodable", "the message in the datagram cannot be decoded"))?;
-    node.links.arrived(src, message.len(), message.len(), Duration::ZERO, Instant::now().into_std());
+        .ok_or_else(lazy_drop_reason("undecodable", "the message in the datagram cannot be decoded"))?;
+    node.links.record_bytes_received(src, message.len(), message.len(), Duration::ZERO, Instant::now().into_std());
     let is_ignored = has_incomparable_digests::<M>(&envelope.0, || pins.versions.capabilities(hello.from).digests);
     if is_ignored || node.deliver_envelope(src, envelope, true) {
         Ok(())
     } else {
-        Err(drop_reason("inputs_full", "the node's queue of incoming messages is full")())
+        Err(lazy_drop_reason("inputs_full", "the node's queue of incoming messages is full")())
     }
 }

@@ -23,7 +23,7 @@ const PREALLOCATED_FRAME_BYTES_MAX: usize = 2 << 20;
 const BUFFER_GROWTH_FACTOR: usize = 7;
 
 /// Writes a handshake frame.
-pub(crate) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) -> io::Result<()> {
+pub(crate) async fn write_frame<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) -> io::Result<()> {
     let mut bytes = Vec::with_capacity(HEADER + body.len());
     codec::frame(&mut bytes, Seal::NONE, body);
     stream.write_all(&bytes).await?;
@@ -31,14 +31,18 @@ pub(crate) async fn write<W: AsyncWrite + Unpin>(stream: &mut W, body: &[u8]) ->
 }
 
 /// Reads a frame, and returns its body of at most `length_max` bytes.
-pub(crate) async fn read<R: AsyncRead + Unpin>(stream: &mut R, seal: Seal, length_max: usize) -> io::Result<Vec<u8>> {
-    read_with_progress(stream, seal, length_max, Vec::new(), |_, _, _, _| {}).await
+pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
+    stream: &mut R,
+    seal: Seal,
+    length_max: usize,
+) -> io::Result<Vec<u8>> {
+    read_frame_with_progress(stream, seal, length_max, Vec::new(), |_, _, _, _| {}).await
 }
 
-/// Like [`read`], but reuses the buffer `body`, and calls `observe` whenever a piece of the body
+/// Like [`read_frame`], but reuses the buffer `body`, and calls `observe` whenever a piece of the body
 /// arrives. `observe` gets the sizes of the piece and of the whole body in bytes, the time spent
 /// waiting for the piece, and the time at which the piece arrived.
-pub(crate) async fn read_with_progress<R: AsyncRead + Unpin>(
+pub(crate) async fn read_frame_with_progress<R: AsyncRead + Unpin>(
     stream: &mut R,
     seal: Seal,
     length_max: usize,

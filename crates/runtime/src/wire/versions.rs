@@ -166,7 +166,7 @@ impl PeerVersions {
 
     /// Records the versions that `peer` has announced. Refuses the peer if the two nodes have no
     /// version in common, or if the peer does not support the feature level of the cluster.
-    pub(crate) fn admit(&self, peer: u64, versions: Versions) -> Result<(), Rejection> {
+    pub(crate) fn record_and_check_versions(&self, peer: u64, versions: Versions) -> Result<(), Rejection> {
         self.update_capabilities(peer, |it| it.versions = Some(versions));
         if versions.common_version().is_none() {
             return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
@@ -184,10 +184,10 @@ impl PeerVersions {
         Ok(())
     }
 
-    /// Like [`Self::admit`], for a datagram. Datagrams carry no versions, so this uses those from
+    /// Like [`Self::record_and_check_versions`], for a datagram. Datagrams carry no versions, so this uses those from
     /// the peer's last TCP handshake.
-    pub(crate) fn admit_datagram(&self, peer: u64) -> Result<(), Rejection> {
-        self.admit(peer, self.capabilities(peer).versions.unwrap_or(Versions::RELEASED))
+    pub(crate) fn check_datagram_sender(&self, peer: u64) -> Result<(), Rejection> {
+        self.record_and_check_versions(peer, self.capabilities(peer).versions.unwrap_or(Versions::RELEASED))
     }
 
     /// Whether `peer` can read `message`.
@@ -204,7 +204,7 @@ impl PeerVersions {
     /// Returns the largest snapshot interval, in log slots, that the disks of all `nodes` have
     /// space for. Nodes that have reported no limit are ignored.
     #[doc(hidden)]
-    pub fn snapshot_every_max(&self, nodes: impl Iterator<Item = u64>) -> u64 {
+    pub fn snapshot_interval_slots_max(&self, nodes: impl Iterator<Item = u64>) -> u64 {
         nodes.filter_map(|node| self.capabilities(node).snapshot_every_max).min().unwrap_or(u64::MAX)
     }
 
@@ -253,14 +253,24 @@ mod tests {
     fn a_peer_is_refused_if_it_lacks_the_protocol_or_the_level() {
         let versions = PeerVersions::default();
         let peer = |oldest, newest, level| Versions { oldest, newest, level };
-        assert_eq!(versions.admit(1, Versions::RELEASED), Ok(()));
-        assert_eq!(versions.admit(2, peer(4, 9, 7)), Ok(()), "a newer peer is admitted if it also speaks our version");
-        assert_eq!(versions.admit(3, peer(5, 9, 7)), Err(Rejection::Versions(false, env!("CARGO_PKG_VERSION").into())));
+        assert_eq!(versions.record_and_check_versions(1, Versions::RELEASED), Ok(()));
+        assert_eq!(
+            versions.record_and_check_versions(2, peer(4, 9, 7)),
+            Ok(()),
+            "a newer peer is admitted if it also speaks our version"
+        );
+        assert_eq!(
+            versions.record_and_check_versions(3, peer(5, 9, 7)),
+            Err(Rejection::Versions(false, env!("CARGO_PKG_VERSION").into()))
+        );
         versions.set_cluster_feature_level(1);
-        assert!(matches!(versions.admit(1, Versions::RELEASED), Err(Rejection::Level(1, _))));
-        assert!(matches!(versions.admit_datagram(1), Err(Rejection::Level(1, _))));
-        assert!(versions.admit_datagram(4).is_err(), "the peer has not advertised its versions yet");
-        assert_eq!((versions.admit(1, Versions::OWN), versions.admit_datagram(1)), (Ok(()), Ok(())));
+        assert!(matches!(versions.record_and_check_versions(1, Versions::RELEASED), Err(Rejection::Level(1, _))));
+        assert!(matches!(versions.check_datagram_sender(1), Err(Rejection::Level(1, _))));
+        assert!(versions.check_datagram_sender(4).is_err(), "the peer has not advertised its versions yet");
+        assert_eq!(
+            (versions.record_and_check_versions(1, Versions::OWN), versions.check_datagram_sender(1)),
+            (Ok(()), Ok(()))
+        );
     }
 
     #[test]
@@ -269,8 +279,8 @@ mod tests {
         versions.set_supported_feature_level(3, 2);
         let refusal = |level, draft| {
             versions.update_capabilities(1, |it| it.draft = draft);
-            let verdict = versions.admit(1, Versions { level, ..Versions::OWN });
-            assert_eq!(versions.admit_datagram(1), verdict);
+            let verdict = versions.record_and_check_versions(1, Versions { level, ..Versions::OWN });
+            assert_eq!(versions.check_datagram_sender(1), verdict);
             verdict.err().map(|rejection| rejection.to_string())
         };
         assert_eq!([refusal(2, 0), refusal(3, 2)], [None, None]);
@@ -288,18 +298,18 @@ mod tests {
         let new: crate::Msg = Message::TakeOver { ballot, decided: 0 };
         let reads = |peer: usize| [&old, &new].map(|message| versions.can_peer_read_message(peer.into(), message));
         assert_eq!(reads(1), [true, false], "the peer has not advertised its versions yet");
-        versions.admit(1, Versions::RELEASED).expect("the first release speaks protocol 3");
-        versions.admit(2, Versions::OWN).expect("the peer has the same versions as this node");
+        versions.record_and_check_versions(1, Versions::RELEASED).expect("the first release speaks protocol 3");
+        versions.record_and_check_versions(2, Versions::OWN).expect("the peer has the same versions as this node");
         assert_eq!((reads(1), reads(2)), ([true, false], [true, true]));
     }
 
     #[test]
     fn the_smallest_store_of_a_member_limits_the_snapshot_interval() {
         let versions = PeerVersions::default();
-        assert_eq!(versions.snapshot_every_max(0..3), u64::MAX, "no node has reported a limit");
+        assert_eq!(versions.snapshot_interval_slots_max(0..3), u64::MAX, "no node has reported a limit");
         for (node, slots) in [(0, 9000), (1, 1024), (7, 1)] {
             versions.update_capabilities(node, |it| it.snapshot_every_max = Some(slots));
         }
-        assert_eq!(versions.snapshot_every_max(0..3), 1024, "node 7 is not a member, so its limit is ignored");
+        assert_eq!(versions.snapshot_interval_slots_max(0..3), 1024, "node 7 is not a member, so its limit is ignored");
     }
 }

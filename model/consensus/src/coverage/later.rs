@@ -4,7 +4,7 @@ crate::coverage_points! {
     /// The coverage points that were added after release 0.3.0. They have their own enum because
     /// [`super::CoveragePoint`] is public API, so adding a variant to it would be a breaking
     /// change.
-    pub enum LaterPoint;
+    pub enum AddedCoveragePoint;
 
     /// A leader sends its own vote to a follower, so that the follower can decide the slot without
     /// waiting for a heartbeat.

@@ -7,7 +7,10 @@ use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
 /// Serializes `value` in the encoding that the state machine `M` uses in traces.
-pub(crate) fn write<M: StateMachine, T: Serialize, S: Serializer>(value: &T, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn serialize<M: StateMachine, T: Serialize, S: Serializer>(
+    value: &T,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
     if const { matches!(M::ENCODING_FORMAT, EncodingFormat::Json) } {
         value.serialize(serializer)
     } else {
@@ -15,8 +18,8 @@ pub(crate) fn write<M: StateMachine, T: Serialize, S: Serializer>(value: &T, ser
     }
 }
 
-/// Deserializes a value that [`write()`] has serialized.
-pub(crate) fn read<'de, M: StateMachine, T: DeserializeOwned, D: Deserializer<'de>>(
+/// Deserializes a value that [`serialize()`] has serialized.
+pub(crate) fn deserialize<'de, M: StateMachine, T: DeserializeOwned, D: Deserializer<'de>>(
     deserializer: D,
 ) -> Result<T, D::Error> {
     if const { matches!(M::ENCODING_FORMAT, EncodingFormat::Json) } {

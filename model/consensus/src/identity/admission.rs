@@ -141,7 +141,7 @@ impl Identity {
     /// Decides whether to accept a connection with `peer`. Records the peer's disk ID at first
     /// contact.
     pub fn admit(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
-        if self.is_of_other_cluster(peer, view) {
+        if self.is_peer_in_other_cluster(peer, view) {
             return Err(Refusal::OtherCluster);
         }
         let standing = view.standing(peer.node, peer.cluster.is_some());
@@ -200,7 +200,7 @@ impl Identity {
         };
         self.record.pins.get(&peer.node).is_some_and(is_awaited)
             && peer.testimony.as_ref().is_some_and(has_log)
-            && !self.is_of_same_cluster(peer)
+            && !self.is_peer_in_same_cluster(peer)
     }
 
     /// Whether the `evidence` in a peer's handshake says that this disk may not use its node
@@ -236,7 +236,7 @@ impl Identity {
     }
 
     /// Whether `peer` certainly belongs to another cluster.
-    pub(super) fn is_of_other_cluster(&self, peer: &Greeting, view: &View) -> bool {
+    pub(super) fn is_peer_in_other_cluster(&self, peer: &Greeting, view: &View) -> bool {
         match (self.record.cluster, peer.cluster) {
             (Some(own), Some(other)) => own != other,
             _ => self.peer_cluster_began_at_another_feature_level(peer, view),

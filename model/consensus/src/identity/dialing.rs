@@ -10,7 +10,7 @@
 //! that dial them. The moved node also waits to be dialed before it dials the addresses in its log.
 
 use super::History;
-use crate::coverage::LaterPoint;
+use crate::coverage::AddedCoveragePoint;
 use crate::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
@@ -96,7 +96,7 @@ impl Calling {
 
     /// Whether the node still waits to be dialed, and so dials no address from its log.
     #[doc(hidden)]
-    pub fn awaits_dial(&self) -> bool {
+    pub fn awaits_incoming_dial(&self) -> bool {
         self.awaits_dial
     }
 
@@ -104,8 +104,8 @@ impl Calling {
     /// of them has dialed it. Call this after accepting a peer's handshake. Returns true if the
     /// node was in that wait; the caller must then save the node's new address.
     #[doc(hidden)]
-    pub fn end_wait_for_dial(&mut self) -> bool {
-        LaterPoint::MovedNodeCalled.hit_if(self.only_dial_ends_wait && self.awaits_dial);
+    pub fn end_wait_for_incoming_dial(&mut self) -> bool {
+        AddedCoveragePoint::MovedNodeCalled.hit_if(self.only_dial_ends_wait && self.awaits_dial);
         self.only_dial_ends_wait && std::mem::take(&mut self.awaits_dial)
     }
 

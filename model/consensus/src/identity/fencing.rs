@@ -15,7 +15,7 @@
 
 use super::legacy::LegacyEvidence;
 use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, Testimony, View};
-use crate::coverage::LaterPoint;
+use crate::coverage::AddedCoveragePoint;
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -95,7 +95,7 @@ impl Identity {
         view.history == History::Blank && matches!(self.record.origin, Origin::Implicit | Origin::Awaiting)
     }
 
-    pub(super) fn is_of_same_cluster(&self, peer: &Greeting) -> bool {
+    pub(super) fn is_peer_in_same_cluster(&self, peer: &Greeting) -> bool {
         self.record.cluster.is_some() && self.record.cluster == peer.cluster
     }
 
@@ -134,7 +134,7 @@ impl Identity {
             |evidence: &Testimony| evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
         if self.record.origin == Origin::Implicit
             && peer.testimony.as_ref().is_some_and(claims_address)
-            && !self.is_of_same_cluster(peer)
+            && !self.is_peer_in_same_cluster(peer)
         {
             self.fence_if_peer_disputes_disk(peer, DialKind::Misdirected { is_address_proven }, view);
         }
@@ -152,7 +152,7 @@ impl Identity {
     /// this node may have lost its own disk, it takes every refusal seriously.
     #[doc(hidden)]
     pub fn should_ignore_peer_refusal(&self, peer: &Greeting, view: &View) -> bool {
-        let is_stranger = self.record.cluster.is_some() && !self.is_of_same_cluster(peer);
+        let is_stranger = self.record.cluster.is_some() && !self.is_peer_in_same_cluster(peer);
         (is_stranger || self.is_peer_known_as_disk_copy(peer)) && !self.may_have_lost_disk(view)
     }
 
@@ -169,7 +169,7 @@ impl Identity {
             // node's previous, lost disk may have voted. Trust the record even if the peer's own
             // disk looks empty, because the peer may have lost its applied state in a crash.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
-                if !self.is_of_other_cluster(peer, view) {
+                if !self.is_peer_in_other_cluster(peer, view) {
                     self.on_own_disk_id_confirmed(peer, evidence, holder, floor, view);
                 }
             }
@@ -197,12 +197,12 @@ impl Identity {
         if self.is_peer_known_as_disk_copy(peer) {
             return;
         }
-        if self.is_of_same_cluster(peer) {
+        if self.is_peer_in_same_cluster(peer) {
             self.set_fence(is_later.then_some(fence));
-        } else if self.record.is_at_level_0() {
+        } else if self.record.is_at_feature_level_0() {
             self.handle_legacy_evidence(LegacyEvidence::Witness(peer, evidence, dial), view);
         } else {
-            LaterPoint::OtherClusterOnlyRefused.hit();
+            AddedCoveragePoint::OtherClusterOnlyRefused.hit();
             self.pause_if_likely_wiped_member(peer, evidence, dial, view);
         }
     }

@@ -105,7 +105,7 @@ impl Identity {
     pub fn greet(&self, peer: Id, contact: Contact, view: &View) -> Greeting {
         let record = &self.record;
         let of_receiver = match record.pins.get(&peer) {
-            _ if view.standing_in_log(peer) == Some(Standing::Removed) => Known::Removed,
+            _ if view.membership_status(peer) == Some(Standing::Removed) => Known::Removed,
             Some(pin) => Known::Pinned { holder: pin.holder, floor: pin.floor },
             None => Known::Nothing,
         };
@@ -126,6 +126,6 @@ impl Identity {
             is_at_its_address: contact.is_at_its_address,
         };
         let greeting = Greeting::new(self.node, record.store, record.cluster, Some(testimony));
-        Greeting { successor: self.requested_replacement_id(), ..greeting }
+        Greeting { successor: self.requested_replacement_disk_id(), ..greeting }
     }
 }

@@ -40,7 +40,7 @@ pub(super) enum LegacyEvidence<'a> {
 }
 
 impl Record {
-    pub(super) fn is_at_level_0(&self) -> bool {
+    pub(super) fn is_at_feature_level_0(&self) -> bool {
         self.cluster.is_none() && !self.begins_at_level_1
     }
 }
@@ -115,7 +115,7 @@ impl Identity {
         // this node's disk.
         let is_peer_older = evidence.created < self.record.created;
         let second_cluster =
-            self.is_of_other_cluster(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
+            self.is_peer_in_other_cluster(peer, view).then_some(Fence::SecondCluster { witness: peer.node });
         let fence = match (dial, evidence.of_receiver) {
             (DialKind::Misdirected { is_address_proven }, _) => {
                 second_cluster.filter(|_| is_address_proven && is_peer_older)
@@ -176,7 +176,7 @@ impl Identity {
         if !evidence.is_at_its_address || !self.loses_identity_dispute_with(peer, evidence, contact) {
             return None;
         }
-        if self.is_of_other_cluster(peer, view) {
+        if self.is_peer_in_other_cluster(peer, view) {
             return Some(Fence::SecondCluster { witness });
         }
         // The peer may belong to this node's own cluster. This node stops voting if the other disk,

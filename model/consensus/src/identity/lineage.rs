@@ -8,17 +8,17 @@
 //! restore, or `prod-<8 hex digits>` after a recovery.
 
 /// The maximum length of a cluster name, in bytes.
-pub const CLUSTER_NAME_MAX: usize = 64;
+pub const CLUSTER_NAME_BYTES_MAX: usize = 64;
 /// Separates the token from the ID in the name of a restored cluster.
 const RESTORED_SEPARATOR: &str = "+restored-";
 /// How many bytes of the old cluster name fit into the name of a restored cluster, before
 /// [`RESTORED_SEPARATOR`] and the 16 digits of the ID.
-const RESTORED_PREFIX_BYTES_MAX: usize = CLUSTER_NAME_MAX - RESTORED_SEPARATOR.len() - 16;
+const RESTORED_PREFIX_BYTES_MAX: usize = CLUSTER_NAME_BYTES_MAX - RESTORED_SEPARATOR.len() - 16;
 /// A recovery appends a dash and this many hexadecimal digits to the cluster name.
 const RECOVERY_SUFFIX_HEX_DIGITS: usize = 8;
 /// How many bytes of the old cluster name fit into the name of a recovered cluster, before the dash
 /// and the random digits.
-const RECOVERED_PREFIX_BYTES_MAX: usize = CLUSTER_NAME_MAX - 1 - RECOVERY_SUFFIX_HEX_DIGITS;
+const RECOVERED_PREFIX_BYTES_MAX: usize = CLUSTER_NAME_BYTES_MAX - 1 - RECOVERY_SUFFIX_HEX_DIGITS;
 
 fn truncate_at_char_boundary(name: &str, bytes: usize) -> &str {
     &name[..name.floor_char_boundary(bytes)]

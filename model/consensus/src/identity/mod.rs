@@ -286,7 +286,7 @@ impl Identity {
         }
         let Some(settings) = &view.settings else { return };
         record.cluster = Some(settings.cluster_id);
-        if view.standing_in_log(self.node) == Some(Standing::Removed) {
+        if view.membership_status(self.node) == Some(Standing::Removed) {
             record.fence = Some(Fence::Removed);
         }
         for (node, store) in view.registered_disk_ids() {

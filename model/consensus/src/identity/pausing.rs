@@ -15,7 +15,7 @@
 
 use super::fencing::DialKind;
 use super::{Fence, Greeting, Identity, Known, Origin, Testimony, View};
-use crate::coverage::LaterPoint;
+use crate::coverage::AddedCoveragePoint;
 use crate::replica::configuration::Configuration;
 use stateright::actor::Id;
 
@@ -23,7 +23,7 @@ impl Identity {
     /// Pauses this node, whose disk was restored from a snapshot, because the peer `witness` has
     /// reported that this node's number belongs to another disk, or was removed.
     pub(super) fn pause_restored_disk(&mut self, witness: Id) {
-        LaterPoint::RestoredDiskWaits.hit();
+        AddedCoveragePoint::RestoredDiskWaits.hit();
         self.paused_by_peer = Some(witness);
         self.is_pause_renewed = true;
     }
@@ -57,7 +57,7 @@ impl Identity {
         if own_digest == peer_digest {
             self.record.member_restored_alone.take_if(|member| *member == dialed || has_voted);
         } else if peer_digest != 0 && view.is_restored && self.may_have_lost_disk(view) {
-            LaterPoint::FounderRestoredAlone.hit();
+            AddedCoveragePoint::FounderRestoredAlone.hit();
             self.record.member_restored_alone = Some(dialed);
         }
     }
@@ -66,7 +66,10 @@ impl Identity {
     /// cluster by itself from an empty directory, and that cluster never had another member.
     fn may_be_wiped_member(&self, view: &View) -> bool {
         let members_ever = view.settings.as_ref().map_or(view.file, |settings| settings.next_number);
-        self.record.origin == Origin::Implicit && !view.is_restored && members_ever == 1 && !self.record.is_at_level_0()
+        self.record.origin == Origin::Implicit
+            && !view.is_restored
+            && members_ever == 1
+            && !self.record.is_at_feature_level_0()
     }
 
     /// Pauses this single-node cluster if it is probably a wiped member of `peer`'s cluster. The
@@ -79,12 +82,12 @@ impl Identity {
         dial: DialKind,
         view: &View,
     ) {
-        LaterPoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
+        AddedCoveragePoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
         let is_address_proven = !matches!(dial, DialKind::Misdirected { is_address_proven: false });
         let is_its_member = evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
         if self.may_be_wiped_member(view) && is_address_proven && is_its_member && !peer.lacks_quorum {
             self.set_fence(Some(Fence::SecondCluster { witness: peer.node }));
-            LaterPoint::WipedMemberPauses.hit();
+            AddedCoveragePoint::WipedMemberPauses.hit();
             self.is_pause_renewed = true;
         }
     }
@@ -104,7 +107,7 @@ impl Identity {
         if !std::mem::take(&mut self.is_pause_renewed) {
             self.paused_by_peer = None;
             if self.is_paused(view) {
-                LaterPoint::PauseEnds.hit();
+                AddedCoveragePoint::PauseEnds.hit();
                 self.record.fence = None;
             }
         }
@@ -116,7 +119,7 @@ impl Identity {
     #[doc(hidden)]
     pub fn handle_address_change(&mut self, view: &View) {
         if self.may_be_wiped_member(view) && !self.may_have_lost_disk(view) {
-            LaterPoint::MovedOnPurpose.hit();
+            AddedCoveragePoint::MovedOnPurpose.hit();
             let is_paused = self.is_paused(view);
             self.record.init(is_paused);
         }

@@ -103,7 +103,7 @@ impl Identity {
     }
 
     /// The ID that this damaged node has chosen for its replacement disk.
-    pub(super) fn requested_replacement_id(&self) -> Option<StoreNumber> {
+    pub(super) fn requested_replacement_disk_id(&self) -> Option<StoreNumber> {
         let Some(Fence::Damaged { successor }) = self.record.fence else { return None };
         Some(successor)
     }
@@ -115,10 +115,10 @@ impl Identity {
         let Known::Pinned { holder: Holder::Registered(..), .. } = peer.testimony.as_ref()?.of_receiver else {
             return None;
         };
-        let record = Record::new(self.requested_replacement_id()?, Origin::Awaiting, false, now);
+        let record = Record::new(self.requested_replacement_disk_id()?, Origin::Awaiting, false, now);
         let mut successor = Identity::start(self.node, record, None);
         successor.handle_peer_report_on_own_disk(peer, Contact::default(), &View::default());
-        (self.is_of_same_cluster(peer) && !successor.is_excluded()).then_some(successor.record)
+        (self.is_peer_in_same_cluster(peer) && !successor.is_excluded()).then_some(successor.record)
     }
 
     /// Returns the operation to submit for the next step of a peer's repair, or `None` if this node
@@ -139,7 +139,7 @@ impl Identity {
             && !settings.latest().is_voter(peer.node);
         let learners_awaiting_promotion = learners_awaiting_promotion(settings);
         let agrees = (is_member || is_left_over)
-            && self.is_of_same_cluster(peer)
+            && self.is_peer_in_same_cluster(peer)
             // The disk ID recorded for the peer must be the one in the log. It is not if the
             // operator has declared the disk lost, and then no automatic repair is done.
             && pin.holder.store() == Some(registered)

@@ -133,7 +133,7 @@ impl Identity {
         view: &View,
     ) {
         let is_empty = view.history == History::Blank;
-        let may_have_other_log = !is_empty && !self.is_of_same_cluster(peer);
+        let may_have_other_log = !is_empty && !self.is_peer_in_same_cluster(peer);
         let record = &mut self.record;
         let is_admitted = match (record.fence, holder) {
             (_, Holder::Met(_) | Holder::Expected | Holder::Any) => false,

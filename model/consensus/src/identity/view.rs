@@ -111,7 +111,7 @@ impl View {
     /// the configuration file: it may have been added by log entries that the local node has not
     /// applied yet.
     pub fn standing(&self, node: Id, knows_cluster: bool) -> Standing {
-        match self.standing_in_log(node) {
+        match self.membership_status(node) {
             Some(standing) => standing,
             None if usize::from(node) < self.file => Standing::Member,
             None if self.file == 0 || knows_cluster => Standing::MayBeNew,
@@ -119,7 +119,7 @@ impl View {
         }
     }
 
-    pub(super) fn standing_in_log(&self, node: Id) -> Option<Standing> {
+    pub(super) fn membership_status(&self, node: Id) -> Option<Standing> {
         let settings = self.settings.as_ref()?;
         let is_needed =
             || settings.configurations.at(0).members.contains_key(&node) && !self.is_member_change_complete();

@@ -2,7 +2,7 @@
 //!
 //! - The [`Mode`] holds the protocol features that a release enables. Nodes and the model checker
 //!   both use [`Mode::CURRENT`].
-//! - The [`Measurements`] need clocks and gauges, which a replica does not have. So the node passes
+//! - The [`RuntimeMeasurements`] need clocks and gauges, which a replica does not have. So the node passes
 //!   them in with each step. Safety does not depend on their values: the model checker varies them
 //!   from step to step.
 
@@ -31,7 +31,7 @@ pub struct Mode {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub saves_permissions: bool,
-    /// Whether flow control ([`Flow`] and [`Window`]) limits what the replica sends. Without flow
+    /// Whether flow control ([`SendLimits`] and [`Window`]) limits what the replica sends. Without flow
     /// control, the replica repeats every unanswered message, to every member, each time the resend
     /// timer fires.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -41,7 +41,7 @@ pub struct Mode {
     /// did not vote for: see [`super::unsaved`].
     ///
     /// This field is not serialized in execution traces, which record its effect in
-    /// [`Measurements::saves_decisions`].
+    /// [`RuntimeMeasurements::saves_decisions`].
     #[serde(skip)]
     #[doc(hidden)]
     pub saves_learned_entries: bool,
@@ -65,7 +65,7 @@ impl Mode {
 /// Limits on the next step, derived from the node's disks, memory and network links. The default
 /// sets no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Measurements {
+pub struct RuntimeMeasurements {
     /// How many more bytes of entries the leader may propose, given the disk space that a quorum
     /// has reserved: see [`super::room::SpaceReports::quorum_reserved_bytes_left`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -106,7 +106,7 @@ pub struct Measurements {
     pub tail_bytes: Option<usize>,
     /// Limits which requests and proposals are sent when the flush timer or the resend timer fires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub flow: Option<Flow>,
+    pub flow: Option<SendLimits>,
     /// Flow control for the entries and snapshot chunks that a lagging member is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<Window>,
@@ -116,7 +116,7 @@ pub struct Measurements {
 /// timer fires. Small messages, such as heartbeats and prepares, are always repeated when the
 /// resend timer fires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Flow {
+pub struct SendLimits {
     /// The node to which a follower forwards its clients' requests: the leader, or a peer that
     /// relays them. With `None`, the follower holds the requests back. A leader ignores this field
     /// and `requests_below`.
@@ -125,7 +125,7 @@ pub struct Flow {
     /// below this one. A node numbers its clients' requests in order of arrival.
     pub requests_below: u64,
     /// The proposals that a leader sends again when the resend timer fires.
-    pub proposals: Option<Proposals>,
+    pub proposals: Option<ProposalsToResend>,
     /// The size in bytes at which a batch of proposed commands is full. A relaying node forwards a
     /// message only after receiving all of it, so smaller batches let several slow links transmit
     /// at the same time.
@@ -142,14 +142,14 @@ pub struct Flow {
     /// count towards the timeouts of snapshot transfers.
     pub awaits_chunk: bool,
     /// The voter to which a leader hands over the leadership when the resend timer fires.
-    #[serde(default, skip_serializing_if = "Successor::is_unmeasured")]
-    pub successor: Successor,
+    #[serde(default, skip_serializing_if = "HandoverTarget::is_unmeasured")]
+    pub successor: HandoverTarget,
 }
 
 /// The voter to which a leader hands over its leadership. The runtime chooses the voter, because
 /// only the runtime knows which one is nearest, and how long each may take to answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum Successor {
+pub enum HandoverTarget {
     /// The runtime has not chosen a successor. A leader that is being removed or demoted then picks
     /// a voter itself.
     #[default]
@@ -160,16 +160,16 @@ pub enum Successor {
     Voter(Id),
 }
 
-impl Successor {
+impl HandoverTarget {
     fn is_unmeasured(&self) -> bool {
-        *self == Successor::Unmeasured
+        *self == HandoverTarget::Unmeasured
     }
 }
 
 /// Selects the proposals that a leader resends to `voter`: those in the slots `from..below` for
 /// which `voter` has not voted yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Proposals {
+pub struct ProposalsToResend {
     pub voter: Id,
     pub from: Slot,
     pub below: Slot,
@@ -207,12 +207,12 @@ impl<S: StateMachine> Replica<S> {
 
     /// Sets the measurements that apply when the replica handles subsequent messages and timers.
     #[doc(hidden)]
-    pub fn measure(&mut self, measured: Measurements) {
+    pub fn set_measurements(&mut self, measured: RuntimeMeasurements) {
         self.measured = measured;
     }
 
     #[doc(hidden)]
-    pub fn measured(&self) -> Measurements {
+    pub fn measurements(&self) -> RuntimeMeasurements {
         self.measured
     }
 
@@ -220,22 +220,29 @@ impl<S: StateMachine> Replica<S> {
     /// that the node has supplied, if any. Otherwise they are defaults that assume that all peers
     /// are reachable, or `None` if the mode disables flow control.
     #[doc(hidden)]
-    pub fn flow(&self, id: Id, state: &State<S>) -> Option<Flow> {
-        self.measured.flow.or_else(|| self.mode.controls_flow.then(|| self.flow_among_reachable(id, state, &|_| true)))
+    pub fn send_limits(&self, id: Id, state: &State<S>) -> Option<SendLimits> {
+        self.measured
+            .flow
+            .or_else(|| self.mode.controls_flow.then(|| self.send_limits_for_reachable_peers(id, state, &|_| true)))
     }
 
     /// Returns flow control settings that let node `id` resend at once, without waiting for a retry
     /// timeout. Only the peers for which `reaches` returns true are chosen as destinations.
     #[doc(hidden)]
-    pub fn flow_among_reachable(&self, id: Id, state: &State<S>, reaches: &dyn Fn(Id) -> bool) -> Flow {
+    pub fn send_limits_for_reachable_peers(
+        &self,
+        id: Id,
+        state: &State<S>,
+        reaches: &dyn Fn(Id) -> bool,
+    ) -> SendLimits {
         let configurations = state.executor.configurations(&self.configurations);
         let is_peer = |node: &Id| *node != id && reaches(*node);
-        let mut flow = Flow { requests_below: u64::MAX, ..Flow::default() };
+        let mut flow = SendLimits { requests_below: u64::MAX, ..SendLimits::default() };
         if let Role::Leading(leader) = &state.role {
             flow.proposals = leader.proposals.first_key_value().and_then(|(slot, oldest)| {
                 let voter =
                     configurations.at(*slot).voters().find(|node| is_peer(node) && !oldest.votes.contains(node))?;
-                Some(Proposals { voter, from: *slot, below: leader.next })
+                Some(ProposalsToResend { voter, from: *slot, below: leader.next })
             });
         } else {
             let leader = state.following.map(|leader| leader.node);
@@ -258,13 +265,13 @@ impl<S: StateMachine> Replica<S> {
 }
 
 impl<S: StateMachine> Handler<'_, '_, S> {
-    pub(crate) fn flow(&self) -> Option<Flow> {
-        self.replica.flow(self.id, self.state)
+    pub(crate) fn send_limits(&self) -> Option<SendLimits> {
+        self.replica.send_limits(self.id, self.state)
     }
 
     /// Returns the send window: how many chunks of the log or of a snapshot may now be sent to a
     /// member that is catching up.
-    pub(crate) fn window(&self) -> Window {
+    pub(crate) fn catch_up_send_window(&self) -> Window {
         self.replica.window().unwrap_or(self.replica.single_chunk_window())
     }
 }

@@ -33,7 +33,7 @@
 //! 1. The origin asks the leader for the slot up to which it must apply the log before it serves
 //!    the read (`read_rounds` in [`forwarding`]).
 //! 2. The leader notes its next free slot and sends heartbeats that carry the number of a new round
-//!    (`begin_read_round` in `paxos/reads.rs`).
+//!    (`begin_read_index_round` in `paxos/reads.rs`).
 //! 3. Members that have promised no higher ballot acknowledge the heartbeat. When a quorum has done
 //!    so, no other leader can have decided anything before the read began, and the leader sends the
 //!    slot to the origin (`answer_confirmed_reads` in `paxos/reads.rs`).
@@ -113,7 +113,7 @@ pub struct Replica<S: StateMachine> {
     /// The highest feature level (protocol version) that this replica supports; see [`settings`].
     pub level: u32,
     mode: Mode,
-    measured: inputs::Measurements,
+    measured: inputs::RuntimeMeasurements,
     machine: PhantomData<S>,
 }
 
@@ -128,13 +128,13 @@ impl<S: StateMachine> Replica<S> {
             options,
             level: S::highest_level(),
             mode: Mode::V0_3,
-            measured: inputs::Measurements::default(),
+            measured: inputs::RuntimeMeasurements::default(),
             machine: PhantomData,
         }
     }
 
     /// Runs one handler, and saves the durable state afterwards if the handler asked for it.
-    fn handle<'s>(
+    fn run_handler<'s>(
         &self,
         id: Id,
         state: &mut Cow<'s, State<S>>,
@@ -183,7 +183,7 @@ impl<S: StateMachine> Actor for Replica<S> {
             differs: None,
         };
         let mut state = Cow::Owned(state);
-        self.handle(id, &mut state, out, |handler| {
+        self.run_handler(id, &mut state, out, |handler| {
             handler.reset_election_timer();
             handler.arm_resend_timer();
         });
@@ -191,11 +191,11 @@ impl<S: StateMachine> Actor for Replica<S> {
     }
 
     fn on_msg(&self, id: Id, state: &mut Cow<'_, State<S>>, src: Id, message: Self::Msg, out: &mut Out<Self>) {
-        self.handle(id, state, out, |handler| handler.on_message(src, message));
+        self.run_handler(id, state, out, |handler| handler.on_message(src, message));
     }
 
     fn on_timeout(&self, id: Id, state: &mut Cow<'_, State<S>>, timer: &Timer, out: &mut Out<Self>) {
-        self.handle(id, state, out, |handler| handler.on_timer(timer));
+        self.run_handler(id, state, out, |handler| handler.on_timer(timer));
     }
 
     fn name(&self) -> String {
@@ -303,7 +303,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Asks for the durable state to be saved at the end of this step.
-    fn save(&mut self) {
+    fn request_save(&mut self) {
         self.save = true;
     }
 
@@ -338,7 +338,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Handles the resend timer. Resends the messages that may have been lost, within the limits of
-    /// flow control ([`inputs::Flow`]), and does the replica's other periodic work.
+    /// flow control ([`inputs::SendLimits`]), and does the replica's other periodic work.
     fn on_resend_timer(&mut self) {
         self.arm_resend_timer();
         self.tick_transfer_timeouts();
@@ -353,7 +353,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         self.hand_over_leadership_if_due();
         self.fetch_log_if_leaderless_learner();
-        self.compare_states();
+        self.start_snapshot_comparison();
         self.resend_requests();
         self.snapshot_early_if_requested();
         self.save_decisions_if_due();
@@ -449,7 +449,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 self.flush_requests();
                 self.flush_leader_queues();
             }
-            Timer::Deadline(number) => self.on_deadline(*number),
+            Timer::Deadline(number) => self.on_request_deadline(*number),
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::encoding::in_trace;
 use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::Configuration;
 use crate::replica::durable::Durable;
-use crate::replica::inputs::{Measurements, Mode};
+use crate::replica::inputs::{Mode, RuntimeMeasurements};
 use crate::replica::message::{Message, MessageOf};
 use crate::replica::{Options, Replica, State, Timer};
 use imbl::ordmap::DiffItem;
@@ -126,7 +126,7 @@ pub struct Begin<S: StateMachine> {
     /// The options of the replica.
     pub options: Options,
     /// The state of the replica.
-    #[serde(serialize_with = "in_trace::write::<S, _, _>", deserialize_with = "in_trace::read::<S, _, _>")]
+    #[serde(serialize_with = "in_trace::serialize::<S, _, _>", deserialize_with = "in_trace::deserialize::<S, _, _>")]
     pub at: At<S>,
 }
 
@@ -160,7 +160,7 @@ pub struct Taken<S: StateMachine> {
     /// The time of the step, in microseconds since the node began its trace.
     pub us: u64,
     /// The event that the replica handled, such as a message or a timeout.
-    #[serde(serialize_with = "in_trace::write::<S, _, _>", deserialize_with = "in_trace::read::<S, _, _>")]
+    #[serde(serialize_with = "in_trace::serialize::<S, _, _>", deserialize_with = "in_trace::deserialize::<S, _, _>")]
     pub input: Input<MessageOf<S>, Timer>,
     /// Digests of what the step sent and saved, and of the timers that it changed.
     pub out: Outputs,
@@ -171,12 +171,12 @@ pub struct Taken<S: StateMachine> {
 /// some of its fields.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
-pub struct StepLine<T> {
+pub struct StepTraceLine<T> {
     pub step: T,
 }
 
 /// A recorded step, together with two further inputs on which it depended: the protocol features
-/// that were enabled ([`Mode`]), and the values that the node had measured ([`Measurements`]).
+/// that were enabled ([`Mode`]), and the values that the node had measured ([`RuntimeMeasurements`]).
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepWithInputs<T> {
@@ -185,7 +185,7 @@ pub struct StepWithInputs<T> {
     #[serde(flatten)]
     pub mode: Mode,
     #[serde(flatten)]
-    pub measured: Measurements,
+    pub measured: RuntimeMeasurements,
 }
 
 /// A summary of the outputs of a step.

@@ -27,7 +27,7 @@ pub enum Request {
 /// What a node finds in its data directory and in the directory of the new store, before it plans
 /// an operation.
 #[derive(Clone, Debug, Default)]
-pub struct HostState {
+pub struct DataDirectoryState {
     /// Whether the node's data directory has a store.
     pub has_store: bool,
     /// Whether a running process uses the store in the data directory.
@@ -37,7 +37,7 @@ pub struct HostState {
     pub is_retired: bool,
     /// A summary of the store in the data directory. It is set only if
     /// [`Request::needs_to_read_store`] is true.
-    pub survivor: Option<Survivor>,
+    pub survivor: Option<SurvivingStore>,
     /// The contents of the directory in which a recovery builds the new store: the one given with
     /// `--into`, or `member/paxos.new`.
     pub new: NewStoreContents,
@@ -57,7 +57,7 @@ pub struct HostState {
 
 /// A surviving store from which a new cluster may be built.
 #[derive(Clone, Debug)]
-pub struct Survivor {
+pub struct SurvivingStore {
     /// The store's disk ID and log position.
     pub source: Source,
     /// The IDs of the disks from which this store's data came in earlier recoveries.

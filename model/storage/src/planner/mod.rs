@@ -3,7 +3,7 @@
 //! a restored etcd snapshot.
 //!
 //! Operators may run these operations twice, interrupt them, or leave a flag set by mistake. A node
-//! therefore first inspects its files, and describes them as [`HostState`]. [`plan`] turns that
+//! therefore first inspects its files, and describes them as [`DataDirectoryState`]. [`plan`] turns that
 //! description into a [`Refusal`] or a list of steps, which the node then carries out.
 //!
 //! Invariants:
@@ -17,14 +17,14 @@
 mod facts;
 mod steps;
 
-pub use facts::{EtcdFilesState, HostState, NewStoreContents, Request, Source, Survivor};
-pub use steps::{Outcome, Plan, Precondition, Refusal, Step};
+pub use facts::{DataDirectoryState, EtcdFilesState, NewStoreContents, Request, Source, SurvivingStore};
+pub use steps::{DataDirectoryPlan, Outcome, Precondition, Refusal, Step};
 
 use Step::{
     ActivateNewStore, BlockEtcd, Check, ClearEtcd, CreateNewStore, DeleteNewStore, DiscardSeed, FillNewStore,
     ForgetSurvivor, LinkSeed, MoveNewStoreAside, MoveOldStoreAside, RecordFlag, RecordMember, Retire,
 };
-use paxos_consensus::coverage::LaterPoint;
+use paxos_consensus::coverage::AddedCoveragePoint;
 
 impl Request {
     /// Whether the store has to be opened and read in order to plan this request. `had_force_flag`
@@ -35,13 +35,13 @@ impl Request {
     /// a damaged store can still be repaired as usual.
     pub fn needs_to_read_store(self, had_force_flag: bool) -> bool {
         let Request::Start { force_new_cluster } = self else { return true };
-        LaterPoint::ForceFlagForgotten.hit_if(force_new_cluster && had_force_flag);
+        AddedCoveragePoint::ForceFlagForgotten.hit_if(force_new_cluster && had_force_flag);
         force_new_cluster && !had_force_flag
     }
 }
 
 /// Returns the steps that carry out `request`, or the reason to refuse it.
-pub fn plan(request: Request, facts: &HostState) -> Result<Plan, Refusal> {
+pub fn plan(request: Request, facts: &DataDirectoryState) -> Result<DataDirectoryPlan, Refusal> {
     match request {
         Request::Recover { accepts_loss } => plan_recovery(accepts_loss, facts),
         Request::StartRecovered => plan_first_start_after_recovery(facts),
@@ -49,7 +49,7 @@ pub fn plan(request: Request, facts: &HostState) -> Result<Plan, Refusal> {
     }
 }
 
-fn plan_recovery(accepts_loss: bool, facts: &HostState) -> Result<Plan, Refusal> {
+fn plan_recovery(accepts_loss: bool, facts: &DataDirectoryState) -> Result<DataDirectoryPlan, Refusal> {
     if facts.is_in_use {
         return Err(Refusal::InUse);
     }
@@ -61,24 +61,24 @@ fn plan_recovery(accepts_loss: bool, facts: &HostState) -> Result<Plan, Refusal>
         }
         _ if !accepts_loss => return Err(Refusal::LossNotAccepted),
         NewStoreContents::Built { from, has_same_options: true, .. } if *from == survivor.source => {
-            return Ok(Plan { result: Outcome::Resumed, steps: Vec::new() });
+            return Ok(DataDirectoryPlan { result: Outcome::Resumed, steps: Vec::new() });
         }
         NewStoreContents::Built { .. } | NewStoreContents::Unfinished => steps.push(MoveNewStoreAside),
         NewStoreContents::Absent => {}
     }
     steps.extend([CreateNewStore, FillNewStore]);
-    Ok(Plan { result: Outcome::Recovered, steps })
+    Ok(DataDirectoryPlan { result: Outcome::Recovered, steps })
 }
 
 /// Plans the first start of a node on a store that `node recover` has built. Until this node takes
 /// over the surviving node's address, the old cluster may keep accepting writes. So the new store
 /// may have become outdated.
-fn plan_first_start_after_recovery(facts: &HostState) -> Result<Plan, Refusal> {
+fn plan_first_start_after_recovery(facts: &DataDirectoryState) -> Result<DataDirectoryPlan, Refusal> {
     let disk = match &facts.new {
         NewStoreContents::Absent | NewStoreContents::Unfinished => return Err(Refusal::NewStoreIsUnfinished),
         NewStoreContents::Built { from, command, .. } => {
             if recovered_store_may_lack_writes(facts, from, *command) {
-                LaterPoint::AttemptOutdated.hit();
+                AddedCoveragePoint::AttemptOutdated.hit();
                 return Err(Refusal::NewStoreIsOutdated);
             }
             Some(from.disk)
@@ -93,13 +93,13 @@ fn plan_first_start_after_recovery(facts: &HostState) -> Result<Plan, Refusal> {
         Check(Precondition::Permission),
         if has_survivor { Retire } else { ForgetSurvivor },
     ];
-    Ok(Plan { result: Outcome::Resumed, steps })
+    Ok(DataDirectoryPlan { result: Outcome::Resumed, steps })
 }
 
 /// Whether the new store may lack writes that were made after it was built. `from` is the state of
 /// the surviving store at that time. `command` is the digest of the command line that starts the
 /// new store.
-fn recovered_store_may_lack_writes(facts: &HostState, from: &Source, command: u32) -> bool {
+fn recovered_store_may_lack_writes(facts: &DataDirectoryState, from: &Source, command: u32) -> bool {
     let Some(survivor) = &facts.survivor else { return facts.set_aside.iter().any(|old| old.disk == from.disk) };
     let now = &survivor.source;
     if now.disk != from.disk {
@@ -109,7 +109,7 @@ fn recovered_store_may_lack_writes(facts: &HostState, from: &Source, command: u3
     (now.decided, &now.votes) != (from.decided, &from.votes) || has_other_successor
 }
 
-fn plan_start(force_new_cluster: bool, facts: &HostState) -> Result<Plan, Refusal> {
+fn plan_start(force_new_cluster: bool, facts: &DataDirectoryState) -> Result<DataDirectoryPlan, Refusal> {
     if facts.is_retired {
         return Err(Refusal::Retired);
     }
@@ -117,7 +117,7 @@ fn plan_start(force_new_cluster: bool, facts: &HostState) -> Result<Plan, Refusa
         // Another process has the store open, but may be about to exit. So the start goes ahead and
         // tries to lock the store, unless `--force-new-cluster` was added or removed since the
         // previous start.
-        let unchanged = Plan { result: Outcome::Unchanged, steps: Vec::new() };
+        let unchanged = DataDirectoryPlan { result: Outcome::Unchanged, steps: Vec::new() };
         return if force_new_cluster == facts.had_force_flag { Ok(unchanged) } else { Err(Refusal::InUse) };
     }
     let (result, mut changes) = if facts.has_store {
@@ -149,11 +149,14 @@ fn plan_start(force_new_cluster: bool, facts: &HostState) -> Result<Plan, Refusa
         (Precondition::NoOtherInitialMember, result == Outcome::Seeded { is_alone: true }),
     ];
     let checks = needs.into_iter().filter(|(_, is_needed)| *is_needed).map(|(need, _)| Check(need));
-    Ok(Plan { result, steps: checks.chain(changes).chain([RecordMember, RecordFlag(force_new_cluster)]).collect() })
+    Ok(DataDirectoryPlan {
+        result,
+        steps: checks.chain(changes).chain([RecordMember, RecordFlag(force_new_cluster)]).collect(),
+    })
 }
 
 /// Plans a start of `paxos-etcd` on a data directory that has a store.
-fn plan_start_with_store(facts: &HostState) -> Result<(Outcome, Vec<Step>), Refusal> {
+fn plan_start_with_store(facts: &DataDirectoryState) -> Result<(Outcome, Vec<Step>), Refusal> {
     if facts.etcd == EtcdFilesState::Data {
         return Err(Refusal::StoreAndEtcdData);
     }
@@ -170,7 +173,10 @@ fn plan_start_with_store(facts: &HostState) -> Result<(Outcome, Vec<Step>), Refu
 }
 
 /// Plans a start of `paxos-etcd` on a data directory that has no store.
-fn plan_start_without_store(force_new_cluster: bool, facts: &HostState) -> Result<(Outcome, Vec<Step>), Refusal> {
+fn plan_start_without_store(
+    force_new_cluster: bool,
+    facts: &DataDirectoryState,
+) -> Result<(Outcome, Vec<Step>), Refusal> {
     let seeded = Outcome::Seeded { is_alone: force_new_cluster };
     let is_committed = match &facts.new {
         NewStoreContents::Built { from, .. } => Some(facts.set_aside.contains(from)),
@@ -181,7 +187,7 @@ fn plan_start_without_store(force_new_cluster: bool, facts: &HostState) -> Resul
         (EtcdFilesState::Data, Some(true)) => Err(Refusal::StoreAndEtcdData),
         (EtcdFilesState::Data, _) => Ok((seeded, vec![LinkSeed, BlockEtcd, ClearEtcd])),
         (_, Some(true)) => {
-            LaterPoint::OperationFinished.hit();
+            AddedCoveragePoint::OperationFinished.hit();
             Ok((Outcome::Resumed, vec![ActivateNewStore]))
         }
         (_, Some(false)) => Err(Refusal::NewStoreIsOutdated),

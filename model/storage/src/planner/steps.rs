@@ -3,10 +3,10 @@
 
 /// The steps of an operation on a data directory, such as a start or a recovery, and their result.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Plan {
+pub struct DataDirectoryPlan {
     /// Where the node's store comes from once the steps are carried out.
     pub result: Outcome,
-    /// The steps, in order. A step that fails ends the operation, unless [`Plan::may_fail`] is true
+    /// The steps, in order. A step that fails ends the operation, unless [`DataDirectoryPlan::may_fail`] is true
     /// for it.
     pub steps: Vec<Step>,
 }
@@ -92,7 +92,7 @@ pub enum Step {
     RecordFlag(bool),
 }
 
-impl Plan {
+impl DataDirectoryPlan {
     /// Whether the operation continues if `step` fails. Such steps only clean up, or mark the data
     /// directory that a recovery has read from. Their failure, for example on a disk that has
     /// become read-only, must not keep the node from starting.

@@ -6,7 +6,8 @@ use super::probe::{Broken, Tally};
 use super::standalone::Alone;
 use paxos_model::identity::StoreNumber;
 use paxos_model::storage::planner::{
-    HostState, NewStoreContents, Outcome, Plan, Refusal, Request, Source, Step, Survivor, plan,
+    DataDirectoryPlan, DataDirectoryState, NewStoreContents, Outcome, Refusal, Request, Source, Step, SurvivingStore,
+    plan,
 };
 use std::fmt::Debug;
 
@@ -27,8 +28,8 @@ fn source(disk: StoreNumber) -> Source {
     Source { disk, decided: 5, votes: Vec::new(), retired_for: None }
 }
 
-fn survivor(source: Source, ancestors: &[StoreNumber]) -> Option<Survivor> {
-    Some(Survivor { source, ancestors: ancestors.into(), has_data: true, has_peers: true, is_seeded: false })
+fn survivor(source: Source, ancestors: &[StoreNumber]) -> Option<SurvivingStore> {
+    Some(SurvivingStore { source, ancestors: ancestors.into(), has_data: true, has_peers: true, is_seeded: false })
 }
 
 fn expect<T: PartialEq + Debug>(tally: &Tally, situation: &dyn Debug, actual: T, expected: T) -> Result<(), Broken> {
@@ -43,7 +44,7 @@ fn expect<T: PartialEq + Debug>(tally: &Tally, situation: &dyn Debug, actual: T,
 fn outcome(
     tally: &Tally,
     request: Request,
-    facts: &HostState,
+    facts: &DataDirectoryState,
     expected: Result<Outcome, Refusal>,
 ) -> Result<(), Broken> {
     expect(tally, &(request, facts), plan(request, facts).map(|plan| plan.result), expected)
@@ -64,7 +65,7 @@ fn successors(tally: &Tally) -> Result<(), Broken> {
         outcome(
             tally,
             Request::StartRecovered,
-            &HostState { survivor, set_aside, new: new.clone(), ..HostState::default() },
+            &DataDirectoryState { survivor, set_aside, new: new.clone(), ..DataDirectoryState::default() },
             expected,
         )?;
     }
@@ -80,7 +81,7 @@ fn starts(tally: &Tally) -> Result<(), Broken> {
         outcome(
             tally,
             plain,
-            &HostState { has_store: true, is_in_use: true, had_force_flag, ..HostState::default() },
+            &DataDirectoryState { has_store: true, is_in_use: true, had_force_flag, ..DataDirectoryState::default() },
             expected,
         )?;
     }
@@ -89,15 +90,15 @@ fn starts(tally: &Tally) -> Result<(), Broken> {
     {
         let new = NewStoreContents::Used { from: Some(OLD) };
         let set_aside = disks.map(source).into();
-        outcome(tally, plain, &HostState { new, set_aside, ..HostState::default() }, expected)?;
+        outcome(tally, plain, &DataDirectoryState { new, set_aside, ..DataDirectoryState::default() }, expected)?;
     }
     // A seed takes the place of a store's data only if that store was made for it.
     for (has_seed, uses_seed) in [(true, true), (true, false), (false, true)] {
-        let facts = HostState { has_store: true, has_seed, uses_seed, ..HostState::default() };
+        let facts = DataDirectoryState { has_store: true, has_seed, uses_seed, ..DataDirectoryState::default() };
         let discards = plan(plain, &facts).map(|plan| plan.steps.contains(&Step::DiscardSeed));
         expect(tally, &("whether it deletes the seed", &facts), discards, Ok(has_seed && !uses_seed))?;
         let expected = if has_seed && uses_seed { Outcome::Seeded { is_alone: true } } else { Outcome::Recovered };
-        outcome(tally, forced, &HostState { survivor: survivor(source(OLD), &[]), ..facts }, Ok(expected))?;
+        outcome(tally, forced, &DataDirectoryState { survivor: survivor(source(OLD), &[]), ..facts }, Ok(expected))?;
     }
     Ok(())
 }
@@ -113,7 +114,7 @@ fn failures(tally: &Tally) -> Result<(), Broken> {
         (Outcome::Recovered, Step::FillNewStore, false),
         (Outcome::Resumed, Step::Retire, true),
     ] {
-        let plan = Plan { result, steps: vec![step] };
+        let plan = DataDirectoryPlan { result, steps: vec![step] };
         expect(tally, &("whether its step may fail", &plan), plan.may_fail(step), expected)?;
     }
     Ok(())

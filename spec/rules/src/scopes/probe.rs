@@ -11,7 +11,7 @@ use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::{Measurements, Mode};
+use paxos_model::replica::inputs::{Mode, RuntimeMeasurements};
 use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Replica, Role, State, Timer};
@@ -81,7 +81,7 @@ pub(super) struct Probe<'a> {
     situation: &'a str,
     inputs: Vec<Input<Msg, Timer>>,
     /// The measurements that the replica receives in its next steps.
-    pub(super) measured: Measurements,
+    pub(super) measured: RuntimeMeasurements,
     pub(super) mode: Mode,
     pub(super) will_flush: bool,
     /// The timers that its last step has set, in order.
@@ -103,7 +103,7 @@ impl<'a> Probe<'a> {
         let state = started(replica, node, snapshot);
         let inputs = Vec::new();
         let timers = Vec::new();
-        let measured = replica.measured();
+        let measured = replica.measurements();
         Probe {
             tally,
             replica,
@@ -122,9 +122,9 @@ impl<'a> Probe<'a> {
     pub(super) fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
         self.tally.step(self.inputs.len() + 1);
         let mut replica = Cow::Borrowed(self.replica);
-        if (self.mode, self.measured) != (replica.mode(), replica.measured()) {
+        if (self.mode, self.measured) != (replica.mode(), replica.measurements()) {
             replica = Cow::Owned(replica.into_owned().in_mode(self.mode));
-            replica.to_mut().measure(self.measured);
+            replica.to_mut().set_measurements(self.measured);
         }
         let taken = step(&*replica, self.node.into(), Some(&self.state), &None, &input);
         self.inputs.push(input);

@@ -7,11 +7,11 @@ use crate::report::svg::sequence_diagram;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::inputs::{Flow, Measurements, Window};
+use paxos_model::replica::inputs::{RuntimeMeasurements, SendLimits, Window};
 use paxos_model::replica::message::{Act, Message, MessageOf, Request};
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
-use paxos_model::trace::line::{At, Begin, Line, Outputs, StepLine, StepWithInputs, Taken};
+use paxos_model::trace::line::{At, Begin, Line, Outputs, StepTraceLine, StepWithInputs, Taken};
 use paxos_rules::recorded::Recorded;
 use serde_json::{Value, json};
 use stateright::actor::Command;
@@ -34,7 +34,7 @@ struct Node {
 struct Cluster {
     nodes: [Node; 3],
     us: u64,
-    measured: Measurements,
+    measured: RuntimeMeasurements,
     loses_later_chunks: bool,
 }
 
@@ -61,7 +61,7 @@ impl Cluster {
     /// Gives a node an input, and delivers all that follows to the nodes that run.
     fn give(&mut self, number: usize, input: Input<MessageOf<Kv>, Timer>) {
         let mut replica = Replica::new(Configuration::of_voters(3), options());
-        replica.measure(self.measured);
+        replica.set_measurements(self.measured);
         let mut inputs = VecDeque::from([(number, input)]);
         while let Some((number, input)) = inputs.pop_front() {
             let Some(node) = self.nodes.get_mut(number) else { continue };
@@ -78,7 +78,7 @@ impl Cluster {
             node.steps += 1;
             node.sent += out.sends.len() as u64;
             let lines = [
-                json!(StepLine {
+                json!(StepTraceLine {
                     step: StepWithInputs {
                         taken: Taken::<Kv> { n, us, input, out },
                         mode: replica.mode(),
@@ -142,9 +142,9 @@ fn after_a_kill(ticks: usize) -> Cluster {
 
 #[test]
 fn steps_are_replayed_with_their_flow_and_window() {
-    let flow = Some(Flow { route: Some(1.into()), requests_below: u64::MAX, ..Flow::default() });
+    let flow = Some(SendLimits { route: Some(1.into()), requests_below: u64::MAX, ..SendLimits::default() });
     let mut cluster = after_a_kill(1);
-    cluster.measured = Measurements { flow, window: Some(Window::default()), ..Measurements::default() };
+    cluster.measured = RuntimeMeasurements { flow, window: Some(Window::default()), ..RuntimeMeasurements::default() };
     let request = Request::Write { session: None, act: Act::OpenSession };
     cluster.give(2, Input::Deliver { src: 9.into(), msg: Message::Request { number: 0, timeout_ms: 1000, request } });
     for (node, timer) in [(2, Timer::Flush), (2, Timer::Resend), (1, Timer::Flush)] {
@@ -174,11 +174,12 @@ fn a_full_node_may_keep_the_chunks_of_a_snapshot_in_memory() {
         };
         let tick = |cluster: &mut Cluster, is_full| {
             let window = Some(Window { chunks: 1, chunk_bytes: 1, ..Window::default() });
-            cluster.measured = Measurements { is_full, window, ..Measurements::default() };
+            cluster.measured = RuntimeMeasurements { is_full, window, ..RuntimeMeasurements::default() };
             (0..2).for_each(|node| cluster.give(node, Input::Timeout(Timer::Resend)));
         };
         write(&mut cluster, 0);
-        cluster.measured = Measurements { takes_snapshot: true, tail: Some(0), ..Measurements::default() };
+        cluster.measured =
+            RuntimeMeasurements { takes_snapshot: true, tail: Some(0), ..RuntimeMeasurements::default() };
         cluster.give(1, Input::Timeout(Timer::Resend));
         cluster.start(0);
         cluster.loses_later_chunks = true;

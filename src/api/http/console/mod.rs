@@ -53,12 +53,12 @@ fn file_response(content_type: &'static str, text: &str) -> HttpResponse {
 }
 
 /// `GET /`: returns the console's page.
-pub(super) async fn page(_: &Service, _: &HttpRequest, _: &str) -> HandlerResult {
+pub(super) async fn serve_index_page(_: &Service, _: &HttpRequest, _: &str) -> HandlerResult {
     Ok(file_response("text/html; charset=utf-8", include_str!("index.html")))
 }
 
 /// `GET /console/{name}`: returns a script, style sheet or image of the console.
-pub(super) async fn file(_: &Service, _: &HttpRequest, name: &str) -> HandlerResult {
+pub(super) async fn serve_static_file(_: &Service, _: &HttpRequest, name: &str) -> HandlerResult {
     let found =
         CONSOLE_FILES.iter().find(|file| file.name == name).map(|file| file_response(file.content_type, file.text));
     found.ok_or_else(|| HttpError::new(ErrorCode::NotFound, "the console has no such file"))

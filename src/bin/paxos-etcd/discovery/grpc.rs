@@ -32,14 +32,14 @@ const PERMANENT_STATUS_CODES: [&str; 3] = ["3", "7", "12"];
 /// connection.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) enum Failure {
+pub(super) enum DiscoveryError {
     /// Another attempt, or another endpoint, may succeed.
     Transient(String),
     Permanent(String),
 }
 
-fn transient_failure(error: impl ToString) -> Failure {
-    Failure::Transient(error.to_string())
+fn transient_error(error: impl ToString) -> DiscoveryError {
+    DiscoveryError::Transient(error.to_string())
 }
 
 /// How to reach the discovery cluster.
@@ -57,17 +57,18 @@ pub(super) struct Endpoint {
 }
 
 impl DiscoverySettings {
-    pub(super) fn read(flags: &Flags) -> Result<DiscoverySettings, String> {
+    pub(super) fn from_flags(flags: &Flags) -> Result<DiscoverySettings, String> {
         let time = |name| {
-            let time =
-                parse_go_duration(flags.text(name)).ok_or_else(|| flags.invalid_value(name, "a time such as 5s"))?;
+            let time = parse_go_duration(flags.value_or_default(name))
+                .ok_or_else(|| flags.invalid_value_message(name, "a time such as 5s"))?;
             // etcd treats a timeout of 0 as no time limit.
             Ok::<_, String>(if time.is_zero() { Duration::MAX } else { time })
         };
-        let endpoints = flags.list("discovery-endpoints").into_iter().map(|text| Endpoint::parse(&text, flags));
+        let endpoints =
+            flags.comma_separated_values("discovery-endpoints").into_iter().map(|text| Endpoint::parse(&text, flags));
         let endpoints = endpoints.collect::<Result<Vec<_>, _>>()?;
         if endpoints.is_empty() {
-            return Err(flags.invalid_value("discovery-endpoints", "a list of URLs"));
+            return Err(flags.invalid_value_message("discovery-endpoints", "a list of URLs"));
         }
         Ok(DiscoverySettings {
             endpoints,
@@ -79,16 +80,20 @@ impl DiscoverySettings {
 }
 
 fn login_request_from_flags(flags: &Flags) -> Result<Option<AuthenticateRequest>, String> {
-    let Some(user) = flags.given("discovery-user") else { return Ok(None) };
-    let separate = flags.given("discovery-password").map(|password| (user, password));
+    let Some(user) = flags.explicit_value("discovery-user") else { return Ok(None) };
+    let separate = flags.explicit_value("discovery-password").map(|password| (user, password));
     let (name, password) = separate.or(user.split_once(':')).ok_or("--discovery-user needs --discovery-password")?;
     Ok(Some(AuthenticateRequest { name: name.into(), password: password.into() }))
 }
 
 impl Endpoint {
     fn parse(text: &str, flags: &Flags) -> Result<Endpoint, String> {
-        let invalid_value =
-            || flags.invalid_value("discovery-endpoints", "a list of host:port, or of URLs with http:// or https://");
+        let invalid_value = || {
+            flags.invalid_value_message(
+                "discovery-endpoints",
+                "a list of host:port, or of URLs with http:// or https://",
+            )
+        };
         let (uses_tls, address) = match text.trim_end_matches('/').split_once("://") {
             Some(("http", address)) => (false, address),
             Some(("https", address)) => (true, address),
@@ -116,20 +121,23 @@ pub(super) struct Connection<'a> {
 }
 
 impl<'a> Connection<'a> {
-    pub(super) async fn open(endpoint: &'a Endpoint, settings: &DiscoverySettings) -> Result<Connection<'a>, Failure> {
+    pub(super) async fn open(
+        endpoint: &'a Endpoint,
+        settings: &DiscoverySettings,
+    ) -> Result<Connection<'a>, DiscoveryError> {
         trait AsyncByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
         impl<T: AsyncRead + AsyncWrite + Send + Unpin> AsyncByteStream for T {}
         let dial = async {
-            let stream = TcpStream::connect(&endpoint.address).await.map_err(transient_failure)?;
+            let stream = TcpStream::connect(&endpoint.address).await.map_err(transient_error)?;
             let socket: Box<dyn AsyncByteStream> = match &endpoint.tls {
-                Some(tls) => Box::new(tls.connect(stream).await.map_err(Failure::Transient)?),
+                Some(tls) => Box::new(tls.connect(stream).await.map_err(DiscoveryError::Transient)?),
                 None => Box::new(stream),
             };
-            h2::client::handshake(socket).await.map_err(transient_failure)
+            h2::client::handshake(socket).await.map_err(transient_error)
         };
         let dialed = timeout(settings.dial_timeout, dial).await;
         let (requests, io) = dialed.map_err(|_| {
-            transient_failure("cannot connect to the discovery endpoint within --discovery-dial-timeout")
+            transient_error("cannot connect to the discovery endpoint within --discovery-dial-timeout")
         })??;
         let mut driver = JoinSet::new();
         // Ignore the result: if the connection fails, the pending call reports the error.
@@ -139,28 +147,32 @@ impl<'a> Connection<'a> {
         if let Some(login) = &settings.login {
             connection.token = match connection.call_unary::<AuthenticateResponse>("Auth/Authenticate", login).await {
                 Ok(response) => Some(response.token),
-                Err(Failure::Transient(why)) if why.ends_with("authentication is not enabled") => None,
+                Err(DiscoveryError::Transient(why)) if why.ends_with("authentication is not enabled") => None,
                 Err(failure) => return Err(failure),
             };
         }
         Ok(connection)
     }
 
-    pub(super) async fn get(&mut self, key: &str) -> Result<RangeResponse, Failure> {
+    pub(super) async fn get(&mut self, key: &str) -> Result<RangeResponse, DiscoveryError> {
         self.call_unary("KV/Range", &RangeRequest { key: key.into(), ..RangeRequest::default() }).await
     }
 
-    pub(super) async fn get_prefix(&mut self, prefix: &str) -> Result<RangeResponse, Failure> {
+    pub(super) async fn get_prefix(&mut self, prefix: &str) -> Result<RangeResponse, DiscoveryError> {
         self.call_unary("KV/Range", &RangeRequest::for_prefix(prefix)).await
     }
 
-    pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<(), Failure> {
+    pub(super) async fn put(&mut self, key: &str, value: &str) -> Result<(), DiscoveryError> {
         self.call_unary("KV/Put", &PutRequest { key: key.into(), value: value.into() }).await
     }
 
     /// Waits until a key below `prefix` has changed after `revision`, but at most
     /// [`WATCH_TIMEOUT`].
-    pub(super) async fn wait_for_change_under_prefix(&mut self, prefix: &str, revision: i64) -> Result<(), Failure> {
+    pub(super) async fn wait_for_change_under_prefix(
+        &mut self,
+        prefix: &str,
+        revision: i64,
+    ) -> Result<(), DiscoveryError> {
         let range = RangeRequest::for_prefix(prefix);
         let create = WatchCreateRequest {
             key: range.key,
@@ -177,13 +189,16 @@ impl<'a> Connection<'a> {
         timeout(WATCH_TIMEOUT, watch).await.unwrap_or(Ok(()))
     }
 
-    async fn call_unary<R: Message + Default>(&mut self, method: &str, request: &impl Message) -> Result<R, Failure> {
+    async fn call_unary<R: Message + Default>(
+        &mut self,
+        method: &str,
+        request: &impl Message,
+    ) -> Result<R, DiscoveryError> {
         let time_limit = self.request_timeout;
         let response =
             timeout(time_limit, async { self.begin_call(method, request, true).await?.receive().await }).await;
-        response.map_err(|_| {
-            transient_failure("the discovery endpoint sent no answer within --discovery-request-timeout")
-        })?
+        response
+            .map_err(|_| transient_error("the discovery endpoint sent no answer within --discovery-request-timeout"))?
     }
 
     /// Sends the first `message` of a call, and waits for the headers of the response.
@@ -192,7 +207,7 @@ impl<'a> Connection<'a> {
         method: &str,
         message: &impl Message,
         is_last: bool,
-    ) -> Result<PendingGrpcCall, Failure> {
+    ) -> Result<PendingGrpcCall, DiscoveryError> {
         let scheme = if self.endpoint.tls.is_some() { "https" } else { "http" };
         let mut request = Request::post(format!("{scheme}://{}/etcdserverpb.{method}", self.endpoint.address))
             .header("content-type", "application/grpc")
@@ -205,13 +220,13 @@ impl<'a> Connection<'a> {
         body.put_u32(message.encoded_len() as u32);
         body.extend(message.encode_to_vec());
 
-        let mut requests = self.requests.clone().ready().await.map_err(transient_failure)?;
+        let mut requests = self.requests.clone().ready().await.map_err(transient_error)?;
         let (response, mut sender) =
-            requests.send_request(request.body(()).map_err(transient_failure)?, false).map_err(transient_failure)?;
-        sender.send_data(body.freeze(), is_last).map_err(transient_failure)?;
-        let (head, receiver) = response.await.map_err(transient_failure)?.into_parts();
+            requests.send_request(request.body(()).map_err(transient_error)?, false).map_err(transient_error)?;
+        sender.send_data(body.freeze(), is_last).map_err(transient_error)?;
+        let (head, receiver) = response.await.map_err(transient_error)?.into_parts();
         if !head.status.is_success() {
-            return Err(transient_failure(format!(
+            return Err(transient_error(format!(
                 "the discovery endpoint answers with the HTTP status {}",
                 head.status
             )));
@@ -231,35 +246,35 @@ struct PendingGrpcCall {
 }
 
 impl PendingGrpcCall {
-    async fn receive<R: Message + Default>(&mut self) -> Result<R, Failure> {
+    async fn receive<R: Message + Default>(&mut self) -> Result<R, DiscoveryError> {
         loop {
             if let Some(mut length) = self.received.get(1..MESSAGE_PREFIX_BYTES) {
                 let length = length.get_u32() as usize;
                 if length > MESSAGE_BYTES_MAX {
-                    return Err(Failure::Permanent(format!(
+                    return Err(DiscoveryError::Permanent(format!(
                         "a response of the discovery endpoint exceeds the limit of {MESSAGE_BYTES_MAX} bytes"
                     )));
                 }
                 if self.received.len() >= MESSAGE_PREFIX_BYTES + length {
                     self.received.advance(MESSAGE_PREFIX_BYTES);
-                    return R::decode(self.received.split_to(length).freeze()).map_err(transient_failure);
+                    return R::decode(self.received.split_to(length).freeze()).map_err(transient_error);
                 }
             }
-            let Some(chunk) = self.receiver.data().await.transpose().map_err(transient_failure)? else {
-                check_grpc_status(&self.receiver.trailers().await.map_err(transient_failure)?.unwrap_or_default())?;
-                return Err(transient_failure("the discovery endpoint ended the gRPC call without sending a response"));
+            let Some(chunk) = self.receiver.data().await.transpose().map_err(transient_error)? else {
+                check_grpc_status(&self.receiver.trailers().await.map_err(transient_error)?.unwrap_or_default())?;
+                return Err(transient_error("the discovery endpoint ended the gRPC call without sending a response"));
             };
-            self.receiver.flow_control().release_capacity(chunk.len()).map_err(transient_failure)?;
+            self.receiver.flow_control().release_capacity(chunk.len()).map_err(transient_error)?;
             self.received.extend(chunk);
         }
     }
 }
 
 /// Fails if these headers or trailers end a call with an error.
-fn check_grpc_status(headers: &HeaderMap) -> Result<(), Failure> {
+fn check_grpc_status(headers: &HeaderMap) -> Result<(), DiscoveryError> {
     let Some(code) = headers.get("grpc-status").filter(|code| *code != "0") else { return Ok(()) };
     let message = headers.get("grpc-message").map_or(&[][..], |message| message.as_bytes());
     let why = format!("the discovery cluster answers: {}", percent_decode(message).decode_utf8_lossy().escape_debug());
     let is_permanent = PERMANENT_STATUS_CODES.iter().any(|permanent| code == permanent);
-    Err(if is_permanent { Failure::Permanent(why) } else { Failure::Transient(why) })
+    Err(if is_permanent { DiscoveryError::Permanent(why) } else { DiscoveryError::Transient(why) })
 }

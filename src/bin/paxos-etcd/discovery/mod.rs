@@ -24,17 +24,17 @@ use super::urls;
 
 /// Refuses flags that specify the initial members in more than one way, or incompletely.
 pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
-    let has_token = flags.given("discovery-token").is_some();
-    if has_token != flags.given("discovery-endpoints").is_some() {
+    let has_token = flags.explicit_value("discovery-token").is_some();
+    if has_token != flags.explicit_value("discovery-endpoints").is_some() {
         let problem = "--discovery-token and --discovery-endpoints have no effect unless they are given together";
         flags.fail_or_warn_if_config_file(problem.into())?;
     }
     // Sample configuration files contain etcd's default for `--initial-cluster` next to the
     // discovery keys, so treat that value as absent.
-    let has_list = flags.given("initial-cluster").is_some_and(|list| list != urls::DEFAULT_INITIAL_CLUSTER);
-    let methods = [has_list, discovery_token(flags).is_some(), flags.given("discovery-srv").is_some()];
+    let has_list = flags.explicit_value("initial-cluster").is_some_and(|list| list != urls::DEFAULT_INITIAL_CLUSTER);
+    let methods = [has_list, discovery_token(flags).is_some(), flags.explicit_value("discovery-srv").is_some()];
     match methods.into_iter().filter(|is_used| *is_used).count() {
-        0 if has_token || flags.given("discovery").is_some() => {
+        0 if has_token || flags.explicit_value("discovery").is_some() => {
             tracing::warn!(
                 "--discovery is ignored, and so is --discovery-token without --discovery-endpoints: \
                  no discovery takes place, so a new member forms a cluster of its own, as in etcd 3.7. \
@@ -49,13 +49,13 @@ pub(crate) fn check_flags(flags: &Flags) -> Result<(), String> {
 
 /// Returns the discovery token, if `--discovery-endpoints` is given, too.
 fn discovery_token(flags: &Flags) -> Option<&str> {
-    flags.given("discovery-endpoints").and(flags.given("discovery-token"))
+    flags.explicit_value("discovery-endpoints").and(flags.explicit_value("discovery-token"))
 }
 
 /// Finds the initial members by the method that the flags select: DNS, a discovery cluster, or
 /// `--initial-cluster`.
-pub(crate) async fn initial_cluster(flags: &Flags) -> Result<InitialCluster, String> {
-    let found = if let Some(domain) = flags.given("discovery-srv") {
+pub(crate) async fn discover_initial_cluster(flags: &Flags) -> Result<InitialCluster, String> {
+    let found = if let Some(domain) = flags.explicit_value("discovery-srv") {
         srv::discover(flags, domain).await.map_err(|why| format!("--discovery-srv: {why}"))?
     } else if let Some(token) = discovery_token(flags) {
         registry::discover(flags, token).await.map_err(|why| format!("--discovery-token: {why}"))?

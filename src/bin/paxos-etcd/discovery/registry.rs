@@ -4,9 +4,9 @@
 //! its `name=URL` pairs below `/_etcd/registry/TOKEN/members/`. The members whose keys were created
 //! first become the initial members, so all members compute the same list.
 
-use super::grpc::{Connection, DiscoverySettings, Failure};
+use super::grpc::{Connection, DiscoveryError, DiscoverySettings};
 use super::messages::KeyValue;
-use crate::bootstrap::digest;
+use crate::bootstrap::sha256_prefix_u64;
 use crate::flags::Flags;
 use crate::initial_cluster::InitialCluster;
 use crate::urls::{self, Url};
@@ -32,8 +32,8 @@ struct DiscoveryRegistration {
 /// Registers this member, and waits until all initial members have done so. Like etcd, it waits for
 /// the discovery cluster without a time limit.
 pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluster, String> {
-    let settings = DiscoverySettings::read(flags)?;
-    let name = flags.text("name");
+    let settings = DiscoverySettings::from_flags(flags)?;
+    let name = flags.value_or_default("name");
     let registration =
         DiscoveryRegistration::new(token, name, &urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?);
     let mut pause = FIRST_DISCOVERY_RETRY_PAUSE;
@@ -48,8 +48,8 @@ pub(super) async fn discover(flags: &Flags, token: &str) -> Result<InitialCluste
                         token: token.into(),
                     });
                 }
-                Err(Failure::Permanent(why)) => return Err(why),
-                Err(Failure::Transient(why)) => {
+                Err(DiscoveryError::Permanent(why)) => return Err(why),
+                Err(DiscoveryError::Transient(why)) => {
                     tracing::warn!(
                         endpoint = endpoint.address,
                         why,
@@ -69,7 +69,7 @@ impl DiscoveryRegistration {
         let own_value = Vec::from_iter(pairs).join(",");
         // Derive the key from the peer URLs, so that a member that restarts during discovery does
         // not register twice.
-        let member_id = digest(&urls::to_comma_list(peer_urls));
+        let member_id = sha256_prefix_u64(&urls::to_comma_list(peer_urls));
         let root = format!("/_etcd/registry/{}", token.trim_matches('/'));
         DiscoveryRegistration {
             size_key: format!("{root}/_config/size"),
@@ -81,7 +81,7 @@ impl DiscoveryRegistration {
 
     /// Registers this member, waits for the others, and returns the registry values of all initial
     /// members, including this one.
-    async fn wait_for_members(&self, mut connection: Connection<'_>) -> Result<Vec<String>, Failure> {
+    async fn wait_for_members(&self, mut connection: Connection<'_>) -> Result<Vec<String>, DiscoveryError> {
         let size = self.cluster_size(&mut connection).await?;
         let mut logged_count = 0;
         loop {
@@ -108,13 +108,13 @@ impl DiscoveryRegistration {
                 // This member's key exists with a different value. Do not overwrite the value,
                 // since other members may have read it already.
                 Some(own) => {
-                    return Err(Failure::Permanent(format!(
+                    return Err(DiscoveryError::Permanent(format!(
                         "this member's peer URLs are registered as {own:?} in the discovery cluster. Use the --name \
                          given there, or a new --discovery-token"
                     )));
                 }
                 None if count == size => {
-                    return Err(Failure::Permanent(format!(
+                    return Err(DiscoveryError::Permanent(format!(
                         "the cluster is full: {size} other members have registered. Add this member with \
                          `etcdctl member add`, and start it with --initial-cluster"
                     )));
@@ -124,18 +124,18 @@ impl DiscoveryRegistration {
         }
     }
 
-    async fn cluster_size(&self, connection: &mut Connection<'_>) -> Result<usize, Failure> {
+    async fn cluster_size(&self, connection: &mut Connection<'_>) -> Result<usize, DiscoveryError> {
         let key = &self.size_key;
         let found = connection.get(key).await?;
         let Some(entry) = found.kvs.first() else {
-            return Err(Failure::Permanent(format!(
+            return Err(DiscoveryError::Permanent(format!(
                 "the key {key} does not exist in the discovery cluster: set it to the number of initial members"
             )));
         };
         let text = String::from_utf8_lossy(&entry.value);
         let size = text.trim().parse().ok().filter(|size| *size > 0);
         size.ok_or_else(|| {
-            Failure::Permanent(format!(
+            DiscoveryError::Permanent(format!(
                 "the discovery key {key} has the value {text:?}, but must be the number of members"
             ))
         })

@@ -15,7 +15,7 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
     // can apply.
     let is_https = advertised[0].is_https;
     let service = if is_https { "etcd-server-ssl" } else { "etcd-server" };
-    let suffix = flags.given("discovery-srv-name").map(|name| format!("-{name}")).unwrap_or_default();
+    let suffix = flags.explicit_value("discovery-srv-name").map(|name| format!("-{name}")).unwrap_or_default();
     let record_name = format!("_{service}{suffix}._tcp.{domain}");
 
     // SRV records contain no member names, but all members must assign the same node numbers. So
@@ -44,7 +44,7 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
             ));
         }
     };
-    Ok(InitialCluster { members, own_name, token: flags.text("initial-cluster-token").into() })
+    Ok(InitialCluster { members, own_name, token: flags.value_or_default("initial-cluster-token").into() })
 }
 
 /// Returns the SRV targets that point to this member: those that equal one of its `advertised` peer

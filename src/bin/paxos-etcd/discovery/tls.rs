@@ -5,7 +5,7 @@ use crate::flags::Flags;
 use crate::security::system_ca_bundle_path;
 use paxos_certificates::tls_errors::describe_io_error;
 use paxos_certificates::{check_key_matches_certificate, pem, provider, root_store};
-use paxos_runtime::options::split;
+use paxos_runtime::options::split_host_port;
 use std::path::Path;
 use std::sync::Arc;
 use tokio::net::TcpStream;
@@ -37,7 +37,7 @@ impl DiscoveryTlsConnector {
 
     /// Reads the certificates for the endpoint at `address`.
     pub(super) fn new(flags: &Flags, address: &str) -> Result<DiscoveryTlsConnector, String> {
-        let path = |name| flags.given(name).map(paxos::typed::path);
+        let path = |name| flags.explicit_value(name).map(paxos::typed::path);
         let builder = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
         let builder = builder.map_err(|error| error.to_string())?;
         let builder = if flags.is_true("discovery-insecure-skip-tls-verify") {
@@ -60,8 +60,8 @@ impl DiscoveryTlsConnector {
             _ => return Err("--discovery-cert and --discovery-key must be given together".into()),
         };
         config.alpn_protocols = vec![b"h2".to_vec()];
-        let host = split(address).map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-        let name = flags.given("discovery-server-name").unwrap_or(host);
+        let host = split_host_port(address).map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        let name = flags.explicit_value("discovery-server-name").unwrap_or(host);
         let server_name = name.to_owned().try_into().map_err(|_| format!("{name:?} is not a valid host name"))?;
         Ok(DiscoveryTlsConnector { connector: Arc::new(config).into(), server_name })
     }

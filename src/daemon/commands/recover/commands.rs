@@ -3,7 +3,7 @@
 use super::RecoveryTarget;
 use crate::daemon::commands::recovered_members::{self, Addresses, host};
 use crate::daemon::output::print_line;
-use crate::daemon::started_with::{LastStartOptions, absolute};
+use crate::daemon::started_with::{LastStartOptions, absolute_or_unchanged};
 use crate::join_command::{is_loopback, join_command, option};
 use crate::tls::names;
 use paxos_runtime::options::{Listen, Options};
@@ -40,7 +40,7 @@ impl RecoveredNodeCommands {
 
     /// Returns the command that starts the survivor, the node whose data was recovered.
     pub(super) fn survivor_command(&self) -> String {
-        let into = absolute(&self.target.into).display().to_string();
+        let into = absolute_or_unchanged(&self.target.into).display().to_string();
         if self.target.is_etcd_member {
             format!("paxos-etcd ITS-OTHER-FLAGS{}", option("data-dir", &into))
         } else {
@@ -50,10 +50,10 @@ impl RecoveredNodeCommands {
 
     /// Prints the command that starts the recovered node. If `has_added` is true (`--add` was
     /// given), also prints the commands that start the added nodes.
-    pub(super) fn print(&self, has_added: bool) -> Result<(), String> {
+    pub(super) fn print_start_commands(&self, has_added: bool) -> Result<(), String> {
         let RecoveredNodeCommands { name, node, own, others, config, started, target, .. } = self;
         let command = self.survivor_command();
-        let into = absolute(&target.into).display().to_string();
+        let into = absolute_or_unchanged(&target.into).display().to_string();
         if target.is_etcd_member {
             print_line(format_args!(
                 "The new cluster has this member alone. Start the member, and add other members with `etcdctl member \
@@ -108,7 +108,7 @@ impl RecoveredNodeCommands {
 /// Returns the options of `node join` that make a node at `addresses` run with its previous
 /// settings.
 fn join_flags_for_old_settings(config: &Options, started: &LastStartOptions, addresses: &Addresses) -> String {
-    let Listen { rpc, http } = started.listen();
+    let Listen { rpc, http } = started.listen_addresses();
     let listens = [rpc.as_deref().unwrap_or(&addresses.rpc), http.as_deref().unwrap_or(&addresses.http)];
     let is_insecure = config.tls.is_none() && !listens.iter().all(|address| is_loopback(address));
     let options = [("listen-rpc", rpc), ("listen-http", http), ("config", config_path_for_command(started))];

@@ -20,7 +20,7 @@ mod tests;
 mod writer;
 
 pub(super) use reader::Reader;
-pub(super) use writer::{Layout, Writer};
+pub(super) use writer::{FileLayout, Writer};
 
 /// The magic number of a bbolt file, at offset 16.
 pub const MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
@@ -36,7 +36,7 @@ const META_PAGE: u16 = 4;
 const FREE_LIST_PAGE: u16 = 16;
 
 /// Returns the FNV-1a hash of the fields of the meta `page`.
-fn checksum(page: &[u8]) -> u64 {
+fn meta_page_checksum(page: &[u8]) -> u64 {
     let mix = |sum: u64, byte: &u8| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3);
     page[HEADER_BYTES..META_PAGE_BYTES_BEFORE_CHECKSUM].iter().fold(0xcbf2_9ce4_8422_2325, mix)
 }

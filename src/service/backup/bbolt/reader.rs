@@ -6,7 +6,8 @@
 #![allow(clippy::disallowed_types, reason = "this module reads files")]
 
 use super::{
-    BRANCH_PAGE, FILE_FORMAT_VERSION, HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE_BYTES_BEFORE_CHECKSUM, checksum,
+    BRANCH_PAGE, FILE_FORMAT_VERSION, HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE_BYTES_BEFORE_CHECKSUM,
+    meta_page_checksum,
 };
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -125,7 +126,7 @@ impl<S: ReadAt> Reader<S> {
     fn read_meta_page(&self, at: u64) -> Result<Vec<u8>, String> {
         let page = self.read_bytes(at, META_PAGE_BYTES_BEFORE_CHECKSUM + 8)?;
         let is_intact = page[16..20] == MAGIC
-            && read_little_endian_number(&page, META_PAGE_BYTES_BEFORE_CHECKSUM, 8)? == checksum(&page);
+            && read_little_endian_number(&page, META_PAGE_BYTES_BEFORE_CHECKSUM, 8)? == meta_page_checksum(&page);
         if is_intact && read_little_endian_number(&page, 20, 4)? == FILE_FORMAT_VERSION {
             Ok(page)
         } else {

@@ -1,7 +1,7 @@
 //! Tests the bbolt writer and reader against each other, and the reader against damaged files.
 
 use super::reader::ReadAt;
-use super::{Layout, Reader, Writer};
+use super::{FileLayout, Reader, Writer};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::io::{self, Write};
@@ -22,11 +22,11 @@ fn write_file(entries: &Entries) -> Vec<u8> {
     let write = |output: &mut dyn Write, layout| {
         let mut writer = Writer::new(output, layout)?;
         entries.iter().try_for_each(|(key, value)| writer.put(key.clone(), value.clone()))?;
-        writer.end_bucket("some")?;
-        writer.end_bucket("none")?;
+        writer.finish_bucket("some")?;
+        writer.finish_bucket("none")?;
         writer.finish()
     };
-    let layout = write(&mut io::sink(), Layout::default()).unwrap();
+    let layout = write(&mut io::sink(), FileLayout::default()).unwrap();
     let mut file = Vec::new();
     assert_eq!((write(&mut file, layout).unwrap(), layout.file_bytes()), (layout, file.len() as u64));
     file

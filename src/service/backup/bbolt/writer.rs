@@ -1,9 +1,11 @@
 //! Writes a bbolt file sequentially, from entries in key order.
 //!
 //! The meta pages come first in the file, but refer to its last page. A file is therefore written
-//! twice: the first pass discards its output, and only computes the [`Layout`].
+//! twice: the first pass discards its output, and only computes the [`FileLayout`].
 
-use super::{BRANCH_PAGE, FILE_FORMAT_VERSION, FREE_LIST_PAGE, HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE, checksum};
+use super::{
+    BRANCH_PAGE, FILE_FORMAT_VERSION, FREE_LIST_PAGE, HEADER_BYTES, LEAF_PAGE, MAGIC, META_PAGE, meta_page_checksum,
+};
 use std::io::{self, Write};
 
 const PAGE_BYTES: usize = 4096;
@@ -16,12 +18,12 @@ const CHILDREN_PER_BRANCH: usize = 100;
 
 /// The root page and the page count of a file, which its meta pages record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub(crate) struct FileLayout {
     root: u64,
     pages: u64,
 }
 
-impl Layout {
+impl FileLayout {
     /// Returns the length of the file in bytes.
     pub(crate) fn file_bytes(self) -> u64 {
         self.pages * PAGE_BYTES as u64
@@ -48,7 +50,7 @@ fn encode_u32s(numbers: &[usize]) -> impl Iterator<Item = u8> {
 }
 
 impl<W: Write> Writer<W> {
-    pub(crate) fn new(output: W, layout: Layout) -> io::Result<Self> {
+    pub(crate) fn new(output: W, layout: FileLayout) -> io::Result<Self> {
         let mut writer = Writer {
             output,
             pages: 0,
@@ -61,7 +63,7 @@ impl<W: Write> Writer<W> {
             let mut page = [&[0; HEADER_BYTES][..], &MAGIC].concat();
             page.extend(encode_u32s(&[FILE_FORMAT_VERSION as usize, PAGE_BYTES, 0]));
             page.extend([layout.root, 0, 2, layout.pages, commit].into_iter().flat_map(u64::to_le_bytes));
-            page.extend(checksum(&page).to_le_bytes());
+            page.extend(meta_page_checksum(&page).to_le_bytes());
             writer.write_page(META_PAGE, 0, page)?;
         }
         writer.write_page(FREE_LIST_PAGE, 0, vec![0; HEADER_BYTES])?;
@@ -103,7 +105,7 @@ impl<W: Write> Writer<W> {
         self.write_page(BRANCH_PAGE, children.len(), page)
     }
 
-    fn end_leaf(&mut self) -> io::Result<()> {
+    fn flush_leaf(&mut self) -> io::Result<()> {
         let leaf = std::mem::take(&mut self.leaf);
         let page = self.write_leaf(&leaf, false)?;
         self.leaves.push((leaf.into_iter().next().unwrap_or_default().0, page));
@@ -118,7 +120,7 @@ impl<W: Write> Writer<W> {
         let value = value.into();
         let bytes = HEADER_BYTES + key.len() + value.len();
         if !self.leaf.is_empty() && HEADER_BYTES + self.leaf_bytes + bytes > LEAF_TARGET_BYTES {
-            self.end_leaf()?;
+            self.flush_leaf()?;
         }
         self.leaf_bytes += bytes;
         self.leaf.push((key, value));
@@ -127,8 +129,8 @@ impl<W: Write> Writer<W> {
 
     /// Finishes the current bucket, and gives it the name `name`. The bucket contains all entries
     /// that were added since the previous call.
-    pub(crate) fn end_bucket(&mut self, name: &str) -> io::Result<()> {
-        self.end_leaf()?;
+    pub(crate) fn finish_bucket(&mut self, name: &str) -> io::Result<()> {
+        self.flush_leaf()?;
         let mut level = std::mem::take(&mut self.leaves);
         while level.len() > 1 {
             let mut rest = &level[..];
@@ -147,9 +149,9 @@ impl<W: Write> Writer<W> {
         Ok(())
     }
 
-    pub(crate) fn finish(mut self) -> io::Result<Layout> {
+    pub(crate) fn finish(mut self) -> io::Result<FileLayout> {
         let mut buckets = std::mem::take(&mut self.buckets);
         buckets.sort();
-        Ok(Layout { root: self.write_leaf(&buckets, true)?, pages: self.pages })
+        Ok(FileLayout { root: self.write_leaf(&buckets, true)?, pages: self.pages })
     }
 }

@@ -1,10 +1,10 @@
 //! Exports the store's state, including its history, as an etcd snapshot.
 
 use super::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
-use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, StateBeyondEtcdFormat};
-use crate::service::backup::bbolt::{Layout, Writer};
+use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, ExtraStoreState};
+use crate::service::backup::bbolt::{FileLayout, Writer};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{self, Access, Account, Item, ItemKey, KeyRange, Mvcc, ROOT, Revision, TableItem};
+use paxos_model::mvcc::{self, Account, Item, ItemKey, KeyAccessKind, KeyRange, Mvcc, ROOT_NAME, Revision, TableItem};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -13,7 +13,7 @@ use std::io::{self, Write};
 pub(crate) struct EtcdSnapshotExport {
     store: Mvcc,
     settings: BTreeMap<String, u64>,
-    layout: Layout,
+    layout: FileLayout,
 }
 
 /// Encodes a key of etcd's `key` bucket: a revision, and the `index` of a change within that
@@ -22,7 +22,7 @@ fn encode_revision_key(revision: Revision, index: u64) -> Vec<u8> {
     [&revision.to_be_bytes()[..], b"_", &index.to_be_bytes()].concat()
 }
 
-fn etcd_permission(keys: &KeyRange, access: Access) -> Permission {
+fn etcd_permission(keys: &KeyRange, access: KeyAccessKind) -> Permission {
     Permission { kind: access as i32, key: keys.key.to_vec(), end: keys.end.to_vec() }
 }
 
@@ -48,7 +48,7 @@ fn to_etcd_record(item: (ItemKey, Item)) -> Option<KeyValue> {
 impl EtcdSnapshotExport {
     /// Computes the layout of the snapshot, which scans the whole state.
     pub(crate) fn new(store: Mvcc, settings: BTreeMap<String, u64>) -> io::Result<EtcdSnapshotExport> {
-        let export = EtcdSnapshotExport { store, settings, layout: Layout::default() };
+        let export = EtcdSnapshotExport { store, settings, layout: FileLayout::default() };
         Ok(EtcdSnapshotExport { layout: export.write(io::sink())?, ..export })
     }
 
@@ -57,20 +57,20 @@ impl EtcdSnapshotExport {
         self.layout.file_bytes()
     }
 
-    pub(crate) fn write(&self, output: impl Write) -> io::Result<Layout> {
+    pub(crate) fn write(&self, output: impl Write) -> io::Result<FileLayout> {
         let mut file = Writer::new(output, self.layout)?;
         let store = &self.store;
         let last_write = self.write_keys(&mut file)?;
         for compaction_key in COMPACTION_REVISION_KEYS.into_iter().filter(|_| store.compacted() > 0) {
             file.put(compaction_key, encode_revision_key(store.compacted(), 0))?;
         }
-        file.end_bucket("meta")?;
+        file.finish_bucket("meta")?;
         for (key, lease) in
             BTreeMap::from_iter(store.leases().map(|(id, it)| (id.to_be_bytes(), Lease { id, ttl: it.ttl })))
         {
             file.put(key, lease.encode_to_vec())?;
         }
-        file.end_bucket("lease")?;
+        file.finish_bucket("lease")?;
         let users = store.users();
         let changes = EtcdModificationCounters {
             last_write,
@@ -79,11 +79,11 @@ impl EtcdSnapshotExport {
         };
         file.put("authEnabled", [changes.is_enforced.into()])?;
         file.put("authRevision", changes.auth_revision.to_be_bytes())?;
-        file.end_bucket("auth")?;
+        file.finish_bucket("auth")?;
         self.write_users(&mut file)?;
         let accounts = users.all().iter().map(|user| user.account.clone().into());
         let roles = (&**users.roles()).into();
-        let extra_state = StateBeyondEtcdFormat {
+        let extra_state = ExtraStoreState {
             changes,
             floor: store.floor(),
             settings: self.settings.clone(),
@@ -100,9 +100,9 @@ impl EtcdSnapshotExport {
                 [&record.ver.to_be_bytes()[..], &record.key].concat(),
             )?;
         }
-        file.end_bucket(EXTRA_STATE_BUCKET)?;
+        file.finish_bucket(EXTRA_STATE_BUCKET)?;
         // etcdutl 3.5 requires these buckets to exist.
-        ["alarm", "cluster", "members", "members_removed"].into_iter().try_for_each(|name| file.end_bucket(name))?;
+        ["alarm", "cluster", "members", "members_removed"].into_iter().try_for_each(|name| file.finish_bucket(name))?;
         file.finish()
     }
 
@@ -126,7 +126,7 @@ impl EtcdSnapshotExport {
         if self.store.revision() > last.max(1) {
             file.put(encode_revision_key(self.store.revision(), 0), [])?;
         }
-        file.end_bucket("key").map(|()| last)
+        file.finish_bucket("key").map(|()| last)
     }
 
     /// Writes the users and roles. etcd grants permissions only through roles, so a user's own
@@ -144,12 +144,12 @@ impl EtcdSnapshotExport {
             for user_permission in permissions {
                 match user_permission {
                     mvcc::Permission::Read(prefix) => {
-                        _ = granted.entry(KeyRange::prefix(prefix.as_bytes())).or_insert(Access::Read)
+                        _ = granted.entry(KeyRange::prefix(prefix.as_bytes())).or_insert(KeyAccessKind::Read)
                     }
                     mvcc::Permission::Write(prefix) => {
-                        _ = granted.insert(KeyRange::prefix(prefix.as_bytes()), Access::ReadWrite)
+                        _ = granted.insert(KeyRange::prefix(prefix.as_bytes()), KeyAccessKind::ReadWrite)
                     }
-                    mvcc::Permission::Admin => _ = held.insert(ROOT.into()),
+                    mvcc::Permission::Admin => _ = held.insert(ROOT_NAME.into()),
                     _ => {}
                 }
             }
@@ -164,7 +164,7 @@ impl EtcdSnapshotExport {
                 );
                 held.insert(role);
             }
-            let password = holder.password.map(|hash| hash.reveal().to_vec()).unwrap_or_default();
+            let password = holder.password.map(|hash| hash.expose_secret().to_vec()).unwrap_or_default();
             let options = Some(UserOptions { no_password: holder.has_no_password });
             let user = User {
                 name: name.as_bytes().into(),
@@ -174,10 +174,10 @@ impl EtcdSnapshotExport {
             };
             file.put(name.as_bytes(), user.encode_to_vec())?;
         }
-        file.end_bucket("authUsers")?;
+        file.finish_bucket("authUsers")?;
         for (name, permissions) in roles {
             file.put(name.clone(), Role { name: name.into(), permissions }.encode_to_vec())?;
         }
-        file.end_bucket("authRoles")
+        file.finish_bucket("authRoles")
     }
 }

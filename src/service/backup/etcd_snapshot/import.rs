@@ -7,12 +7,12 @@
 
 use super::messages::{self, KeyValue, KeyWithoutValue, decode};
 use super::users::{check_users_are_restorable, read_users_and_roles};
-use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, StateBeyondEtcdFormat};
+use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, ExtraStoreState};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{BackupPreamble, Writer};
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
 use paxos_model::mvcc::{
-    Account, LeaseId, MemoryFootprint, Record, Request, RequestLimits, Restore, Revision, RevisionJump,
+    Account, LeaseId, MemoryFootprint, Record, Request, RequestLimits, Restore, Revision, RevisionBumpOptions,
 };
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const SORT_MEMORY_BYTES_MAX: usize = 96 << 20;
 const SORT_OVERHEAD_BYTES_PER_KEY: usize = 96;
 
 /// An etcd snapshot, or the `db` file that `etcdutl snapshot restore` has created from one.
-pub struct Snapshot {
+pub struct EtcdSnapshot {
     file: Reader<File>,
     /// Everything in the snapshot except the keys and the leases.
     pub(crate) preamble: BackupPreamble,
@@ -34,7 +34,7 @@ pub struct Snapshot {
     /// The index of the last entry of etcd's WAL that the snapshot includes.
     pub applied: u64,
     /// Whether the snapshot carries valid data that only this store uses
-    /// ([`StateBeyondEtcdFormat`]). That is the case if this store exported the snapshot, and etcd
+    /// ([`ExtraStoreState`]). That is the case if this store exported the snapshot, and etcd
     /// has not modified it since.
     has_extra_state: bool,
     sort_memory_bytes_max: usize,
@@ -104,10 +104,10 @@ fn conversion_error(error: io::Error) -> String {
     format!("cannot be converted in {}: {error}. Set TMPDIR to use another directory", std::env::temp_dir().display())
 }
 
-impl Snapshot {
+impl EtcdSnapshot {
     /// Opens the snapshot in the first `length` bytes of `file`, and reads everything except the
     /// keys.
-    pub fn open(file: File, length: u64) -> Result<Snapshot, String> {
+    pub fn open(file: File, length: u64) -> Result<EtcdSnapshot, String> {
         let file = Reader::open(file, length)?;
         if !file.has_bucket("key") || !file.has_bucket("meta") {
             return Err("is a bbolt file, but not an etcd database".into());
@@ -136,8 +136,8 @@ impl Snapshot {
                 if key == b"authRevision" { read_big_endian_u64(value)? } else { changes.auth_revision };
             Ok(())
         })?;
-        if revision > RevisionJump::known_revision_max() {
-            let revision_max = RevisionJump::known_revision_max();
+        if revision > RevisionBumpOptions::backup_revision_max() {
+            let revision_max = RevisionBumpOptions::backup_revision_max();
             return Err(format!(
                 "has the revision {revision}, which exceeds the limit of {revision_max}. Use a smaller \
                  `--bump-revision` with `etcdutl snapshot restore`"
@@ -157,7 +157,7 @@ impl Snapshot {
         file.for_each_entry(EXTRA_STATE_BUCKET, &mut |key, value, _| {
             if key == b"state" {
                 extra_state = Some(
-                    serde_json::from_slice::<StateBeyondEtcdFormat>(value)
+                    serde_json::from_slice::<ExtraStoreState>(value)
                         .map_err(|_| "is damaged: the store settings recorded in the snapshot cannot be read")?,
                 );
             }
@@ -166,7 +166,7 @@ impl Snapshot {
         let extra_state = extra_state.filter(|extra_state| extra_state.changes == changes);
         let has_extra_state = extra_state.is_some();
         let mut preamble = BackupPreamble { revision, enforced: changes.is_enforced, ..BackupPreamble::default() };
-        if let Some(StateBeyondEtcdFormat { floor, settings, users, roles, .. }) = extra_state {
+        if let Some(ExtraStoreState { floor, settings, users, roles, .. }) = extra_state {
             let accounts = users.into_iter().map(Account::from).collect();
             let roles = roles.try_into()?;
             preamble = BackupPreamble { floor, settings, accounts, roles, ..preamble };
@@ -174,7 +174,14 @@ impl Snapshot {
             (preamble.accounts, preamble.roles) = read_users_and_roles(&file)?;
         }
         check_users_are_restorable(&preamble.accounts, &preamble.roles, preamble.enforced)?;
-        Ok(Snapshot { file, preamble, leases, applied, has_extra_state, sort_memory_bytes_max: SORT_MEMORY_BYTES_MAX })
+        Ok(EtcdSnapshot {
+            file,
+            preamble,
+            leases,
+            applied,
+            has_extra_state,
+            sort_memory_bytes_max: SORT_MEMORY_BYTES_MAX,
+        })
     }
 
     /// Calls `visit` for each existing key, in key order. Also visits each deleted key for which
@@ -226,12 +233,13 @@ impl Snapshot {
 
     /// Computes the snapshot's digest, and the disk space and memory that restoring it needs. Fails
     /// if a key or a value exceeds these `limits`.
-    pub fn measure(&self, limits: RequestLimits) -> Result<SnapshotDigestAndSizes, String> {
+    pub fn compute_digest_and_sizes(&self, limits: RequestLimits) -> Result<SnapshotDigestAndSizes, String> {
         let mut sum = HashingWriter(Sha256::new());
         let mut measure = SnapshotDigestAndSizes::default();
         self.write_backup_within_limits(BufWriter::new(&mut sum), limits, |record| {
             measure.stored_bytes += record.size() as u64;
-            measure.disk_bytes += paxos_runtime::storage::bytes_on_disk(record.key.len() + record.value.len()).end();
+            measure.disk_bytes +=
+                paxos_runtime::storage::estimate_record_disk_bytes(record.key.len() + record.value.len()).end();
             if record.exists() {
                 measure.footprint.add_memory_of_record(record);
             }
@@ -241,7 +249,7 @@ impl Snapshot {
 
     /// Converts the snapshot to this store's backup format, and writes it to `output`.
     pub fn write_backup(&self, output: impl Write) -> Result<(), String> {
-        self.write_backup_within_limits(output, RequestLimits::CEILING, |_| ())
+        self.write_backup_within_limits(output, RequestLimits::HARD_LIMITS, |_| ())
     }
 
     /// Writes the snapshot as a backup, and calls `on_record` for each record. Fails if anything
@@ -254,7 +262,7 @@ impl Snapshot {
     ) -> Result<(), String> {
         let BackupPreamble { accounts, roles, enforced, .. } = self.preamble.clone();
         let users = Request::Restore(BackupPreamble::final_restore_request(accounts, roles, enforced));
-        if users.validate_within(Some(limits)).is_err() {
+        if users.validate_with_limits(Some(limits)).is_err() {
             return Err(format!(
                 "has {} bytes of users and roles: raise `--max-request-bytes` to at least that size",
                 users.size()
@@ -263,7 +271,8 @@ impl Snapshot {
         let mut writer = Writer::with_preamble(output, "etcd", &self.preamble).map_err(conversion_error)?;
         self.leases.iter().try_for_each(|(id, ttl)| writer.lease(*id, *ttl)).map_err(conversion_error)?;
         self.for_each_record(|record| {
-            let refusal = Request::Restore(Restore::Records(vec![record.clone()])).validate_within(Some(limits)).err();
+            let refusal =
+                Request::Restore(Restore::Records(vec![record.clone()])).validate_with_limits(Some(limits)).err();
             if refusal.is_none() && record.mod_revision <= self.preamble.revision {
                 on_record(&record);
                 return writer.key(record).map_err(conversion_error);
@@ -327,7 +336,7 @@ mod tests {
         let export = EtcdSnapshotExport::new(store.clone(), BTreeMap::new()).unwrap();
         let file = tempfile::tempfile().unwrap();
         export.write(&file).unwrap();
-        let mut snapshot = Snapshot::open(file, export.file_bytes()).unwrap();
+        let mut snapshot = EtcdSnapshot::open(file, export.file_bytes()).unwrap();
         assert_eq!(snapshot.preamble.revision, store.revision());
         for bytes in [0, 1000, SORT_MEMORY_BYTES_MAX] {
             let mut found = Vec::new();

@@ -7,7 +7,7 @@
 //! | `lease` | the ID | the lease |
 //! | `auth` | whether authentication is enabled, and its revision | a number |
 //! | `authUsers`, `authRoles` | the name | the user or the role |
-//! | `paxos` | `state` | `StateBeyondEtcdFormat`, in JSON |
+//! | `paxos` | `state` | `ExtraStoreState`, in JSON |
 //! | `paxos` | `v` and a counter | a `ver` that differs from its key's version, then that key |
 //!
 //! The `paxos` bucket holds state that etcd's format cannot represent. etcd preserves this bucket
@@ -23,7 +23,7 @@ mod wal;
 
 pub use crate::service::backup::bbolt::MAGIC;
 pub(crate) use export::EtcdSnapshotExport;
-pub use import::{Snapshot, SnapshotDigestAndSizes};
+pub use import::{EtcdSnapshot, SnapshotDigestAndSizes};
 pub use users::check_users_are_restorable;
 pub use wal::{RestoredCluster, RestoredMember, wal_files};
 
@@ -38,7 +38,7 @@ const COMPACTION_REVISION_KEYS: [&str; 2] = ["finishedCompactRev", "scheduledCom
 /// The part of this store's state that etcd's snapshot format cannot represent. An export saves it
 /// in an additional bbolt bucket named `paxos`.
 #[derive(Serialize, Deserialize)]
-struct StateBeyondEtcdFormat {
+struct ExtraStoreState {
     changes: EtcdModificationCounters,
     floor: u64,
     settings: BTreeMap<String, u64>,

@@ -12,7 +12,7 @@ use crate::service::backup::format::format2::{BackupPreamble, role_from_etcd};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
-    Account, Call, Caller, Error, KeyRange, Mvcc, PasswordHash, ROOT, Reply, Request, Restore, Roles,
+    Account, Call, Caller, Error, KeyRange, Mvcc, PasswordHash, ROOT_NAME, Reply, Request, Restore, Roles,
     UserRolesAndPassword,
 };
 use std::fs::File;
@@ -71,7 +71,7 @@ pub(super) fn read_users_and_roles(file: &Reader<File>) -> Result<(Vec<Account>,
         let held = user.roles.iter().filter_map(|role| std::str::from_utf8(role).ok());
         let holder = UserRolesAndPassword {
             name: name.into(),
-            roles: held.filter(|role| *role == ROOT || roles.role(role).is_some()).map(Arc::from).collect(),
+            roles: held.filter(|role| *role == ROOT_NAME || roles.role(role).is_some()).map(Arc::from).collect(),
             has_no_password: user.options.is_some_and(|options| options.no_password),
             password: PasswordHash::new(&user.password).filter(|_| !user.password.is_empty()),
             serial: 0,
@@ -129,8 +129,8 @@ pub fn check_users_are_restorable(accounts: &[Account], roles: &Roles, enforced:
 
 #[cfg(test)]
 mod tests {
-    use crate::service::backup::bbolt::{Layout, Writer};
-    use crate::service::backup::etcd_snapshot::Snapshot;
+    use crate::service::backup::bbolt::{FileLayout, Writer};
+    use crate::service::backup::etcd_snapshot::EtcdSnapshot;
     use crate::service::backup::etcd_snapshot::messages::Role;
     use prost::Message;
 
@@ -145,15 +145,15 @@ mod tests {
                     // protobuf encoding as a role that has only a name.
                     file.put(*name, Role { name: name.to_vec(), permissions: Vec::new() }.encode_to_vec())?;
                 }
-                file.end_bucket(bucket)?;
+                file.finish_bucket(bucket)?;
             }
-            ["key", "meta"].into_iter().try_for_each(|bucket| file.end_bucket(bucket))?;
+            ["key", "meta"].into_iter().try_for_each(|bucket| file.finish_bucket(bucket))?;
             file.finish()
         };
-        let layout = write(&mut std::io::sink(), Layout::default()).unwrap();
+        let layout = write(&mut std::io::sink(), FileLayout::default()).unwrap();
         let mut file = tempfile::tempfile().unwrap();
         write(&mut file, layout).unwrap();
-        Snapshot::open(file, layout.file_bytes()).err()
+        EtcdSnapshot::open(file, layout.file_bytes()).err()
     }
 
     #[test]

@@ -38,7 +38,7 @@ impl RunningCrc32c {
         RunningCrc32c { table: std::array::from_fn(remainder), sum: 0 }
     }
 
-    fn add(&mut self, bytes: &[u8]) -> u32 {
+    fn update(&mut self, bytes: &[u8]) -> u32 {
         self.sum = !bytes.iter().fold(!self.sum, |sum, byte| self.table[(sum as u8 ^ *byte) as usize] ^ (sum >> 8));
         self.sum
     }
@@ -62,7 +62,7 @@ pub(super) fn for_each_wal_record(
         let WalRecord { kind, checksum, data } = decode(bytes.get(..length as usize)?, "").ok()?;
         match kind {
             CHECKSUM_RECORD => running.sum = checksum,
-            METADATA_RECORD..=SNAPSHOT_RECORD if running.add(&data) == checksum => visit(kind, &data)?,
+            METADATA_RECORD..=SNAPSHOT_RECORD if running.update(&data) == checksum => visit(kind, &data)?,
             _ => return None,
         }
     }

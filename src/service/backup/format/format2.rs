@@ -23,13 +23,13 @@
 //! {"roles":[{"name":"r","grants":[{"keys":{"key":"a","end":"b"},"access":"Read"}]}],"holders":[…]}
 //! ```
 
-use super::{BackupLineReader, Head, LastLine, Parts, format_checksum, push_line};
+use super::{BackupLineReader, BackupTrailer, Head, Parts, format_checksum, push_line};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
 use paxos_model::kv::Entry;
-use paxos_model::mvcc::{Access, Grant, KeyRange, PasswordHash, Role, Roles, UserRolesAndPassword};
 use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record, RequestLimits};
+use paxos_model::mvcc::{Grant, KeyAccessKind, KeyRange, PasswordHash, Role, Roles, UserRolesAndPassword};
 use paxos_model::mvcc::{Request, Required, Restore, Revision};
 use paxos_model::replica::ballot::Slot;
 use paxos_runtime::machine::users::random_hex;
@@ -119,7 +119,7 @@ impl From<&Roles> for RolesLine {
             user: it.name.clone(),
             roles: it.roles.clone(),
             no_password: it.has_no_password,
-            password_hash: it.password.as_ref().map(|hash| hash.reveal().clone()),
+            password_hash: it.password.as_ref().map(|hash| hash.expose_secret().clone()),
         };
         RolesLine { roles: roles.clone(), holders: holders.iter().map(fields).collect() }
     }
@@ -155,10 +155,12 @@ pub fn role_from_etcd(name: &str, permissions: impl Iterator<Item = (KeyRange, i
     for (KeyRange { key, end }, kind) in permissions {
         let keys = KeyRange { key: if key.is_empty() && !end.is_empty() { "\0".into() } else { key }, end };
         if let Some(access) =
-            Access::ALL.get(kind as usize).filter(|_| !keys.key.is_empty() && keys.contains(&keys.key))
+            KeyAccessKind::ALL.get(kind as usize).filter(|_| !keys.key.is_empty() && keys.contains(&keys.key))
         {
             all.entry(keys)
-                .and_modify(|existing| *existing = if existing == access { *existing } else { Access::ReadWrite })
+                .and_modify(|existing| {
+                    *existing = if existing == access { *existing } else { KeyAccessKind::ReadWrite }
+                })
                 .or_insert(*access);
         }
     }
@@ -329,7 +331,8 @@ impl Parts {
             (true, true) => Users::Enforced,
         };
         let roles = (includes_users && **table.roles() != Roles::default()).then(|| RolesLine::from(&**table.roles()));
-        let mut parts = Parts::begin(if roles.is_some() { FORMAT_WITH_ROLES } else { FORMAT }, cluster, slot, store);
+        let mut parts =
+            Parts::start_with_format(if roles.is_some() { FORMAT_WITH_ROLES } else { FORMAT }, cluster, slot, store);
         push_line(&mut parts.preamble, &State { revision: parts.store.revision(), settings, users });
         for user in table.all().iter().filter(|_| includes_users) {
             push_line(&mut parts.preamble, &User::from(user.account.clone()));
@@ -386,7 +389,7 @@ impl<W: Write> Writer<W> {
 
     /// Writes the last line, and flushes the output.
     pub fn finish(mut self) -> io::Result<()> {
-        self.write_line(&LastLine { entries: self.entries, checksum: format_checksum(self.hasher.clone()) })?;
+        self.write_line(&BackupTrailer { entries: self.entries, checksum: format_checksum(self.hasher.clone()) })?;
         self.output.flush()
     }
 
@@ -410,7 +413,7 @@ pub struct Reader<R> {
 }
 
 fn is_valid_restore_request(part: Restore) -> bool {
-    Request::Restore(part).validate_within(Some(RequestLimits::CEILING)).is_ok()
+    Request::Restore(part).validate_with_limits(Some(RequestLimits::HARD_LIMITS)).is_ok()
 }
 
 impl<R: BufRead> Reader<R> {
@@ -420,7 +423,7 @@ impl<R: BufRead> Reader<R> {
         let state = match head.format {
             FORMAT.. => Some(
                 lines
-                    .next()?
+                    .deserialize_next_line()?
                     .ok_or("is damaged: it lacks its second line, which holds the revision and the settings")?,
             ),
             _ => None,

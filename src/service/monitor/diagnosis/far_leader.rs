@@ -1,7 +1,7 @@
 //! Detects a leader whose round trip to a quorum is much longer than another voter's would be.
 
 use super::findings::{Finding, Severity};
-use super::{ClusterOverview, Member};
+use super::{ClusterOverview, MemberOverview};
 
 /// Moving the leadership is advised only if it shortens the leader's round trip to a quorum by at
 /// least this many milliseconds, and also halves it. A smaller difference may be due to a busy CPU.
@@ -9,8 +9,8 @@ const ROUND_TRIP_GAIN_MS_MIN: f64 = 20.0;
 
 /// Returns the round trip between two members. Load only inflates a measurement, so the smaller of
 /// the two directions is used. Returns `None` if either direction is too busy to measure.
-fn round_trip_between_ms(one: &Member, other: &Member) -> Option<f64> {
-    let measured = |from: &Member, to: &Member| {
+fn round_trip_between_ms(one: &MemberOverview, other: &MemberOverview) -> Option<f64> {
+    let measured = |from: &MemberOverview, to: &MemberOverview| {
         let distances = &from.status.as_ref()?.health_samples.as_ref()?.reading.distances_ms;
         distances.iter().find(|(node, _)| *node == to.node).map(|(_, ms)| *ms)
     };
@@ -19,7 +19,7 @@ fn round_trip_between_ms(one: &Member, other: &Member) -> Option<f64> {
 
 pub(super) fn check_leader_distance(overview: &ClusterOverview) -> Option<Finding> {
     let working = || overview.voters().filter(|voter| voter.in_contact && !voter.lags);
-    let to_quorum_ms = |voter: &Member, unknown: f64| {
+    let to_quorum_ms = |voter: &MemberOverview, unknown: f64| {
         let peers = working().filter(|peer| peer.node != voter.node);
         let mut distances = Vec::from_iter(peers.map(|peer| round_trip_between_ms(voter, peer).unwrap_or(unknown)));
         distances.sort_by(f64::total_cmp);

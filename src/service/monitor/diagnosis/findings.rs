@@ -1,14 +1,14 @@
 //! The rules of a diagnosis, which turn the cluster's overview into findings with a severity and a
 //! remedy.
 
-use super::clusters::{self, Cluster, are_refusing_each_other};
+use super::clusters::{self, ObservedCluster, are_refusing_each_other};
 use super::status::{CertificateExpiry, MemoryUsage, ReportedHealth, Status};
-use super::{ClusterOverview, Member};
+use super::{ClusterOverview, MemberOverview};
 use crate::service::level::highest_non_draft_level;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, shell_quote};
 use paxos_runtime::node::health_samples::{
-    APPLY_LAG_THRESHOLD, EventKind, LinkReading, SLOW_SYNC_THRESHOLD, duration_as_ms,
+    APPLY_LAG_THRESHOLD, ClusterEventKind, LinkMeasurements, SLOW_SYNC_THRESHOLD, duration_as_ms,
 };
 use paxos_runtime::tls::EXPIRY_WARNING_DAYS;
 use serde::Serialize;
@@ -259,18 +259,18 @@ fn join_with_semicolons(parts: impl IntoIterator<Item = String>) -> String {
 struct MeasuredLink {
     from: u64,
     to: u64,
-    reading: LinkReading,
+    reading: LinkMeasurements,
 }
 
 /// Applies the rules to an overview, and collects the findings.
 struct FindingCollector<'a> {
     overview: &'a ClusterOverview,
-    clusters: &'a [Cluster<'a>],
+    clusters: &'a [ObservedCluster<'a>],
     found: Vec<Finding>,
 }
 
 /// Returns all findings, the most severe first. Within a severity, causes precede their effects.
-pub(super) fn collect(overview: &ClusterOverview) -> Vec<Finding> {
+pub(super) fn collect_findings(overview: &ClusterOverview) -> Vec<Finding> {
     let clusters = &clusters::group_nodes_by_cluster(overview);
     let mut rules = FindingCollector { overview, clusters, found: Vec::new() };
     rules.check_other_clusters();
@@ -306,7 +306,7 @@ pub(super) fn collect(overview: &ClusterOverview) -> Vec<Finding> {
 }
 
 impl FindingCollector<'_> {
-    fn add(&mut self, kind: FindingKind, nodes: &[u64], title: impl Into<String>, detail: impl Into<String>) {
+    fn add_finding(&mut self, kind: FindingKind, nodes: &[u64], title: impl Into<String>, detail: impl Into<String>) {
         let (severity, code, remedy) = kind;
         let title = title.into();
         let detail = detail.into();
@@ -332,11 +332,11 @@ impl FindingCollector<'_> {
             self.append_to_remedy(&format!(
                 "If a majority is lost for good, stop all nodes, and run {} at node {}, the most up-to-date node that \
                  responds ({}).",
-                best.setup().recover_command(),
+                best.node_setup().recover_command(),
                 best.node,
                 best.node_summary().describe_data()
             ));
-            if best.setup().is_paxos_etcd() {
+            if best.node_setup().is_paxos_etcd() {
                 self.append_to_remedy(
                     "Or restart that member with --force-new-cluster: see docs/operate/force-new-cluster.md.",
                 );
@@ -347,7 +347,7 @@ impl FindingCollector<'_> {
     /// Returns whether a node of another cluster is running at the address of member `node`.
     fn is_address_taken_by_other_cluster(&self, node: u64) -> bool {
         let rpc = self.overview.statuses().flat_map(|it| &it.members).find(|it| it.node == node).map(|it| &it.rpc);
-        let is_there = |(_, it): &(String, Status)| it.fenced.is_some() && Some(&it.setup().rpc) == rpc;
+        let is_there = |(_, it): &(String, Status)| it.fenced.is_some() && Some(&it.node_setup().rpc) == rpc;
         self.found.iter().any(|it| it.code == TWO_CLUSTERS.1 && it.nodes.contains(&node))
             || self.overview.answered.iter().any(is_there)
     }
@@ -363,7 +363,7 @@ impl FindingCollector<'_> {
     ) {
         let nodes: Vec<u64> = self.overview.statuses().filter(|it| holds(it)).map(|it| it.node).collect();
         if !nodes.is_empty() {
-            self.add(kind, &nodes, format!("{title} {}", format_node_list(&nodes)), detail);
+            self.add_finding(kind, &nodes, format!("{title} {}", format_node_list(&nodes)), detail);
         }
     }
 
@@ -372,21 +372,24 @@ impl FindingCollector<'_> {
     fn check_other_clusters(&mut self) {
         let all = self.clusters;
         let Some((first, rest @ [second, ..])) = all.split_first() else { return };
-        let rivals_of = |one: &Cluster<'_>| {
+        let rivals_of = |one: &ObservedCluster<'_>| {
             Vec::from_iter(all.iter().filter(|it| {
                 !std::ptr::eq(*it, one) && (it.knows_node_of_other_cluster(one) || one.knows_node_of_other_cluster(it))
             }))
         };
         let title = format!("{} different clusters answer", all.len());
-        let detail = join_with_semicolons(all.iter().map(Cluster::describe));
+        let detail = join_with_semicolons(all.iter().map(ObservedCluster::describe));
         if all.iter().all(|it| rivals_of(it).is_empty()) {
-            return self.add(ENDPOINTS_OF_DIFFERENT_CLUSTERS, &[], title, detail);
+            return self.add_finding(ENDPOINTS_OF_DIFFERENT_CLUSTERS, &[], title, detail);
         }
         let nodes: Vec<u64> =
             rest.iter().flat_map(|other| first.members_with_address_taken(other)).map(|(node, _)| node).collect();
         let (kind, title) = match nodes.is_empty() {
             _ if !first.can_serve_clients() || second.can_serve_clients() => (TWO_CLUSTERS, title),
-            true => (NODE_OF_OTHER_CLUSTER, format!("a node of another cluster runs at {}", clusters::addresses(rest))),
+            true => (
+                NODE_OF_OTHER_CLUSTER,
+                format!("a node of another cluster runs at {}", clusters::format_peer_addresses(rest)),
+            ),
             false => (
                 TWO_CLUSTERS,
                 format!(
@@ -395,10 +398,10 @@ impl FindingCollector<'_> {
                 ),
             ),
         };
-        self.add(kind, &nodes, title, detail);
+        self.add_finding(kind, &nodes, title, detail);
         self.append_to_remedy(&format!(
             "Compare their keys: {}.",
-            join_with_semicolons(all.iter().map(Cluster::advice_for_listing_keys))
+            join_with_semicolons(all.iter().map(ObservedCluster::advice_for_listing_keys))
         ));
         for cluster in all.iter().filter(|it| !rivals_of(it).is_empty()) {
             self.append_to_remedy(&cluster.advice_for_keeping_cluster(&rivals_of(cluster)));
@@ -407,7 +410,7 @@ impl FindingCollector<'_> {
 
     fn check_for_rival_leaders(&mut self) {
         let all = &self.overview.answered;
-        let leaders = all.iter().filter(|(_, status)| status.leads());
+        let leaders = all.iter().filter(|(_, status)| status.is_leader());
         // Two statuses are different leaders only if their node numbers or member lists differ.
         // Addresses prove nothing, because the same node may respond at two of them.
         let has_rival = |one: &Status| {
@@ -421,7 +424,12 @@ impl FindingCollector<'_> {
             let each = rivals.iter().map(|(at, it)| {
                 format!("node {} at {at} has ballot {} ({})", it.node, it.ballot, it.node_summary().describe_data())
             });
-            self.add(TWO_LEADERS, &nodes, format!("{} leaders at once", nodes.len()), join_with_semicolons(each));
+            self.add_finding(
+                TWO_LEADERS,
+                &nodes,
+                format!("{} leaders at once", nodes.len()),
+                join_with_semicolons(each),
+            );
         }
     }
 
@@ -432,7 +440,12 @@ impl FindingCollector<'_> {
         let is_silent = overview.answered.is_empty();
         let kind = if is_silent { NO_NODE_ANSWERS } else { NO_ACTIVE_NODE_ANSWERS };
         let title = if is_silent { "no node reports its status" } else { "only fenced or removed nodes answer" };
-        self.add(kind, &[], title, join_with_semicolons(errors.map(|(address, why)| format!("{address}: {why}"))));
+        self.add_finding(
+            kind,
+            &[],
+            title,
+            join_with_semicolons(errors.map(|(address, why)| format!("{address}: {why}"))),
+        );
     }
 
     fn check_quorum(&mut self) {
@@ -448,7 +461,7 @@ impl FindingCollector<'_> {
                 "{up} of {all} voters respond and are allowed to vote, and none of them knows a leader. An election \
                  needs {needed} voters that can reach each other"
             );
-            self.add(if up < needed { NO_QUORUM } else { NO_ELECTION_WINNER }, &[], "no quorum", detail);
+            self.add_finding(if up < needed { NO_QUORUM } else { NO_ELECTION_WINNER }, &[], "no quorum", detail);
             if up < needed {
                 self.advise_recovery();
             }
@@ -464,7 +477,7 @@ impl FindingCollector<'_> {
             .map_or(MEMBER_URL_PLACEHOLDER.into(), |it| shell_quote(&it.url()));
         let fenced = overview.voters().flat_map(|it| &it.status).filter(|it| it.fenced.is_some()).count();
         for (_, status) in overview.answered.iter().filter(|(_, it)| !it.removed && !it.memory.stays_out) {
-            let rpc = status.setup().rpc;
+            let rpc = status.node_setup().rpc;
             // Report each node once, even if it responds at two addresses.
             let Some(why) = status.fenced.as_ref().filter(|_| seen.insert((status.node, rpc.clone()))) else {
                 continue;
@@ -475,9 +488,9 @@ impl FindingCollector<'_> {
             let mut members = overview.statuses().filter(|it| it.can_serve_clients()).flat_map(|it| &it.members);
             let works = |node: &u64| overview.statuses().any(|it| it.node == *node && it.can_serve_clients());
             let node = members.find(|it| it.rpc == rpc && !works(&it.node)).map(|it| it.node);
-            let is_member = overview.statuses().any(|it| it.node == status.node && it.setup().rpc == rpc);
+            let is_member = overview.statuses().any(|it| it.node == status.node && it.node_setup().rpc == rpc);
             match node.or((is_member || overview.leader.is_none()).then_some(status.node)) {
-                None => self.add(
+                None => self.add_finding(
                     FENCED_NON_MEMBER,
                     &[],
                     format!("the node at {rpc} is not a member, and is fenced (barred from voting and serving)"),
@@ -487,10 +500,10 @@ impl FindingCollector<'_> {
                 // Nodes that have applied nothing, such as new nodes that wait for `node init`,
                 // have no data to lose, and get the ordinary advice below.
                 Some(node) if status.applied > 0 && fenced >= overview.quorum_size() => {
-                    self.add(MAJORITY_OF_VOTERS_FENCED, &[node], format!("node {node} is fenced"), why);
+                    self.add_finding(MAJORITY_OF_VOTERS_FENCED, &[node], format!("node {node} is fenced"), why);
                     self.advise_recovery();
                 }
-                Some(node) => self.add(NODE_FENCED, &[node], format!("node {node} is fenced"), why),
+                Some(node) => self.add_finding(NODE_FENCED, &[node], format!("node {node} is fenced"), why),
             }
         }
     }
@@ -501,14 +514,16 @@ impl FindingCollector<'_> {
         let node = status.node;
         let kv = format!("kv --endpoint {}", shell_quote(&status.url()));
         if status.restoring && self.overview.statuses().find(|it| it.restoring).is_some_and(|it| it.node == node) {
-            self.add(
+            self.add_finding(
                 RESTORE_UNFINISHED,
                 &[],
                 "a restore or an import is unfinished",
                 "the cluster has only a part of its data until the restore or import completes",
             );
-            let moves =
-                self.overview.statuses().map(|it| format!("{} at node {}", it.setup().move_aside_command(), it.node));
+            let moves = self
+                .overview
+                .statuses()
+                .map(|it| format!("{} at node {}", it.node_setup().move_data_aside_command(), it.node));
             self.append_to_remedy(&format!(
                 "If a restore was interrupted, run `{kv} restore --resume FILE` with the same backup. If it was an \
                  import, repeat its command with --resume. If you abandon it, stop all nodes, and start a new cluster \
@@ -518,9 +533,9 @@ impl FindingCollector<'_> {
         }
         if status.too_full_to_vote {
             let why = "the node does not vote, because its disk has no space for the writes that it missed";
-            self.add(DISK_TOO_FULL_TO_VOTE, &[node], format!("node {node} is out of space"), why);
+            self.add_finding(DISK_TOO_FULL_TO_VOTE, &[node], format!("node {node} is out of space"), why);
         } else if status.full {
-            self.add(
+            self.add_finding(
                 STORE_FULL,
                 &[node],
                 format!("node {node} is out of space"),
@@ -528,7 +543,7 @@ impl FindingCollector<'_> {
             );
         }
         if status.too_full_to_vote || status.full {
-            let limit = if status.setup().is_paxos_etcd() { "--quota-backend-bytes" } else { "store_max_mib" };
+            let limit = if status.node_setup().is_paxos_etcd() { "--quota-backend-bytes" } else { "store_max_mib" };
             self.append_to_remedy(&format!(
                 "If space is available, raise `{limit}`, and restart the node. If some keys are not needed, run `{kv} \
                  delete KEY`."
@@ -541,7 +556,7 @@ impl FindingCollector<'_> {
                 "node {node} rejects puts: it runs an older release, which limits the data to what the voter with \
                  the least memory can hold. Upgrade node {node}"
             );
-            self.add(MEMORY_QUOTA_FULL, &[small.node], format!("node {} is out of memory", small.node), why);
+            self.add_finding(MEMORY_QUOTA_FULL, &[small.node], format!("node {} is out of memory", small.node), why);
         } else if status.memory.full {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
             let MemoryUsage { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
@@ -552,7 +567,7 @@ impl FindingCollector<'_> {
                 why +=
                     &format!(", and the data takes {data} of the {limit} MiB that a majority of the voters can hold");
             }
-            self.add(MEMORY_QUOTA_FULL, &[node], format!("node {node} is out of memory"), why);
+            self.add_finding(MEMORY_QUOTA_FULL, &[node], format!("node {node} is out of memory"), why);
         }
         // Ignore this node's list of rejected peers if the node has stopped serving (is fenced), or
         // if another cluster's node runs at its address. That list then comes from the wrong data
@@ -565,7 +580,7 @@ impl FindingCollector<'_> {
             if !self.is_address_taken_by_other_cluster(peer.node)
                 && member.is_some_and(|it| !it.status.as_ref().is_some_and(has_other_finding))
             {
-                self.add(
+                self.add_finding(
                     DATA_DIRECTORY_REFUSED,
                     &[peer.node],
                     format!("node {node} refuses the data directory of node {}", peer.node),
@@ -576,7 +591,7 @@ impl FindingCollector<'_> {
         let Some(health_samples) = &status.health_samples else { return };
         let limit = duration_as_ms(SLOW_SYNC_THRESHOLD);
         if let Some(why) = &health_samples.reading.damage {
-            self.add(STORE_DAMAGED, &[node], format!("node {node} has damaged files"), why);
+            self.add_finding(STORE_DAMAGED, &[node], format!("node {node} has damaged files"), why);
             self.append_to_remedy(&format!(
                 "Run `{kv} backup node{node}-slot{}.backup` while the node has its data in memory. If most other \
                  voters are healthy, stop it with SIGTERM, and start it again. Its peers then repair the node's \
@@ -585,13 +600,13 @@ impl FindingCollector<'_> {
             ));
         }
         if let Some(loss) = health_samples.reading.retention_loss {
-            self.add(
+            self.add_finding(
                 HISTORY_COMPACTED_EARLY,
                 &[node],
                 format!("node {node} compacted history within the retention period"),
                 loss.describe(),
             );
-            self.append_to_remedy(match (loss.lacked_memory, status.setup().is_paxos_etcd()) {
+            self.append_to_remedy(match (loss.lacked_memory, status.node_setup().is_paxos_etcd()) {
                 (true, _) => "Add memory, and raise `--memory-max-mib` if that is set.",
                 (false, true) => "Raise `--quota-backend-bytes`, or free disk space.",
                 (false, false) => "Raise `store_max_mib`, or free disk space.",
@@ -600,22 +615,22 @@ impl FindingCollector<'_> {
         if health_samples.reading.has_files_aside {
             let why = "the node's damaged files are set aside, and the node cannot be repaired again while those \
             files exist";
-            self.add(DAMAGED_FILES_KEPT, &[node], format!("node {node} was repaired"), why);
+            self.add_finding(DAMAGED_FILES_KEPT, &[node], format!("node {node} was repaired"), why);
         }
         if let Some(ms) = health_samples.reading.sync_ms.filter(|ms| *ms >= limit) {
             let effect =
-                if status.leads() { ". This node is the leader, so every write waits for its disk" } else { "" };
+                if status.is_leader() { ". This node is the leader, so every write waits for its disk" } else { "" };
             let detail = format!("a sync to disk takes {ms:.0} ms, and should take less than {limit} ms{effect}");
-            self.add(SLOW_DISK, &[node], format!("node {node} has a slow disk"), detail);
+            self.add_finding(SLOW_DISK, &[node], format!("node {node} has a slow disk"), detail);
         }
         if let Some(why) = health_samples.reading.disk_error.as_ref().filter(|_| !status.full) {
-            self.add(DISK_ERROR, &[node], format!("node {node} cannot write to its disk"), why);
+            self.add_finding(DISK_ERROR, &[node], format!("node {node} cannot write to its disk"), why);
         }
     }
 
     /// Checks that a member responds, is in contact with the leader, and does not lag.
-    fn check_member_connectivity(&mut self, member: &Member) {
-        let Member { node, ref address, .. } = *member;
+    fn check_member_connectivity(&mut self, member: &MemberOverview) {
+        let MemberOverview { node, ref address, .. } = *member;
         if self.is_address_taken_by_other_cluster(node) {
             return;
         }
@@ -624,28 +639,36 @@ impl FindingCollector<'_> {
             .map_or(String::new(), |ms| format!(". A peer last heard from the node {} s ago", ms / 1000));
         let Some(status) = &member.status else {
             let detail = format!("at {address}: {}{heard}", member.error.as_deref().unwrap_or_default());
-            let silent = if self.overview.statuses().any(|it| it.setup().is_paxos_etcd()) {
+            let silent = if self.overview.statuses().any(|it| it.node_setup().is_paxos_etcd()) {
                 UNRESPONSIVE_ETCD_MEMBER
             } else {
                 UNRESPONSIVE_MEMBER
             };
             return match member.in_contact || self.overview.lacks_leader_status() {
-                true => {
-                    self.add(STATUS_UNREACHABLE, &[node], format!("node {node} does not report its status"), detail)
-                }
-                false => self.add(silent, &[node], format!("node {node} is silent"), detail),
+                true => self.add_finding(
+                    STATUS_UNREACHABLE,
+                    &[node],
+                    format!("node {node} does not report its status"),
+                    detail,
+                ),
+                false => self.add_finding(silent, &[node], format!("node {node} is silent"), detail),
             };
         };
         let Some(leader) = self.overview.leader.filter(|_| status.is_neither_removed_nor_fenced()) else { return };
         if !member.in_contact {
             let way = if status.leader == Some(leader) { "is not heard by" } else { "does not hear" };
             let detail = format!("the node answers clients, but {way} node {leader}{heard}");
-            return self.add(CUT_OFF_FROM_LEADER, &[node], format!("node {node} is cut off from the leader"), detail);
+            return self.add_finding(
+                CUT_OFF_FROM_LEADER,
+                &[node],
+                format!("node {node} is cut off from the leader"),
+                detail,
+            );
         }
         if member.lags {
             let slots = member.lag_slots.unwrap_or(0);
             let seconds = APPLY_LAG_THRESHOLD.as_secs();
-            self.add(
+            self.add_finding(
                 NODE_LAGGING,
                 &[node],
                 format!("node {node} lags"),
@@ -658,9 +681,9 @@ impl FindingCollector<'_> {
     }
 
     /// Checks that a member has a connection from each peer that has had time to connect.
-    fn check_peer_connections(&mut self, member: &Member, health_samples: &ReportedHealth) {
+    fn check_peer_connections(&mut self, member: &MemberOverview, health_samples: &ReportedHealth) {
         let node = member.node;
-        let is_settled = |it: &Member| {
+        let is_settled = |it: &MemberOverview| {
             it.in_contact
                 && !it.lags
                 && it.status.as_ref().is_some_and(|status| status.uptime_seconds >= CONNECT_GRACE_SECONDS)
@@ -671,7 +694,7 @@ impl FindingCollector<'_> {
             peers.filter(|peer| *peer != node && !health_samples.connected.contains(peer)).collect();
         if !missing.is_empty() {
             let title = format!("node {node} has no connection from {}", format_node_list(&missing));
-            self.add(
+            self.add_finding(
                 (Warning, "broken_link", CUT_OFF_FROM_LEADER.2),
                 &[node],
                 title,
@@ -686,7 +709,7 @@ impl FindingCollector<'_> {
         let peers = || self.overview.members.iter().filter(|it| it.in_contact || it.status.is_some());
         let pairs = self.overview.statuses().flat_map(|from| peers().map(move |to| (from, to.node)));
         pairs
-            .filter_map(|(from, to)| Some(MeasuredLink { from: from.node, to, reading: from.contact(to)?.link? }))
+            .filter_map(|(from, to)| Some(MeasuredLink { from: from.node, to, reading: from.peer_contact(to)?.link? }))
             .collect()
     }
 
@@ -700,7 +723,7 @@ impl FindingCollector<'_> {
             let title = format!("the link from node {from} to node {to} is saturated");
             let detail =
                 format!("the link is {percent:.0} % busy at {mbit:.1} Mbit/s, and a round trip takes {ms:.0} ms");
-            self.add(SATURATED_LINK, &[from, to], title, detail);
+            self.add_finding(SATURATED_LINK, &[from, to], title, detail);
         }
     }
 
@@ -715,7 +738,7 @@ impl FindingCollector<'_> {
             let each = links.iter().map(|MeasuredLink { from, to, reading }| {
                 format!("node {from} to node {to}: {:.0} ms", reading.round_trip_ms)
             });
-            self.add(
+            self.add_finding(
                 (Note, SLOW_LINK.1, SLOW_LINK.2),
                 &nodes,
                 "some links have long round trips",
@@ -733,7 +756,7 @@ impl FindingCollector<'_> {
         };
         let limit = SLOW_ROUND_TRIP_MS.max(health_samples.reading.resend_ms);
         let peers = self.overview.members.iter().filter(|it| it.in_contact && it.node != *leader);
-        let slow_trip = |peer: &Member| {
+        let slow_trip = |peer: &MemberOverview| {
             // Allow for two disk syncs, which a follower's answer may have to wait for.
             let syncs = 2.0 * peer.status.as_ref()?.health_samples.as_ref()?.reading.sync_ms?;
             Some((peer.node, peer.round_trip_ms.filter(|trip| *trip >= syncs + limit)?))
@@ -743,7 +766,7 @@ impl FindingCollector<'_> {
             if slow.len() > 1 && slow.len() == peers.count() { vec![*leader] } else { slow.keys().copied().collect() };
         if !nodes.is_empty() {
             let each = slow.iter().map(|(node, trip)| format!("node {node} answers the leader after {trip:.0} ms"));
-            self.add(
+            self.add_finding(
                 SLOW_LINK,
                 &nodes,
                 format!("the network of {} is slow", format_node_list(&nodes)),
@@ -755,12 +778,12 @@ impl FindingCollector<'_> {
     fn check_election_frequency(&mut self) {
         let events = self.overview.statuses().flat_map(|it| &it.health_samples).flat_map(|it| &it.reading.events);
         let lost = events.filter_map(|event| match &event.kind {
-            EventKind::LeaderLost { ballot } if event.ms_ago < 600_000 => Some(ballot),
+            ClusterEventKind::LeaderLost { ballot } if event.ms_ago < 600_000 => Some(ballot),
             _ => None,
         });
         let count = lost.collect::<BTreeSet<_>>().len();
         if count > RECENT_LEADER_LOSSES_MAX {
-            self.add(
+            self.add_finding(
                 FREQUENT_ELECTIONS,
                 &[],
                 "the leader keeps changing",
@@ -780,7 +803,7 @@ impl FindingCollector<'_> {
                 expiring.entry((*days, file)).or_default().push(status.node);
             }
             if let Some(ReportedHealth { certificate_error: Some(why), .. }) = &status.health_samples {
-                self.add(
+                self.add_finding(
                     UNUSABLE_CERTIFICATE_FILES,
                     &[status.node],
                     format!("node {} cannot use its certificate files", status.node),
@@ -797,10 +820,11 @@ impl FindingCollector<'_> {
                 _ => format!("expires in {days} days"),
             };
             let title = format!("a certificate of {} {when}", format_node_list(&nodes));
-            let setup = self.overview.statuses().find(|it| it.node == nodes[0]).map(Status::setup).unwrap_or_default();
+            let setup =
+                self.overview.statuses().find(|it| it.node == nodes[0]).map(Status::node_setup).unwrap_or_default();
             if setup.is_paxos_etcd() {
                 let flag = if file == "certificate" { "cert-file" } else { "trusted-ca-file" };
-                self.add(
+                self.add_finding(
                     kind,
                     &nodes,
                     title,
@@ -808,7 +832,7 @@ impl FindingCollector<'_> {
                 );
                 continue;
             }
-            self.add(kind, &nodes, title, format!("the certificate is in the file that `tls.{file}` names"));
+            self.add_finding(kind, &nodes, title, format!("the certificate is in the file that `tls.{file}` names"));
             self.append_to_remedy(&match file.as_str() {
                 "certificate" => format!(
                     "If you have tls/ca.key, run {} in the directory that contains tls, and copy the new files to \
@@ -881,10 +905,10 @@ impl FindingCollector<'_> {
                 voters - 1
             );
             let kind = if voters < overview.members.len() { EVEN_VOTER_COUNT_WITH_LEARNER } else { EVEN_VOTER_COUNT };
-            self.add(kind, &[], "the number of voters is even", detail);
+            self.add_finding(kind, &[], "the number of voters is even", detail);
         }
         for (address, Status { node, .. }) in overview.answered.iter().filter(|(_, status)| status.removed) {
-            self.add(
+            self.add_finding(
                 REMOVED_NODE_RUNNING,
                 &[*node],
                 format!("node {node} was removed"),
@@ -892,7 +916,12 @@ impl FindingCollector<'_> {
             );
         }
         for (address, why) in overview.unreachable_endpoints.iter().filter(|_| !overview.answered.is_empty()) {
-            self.add(STATUS_UNREACHABLE, &[], format!("the endpoint {address} does not report its status"), why);
+            self.add_finding(
+                STATUS_UNREACHABLE,
+                &[],
+                format!("the endpoint {address} does not report its status"),
+                why,
+            );
         }
     }
 
@@ -911,7 +940,7 @@ impl FindingCollector<'_> {
                 format!("{version} at {nodes} supports feature level {supported}")
             });
             let detail = format!("the cluster has feature level {level}; {}", join_with_semicolons(each));
-            self.add(UPGRADE_UNFINISHED, &[], "an upgrade is unfinished", detail);
+            self.add_finding(UPGRADE_UNFINISHED, &[], "an upgrade is unfinished", detail);
         }
         self.add_for_matching_nodes(
             PROTOCOL_NOT_MODEL_CHECKED,

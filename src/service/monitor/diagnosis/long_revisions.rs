@@ -2,14 +2,14 @@
 
 use super::ClusterOverview;
 use super::findings::{Finding, Severity};
-use paxos_model::mvcc::RevisionJump;
+use paxos_model::mvcc::RevisionBumpOptions;
 
 pub(super) fn check_revision_digit_count(overview: &ClusterOverview) -> Option<Finding> {
     // Check only nodes that run `paxos-etcd`. With the `node` binary, every restore produces a
     // revision of more than 14 digits by default.
-    let of_etcd = overview.statuses().filter(|status| status.setup().is_paxos_etcd());
+    let of_etcd = overview.statuses().filter(|status| status.node_setup().is_paxos_etcd());
     let revision = of_etcd.filter_map(|status| status.revision).max()?;
-    (revision >= RevisionJump::FIRST_15_DIGIT_REVISION).then(|| Finding {
+    (revision >= RevisionBumpOptions::FIRST_15_DIGIT_REVISION).then(|| Finding {
         severity: Severity::Note,
         code: "long_revisions",
         nodes: Vec::new(),

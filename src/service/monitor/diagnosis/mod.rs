@@ -17,7 +17,7 @@ mod tests;
 pub use findings::{Finding, Severity};
 
 use paxos_model::replica::configuration::Configuration;
-use paxos_runtime::node::health_samples::{APPLY_LAG_THRESHOLD, Event, EventKind};
+use paxos_runtime::node::health_samples::{APPLY_LAG_THRESHOLD, ClusterEventKind, Event};
 use paxos_runtime::options::WINDOW_MAX;
 use serde::Serialize;
 use serde_json::Value;
@@ -57,7 +57,7 @@ pub struct Diagnosis {
     survives: Option<usize>,
     checked: Option<bool>,
     leader: Option<u64>,
-    members: Vec<Member>,
+    members: Vec<MemberOverview>,
     events: Vec<Event>,
     /// The codes of the findings that the operator has chosen to tolerate. These findings do not
     /// make the cluster unhealthy.
@@ -66,7 +66,7 @@ pub struct Diagnosis {
 }
 
 #[derive(Debug, Serialize)]
-struct Member {
+struct MemberOverview {
     node: u64,
     address: String,
     votes: bool,
@@ -89,7 +89,7 @@ struct ClusterOverview {
     /// The addresses that did not respond and belong to no known member, each with its error.
     unreachable_endpoints: Vec<(String, String)>,
     leader: Option<u64>,
-    members: Vec<Member>,
+    members: Vec<MemberOverview>,
 }
 
 impl ClusterOverview {
@@ -140,7 +140,7 @@ impl ClusterOverview {
             |node| same_cluster().filter(|it| it.node == node).max_by_key(|it| it.is_neither_removed_nor_fenced());
         let with_leader = same_cluster().filter(|it| {
             it.is_neither_removed_nor_fenced()
-                && it.leader.is_some_and(|node| status_of(node).is_none_or(Status::leads))
+                && it.leader.is_some_and(|node| status_of(node).is_none_or(Status::is_leader))
         });
         let leader = with_leader.max_by_key(|it| it.promised_ballot()).and_then(|it| it.leader);
         let leader_status = leader.and_then(status_of);
@@ -160,10 +160,10 @@ impl ClusterOverview {
             expected_applied
         };
         let decided = same_cluster().map(|it| it.decided).max().unwrap_or(0);
-        let member = |listed: &status::Member| {
+        let member = |listed: &status::ReportedMember| {
             let node = listed.node;
             let status = status_of(listed.node);
-            let contact = leader_status.and_then(|it| it.contact(node));
+            let contact = leader_status.and_then(|it| it.peer_contact(node));
             let is_heard = match leader_status {
                 Some(Status { health_samples: Some(health_samples), .. }) => {
                     let is_recent = contact.is_some_and(|contact| !contact.silent);
@@ -171,7 +171,7 @@ impl ClusterOverview {
                         .reading
                         .events
                         .iter()
-                        .any(|it| it.kind == EventKind::Elected && it.ms_ago < grace_ms);
+                        .any(|it| it.kind == ClusterEventKind::Elected && it.ms_ago < grace_ms);
                     match status {
                         Some(status) => is_recent || is_new || status.uptime_seconds < grace_ms / 1000,
                         // The leader may have heard recently from a process that has exited since.
@@ -184,14 +184,14 @@ impl ClusterOverview {
             let follows =
                 leader.is_some() && status.is_none_or(|it| it.is_neither_removed_nor_fenced() && it.leader == leader);
             let why = errors.iter().find(|(failed_node, ..)| *failed_node == Some(node)).map(|(.., why)| why.clone());
-            Member {
+            MemberOverview {
                 node,
                 address: listed.store.clone(),
                 votes: listed.votes.unwrap_or(true),
                 in_contact: leader == Some(node) || is_heard && follows,
                 lags: status.is_some_and(|it| it.applied < expected_applied),
                 lag_slots: status.map(|it| decided.saturating_sub(it.applied)),
-                heard_ms_ago: same_cluster().filter_map(|it| Some(it.contact(node)?.heard_ms_ago)).min(),
+                heard_ms_ago: same_cluster().filter_map(|it| Some(it.peer_contact(node)?.heard_ms_ago)).min(),
                 round_trip_ms: contact
                     .filter(|_| is_heard)
                     .and_then(|contact| contact.heartbeat_ms.or(contact.round_trip_ms)),
@@ -199,13 +199,13 @@ impl ClusterOverview {
                 error: status.is_none().then(|| why.unwrap_or("no status request was sent to this node".into())),
             }
         };
-        let members: Vec<Member> = best.iter().flat_map(|best| &best.members).map(member).collect();
+        let members: Vec<MemberOverview> = best.iter().flat_map(|best| &best.members).map(member).collect();
         let unknown = errors.into_iter().filter(|(node, ..)| node.is_none() || answered.is_empty());
         let unreachable_endpoints = unknown.map(|(_, address, why)| (address, why)).collect();
         ClusterOverview { answered, unreachable_endpoints, leader, members }
     }
 
-    fn voters(&self) -> impl Iterator<Item = &Member> {
+    fn voters(&self) -> impl Iterator<Item = &MemberOverview> {
         self.members.iter().filter(|member| member.votes)
     }
 
@@ -248,7 +248,7 @@ impl ClusterOverview {
         let mut events = Vec::new();
         for Status { node, health_samples, uptime_seconds, .. } in self.statuses() {
             let ms_ago = health_samples.as_ref().map_or(uptime_seconds.saturating_mul(1000), |it| it.traffic.uptime_ms);
-            events.push(Event { ms_ago, kind: EventKind::Other, text: format!("node {node} started") });
+            events.push(Event { ms_ago, kind: ClusterEventKind::Other, text: format!("node {node} started") });
             events.extend(health_samples.iter().flat_map(|health_samples| health_samples.reading.events.clone()));
         }
         let mut seen = BTreeSet::new();
@@ -270,7 +270,7 @@ impl Diagnosis {
         let overview = ClusterOverview::from_answers(answers);
         let survives = overview.failures_tolerated();
         let events = overview.recent_events();
-        let mut findings = findings::collect(&overview);
+        let mut findings = findings::collect_findings(&overview);
         let is_accepted = |finding: &Finding| codes.contains(&finding.code);
         findings.sort_by_key(is_accepted);
         let accepted = findings.iter().filter(|it| is_accepted(it)).map(|it| it.code).collect();

@@ -22,7 +22,7 @@ pub(super) struct Status {
     pub(super) level: FeatureLevels,
     pub(super) protocol: ProtocolCheckStatus,
     #[serde(skip_serializing)]
-    pub(super) members: Vec<Member>,
+    pub(super) members: Vec<ReportedMember>,
     pub(super) refuses: Vec<PeerRefusal>,
     pub(super) uptime_seconds: u64,
     pub(super) allowance_ms: u64,
@@ -49,7 +49,7 @@ pub(super) struct ProtocolCheckStatus {
 }
 
 #[derive(Clone, Debug, PartialEq, Deserialize)]
-pub(super) struct Member {
+pub(super) struct ReportedMember {
     pub(super) node: u64,
     #[serde(default)]
     pub(super) rpc: String,
@@ -136,7 +136,7 @@ pub(crate) struct RequestTotals {
 }
 
 impl Status {
-    pub(super) fn leads(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.role == "leader" && self.is_neither_removed_nor_fenced()
     }
 
@@ -152,7 +152,7 @@ impl Status {
         self.is_neither_removed_nor_fenced() && self.leader.is_some()
     }
 
-    fn own_member_entry(&self) -> Option<&Member> {
+    fn own_member_entry(&self) -> Option<&ReportedMember> {
         self.members.iter().find(|member| member.node == self.node)
     }
 
@@ -166,9 +166,9 @@ impl Status {
         reported.unwrap_or_else(|| self.fenced.as_ref().is_some_and(|why| why.contains("--force`")))
     }
 
-    pub(super) fn setup(&self) -> NodeSetup {
+    pub(super) fn node_setup(&self) -> NodeSetup {
         self.health_samples.as_ref().and_then(|it| it.setup.clone()).unwrap_or_else(|| {
-            let mut setup = NodeSetup::unknown(self.node);
+            let mut setup = NodeSetup::with_placeholders(self.node);
             setup.rpc = self.own_member_entry().map_or(setup.rpc, |it| it.rpc.clone());
             setup
         })
@@ -176,12 +176,17 @@ impl Status {
 
     /// Returns the node's client URL.
     pub(super) fn url(&self) -> String {
-        self.setup().client_url_for_address(self.own_member_entry().map_or("HOST:PORT", |it| &it.store))
+        self.node_setup().client_url_for_address(self.own_member_entry().map_or("HOST:PORT", |it| &it.store))
     }
 
     pub(super) fn node_summary(&self) -> NodeSummary {
         let keys = self.health_samples.as_ref().and_then(|it| it.keys);
-        NodeSummary { address: self.setup().rpc, cluster_id: self.cluster_id.clone(), revision: self.revision, keys }
+        NodeSummary {
+            address: self.node_setup().rpc,
+            cluster_id: self.cluster_id.clone(),
+            revision: self.revision,
+            keys,
+        }
     }
 
     /// Returns the node's promised ballot as `[round, node]`, which sorts in ballot order.
@@ -189,7 +194,7 @@ impl Status {
         self.ballot.split('.').filter_map(|number| number.parse().ok()).collect()
     }
 
-    pub(super) fn contact(&self, peer: u64) -> Option<&Contact> {
+    pub(super) fn peer_contact(&self, peer: u64) -> Option<&Contact> {
         self.health_samples.as_ref()?.reading.peers.iter().find(|contact| contact.node == peer)
     }
 

@@ -4,7 +4,7 @@ use super::clients::Client;
 use super::faults::{Fault, FaultTarget, PendingCommit};
 use super::node::SimulatedNode;
 use super::run::{DOWNTIME_MAX, Event, SimulationRun};
-use paxos::node::Job;
+use paxos::node::DiskJob;
 use paxos::storage::Store;
 
 impl SimulationRun {
@@ -130,7 +130,7 @@ impl SimulationRun {
     pub(super) fn crash(&mut self, id: usize, written: PendingCommit) -> Result<(), String> {
         let node = &mut self.nodes[id];
         let Some(running) = &mut node.running else { return Ok(()) };
-        if let Some(value) = running.job.as_ref().and_then(Job::saves) {
+        if let Some(value) = running.job.as_ref().and_then(DiskJob::saves) {
             if written == PendingCommit::All && node.disk.commit(value).is_ok() {
                 let value = value.clone();
                 self.event_log.count("commits written at a crash");

@@ -106,8 +106,11 @@ impl SimulationRun {
         }
         let mut wait = if due.is_some() || report.is_some() { ROUNDING } else { TICK };
         if barrier.is_none() && ticker.needs_barrier() {
-            running.expirer.barrier =
-                submit(running, &Request::Read(Mvcc::probe()), running.driver.timeouts().extend_ms(BARRIER_TIMEOUT_MS));
+            running.expirer.barrier = submit(
+                running,
+                &Request::Read(Mvcc::probe()),
+                running.driver.timeouts().add_request_latency_ms(BARRIER_TIMEOUT_MS),
+            );
             wait = wait.min(BARRIER_WAIT);
             self.wake(id);
         }

@@ -5,7 +5,7 @@ use super::gate::IdentityGate;
 use super::level_2::Expirer;
 use super::{Msg, Time};
 use crate::outbox::Outbox;
-use paxos::node::{Completion, Job, NumberedRequest, OutputRouter, ReplicaDriver};
+use paxos::node::{DiskJob, DiskJobCompletion, NumberedRequest, OutputRouter, ReplicaDriver};
 use paxos_model::identity::Record;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::mvcc::dispatcher::Dispatcher;
@@ -26,8 +26,8 @@ pub(super) struct RunningProcess {
     pub(super) requests: VecDeque<NumberedRequest<Mvcc>>,
     pub(super) local_reads: VecDeque<NumberedRequest<Mvcc>>,
     /// The work that the disk is doing.
-    pub(super) job: Option<Job<Mvcc>>,
-    pub(super) report: Option<Completion<Mvcc>>,
+    pub(super) job: Option<DiskJob<Mvcc>>,
+    pub(super) report: Option<DiskJobCompletion<Mvcc>>,
     /// When the loop runs next.
     pub(super) next_iteration: Option<Time>,
     /// `None` in a run without identities.

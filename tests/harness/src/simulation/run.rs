@@ -260,7 +260,7 @@ impl SimulationRun {
         let outbox = Arc::new(Outbox::new(self.probes_all.map(|probes_all| {
             let links = Links::default();
             for peer in (0..self.plan.nodes).filter(|peer| *peer != id) {
-                links.connected(peer.into(), probes_all || peer.min(id) > 0);
+                links.record_connection(peer.into(), probes_all || peer.min(id) > 0);
             }
             links.into()
         })));
@@ -329,8 +329,8 @@ impl SimulationRun {
         }
         let Some(body) = network::open(&frame) else { return self.event_log.count("altered messages") };
         if let Some(links) = self.nodes[dst].running.as_ref().and_then(|running| running.outbox.links()) {
-            links.arrived(src.into(), body.len(), body.len(), Duration::ZERO, self.instant());
-            if links.take_probe(src.into(), body, self.instant()) {
+            links.record_bytes_received(src.into(), body.len(), body.len(), Duration::ZERO, self.instant());
+            if links.try_handle_probe_frame(src.into(), body, self.instant()) {
                 return self.event_log.count("probes of links");
             }
         }
@@ -476,7 +476,7 @@ impl SimulationRun {
             return Ok(());
         };
         let report = running.report.take().expect("the disk reports each job once");
-        let stops = running.driver.complete(report, now);
+        let stops = running.driver.handle_disk_completion(report, now);
         self.event_log.event(self.now, ("report", id), || format!("node {id} hears of its disk"));
         if stops.is_err() {
             close_clients(&mut self.nodes[id]);

@@ -197,7 +197,7 @@ fn the_listen_address_may_differ_from_the_advertised_one() {
         let config = Config::parse(&text).map_err(|error| error.to_string())?;
         assert_eq!((&*config.nodes[0].rpc, &*config.nodes[0].store), ("kv.example:3000", "kv.example:4000"));
         Ok::<_, String>(
-            ["rpc", "store"].map(|name| Options::from(&config).listen(0, name).map(|option| option.address)),
+            ["rpc", "store"].map(|name| Options::from(&config).listen_option(0, name).map(|option| option.address)),
         )
     };
     let both = |rpc: &str, http: &str| Ok::<_, String>([Some(rpc.to_owned()), Some(http.to_owned())]);

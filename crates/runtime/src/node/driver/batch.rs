@@ -17,7 +17,7 @@ use stateright::actor::Id;
 
 /// Messages that the replica has sent, each with its receiver, in the order of sending.
 #[derive(Debug, Default)]
-pub(crate) struct Outputs<M: Hosted> {
+pub(crate) struct OutgoingMessages<M: Hosted> {
     pub(crate) messages: Vec<(Id, MessageOf<M>)>,
     /// The number of messages that the replica has sent. This includes messages that flow control
     /// has suppressed, because the execution trace counts those too.
@@ -30,10 +30,10 @@ pub(crate) struct Outputs<M: Hosted> {
 pub struct Batch<M: Hosted = Kv> {
     /// Messages that the replica sent before the first save of this batch. They may leave the node
     /// once all earlier batches are synced.
-    pub(crate) before_save: Outputs<M>,
+    pub(crate) before_save: OutgoingMessages<M>,
     /// Messages that the replica sent after the first save of this batch. They may leave the node
     /// only once this batch's state is synced to disk as well.
-    pub(crate) after_save: Outputs<M>,
+    pub(crate) after_save: OutgoingMessages<M>,
     /// The durable state from the latest save in this batch. A replica saves its whole durable
     /// state each time, so the latest save replaces the earlier ones.
     pub(crate) save: Option<StoredOf<M>>,
@@ -46,14 +46,14 @@ pub struct Batch<M: Hosted = Kv> {
 
 impl<M: Hosted> Batch<M> {
     /// Records that the replica has saved the durable state `value` while handling an input. Call
-    /// this before [`Batch::send`] for the messages caused by the same input, so that they wait
+    /// this before [`Batch::queue_message`] for the messages caused by the same input, so that they wait
     /// until the state is on disk.
-    pub(crate) fn save(&mut self, value: StoredOf<M>) {
+    pub(crate) fn record_state_to_save(&mut self, value: StoredOf<M>) {
         self.save = Some(value);
     }
 
     /// Records that a step sends a message. `message` is `None` if flow control has suppressed it.
-    pub(crate) fn send(&mut self, message: Option<(Id, MessageOf<M>)>) {
+    pub(crate) fn queue_message(&mut self, message: Option<(Id, MessageOf<M>)>) {
         let outputs = if self.save.is_some() { &mut self.after_save } else { &mut self.before_save };
         outputs.messages.extend(message);
         outputs.count += 1;

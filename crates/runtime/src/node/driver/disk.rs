@@ -1,7 +1,7 @@
 //! The disk jobs of the node's event loop. A job commits the state that a batch of replica steps
 //! has saved, and then sends the messages that waited for this commit.
 //!
-//! The driver asks for the next [`Job`] only after it has the [`Completion`] of the previous one.
+//! The driver asks for the next [`DiskJob`] only after it has the [`DiskJobCompletion`] of the previous one.
 
 use super::batch::Batch;
 use super::output_router::OutputRouter;
@@ -14,7 +14,7 @@ use std::time::Instant;
 
 /// A task for the disk thread.
 #[derive(Debug)]
-pub enum Job<M: Hosted> {
+pub enum DiskJob<M: Hosted> {
     /// Commit the state that this batch saves, and then send the messages that waited for the
     /// commit.
     Commit(Batch<M>),
@@ -23,9 +23,9 @@ pub enum Job<M: Hosted> {
     Probe(Option<StoredOf<M>>),
 }
 
-/// The result of a [`Job`].
+/// The result of a [`DiskJob`].
 #[derive(Debug)]
-pub struct Completion<M: Hosted> {
+pub struct DiskJobCompletion<M: Hosted> {
     /// How the job ended.
     pub outcome: Outcome<M>,
     /// How full the store is. `None` if the commit failed.
@@ -37,7 +37,7 @@ pub struct Completion<M: Hosted> {
     pub(crate) wants_applied: bool,
 }
 
-/// How a [`Job`] ended. The outgoing messages that waited for the job are sent only if the outcome
+/// How a [`DiskJob`] ended. The outgoing messages that waited for the job are sent only if the outcome
 /// is `Committed`.
 #[derive(Debug)]
 #[doc(hidden)]
@@ -54,10 +54,10 @@ pub enum Outcome<M: Hosted> {
     Probed { has_room: bool },
 }
 
-impl<M: Hosted> Job<M> {
+impl<M: Hosted> DiskJob<M> {
     /// Returns the state that this job saves, or `None` if the job is not a commit.
     pub fn saves(&self) -> Option<&StoredOf<M>> {
-        if let Job::Commit(batch) = self { batch.save.as_ref() } else { None }
+        if let DiskJob::Commit(batch) = self { batch.save.as_ref() } else { None }
     }
 
     /// Runs the job on `store`. After a commit is synced, sends the messages that waited for it
@@ -67,24 +67,24 @@ impl<M: Hosted> Job<M> {
         store: &mut S,
         router: &OutputRouter<M>,
         clock: &dyn Fn() -> Instant,
-    ) -> Completion<M> {
+    ) -> DiskJobCompletion<M> {
         let (outcome, at) = match self {
-            Job::Commit(batch) => commit(batch, store, router, clock),
-            Job::Probe(unsaved) => {
+            DiskJob::Commit(batch) => commit_batch_and_send_messages(batch, store, router, clock),
+            DiskJob::Probe(unsaved) => {
                 let has_room = if let Some(value) = &unsaved { store.has_room_for(value) } else { store.has_room() };
                 router.health_samples.set_too_full_to_vote(unsaved.is_some() && !has_room);
-                router.space_credit().refresh_from_free_space(store, None);
+                router.lock_space_credit().refresh_from_free_space(store, None);
                 (Outcome::Probed { has_room }, clock())
             }
         };
         let usage = matches!(outcome, Outcome::Committed(..) | Outcome::Probed { .. }).then(|| store.usage());
-        Completion { outcome, usage, at, wants_applied: store.wants_applied() }
+        DiskJobCompletion { outcome, usage, at, wants_applied: store.wants_applied() }
     }
 }
 
 /// Commits the state that `batch` saves, and sends the messages that waited for it. Returns the
 /// outcome, and the time at which the commit ended.
-fn commit<M: Hosted, S: Store<M> + ?Sized>(
+fn commit_batch_and_send_messages<M: Hosted, S: Store<M> + ?Sized>(
     mut batch: Batch<M>,
     store: &mut S,
     router: &OutputRouter<M>,
@@ -102,13 +102,13 @@ fn commit<M: Hosted, S: Store<M> + ?Sized>(
         Ok(()) => {
             router.trace().into_iter().for_each(|trace| trace.record_commit());
             let change = DurableStateChange::<M> { before: batch.replaces.as_ref().unwrap_or(&value), after: &value };
-            router.space_credit().refresh_from_free_space(store, Some(change));
-            Outcome::Committed(router.release(&mut batch.after_save, end), value)
+            router.lock_space_credit().refresh_from_free_space(store, Some(change));
+            Outcome::Committed(router.dispatch_messages(&mut batch.after_save, end), value)
         }
         Err(SaveError::Full(why)) => match store.load() {
             Ok(stored) => {
                 let unchanged = stored.as_deref().map(|stored| DurableStateChange { before: stored, after: stored });
-                router.space_credit().refresh_from_free_space(store, unchanged);
+                router.lock_space_credit().refresh_from_free_space(store, unchanged);
                 Outcome::Full { why, failed: value, stored }
             }
             Err(error) => Outcome::Failed(error.into()),

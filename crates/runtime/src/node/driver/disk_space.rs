@@ -118,7 +118,7 @@ impl<M: Hosted> DiskSpace<M> {
 
     /// Returns when to probe the store for free space, or `None` if it has enough.
     pub(crate) fn next_space_probe_at(&self) -> Option<Instant> {
-        (self.is_full() || self.space_credit.is_tight()).then_some(self.probe_at)
+        (self.is_full() || self.space_credit.is_free_space_low()).then_some(self.probe_at)
     }
 
     /// Records whether a probe found free space, and schedules the next probe.

@@ -21,7 +21,7 @@ const HEARTBEAT_REPEAT_TIME_DURING_STEP: Duration = Duration::from_secs(30);
 
 /// Tracks whether the node is busy, for the keepalive thread.
 #[derive(Default)]
-pub(crate) struct Keepalive {
+pub(crate) struct KeepaliveState {
     /// Changes with each iteration of the node loop, and is 0 while the loop sleeps.
     iteration: AtomicU64,
     /// The value of `iteration` when the keepalive thread last checked.
@@ -32,7 +32,7 @@ pub(crate) struct Keepalive {
     writes_snapshot: AtomicBool,
 }
 
-impl Keepalive {
+impl KeepaliveState {
     /// Records that the node loop begins the iteration with this number. Pass 0 when the loop goes
     /// to sleep.
     pub(crate) fn begin_iteration(&self, iteration: u64) {
@@ -46,7 +46,7 @@ impl Keepalive {
 
     /// Sets how long the last heartbeat or acknowledgement is repeated during the commit that
     /// begins now. Pass zero when the commit ends.
-    pub(crate) fn set_commit_repeat_time(&self, time: Duration) {
+    pub(crate) fn set_heartbeat_repeat_time_for_commit(&self, time: Duration) {
         self.commit_repeat_ms.store(time.as_millis() as u64, Relaxed);
     }
 
@@ -67,21 +67,21 @@ impl Keepalive {
 mod tests {
     use super::*;
     use crate::node::driver::timers::now;
-    use crate::node::flow::SharedOutbound;
+    use crate::node::flow::SharedOutboundFilter;
     use paxos_model::replica::{ballot::Ballot, message::Message};
     use smallvec::smallvec;
     use stateright::actor::Id;
 
     #[test]
     fn a_heartbeat_is_repeated_only_while_the_node_is_busy_and_up_to_a_limit() {
-        let keepalive = Keepalive::default();
+        let keepalive = KeepaliveState::default();
         let pause = Duration::from_secs(1);
         let peer = Id::from(1);
         let ballot = Ballot { round: 1, node: Id::from(0) };
         let heartbeat = Message::Heartbeat { ballot, decided: 3, round: 2 };
         let before = now();
-        let outbound = SharedOutbound::<paxos_model::kv::Kv>::default();
-        outbound.lock().release(
+        let outbound = SharedOutboundFilter::<paxos_model::kv::Kv>::default();
+        outbound.lock().messages_to_send_now(
             smallvec![(smallvec![peer], heartbeat.clone()), (smallvec![peer], Message::Prepare { ballot })],
             before,
         );
@@ -93,9 +93,9 @@ mod tests {
         assert_eq!(due(later), [(smallvec![peer], heartbeat)]);
         assert_eq!([due(before), due(later + HEARTBEAT_REPEAT_TIME_DURING_STEP)], [[], []]);
         keepalive.begin_iteration(0);
-        keepalive.set_commit_repeat_time(2 * pause);
+        keepalive.set_heartbeat_repeat_time_for_commit(2 * pause);
         assert_eq!([due(later).len(), due(later + pause).len()], [1, 0]);
-        keepalive.set_commit_repeat_time(Duration::ZERO);
+        keepalive.set_heartbeat_repeat_time_for_commit(Duration::ZERO);
         keepalive.set_is_writing_snapshot(true);
         outbound.lock().on_leader_change(Some(ballot));
         assert_eq!([due(later).len(), due(later + EXTRA_HEARTBEAT_REPEAT_TIME_FOR_SNAPSHOT).len()], [1, 0]);

@@ -3,9 +3,9 @@
 
 use super::{ReplicaDriver, ReplicaInput, is_learner};
 use crate::machine::Hosted;
-use crate::memory::Pressure;
+use crate::memory::MemoryPressure;
 use crate::node::Common;
-use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::Act;
 use paxos_model::replica::{Role, State, Timer};
 use std::time::Instant;
@@ -17,18 +17,23 @@ const RETAINED_LOG_BYTES_MIN: usize = 4 << 20;
 impl<M: Hosted> ReplicaDriver<M> {
     /// Measures the conditions (network links, memory and disk space) that limit what the replica
     /// may do while it handles the input `step`.
-    pub(super) fn measure(&mut self, step: &ReplicaInput<M>, state: &State<M>, now: Instant) -> Measurements {
+    pub(super) fn measure_resource_conditions(
+        &mut self,
+        step: &ReplicaInput<M>,
+        state: &State<M>,
+        now: Instant,
+    ) -> RuntimeMeasurements {
         // Log entries that the snapshot already covers are kept, so that a lagging peer can fetch
         // them instead of a snapshot. Keeping more bytes of them than the state has would save
         // nothing.
         let tail_bytes = state.executor.machine.state_bytes().map(|bytes| RETAINED_LOG_BYTES_MIN.max(bytes as usize));
-        let mut measured = Measurements {
+        let mut measured = RuntimeMeasurements {
             is_full: self.space.is_full(),
             saves_decisions: self.space.space_credit.compacts,
-            lacks_memory: self.pressure == Pressure::Exhausted,
+            lacks_memory: self.pressure == MemoryPressure::Exhausted,
             tail: self.flow.as_ref().and_then(|flow| flow.tail),
             tail_bytes: tail_bytes.filter(|bytes| *bytes < self.replica.options.tail_bytes),
-            ..Measurements::default()
+            ..RuntimeMeasurements::default()
         };
         // The other measurements depend on the input. The resend timer needs to know which messages
         // to repeat, and a peer's fetch needs to know how many chunks may be sent in reply.
@@ -50,7 +55,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                     measured.lacks_memory && !state.gateway.writes.values().any(|write| is_value(&write.act));
             }
             ReplicaInput::Timer(Timer::Resend) => {
-                let admitted = self.router.clients().admitted();
+                let admitted = self.router.clients().admitted_writes();
                 let health_samples = &self.router.health_samples;
                 measured.flow =
                     self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, health_samples, now));
@@ -60,9 +65,9 @@ impl<M: Hosted> ReplicaDriver<M> {
                 // Sending or receiving a snapshot keeps a whole old state in memory. So while
                 // memory is exhausted, do not wait longer than usual for a slow transfer.
                 measured.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !measured.lacks_memory);
-                self.router.space_credit().is_full_learner =
+                self.router.lock_space_credit().is_full_learner =
                     (measured.is_full || measured.lacks_memory) && is_learner(state, self.id);
-                self.router.space_credit().grant.report.free_at_quorum =
+                self.router.lock_space_credit().grant.report.free_at_quorum =
                     self.reports.quorum_free_space(&self.replica, state);
             }
             ReplicaInput::Timer(Timer::Election) => {
@@ -70,7 +75,8 @@ impl<M: Hosted> ReplicaDriver<M> {
                 self.reports.record_report(self.id, self.space.space_credit.grant.report);
             }
             ReplicaInput::Message(src, message) => {
-                measured.window = self.flow.as_mut().and_then(|flow| flow.receive(*src, message, state, now))
+                measured.window =
+                    self.flow.as_mut().and_then(|flow| flow.record_received_message(*src, message, state, now))
             }
             ReplicaInput::Timer(Timer::Deadline(_)) => {}
         }

@@ -21,12 +21,12 @@ pub(crate) mod timers;
 use super::flow::{FlowControl, is_leader_without_vote};
 use crate::errors::Failure;
 use crate::machine::{Hosted, RequestConstraints};
-use crate::memory::Pressure;
+use crate::memory::MemoryPressure;
 use crate::storage::{self, Usage};
-use crate::telemetry::log_throttle::dropped;
+use crate::telemetry::log_throttle::count_and_log_dropped;
 use crate::{MessageOf, StoredOf};
 use batch::Batch;
-use disk::{Completion, Job, Outcome};
+use disk::{DiskJob, DiskJobCompletion, Outcome};
 use disk_space::DiskSpace;
 use output_router::{Envelope, OutputRouter};
 use own_messages::SelfMessageQueue;
@@ -115,7 +115,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     request_constraints: RequestConstraints,
     /// Whether the replica is to take a snapshot when its resend timer next fires.
     is_snapshot_requested: bool,
-    pressure: Pressure,
+    pressure: MemoryPressure,
     store_wants_applied: bool,
 }
 
@@ -150,9 +150,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         seed: u64,
         now: Instant,
     ) -> ReplicaDriver<M> {
-        router.health_samples.set_timeouts(super::Timeouts::configured(&settings.options), Default::default());
-        router.space_credit().update_from_usage(usage);
-        let space_credit = *router.space_credit();
+        router.health_samples.set_timeouts(super::Timeouts::from_options(&settings.options), Default::default());
+        router.lock_space_credit().update_from_usage(usage);
+        let space_credit = *router.lock_space_credit();
         let flow = router.peers.links().map(|links| {
             let outbound = router.outbound.clone();
             FlowControl::new(settings.id, settings.options.clone(), links, outbound, router.memory, seed, now)
@@ -178,7 +178,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             has_progressed: true,
             request_constraints: RequestConstraints::default(),
             is_snapshot_requested: false,
-            pressure: Pressure::Low,
+            pressure: MemoryPressure::Low,
             store_wants_applied: false,
         };
         driver.start_replica(&stored, now);
@@ -189,8 +189,8 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Starts the replica from the durable state `stored`.
     fn start_replica(&mut self, stored: &Option<StoredOf<M>>, now: Instant) {
         self.timers.clear();
-        self.flow.iter_mut().for_each(FlowControl::restart);
-        self.router.outbound.lock().restart();
+        self.flow.iter_mut().for_each(FlowControl::reset_route);
+        self.router.outbound.lock().clear_peer_progress();
         self.stored = stored.clone().unwrap_or_default();
         self.unsaved = UnsavedDecisions::default();
         self.has_progressed = true;
@@ -198,7 +198,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let state = self.replica.on_start(self.id, stored, &mut out);
         if let Some(trace) = self.router.trace() {
             trace.record_start(self.id, &self.replica, stored);
-            trace.step(Input::Start, &self.replica, &out, &state);
+            trace.record_step(Input::Start, &self.replica, &out, &state);
         }
         self.state = Some(state);
         self.apply_outputs(out, now);
@@ -237,10 +237,10 @@ impl<M: Hosted> ReplicaDriver<M> {
     fn step(&mut self, step: ReplicaInput<M>, now: Instant) -> bool {
         let state =
             self.state.take().expect("the replica's state should be present, because no input is being handled");
-        let measured = self.measure(&step, &state, now);
+        let measured = self.measure_resource_conditions(&step, &state, now);
         let is_from_peer = matches!(step, ReplicaInput::Message(src, _) if src != Id::from(CLIENT_SENDER_ID));
         self.free_at_quorum.take_if(|_| !matches!(step, ReplicaInput::Message(_, Message::Request { .. })));
-        self.replica.measure(measured);
+        self.replica.set_measurements(measured);
         let previous_leader = state.following;
         let applied_before = state.executor.applied;
         let was_leaving = is_leader_without_vote(self.id, &state);
@@ -258,7 +258,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             && out.iter().any(lacks_space)
         {
             self.state = Some(state_before);
-            dropped(
+            count_and_log_dropped(
                 "store_full",
                 "an input to the replica, because the state that it would save does not fit into the store",
             );
@@ -266,7 +266,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         }
         let state = cow.into_owned();
         if let Some((trace, input)) = traced {
-            trace.step(input, &self.replica, &out, &state);
+            trace.record_step(input, &self.replica, &out, &state);
         }
         self.retained.release(&state);
         self.to_self.release_early_votes(state.durable.decided);
@@ -294,7 +294,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let must_hand_over = !was_leaving && is_leader_without_vote(self.id, &state);
         self.state = Some(state);
         self.apply_outputs(out, now);
-        self.count_operations(applied_before);
+        self.count_applied_operations(applied_before);
         // The replica resends requests and transfers its leadership only when its resend timer
         // fires, so make that timer expire now.
         if (must_resend_requests || must_hand_over) && self.timers.cancel(&Timer::Resend) {
@@ -305,7 +305,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Adopts the disk thread's latest information about the store's free space.
     fn update_free_space(&mut self, usage: Usage) {
-        self.space.space_credit = *self.router.space_credit();
+        self.space.space_credit = *self.router.lock_space_credit();
         self.reports.record_report(self.id, self.space.space_credit.grant.report);
         self.free_at_quorum = None;
         self.router.health_samples.set_disk_space(usage, self.space.space_credit.room);
@@ -332,7 +332,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Sets the current memory pressure.
     #[doc(hidden)]
-    pub fn set_memory_pressure(&mut self, pressure: Pressure) {
+    pub fn set_memory_pressure(&mut self, pressure: MemoryPressure) {
         self.pressure = pressure;
     }
 
@@ -353,7 +353,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let request_constraints = M::request_constraints(self.applied());
         if std::mem::replace(&mut self.request_constraints, request_constraints) != request_constraints {
             self.router.health_samples.set_request_constraints(request_constraints);
-            self.router.space_credit().entry_bytes = request_constraints.command_bytes;
+            self.router.lock_space_credit().entry_bytes = request_constraints.command_bytes;
         }
     }
 
@@ -362,7 +362,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// step may leave before that save is synced.
     fn apply_outputs(&mut self, out: Out<Replica<M>>, now: Instant) {
         if let Some(Output::Save(value)) = out.iter().rfind(|output| matches!(output, Output::Save(_))) {
-            self.batch.save(value.clone());
+            self.batch.record_state_to_save(value.clone());
         }
         let state =
             self.state.as_ref().expect("the replica's state should be present, because no input is being handled");
@@ -377,11 +377,12 @@ impl<M: Hosted> ReplicaDriver<M> {
                     self.timers.cancel(&timer);
                 }
                 Output::Save(_) => {}
-                Output::Send(client, reply @ Message::Reply { .. }) => self.batch.send(Some((client, reply))),
+                Output::Send(client, reply @ Message::Reply { .. }) => self.batch.queue_message(Some((client, reply))),
                 Output::Send(dst, message) => {
                     let measured = self.flow.as_mut().map(|flow| flow.record_sent_message(dst, &message, state));
-                    let is_sent = dst == self.id || self.router.outbound.lock().admits(dst, &message, state, measured);
-                    self.batch.send(is_sent.then_some((dst, message)));
+                    let is_sent =
+                        dst == self.id || self.router.outbound.lock().should_send(dst, &message, state, measured);
+                    self.batch.queue_message(is_sent.then_some((dst, message)));
                 }
                 Output::ChooseRandom(..) => unreachable!("the replica should never output `ChooseRandom`"),
             }
@@ -407,7 +408,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Passes a message to the replica. Drops the message if the node's [`Participation`] forbids
     /// handling it, for example because the node was excluded from the cluster.
-    fn deliver(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
+    fn deliver_message(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
         if self.participation.takes_message(&message) {
             self.step(ReplicaInput::Message(src, message), now);
         }
@@ -426,7 +427,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             return false;
         }
         let Some(message) = self.to_self.pop(self.id, self.state().durable.decided) else { return false };
-        self.deliver(self.id, message, now);
+        self.deliver_message(self.id, message, now);
         true
     }
 
@@ -451,7 +452,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Drops the node's messages to itself. Call this when the node stops.
-    pub(super) fn drop_own_messages(&mut self) {
+    pub(super) fn drop_messages_to_self(&mut self) {
         self.to_self = SelfMessageQueue::default();
     }
 
@@ -473,7 +474,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.free_at_quorum = None;
         }
         self.router.round_trips.record_received::<M>(src, &message, now);
-        self.deliver(src, message, now);
+        self.deliver_message(src, message, now);
     }
 
     /// Asks the replica to hand the leadership over to `to`, or else to the nearest voter that has
@@ -486,7 +487,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             };
             to = Some(first);
         }
-        self.deliver(Id::from(CLIENT_SENDER_ID), Message::HandOver { to }, now);
+        self.deliver_message(Id::from(CLIENT_SENDER_ID), Message::HandOver { to }, now);
     }
 
     /// Fires the timers that have expired by `now`, and answers the client requests that have timed
@@ -498,7 +499,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 break;
             }
             // An earlier step of this loop may have cancelled or reset the timer.
-            if self.timers.is_set(&timer, at) && !self.postpone_timer_if_needed(&timer, now) {
+            if self.timers.is_set_to_expire_at(&timer, at) && !self.postpone_timer_if_needed(&timer, now) {
                 self.run_out(&timer, now);
             }
         }
@@ -532,7 +533,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         } else if !self.step(ReplicaInput::Timer(timer.clone()), now) {
             self.timers.set(timer.clone(), TIMER_DELAY_WHILE_STORE_FULL..TIMER_DELAY_WHILE_STORE_FULL, now);
         } else if *timer == Timer::Resend {
-            self.tick_requests(now);
+            self.update_request_deadlines(now);
         }
         true
     }
@@ -543,21 +544,21 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// While the disk is busy, this returns `None` and releases nothing, because any pending
     /// message may depend on a commit that is still in progress.
     #[doc(hidden)]
-    pub fn next_disk_job(&mut self, now: Instant) -> Option<Job<M>> {
+    pub fn next_disk_job(&mut self, now: Instant) -> Option<DiskJob<M>> {
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
             flow.due_probes(state, now).into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
         }
         if self.awaits_disk {
             // Send none of the batch's messages. Send only a heartbeat that flow control has held
             // back, if its delay is over.
-            self.router.release(&mut Default::default(), now);
+            self.router.dispatch_messages(&mut Default::default(), now);
             return None;
         }
-        self.to_self.ready.extend(self.router.release(&mut self.batch.before_save, now));
+        self.to_self.ready.extend(self.router.dispatch_messages(&mut self.batch.before_save, now));
         // A check for free disk space takes priority over a commit. Otherwise a steady load of
         // small saves would postpone the check for ever.
         let job = if self.space.next_space_probe_at().is_some_and(|at| at <= now) {
-            Job::Probe(self.space.state_awaiting_disk_space(&self.state().durable))
+            DiskJob::Probe(self.space.state_awaiting_disk_space(&self.state().durable))
         } else if let Some(value) = &self.batch.save {
             self.router.keepalive.set_is_writing_snapshot(storage::changes_snapshots(&self.stored, value));
             if let Some(trace) = self.router.trace() {
@@ -568,14 +569,14 @@ impl<M: Hosted> ReplicaDriver<M> {
             }
             self.batch.replaces = Some(self.stored.clone());
             let next = Batch { before_save: std::mem::take(&mut self.batch.before_save), ..Batch::default() };
-            Job::Commit(std::mem::replace(&mut self.batch, next))
+            DiskJob::Commit(std::mem::replace(&mut self.batch, next))
         } else {
             return None;
         };
         self.awaits_disk = true;
         if let Some(flow) = &mut self.flow {
-            flow.begin_commit(now);
-            self.router.keepalive.set_commit_repeat_time(flow.disk_hang_timeout());
+            flow.record_commit_start(now);
+            self.router.keepalive.set_heartbeat_repeat_time_for_commit(flow.disk_hang_timeout());
         }
         Some(job)
     }
@@ -597,19 +598,19 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Handles the result of the disk's job. An error says why the node must stop.
     #[doc(hidden)]
-    pub fn complete(&mut self, completion: Completion<M>, now: Instant) -> Result<(), Failure> {
+    pub fn handle_disk_completion(&mut self, completion: DiskJobCompletion<M>, now: Instant) -> Result<(), Failure> {
         assert!(self.awaits_disk, "a disk job should be in progress when its completion arrives");
         self.awaits_disk = false;
         self.router.keepalive.set_is_writing_snapshot(false);
-        self.router.keepalive.set_commit_repeat_time(Duration::ZERO);
+        self.router.keepalive.set_heartbeat_repeat_time_for_commit(Duration::ZERO);
         // A store can ask for the applied state, in order to write a snapshot early. Ignore that
         // request if the state machine is an embedding application's own: `kept_log.rs` then
         // decides whether a snapshot is worth its cost.
         self.store_wants_applied = completion.wants_applied && (M::IS_BUILT_IN || !M::IS_EMBEDDED);
-        self.flow.iter_mut().for_each(|flow| flow.end_commit(completion.at));
+        self.flow.iter_mut().for_each(|flow| flow.record_commit_end(completion.at));
         let was_refusing = self.space.free_bytes() == 0;
         let was_full = self.space.is_full();
-        self.update_free_space(completion.usage.unwrap_or_else(|| self.router.health_samples.space().0));
+        self.update_free_space(completion.usage.unwrap_or_else(|| self.router.health_samples.disk_space().0));
         match completion.outcome {
             Outcome::Committed(to_self, stored) => {
                 self.to_self.ready.extend(to_self);
@@ -625,7 +626,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             Outcome::Probed { has_room } => self.space.record_probe(has_room, now),
             Outcome::Failed(why) => return Err(why),
         }
-        let Usage { used, limit } = self.router.health_samples.space().0;
+        let Usage { used, limit } = self.router.health_samples.disk_space().0;
         if self.space.free_bytes() > 0 && was_refusing {
             tracing::info!("the store has free space again");
         } else if self.space.free_bytes() == 0 && (!was_refusing || was_full && !self.space.is_full()) {

@@ -3,12 +3,12 @@
 //! A message may be sent only after all state saved before it is synced to disk. This file does not
 //! check that: `batch.rs` and `disk.rs` hold each message back until then.
 
-use super::batch::Outputs;
-use super::keepalive::Keepalive;
+use super::batch::OutgoingMessages;
+use super::keepalive::KeepaliveState;
 use super::space_credit::SpaceCredit;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::node::flow::{AddressedMessages, Links, SharedOutbound};
+use crate::node::flow::{AddressedMessages, Links, SharedOutboundFilter};
 use crate::node::health::health_samples::HealthSamples;
 use crate::node::health::round_trips::RoundTripTracker;
 use crate::node::requests::pending_requests::{ClientAnswer, PendingRequests};
@@ -83,12 +83,12 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
 pub struct OutputRouter<M: Hosted = Kv> {
     id: Id,
     pub(crate) peers: Arc<dyn Peers<M>>,
-    pub(in crate::node) outbound: SharedOutbound<M>,
+    pub(in crate::node) outbound: SharedOutboundFilter<M>,
     pub(crate) memory: Gauge,
     clients: Arc<PendingRequests<M>>,
     trace: Option<Trace<M>>,
     pub(crate) round_trips: RoundTripTracker,
-    pub(crate) keepalive: Keepalive,
+    pub(crate) keepalive: KeepaliveState,
     pub(crate) health_samples: Arc<HealthSamples>,
     space_credit: Mutex<SpaceCredit>,
     pub(super) commit_seconds: metrics::Histogram,
@@ -99,7 +99,7 @@ impl<M: Hosted> OutputRouter<M> {
         let health_samples = Arc::<HealthSamples>::default();
         let clients = Arc::new(PendingRequests::new(memory));
         let round_trips = RoundTripTracker::new(id, health_samples.clone());
-        let commit_seconds = metrics::histogram!("paxos_commit_seconds", group::labels(&[]));
+        let commit_seconds = metrics::histogram!("paxos_commit_seconds", group::labels_with_group(&[]));
         OutputRouter {
             commit_seconds,
             id,
@@ -117,14 +117,14 @@ impl<M: Hosted> OutputRouter<M> {
 
     fn send(&self, messages: AddressedMessages<M>) {
         if !messages.is_empty() {
-            let report = self.space_credit().report(self.memory);
+            let report = self.lock_space_credit().free_space_report(self.memory);
             self.peers.send_to_destinations(messages, report);
         }
     }
 
     /// Locks the record of the store's free space, and of the space reserved for the leader's
     /// proposals, as of the last commit. Outgoing messages report both to the peers.
-    pub(crate) fn space_credit(&self) -> MutexGuard<'_, SpaceCredit> {
+    pub(crate) fn lock_space_credit(&self) -> MutexGuard<'_, SpaceCredit> {
         self.space_credit.lock()
     }
 
@@ -133,7 +133,7 @@ impl<M: Hosted> OutputRouter<M> {
     /// before a driver starts.
     #[doc(hidden)]
     pub fn start_granting<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
-        self.space_credit().grant_initial_credit(store, &stored.cloned().unwrap_or_default());
+        self.lock_space_credit().grant_initial_credit(store, &stored.cloned().unwrap_or_default());
     }
 
     /// Repeats heartbeats or their acknowledgements if the node is busy: see `keepalive.rs`. Call
@@ -156,10 +156,14 @@ impl<M: Hosted> OutputRouter<M> {
 
     /// Sends `messages` in order, together with any delayed heartbeat that is due at `now`. Returns
     /// the messages that the node has addressed to itself.
-    pub(crate) fn release(&self, Outputs { messages, count }: &mut Outputs<M>, now: Instant) -> Vec<MessageOf<M>> {
+    pub(crate) fn dispatch_messages(
+        &self,
+        OutgoingMessages { messages, count }: &mut OutgoingMessages<M>,
+        now: Instant,
+    ) -> Vec<MessageOf<M>> {
         let count = std::mem::take(count);
         if let Some(trace) = self.trace.as_ref().filter(|_| count > 0) {
-            trace.record_messages_released(count);
+            trace.record_messages_sent(count);
         }
         let mut to_self = Vec::new();
         let mut answers = Vec::new();
@@ -179,7 +183,7 @@ impl<M: Hosted> OutputRouter<M> {
             }
         }
         messages.shrink_to(64);
-        let leaving = self.outbound.lock().release(to_peers, now);
+        let leaving = self.outbound.lock().messages_to_send_now(to_peers, now);
         self.send(leaving);
         // Answer the clients after sending to the peers. Waking many clients takes time, and the
         // messages to the peers can travel meanwhile.

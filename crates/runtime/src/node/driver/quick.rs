@@ -14,12 +14,12 @@ use paxos_model::replica::message::{Act, Entry, Message, Operation, Payload, Req
 /// The maximum number of operations in an input, and of pending log entries or requests, at which
 /// the receiving thread still handles the input itself. With more, it is faster to queue the input
 /// for the replica's own thread.
-const QUICK_PATH_OPERATIONS_MAX: usize = 2;
+const INLINE_OPERATIONS_MAX: usize = 2;
 
 fn are_quick_operations<M: Hosted>(operations: &[Operation<M::Command>]) -> bool {
     let is_quick_to_apply =
         |it: &_| matches!(it, Operation::InSession { act: Act::Apply(it), .. } if M::is_quick_to_apply(it));
-    (1..=QUICK_PATH_OPERATIONS_MAX).contains(&operations.len()) && operations.iter().all(is_quick_to_apply)
+    (1..=INLINE_OPERATIONS_MAX).contains(&operations.len()) && operations.iter().all(is_quick_to_apply)
 }
 
 pub(in crate::node) fn is_quick_request<M: Hosted>(request: &RequestOf<M>) -> bool {
@@ -45,7 +45,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         let is_quick_to_apply = |entry: &Entry<_>| are_quick_operations::<M>(entry.operations());
         let is_steady = match &state.role {
             Role::Leading(it) => {
-                it.proposals.len() <= QUICK_PATH_OPERATIONS_MAX
+                it.proposals.len() <= INLINE_OPERATIONS_MAX
                     && it.proposals.values().all(|it| is_quick_to_apply(&it.entry))
             }
             _ => state.following.is_some() && state.durable.arriving.is_none(),
@@ -54,15 +54,15 @@ impl<M: Hosted> ReplicaDriver<M> {
         // Snapshots are slow: taking one frees all log entries that it covers, and committing it
         // frees the old snapshot.
         let snapshot_interval = state.executor.snapshot_every(&self.replica.options);
-        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (QUICK_PATH_OPERATIONS_MAX as u64)
+        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (INLINE_OPERATIONS_MAX as u64)
             < snapshot_interval
             && self.stored.snapshot.applied == state.durable.snapshot.applied;
         M::HAS_QUICK_QUERIES
             && is_between_snapshots
             && is_steady
-            && state.gateway.writes.len() + state.gateway.reads.len() <= QUICK_PATH_OPERATIONS_MAX
+            && state.gateway.writes.len() + state.gateway.reads.len() <= INLINE_OPERATIONS_MAX
             && unapplied.enumerate().all(|(count, slot)| {
-                count < QUICK_PATH_OPERATIONS_MAX && state.durable.log.get(&slot).is_some_and(is_quick_to_apply)
+                count < INLINE_OPERATIONS_MAX && state.durable.log.get(&slot).is_some_and(is_quick_to_apply)
             })
             && !(self.space.is_full() || self.is_stalled() || state.differs.is_some())
             && self.admits()

@@ -3,7 +3,7 @@
 use super::{CLIENT_SENDER_ID, ReplicaDriver, ReplicaInput};
 use crate::RequestOf;
 use crate::machine::Hosted;
-use crate::memory::Pressure;
+use crate::memory::MemoryPressure;
 use crate::node::channels::NumberedRequest;
 use crate::node::flow::UNMEASURED_LINK_BUDGET_BYTES;
 use crate::node::requests::pending_requests::ClientAnswer;
@@ -18,17 +18,17 @@ const SETTINGS_CHANGE_TIMEOUT_MS: u32 = 30_000;
 impl<M: Hosted> ReplicaDriver<M> {
     /// Whether the driver accepts another client write now. Reads are always accepted.
     pub fn admits(&self) -> bool {
-        self.router.clients().admits(|admitted| {
-            self.flow
-                .as_ref()
-                .map_or(admitted.bytes < UNMEASURED_LINK_BUDGET_BYTES, |flow| flow.admits(self.state(), admitted))
+        self.router.clients().can_admit_write(|admitted| {
+            self.flow.as_ref().map_or(admitted.bytes < UNMEASURED_LINK_BUDGET_BYTES, |flow| {
+                flow.can_admit_write(self.state(), admitted)
+            })
         })
     }
 
     /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
     /// if it writes a value for which this node or a quorum has no space.
     pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
-        let Some(time_left) = self.router.clients().admit(number, now) else { return };
+        let Some(time_left) = self.router.clients().try_admit(number, now) else { return };
         if let Request::LocalRead(query) = &request
             && self.participation != Participation::Excluded
             && let Some(outcome) = self.retained.answer(self.state(), query)
@@ -57,7 +57,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.free_at_quorum.unwrap_or_else(|| self.reports.quorum_free_space(&self.replica, self.state()));
         self.free_at_quorum = Some(at_quorum);
         let free = self.space.free_bytes().min(at_quorum);
-        let lacks_memory = self.request_constraints.lacks_memory || self.pressure == Pressure::Exhausted;
+        let lacks_memory = self.request_constraints.lacks_memory || self.pressure == MemoryPressure::Exhausted;
         M::brings_values(command) && (lacks_memory || M::size(command) as u64 >= free)
     }
 
@@ -66,16 +66,20 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// kind of deadline cannot be extended.
     pub(super) fn extend_deadline(&self, number: u64, now: Instant) -> Option<Duration> {
         let write = self.state().gateway.writes.get(&number)?;
-        self.router.clients().extend(write.client.number, now, self.timeouts().extension().filter(|_| write.handed_on))
+        self.router.clients().extend_deadline(
+            write.client.number,
+            now,
+            self.timeouts().deadline_extension().filter(|_| write.handed_on),
+        )
     }
 
     /// Updates the deadlines and the overload detection of the pending requests. Call this each
     /// time the replica's resend timer fires.
-    pub(super) fn tick_requests(&self, now: Instant) {
-        let can_store_entries = !self.space.is_full() && self.pressure != Pressure::Exhausted;
+    pub(super) fn update_request_deadlines(&self, now: Instant) {
+        let can_store_entries = !self.space.is_full() && self.pressure != MemoryPressure::Exhausted;
         let is_receiving_entries_or_snapshot = can_store_entries
             && self.flow.as_ref().is_some_and(|flow| flow.is_receiving_entries_or_snapshot(self.state()));
-        self.router.clients().tick(
+        self.router.clients().update_progress_and_overload(
             self.timeouts(),
             &self.router.health_samples.write_queues,
             is_receiving_entries_or_snapshot,
@@ -98,7 +102,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             "raising replies_max: at the measured network and disk latency, the current value limits the write rate"
         );
         let request = Request::Write { session: None, act: Act::ChangeSettings(vec![change]) };
-        self.deliver(
+        self.deliver_message(
             Id::from(CLIENT_SENDER_ID),
             Message::Request { number: 0, timeout_ms: SETTINGS_CHANGE_TIMEOUT_MS, request },
             now,

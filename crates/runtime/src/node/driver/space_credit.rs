@@ -5,10 +5,10 @@
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::memory::MemoryHeadroom;
-use crate::memory::Pressure;
+use crate::memory::MemoryPressure;
 use crate::storage::{Store, Usage};
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::room::{CreditGrant, Report, Room};
+use paxos_model::replica::room::{GrantedSpaceCredit, Report, Room};
 
 /// A node's free disk space, and its credit: the bytes of entries that it has promised the leader
 /// to store. The disk thread updates both for the node loop and for the peers.
@@ -18,7 +18,7 @@ pub(crate) struct SpaceCredit {
     pub(crate) room: Option<Room>,
     /// Whether the store compacts its log with each commit: see [`Store::compacts`].
     pub(crate) compacts: bool,
-    pub(crate) grant: CreditGrant,
+    pub(crate) grant: GrantedSpaceCredit,
     /// The size of the largest possible entry, in bytes. The store must reserve at least this much
     /// space.
     pub(crate) entry_bytes: usize,
@@ -37,7 +37,7 @@ impl Default for SpaceCredit {
         SpaceCredit {
             room: None,
             compacts: false,
-            grant: CreditGrant { report: Report::UNLIMITED, ..CreditGrant::default() },
+            grant: GrantedSpaceCredit { report: Report::UNLIMITED, ..GrantedSpaceCredit::default() },
             entry_bytes: 0,
             is_full_learner: false,
         }
@@ -49,7 +49,7 @@ impl SpaceCredit {
     /// free space of `store` and from the durable state `stored`.
     pub(crate) fn grant_initial_credit<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
         if let Some(room) = store.room() {
-            self.grant = CreditGrant::assumed_after_restart(stored, room);
+            self.grant = GrantedSpaceCredit::assumed_after_restart(stored, room);
         }
         self.refresh_from_free_space(store, None);
     }
@@ -86,12 +86,12 @@ impl SpaceCredit {
     }
 
     /// Returns the report of free space to send to the peers.
-    pub(crate) fn report(&self, memory: Gauge) -> Report {
+    pub(crate) fn free_space_report(&self, memory: Gauge) -> Report {
         let mut report = self.grant.report;
         // A node that is out of memory drops proposed values. If such a value needed this node's
         // vote, its slot would stay undecided and block later deletes, which could free memory. So
         // tell the leader that this node can accept no more bytes.
-        if memory.headroom() != MemoryHeadroom::Enough && memory.pressure() == Pressure::Exhausted {
+        if memory.headroom() != MemoryHeadroom::Enough && memory.pressure() == MemoryPressure::Exhausted {
             report.credit.bytes = 0;
         }
         // A learner whose disk or memory is full reports no free space. Its store may look nearly
@@ -100,7 +100,7 @@ impl SpaceCredit {
     }
 
     /// Whether free space is so low that the node must drop old revisions and truncate its log.
-    pub(crate) fn is_tight(&self) -> bool {
+    pub(crate) fn is_free_space_low(&self) -> bool {
         self.room.map_or(self.grant.report.free == 0, |room| room.is_tight)
     }
 }

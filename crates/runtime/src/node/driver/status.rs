@@ -33,7 +33,7 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Adds the operations that were just applied, in slot `first` and later slots, to the node's
     /// operation counters.
-    pub(super) fn count_operations(&self, first: Slot) {
+    pub(super) fn count_applied_operations(&self, first: Slot) {
         let State { durable, executor, .. } = self.state();
         // Slots that were applied by installing a snapshot have no log entries, so stop at the
         // first gap.
@@ -47,7 +47,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Returns the leader that the replica follows, and the ballot that it has promised.
-    pub(in crate::node) fn leadership(&self) -> LeaderView {
+    pub(in crate::node) fn leader_view(&self) -> LeaderView {
         let state = self.state();
         LeaderView { following: state.following, promised: state.durable.promised }
     }

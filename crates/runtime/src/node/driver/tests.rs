@@ -42,7 +42,7 @@ fn a_value_is_written_or_refused_at_once_when_the_memory_runs_out() {
     let mut store = MemoryStore::of_machine("c", 0);
     let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 1 << 30 }, router.clone(), 1, now);
     driver.run_out(&Timer::Election, now);
-    let [mut admitted, mut late] = [Pressure::Low, Pressure::Exhausted].map(|pressure| {
+    let [mut admitted, mut late] = [MemoryPressure::Low, MemoryPressure::Exhausted].map(|pressure| {
         driver.set_memory_pressure(pressure);
         let puts = vec![Put { key: "k".into(), val: "v".into(), ver: None }];
         let request = Request::Write { session: None, act: Act::Apply(Command::Write { puts, atomic: false }) };

@@ -60,7 +60,7 @@ impl Timers {
     }
 
     /// Whether `timer` is set to expire at `at`.
-    pub(crate) fn is_set(&self, timer: &Timer, at: Instant) -> bool {
+    pub(crate) fn is_set_to_expire_at(&self, timer: &Timer, at: Instant) -> bool {
         self.expiry_of.get(timer) == Some(&at)
     }
 
@@ -91,8 +91,8 @@ mod tests {
         timers.set(Timer::Flush, Duration::ZERO..Duration::ZERO, now);
         timers.set(Timer::Election, second..2 * second, now);
         assert_eq!(*timers.expired_timers(now), [(now, Timer::Flush)]);
-        assert!(timers.is_set(&Timer::Flush, now) && timers.cancel(&Timer::Flush));
-        assert!(!timers.is_set(&Timer::Flush, now) && !timers.cancel(&Timer::Flush));
+        assert!(timers.is_set_to_expire_at(&Timer::Flush, now) && timers.cancel(&Timer::Flush));
+        assert!(!timers.is_set_to_expire_at(&Timer::Flush, now) && !timers.cancel(&Timer::Flush));
         assert_eq!(*timers.expired_timers(now), []);
         let election = timers.next_expiry().expect("two timers are still set");
         assert!(election >= now + second && election < now + 2 * second);

@@ -5,7 +5,7 @@
 //! links, and each origin admits writes only within that budget. Further writes wait at their
 //! origin, which can still refuse them as not executed.
 
-use super::conditions::{LinkAndDiskConditions, bytes_transferred};
+use super::conditions::{LinkAndDiskConditions, transferable_bytes};
 use crate::machine::Hosted;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_IN_FLIGHT_MIN, transfer_time};
 use paxos_model::replica::configuration::Configuration;
@@ -52,7 +52,7 @@ pub(super) struct WriteCapacity {
     /// The maximum number of writes admitted, however small they are.
     pub(super) writes_max: usize,
     /// The size in bytes at which a batch of writes is full. See
-    /// [`Flow::batch_bytes`](paxos_model::replica::inputs::Flow::batch_bytes).
+    /// [`Flow::batch_bytes`](paxos_model::replica::inputs::SendLimits::batch_bytes).
     pub(super) batch_bytes: Option<usize>,
     /// The duration of one consensus round: a network round trip to a quorum, plus one disk sync.
     pub(super) round: Duration,
@@ -71,7 +71,7 @@ fn cap_bandwidth_for_packet_loss(measured: u64, peer: Id, conditions: &LinkAndDi
 impl WriteCapacity {
     /// Returns the default limits. They apply when the speed of a node's links is unknown, because
     /// its peers send no probe messages to measure it.
-    pub(super) fn unmeasured(round: Duration) -> WriteCapacity {
+    pub(super) fn for_unmeasured_links(round: Duration) -> WriteCapacity {
         WriteCapacity {
             budget: UNMEASURED_LINK_BUDGET_BYTES,
             writes_min: 0,
@@ -86,9 +86,9 @@ impl WriteCapacity {
     /// Returns the limits for a node that has no route to a quorum. They follow the slowest link,
     /// because all waiting writes will be sent in one burst to the next leader, which may be any
     /// voter.
-    pub(super) fn leaderless(members: &Configuration, conditions: &LinkAndDiskConditions) -> WriteCapacity {
+    pub(super) fn for_leaderless_node(members: &Configuration, conditions: &LinkAndDiskConditions) -> WriteCapacity {
         let budget = |peer| {
-            bytes_transferred(
+            transferable_bytes(
                 conditions.link(peer).measured_bandwidth_from_peer(),
                 conditions.target_write_latency(peer),
             )
@@ -98,7 +98,7 @@ impl WriteCapacity {
             .filter(|peer| *peer != conditions.id)
             .map(budget)
             .fold(UNMEASURED_LINK_BUDGET_BYTES, usize::min);
-        WriteCapacity { budget, ..WriteCapacity::unmeasured(conditions.quorum_round_trip_plus_sync(members)) }
+        WriteCapacity { budget, ..WriteCapacity::for_unmeasured_links(conditions.quorum_round_trip_plus_sync(members)) }
     }
 
     /// Returns the limits for a leader, or `None` if it needs other voters for a quorum and reaches
@@ -128,13 +128,13 @@ impl WriteCapacity {
                 budget: disk_budget,
                 writes_min: WRITES_ADMITTED_REGARDLESS_OF_SIZE as u8,
                 writes_max,
-                ..WriteCapacity::unmeasured(round)
+                ..WriteCapacity::for_unmeasured_links(round)
             });
         }
         let Some(bandwidth) = conditions.link(peer).reported_bandwidth_to_peer() else {
-            return Some(WriteCapacity::unmeasured(round));
+            return Some(WriteCapacity::for_unmeasured_links(round));
         };
-        let link_budget = bytes_transferred(bandwidth, conditions.target_write_latency(peer));
+        let link_budget = transferable_bytes(bandwidth, conditions.target_write_latency(peer));
         let target = link_budget.min(disk_budget);
         let sizes = leader.proposals.values().map(|it| it.bytes).chain(leader.queue.iter().map(operation_bytes::<M>));
         let (undecided, largest) = sizes.fold((0, 0), |(sum, largest), size| (sum + size, size.max(largest)));
@@ -147,7 +147,7 @@ impl WriteCapacity {
                 .reported_bandwidth_to_peer()
                 .filter(|speed| 2 * speed >= bandwidth && conditions.is_peer_reachable(peer))?;
             link.is_saturated()
-                .then(|| bytes_transferred(speed, link.outbound_queue_delay(conditions.now)) as f64 / allowed as f64)
+                .then(|| transferable_bytes(speed, link.outbound_queue_delay(conditions.now)) as f64 / allowed as f64)
         };
         let lag = caught_up_peers
             .filter(|peer| members.is_voter(*peer))
@@ -155,7 +155,8 @@ impl WriteCapacity {
             .fold(1.0, f64::max)
             .min(LAG_OVERLOAD_FACTOR_MAX);
         let needs_share = |peer: &&Id| {
-            conditions.is_peer_reachable(**peer) && conditions.link(**peer).probe().is_some_and(|it| it.load.is_origin)
+            conditions.is_peer_reachable(**peer)
+                && conditions.link(**peer).last_received_probe().is_some_and(|it| it.load.is_origin)
         };
         let origins = (conditions.links.keys().filter(needs_share).count() + usize::from(is_origin)).max(1);
         // `excess` is the ratio of undecided bytes to allowed bytes, and at least 1. The write
@@ -168,8 +169,9 @@ impl WriteCapacity {
         // Count the values that have not reached the leader yet toward the backlog, because a lease
         // renewal may wait behind them.
         let links = conditions.links.iter().filter(|(peer, _)| conditions.is_peer_reachable(**peer));
-        let incoming_bytes = links
-            .map(|(_, link)| link.arriving_frame_bytes.max(link.probe().map_or(0, |it| it.load.admitted as usize)));
+        let incoming_bytes = links.map(|(_, link)| {
+            link.arriving_frame_bytes.max(link.last_received_probe().map_or(0, |it| it.load.admitted as usize))
+        });
         Some(WriteCapacity {
             writes_min,
             writes_max: writes_max.min(options.requests_max) / origins,
@@ -191,24 +193,25 @@ impl WriteCapacity {
     pub(super) fn for_follower(peer: Id, admitted: usize, conditions: &LinkAndDiskConditions) -> WriteCapacity {
         let link = conditions.link(peer);
         let round = conditions.round_trip_plus_sync_time(peer);
-        let Some((probe, bandwidth_to_peer)) = link.probe().zip(link.reported_bandwidth_to_peer()) else {
-            return WriteCapacity::unmeasured(round);
+        let Some((probe, bandwidth_to_peer)) = link.last_received_probe().zip(link.reported_bandwidth_to_peer()) else {
+            return WriteCapacity::for_unmeasured_links(round);
         };
         // A forwarded value travels to the leader, and comes back to this node in a proposal. More
         // bytes must be in flight to keep this longer path busy.
         let bandwidth = bandwidth_to_peer.min(link.measured_bandwidth_from_peer());
-        let own_budget = bytes_transferred(
+        let own_budget = transferable_bytes(
             bandwidth,
-            conditions.target_write_latency(peer) + 2 * probe.load.round.get().saturating_sub(round),
+            conditions.target_write_latency(peer) + 2 * probe.load.round.to_duration().saturating_sub(round),
         );
-        let backlog = probe.load.backlog.get().max(2 * transfer_time(admitted + link.arriving_frame_bytes, bandwidth));
+        let backlog =
+            probe.load.backlog.to_duration().max(2 * transfer_time(admitted + link.arriving_frame_bytes, bandwidth));
         let is_link_congested = conditions.is_link_congested(peer, backlog);
         WriteCapacity {
             writes_min: if is_link_congested { 0 } else { probe.load.writes_min },
             writes_max: probe.load.writes_max as usize,
             budget: if is_link_congested { 0 } else { own_budget.min(probe.load.budget as usize) / 2 * 3 },
             batch_bytes: Some(own_budget / BATCHES_IN_FLIGHT_PER_LINK),
-            round: round.max(probe.load.round.get()),
+            round: round.max(probe.load.round.to_duration()),
             backlog,
             bandwidth: cap_bandwidth_for_packet_loss(bandwidth, peer, conditions),
         }

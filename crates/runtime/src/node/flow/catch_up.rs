@@ -1,6 +1,6 @@
 //! Limits the chunks of log entries or snapshot items that are in flight to a lagging member.
 
-use super::conditions::{LinkAndDiskConditions, bytes_transferred};
+use super::conditions::{LinkAndDiskConditions, transferable_bytes};
 use super::retry::ResendTimer;
 use crate::MessageOf;
 use crate::machine::Hosted;
@@ -59,7 +59,7 @@ pub(super) struct CatchUpTransfer<M: Hosted> {
 impl<M: Hosted> CatchUpTransfer<M> {
     /// Whether the member is still catching up. Such a member will fetch the newest entries anyway,
     /// so sending it new proposals as well would transfer those entries twice.
-    pub(super) fn is_behind(&self) -> bool {
+    pub(super) fn is_catching_up(&self) -> bool {
         self.has_more && !self.in_flight.is_empty()
     }
 
@@ -76,7 +76,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
     ///
     /// The member has reported its progress: `from` is its first undecided slot, and `arrived` says
     /// how much of a snapshot it has received.
-    pub(super) fn next_window(
+    pub(super) fn next_send_window(
         &mut self,
         member: Id,
         from: Slot,
@@ -101,7 +101,7 @@ impl<M: Hosted> CatchUpTransfer<M> {
             + 2 * (conditions.sync_time(member) + conditions.sync_time(conditions.id));
         let bytes = link
             .reported_bandwidth_to_peer()
-            .map_or(bytes_max, |bandwidth| bytes_transferred(bandwidth.min(CATCH_UP_BANDWIDTH_MAX), window_time));
+            .map_or(bytes_max, |bandwidth| transferable_bytes(bandwidth.min(CATCH_UP_BANDWIDTH_MAX), window_time));
         let bytes = bytes
             .min(conditions.memory.share(shares::CATCH_UP, CATCH_UP_WINDOW_BYTES_MAX))
             .max(CATCH_UP_WINDOW_BYTES_MIN);
@@ -155,13 +155,14 @@ impl<M: Hosted> CatchUpTransfer<M> {
 
     /// Treats all chunks in flight as lost if the member's acknowledgement is overdue. They are
     /// sent again when the member next asks for missing entries.
-    pub(super) fn tick(&mut self, conditions: &LinkAndDiskConditions) {
+    pub(super) fn expire_overdue_chunks(&mut self, conditions: &LinkAndDiskConditions) {
         assert!(
             self.in_flight.is_empty() || self.retry.is_some(),
             "catch-up chunks in flight should have a retry timer, because a lost chunk must be sent again"
         );
         let bytes = self.bytes_in_flight();
-        if self.retry.as_mut().is_some_and(|retry| retry.is_due(conditions, bytes, conditions.options.resend)) {
+        if self.retry.as_mut().is_some_and(|retry| retry.poll_resend_due(conditions, bytes, conditions.options.resend))
+        {
             self.chunks_since_loss =
                 self.retry.as_ref().is_some_and(ResendTimer::has_resent_on_open_connection).then_some(0);
             self.in_flight.clear();

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 /// The longest time that a commit may plausibly take on a healthy disk, including a wait for a
 /// checkpoint and several syncs. A disk counts as hung if a commit exceeds this time by more than
-/// [`HANG_TIMEOUT_IN_COMMIT_TIMES`] times the usual commit duration.
+/// [`DISK_HANG_TIMEOUT_FACTOR`] times the usual commit duration.
 pub(super) const COMMIT_TIME_MAX: Duration = Duration::from_millis(2500);
-const HANG_TIMEOUT_IN_COMMIT_TIMES: u32 = 15;
+const DISK_HANG_TIMEOUT_FACTOR: u32 = 15;
 /// The lowest plausible disk bandwidth, in bytes per second. Any further time that a commit takes
 /// is attributed to latency.
 pub(super) const DISK_BANDWIDTH_MIN: u64 = 2 << 20;
@@ -62,7 +62,7 @@ impl DiskCommitStats {
     }
 
     pub(super) fn disk_hang_timeout(&self) -> Duration {
-        COMMIT_TIME_MAX + HANG_TIMEOUT_IN_COMMIT_TIMES * self.usual_commit_duration()
+        COMMIT_TIME_MAX + DISK_HANG_TIMEOUT_FACTOR * self.usual_commit_duration()
     }
 
     pub(super) fn speed(&self) -> DiskSpeed {
@@ -71,18 +71,18 @@ impl DiskCommitStats {
         DiskSpeed { latency: Micros::from_duration_saturating(self.latency), bandwidth: bandwidth as u32 }
     }
 
-    pub(super) fn begin(&mut self, now: Instant) {
+    pub(super) fn record_commit_start(&mut self, now: Instant) {
         self.running_since = Some(now);
         self.running_bytes = std::mem::take(&mut self.waiting_bytes);
     }
 
-    pub(super) fn end(&mut self, at: Instant) {
+    pub(super) fn record_commit_end(&mut self, at: Instant) {
         let time = time_since(self.running_since.take(), at).min(COMMIT_TIME_MAX);
         self.latest_durations = [time, self.latest_durations[0]];
         self.peak = self.peak.filter(|(_, until)| at < *until).max(Some((time, at + 3 * time)));
         self.completed += 1;
         if self.running_bytes > 0 {
-            self.measure_speed(time, at);
+            self.update_speed_estimate(time, at);
         }
     }
 
@@ -90,7 +90,7 @@ impl DiskCommitStats {
     /// ended at `at`. The two are estimated separately because a high latency calls for larger
     /// commits, and a low bandwidth for smaller ones. When in doubt, a slow commit is blamed on the
     /// bandwidth: commits then get smaller until their duration reveals the latency.
-    fn measure_speed(&mut self, time: Duration, at: Instant) {
+    fn update_speed_estimate(&mut self, time: Duration, at: Instant) {
         let writing_time_max = transfer_time(self.running_bytes, DISK_BANDWIDTH_MIN);
         let bound = time.saturating_sub(writing_time_max);
         // The latency estimate rises only if three commits in a row support the higher value. The
@@ -121,9 +121,9 @@ mod tests {
         let mut now = Instant::now();
         for (kib, ms) in round.repeat(20) {
             commits.waiting_bytes = kib << 10;
-            commits.begin(now);
+            commits.record_commit_start(now);
             now += Duration::from_millis(ms);
-            commits.end(now);
+            commits.record_commit_end(now);
         }
         commits.speed().bandwidth >> 20
     }

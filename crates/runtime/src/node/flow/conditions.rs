@@ -51,7 +51,10 @@ impl LinkAndDiskConditions {
             let running = (!self.is_disk_hung()).then(|| self.current_commit_elapsed_time());
             self.commits.usual_commit_duration().max(peak.max(running).unwrap_or_default())
         };
-        self.link(node).probe().map_or_else(own, |probe| probe.load.sync.get()).min(COMMIT_TIME_MAX)
+        self.link(node)
+            .last_received_probe()
+            .map_or_else(own, |probe| probe.load.sync.to_duration())
+            .min(COMMIT_TIME_MAX)
     }
 
     /// Returns the time of one *round* with `peer`: a round trip without queueing, plus a sync at
@@ -70,7 +73,9 @@ impl LinkAndDiskConditions {
     /// Whether data gets through to and from `peer`, as far as this node can determine.
     pub(super) fn is_peer_reachable(&self, peer: Id) -> bool {
         let link = self.link(peer);
-        let quiet = link.probe().map(|probe| probe.quiet.get().max(time_since(link.last_byte_at, self.now)));
+        let quiet = link
+            .last_received_probe()
+            .map(|probe| probe.quiet.to_duration().max(time_since(link.last_byte_at, self.now)));
         link.is_connected && quiet.is_none_or(|quiet| quiet < self.healthy_link_silence_max(peer))
     }
 
@@ -88,11 +93,13 @@ impl LinkAndDiskConditions {
     pub(super) fn bytes_to_keep_disks_busy(&self, peer: Id) -> usize {
         let link = self.link(peer);
         let own = self.commits.speed();
-        let other = link.probe().map_or(own, |probe| probe.load.disk);
+        let other = link.last_received_probe().map_or(own, |probe| probe.load.disk);
         let bandwidth = DISK_BANDWIDTH_MIN.max(own.bandwidth.min(other.bandwidth).into());
-        bytes_transferred(
+        transferable_bytes(
             bandwidth,
-            VALUE_QUEUE_TIME_MAX + 3 * link.base_round_trip + 5 * own.latency.get().max(other.latency.get()),
+            VALUE_QUEUE_TIME_MAX
+                + 3 * link.base_round_trip
+                + 5 * own.latency.to_duration().max(other.latency.to_duration()),
         )
     }
 
@@ -123,6 +130,6 @@ impl LinkAndDiskConditions {
 }
 
 /// Returns how many bytes are transferred in `time` at `bandwidth` bytes per second.
-pub(super) fn bytes_transferred(bandwidth: u64, time: Duration) -> usize {
+pub(super) fn transferable_bytes(bandwidth: u64, time: Duration) -> usize {
     (bandwidth as f64 * time.as_secs_f64()) as usize
 }

@@ -1,6 +1,6 @@
 //! Decides when the election timer actually fires. The replica sets the timer to the configured
 //! timeout, which is the minimum. Measured round trips and sync times lengthen the timeout, and so
-//! does the [`Backoff`] after failed elections. The timer restarts while bytes keep arriving from
+//! does the [`ElectionBackoff`] after failed elections. The timer restarts while bytes keep arriving from
 //! the awaited leader or candidate.
 
 use super::conditions::{LinkAndDiskConditions, TCP_LOSS_RECOVERY_ROUND_TRIPS};
@@ -8,7 +8,7 @@ use super::links::time_since;
 use super::probe::PeerRole;
 use crate::machine::Hosted;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, transfer_time};
-use paxos_model::replica::backoff::Backoff;
+use paxos_model::replica::backoff::ElectionBackoff;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::operation::entry_bytes;
@@ -31,7 +31,7 @@ const ASSUMED_ROUND_TRIP_AND_SYNC: Duration = Duration::from_millis(300);
 const TIMEOUTS_UNTIL_BACKOFF_SHRINKS: u32 = 10;
 
 pub(super) struct ElectionTimer {
-    backoff: Backoff,
+    backoff: ElectionBackoff,
     /// When the timer last started.
     started: Instant,
     /// The random timeout that the replica drew when the timer last started.
@@ -45,7 +45,7 @@ pub(super) struct ElectionTimer {
 impl ElectionTimer {
     pub(super) fn new(now: Instant) -> Self {
         ElectionTimer {
-            backoff: Backoff::default(),
+            backoff: ElectionBackoff::default(),
             started: now,
             random_timeout: Duration::ZERO,
             stable_leader: None,
@@ -69,7 +69,8 @@ impl ElectionTimer {
         if self.backoff.timeout(base_timeout, Duration::MAX) == base_timeout {
             return base_timeout;
         }
-        let is_unmeasured = |peer: Id| conditions.is_peer_reachable(peer) && conditions.link(peer).probe().is_none();
+        let is_unmeasured =
+            |peer: Id| conditions.is_peer_reachable(peer) && conditions.link(peer).last_received_probe().is_none();
         // If a peer sends no latency measurements, assume that its link is slow, but only while
         // there is no leader. Such a peer is no reason to wait longer for a leader that was
         // working.
@@ -151,7 +152,7 @@ fn last_awaited_peer_activity<M: Hosted>(
         Role::Following => {
             let awaited = state.following.unwrap_or(state.durable.promised);
             let link = conditions.link(awaited.node);
-            match link.role()? {
+            match link.peer_role()? {
                 // Keep waiting while any bytes arrive from the candidate. If it cannot win, its own
                 // timer ends its attempt.
                 PeerRole::Candidate(ballot) if ballot >= awaited => link.last_byte_at,
@@ -162,7 +163,7 @@ fn last_awaited_peer_activity<M: Hosted>(
         Role::Polling { .. } => None,
         // A large message may be arriving: a promise, or the entries that the candidate lacks.
         Role::Preparing(_) => {
-            let acceptors = conditions.links.values().filter(|link| link.role() == Some(PeerRole::Leaderless));
+            let acceptors = conditions.links.values().filter(|link| link.peer_role() == Some(PeerRole::Leaderless));
             acceptors.filter_map(|link| link.last_large_byte_at).max()
         }
         // A large message in either direction delays the acknowledgements of heartbeats. So the
@@ -172,9 +173,9 @@ fn last_awaited_peer_activity<M: Hosted>(
             let is_busy = |peer: &Id| {
                 let link = conditions.link(*peer);
                 let quiet = link
-                    .probe()
-                    .map(|it| it.large_quiet.get().min(time_since(link.last_large_byte_at, conditions.now)));
-                let is_disk_working = link.role() != Some(PeerRole::Hanging);
+                    .last_received_probe()
+                    .map(|it| it.large_quiet.to_duration().min(time_since(link.last_large_byte_at, conditions.now)));
+                let is_disk_working = link.peer_role() != Some(PeerRole::Hanging);
                 is_disk_working && conditions.is_peer_reachable(*peer) && quiet.is_some_and(|quiet| quiet < timeout)
             };
             let mut alive = leader.contacts.iter().copied().chain([conditions.id]).collect();

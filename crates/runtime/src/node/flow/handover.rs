@@ -89,8 +89,8 @@ impl<M: Hosted> FlowControl<M> {
         // voter's last status report (probe), which may date from before the voter restarted.
         let is_down = !link.is_connected
             || time_since(link.last_byte_at, conditions.now) >= conditions.healthy_link_silence_max(voter)
-            || link.role() == Some(PeerRole::Hanging);
-        let is_behind = self.outbound.lock().peers_by_lag(true).any(|peer| peer == voter)
+            || link.peer_role() == Some(PeerRole::Hanging);
+        let is_behind = self.outbound.lock().peers_by_catch_up_state(true).any(|peer| peer == voter)
             || conditions.is_link_congested(voter, self.capacity.backlog);
         let write_latency = self.write_latency(voter, health_samples).unwrap_or(Duration::MAX);
         SuccessorRank { is_down, is_behind, write_latency }
@@ -100,8 +100,8 @@ impl<M: Hosted> FlowControl<M> {
     /// write if that voter became the leader.
     fn write_latency(&self, voter: Id, health_samples: &HealthSamples) -> Option<Duration> {
         let link = self.conditions.link(voter);
-        match link.probe().filter(|_| link.confirmed_sent_at.is_some()) {
-            Some(probe) => Some(link.base_round_trip + probe.load.disk.latency.get()),
+        match link.last_received_probe().filter(|_| link.confirmed_sent_at.is_some()) {
+            Some(probe) => Some(link.base_round_trip + probe.load.disk.latency.to_duration()),
             // Releases up to 0.3.0 do not report their disk latency, so use the last round trip
             // that this node has measured.
             None => health_samples.last_round_trip(voter),
@@ -141,10 +141,10 @@ mod tests {
         let mut flow = FlowControl::<Kv>::new(0.into(), options, links, outbound, memory, 0, start);
         let [down, behind, far, old, near] = [1, 2, 3, 4, 5].map(Id::from);
         for (peer, trip) in [(down, 1), (behind, 1), (far, 100), (old, 30), (near, 2)] {
-            flow.links.connected(peer, peer != old);
+            flow.links.record_connection(peer, peer != old);
             flow.links.encode_probes_for_peers(1, NodeLoad::default(), start);
             if peer == old {
-                health_samples.note_round_trip(peer, RoundTripKind::Vote, start, start + ms(trip));
+                health_samples.record_round_trip(peer, RoundTripKind::Vote, start, start + ms(trip));
             } else {
                 flow.links.record_probe(peer, Probe { echo: 1, ..Probe::default() }, start + ms(trip));
             }
@@ -155,11 +155,11 @@ mod tests {
         let mut state = replica.on_start(0.into(), &None, &mut Out::new());
         std::sync::Arc::make_mut(&mut state.durable).decided = 9;
         let measured = Measurements { conditions: &flow.conditions, next_hop: None };
-        assert!(flow.outbound.lock().admits(behind, &chunk, &state, Some(measured)));
+        assert!(flow.outbound.lock().should_send(behind, &chunk, &state, Some(measured)));
         flow.handover =
             Some(LeadershipTransfer { ballot: Ballot::default(), asked: Vec::new(), has_named_successor: false });
         let asked = Vec::from_iter((100..2000).step_by(50).filter_map(|at| {
-            (1..6).for_each(|peer| flow.links.arrived(peer.into(), 1, 1, Duration::ZERO, start + ms(at)));
+            (1..6).for_each(|peer| flow.links.record_bytes_received(peer.into(), 1, 1, Duration::ZERO, start + ms(at)));
             flow.refresh_link_conditions(start + ms(at));
             let handover = flow.handover.take()?;
             Some((at, flow.advance_handover(handover, (0..6).map(Id::from), &health_samples)?))

@@ -2,9 +2,9 @@
 //! loop reads the results on each resend tick.
 
 use super::probe::{Micros, NodeLoad, PeerRole, Probe};
-use crate::node::health::health_samples::{LinkReading, duration_as_ms};
+use crate::node::health::health_samples::{LinkMeasurements, duration_as_ms};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
-use crate::node::side_frame::SideFrame;
+use crate::node::side_frame::RuntimeFrame;
 use crate::util::mutex::Mutex;
 use paxos_model::kv::Kv;
 use stateright::actor::Id;
@@ -118,7 +118,7 @@ impl Default for BandwidthMeter {
 }
 
 impl BandwidthMeter {
-    fn add(&mut self, bytes: usize, waited: Duration) {
+    fn record_bytes_received(&mut self, bytes: usize, waited: Duration) {
         let waited = waited.as_secs_f64().min(BANDWIDTH_AVERAGING_SECONDS);
         let recent_bytes = self.recent_bytes + bytes as f64;
         let bytes = self.bytes + bytes as f64;
@@ -158,12 +158,12 @@ pub(super) fn time_since(event: Option<Instant>, now: Instant) -> Duration {
 }
 
 impl Link {
-    pub(super) fn probe(&self) -> Option<&Probe> {
+    pub(super) fn last_received_probe(&self) -> Option<&Probe> {
         self.received.as_ref().map(|(probe, _)| probe)
     }
 
-    pub(super) fn role(&self) -> Option<PeerRole> {
-        self.probe().map(|probe| probe.load.role)
+    pub(super) fn peer_role(&self) -> Option<PeerRole> {
+        self.last_received_probe().map(|probe| probe.load.role)
     }
 
     /// Returns the minimum of the latest round-trip samples, so that one lost packet has no effect.
@@ -180,13 +180,15 @@ impl Link {
 
     /// Returns the bandwidth to the peer, as the peer reports it, in bytes per second.
     pub(super) fn reported_bandwidth_to_peer(&self) -> Option<u64> {
-        self.probe().map(|probe| BANDWIDTH_MIN.max(probe.bandwidth.into()))
+        self.last_received_probe().map(|probe| BANDWIDTH_MIN.max(probe.bandwidth.into()))
     }
 
     /// Returns how long messages to the peer wait in queues. Unlike the round trip, this excludes
     /// the return path.
     pub(super) fn outbound_queue_delay(&self, now: Instant) -> Duration {
-        let Some(probe) = self.probe().filter(|_| self.confirmed_sent_at.is_some()) else { return Duration::ZERO };
+        let Some(probe) = self.last_received_probe().filter(|_| self.confirmed_sent_at.is_some()) else {
+            return Duration::ZERO;
+        };
         let micros = probe.stamp.wrapping_sub(probe.echo).wrapping_sub(self.clock_offset) as i64;
         // The two clocks may have drifted apart, so limit the result to between zero and the age of
         // the last echoed probe.
@@ -196,13 +198,13 @@ impl Link {
     /// Whether the peer reports that the link from this node is so busy that messages wait in
     /// queues.
     pub(super) fn is_saturated(&self) -> bool {
-        self.probe().is_some_and(|probe| probe.is_saturated)
+        self.last_received_probe().is_some_and(|probe| probe.is_saturated)
     }
 
-    pub(super) fn reading(&self) -> Option<LinkReading> {
+    pub(super) fn measurements(&self) -> Option<LinkMeasurements> {
         let bytes_per_second = self.reported_bandwidth_to_peer()?;
-        let utilization = f64::from(self.probe()?.utilization) / 100.0;
-        Some(LinkReading { round_trip_ms: duration_as_ms(self.round_trip()), bytes_per_second, utilization })
+        let utilization = f64::from(self.last_received_probe()?.utilization) / 100.0;
+        Some(LinkMeasurements { round_trip_ms: duration_as_ms(self.round_trip()), bytes_per_second, utilization })
     }
 
     /// Returns when the probe with the timestamp `stamp` was sent, or `None` if this node sent it
@@ -212,17 +214,17 @@ impl Link {
         at.checked_sub(Duration::from_micros(u32::try_from(last.checked_sub(stamp)?).ok()?.into()))
     }
 
-    fn take_probe(&mut self, probe: Probe, now: Instant) {
+    fn record_probe(&mut self, probe: Probe, now: Instant) {
         let before = self.received.replace((probe, now));
         let is_new_echo = before.is_none_or(|(before, _)| before.echo != probe.echo);
         let Some(sent) = self.probe_send_time(probe.echo).filter(|_| is_new_echo) else { return };
         self.confirmed_sent_at = Some(sent);
         self.round_trips.rotate_right(1);
         self.round_trips[0] =
-            Some(time_since(Some(sent), now).saturating_sub(probe.echo_age.get()).min(ROUND_TRIP_MAX));
+            Some(time_since(Some(sent), now).saturating_sub(probe.echo_age.to_duration()).min(ROUND_TRIP_MAX));
         if !self.is_saturated() && self.round_trips[0] < Some(ROUND_TRIP_MAX) {
             self.clock_offset =
-                probe.stamp.wrapping_sub(probe.echo).wrapping_sub(probe.echo_age.get().as_micros() as u64);
+                probe.stamp.wrapping_sub(probe.echo).wrapping_sub(probe.echo_age.to_duration().as_micros() as u64);
         }
         if !(probe.is_saturated || self.meter.is_saturated()) || self.round_trip() < self.base_round_trip {
             self.base_round_trip = self.round_trip();
@@ -234,7 +236,7 @@ impl Link {
         self.meter.decay(elapsed);
         Probe {
             stamp,
-            echo: self.probe().map_or(0, |probe| probe.stamp),
+            echo: self.last_received_probe().map_or(0, |probe| probe.stamp),
             echo_age: Micros::from_duration_saturating(time_since(self.received.map(|(_, at)| at), now)),
             quiet: Micros::from_duration_saturating(time_since(self.last_byte_at, now)),
             large_quiet: Micros::from_duration_saturating(time_since(self.last_large_byte_at, now)),
@@ -247,16 +249,16 @@ impl Link {
 }
 
 impl Links {
-    pub(super) fn all(&self) -> MutexGuard<'_, BTreeMap<Id, Link>> {
+    pub(super) fn lock_all(&self) -> MutexGuard<'_, BTreeMap<Id, Link>> {
         self.0.lock()
     }
 
     fn with_link_to_peer<T>(&self, peer: Id, work: impl FnOnce(&mut Link) -> T) -> T {
-        work(self.all().entry(peer).or_default())
+        work(self.lock_all().entry(peer).or_default())
     }
 
     /// Records a new connection to `peer`.
-    pub fn connected(&self, peer: Id, reads_probes: bool) {
+    pub fn record_connection(&self, peer: Id, reads_probes: bool) {
         self.with_link_to_peer(peer, |link| {
             link.connections += 1;
             link.is_connected = true;
@@ -276,28 +278,28 @@ impl Links {
 
     /// Records that `bytes` more bytes of a frame of `length` bytes have arrived from `peer`.
     /// `waited` is the time since the previous part of the same frame arrived.
-    pub fn arrived(&self, peer: Id, bytes: usize, length: usize, waited: Duration, now: Instant) {
+    pub fn record_bytes_received(&self, peer: Id, bytes: usize, length: usize, waited: Duration, now: Instant) {
         self.with_link_to_peer(peer, |link| {
             link.last_byte_at = Some(now);
             link.arriving_frame_bytes = length;
             if length >= LARGE_MESSAGE_BYTES_MIN {
                 link.last_large_byte_at = Some(now);
-                link.meter.add(bytes, waited);
+                link.meter.record_bytes_received(bytes, waited);
             }
         });
     }
 
     /// If the frame `body` from `peer` is a probe (a periodic measurement frame), updates the
     /// link's measurements with it and returns true. Returns false for any other frame.
-    pub fn take_probe(&self, peer: Id, body: &[u8], now: Instant) -> bool {
-        let Some(SideFrame::Probe(probe)) = SideFrame::<Kv>::decode(body) else { return false };
+    pub fn try_handle_probe_frame(&self, peer: Id, body: &[u8], now: Instant) -> bool {
+        let Some(RuntimeFrame::Probe(probe)) = RuntimeFrame::<Kv>::decode(body) else { return false };
         self.record_probe(peer, probe, now);
         true
     }
 
     /// Updates the measurements of the link to `peer` with a `probe` from that peer.
     pub(crate) fn record_probe(&self, peer: Id, probe: Probe, now: Instant) {
-        self.with_link_to_peer(peer, |link| link.take_probe(probe, now));
+        self.with_link_to_peer(peer, |link| link.record_probe(probe, now));
     }
 
     /// Returns whether to send the next message to `peer` as a UDP datagram instead of over TCP.
@@ -310,9 +312,9 @@ impl Links {
             if !fits {
                 link.large_message_sent_after = link.sent.map(|(_, at)| at + Duration::from_micros(1));
             }
-            let is_fast = |probe: &Probe| probe.load.round.get() < DATAGRAM_COMMIT_LATENCY_MAX;
+            let is_fast = |probe: &Probe| probe.load.round.to_duration() < DATAGRAM_COMMIT_LATENCY_MAX;
             fits && link
-                .probe()
+                .last_received_probe()
                 .is_none_or(|probe| is_fast(probe) && link.large_message_sent_after <= link.confirmed_sent_at)
         })
     }
@@ -323,10 +325,12 @@ impl Links {
 
     /// Returns an encoded probe for each connected peer that supports probes.
     pub(super) fn encode_probes_for_peers(&self, stamp: u64, load: NodeLoad, now: Instant) -> Vec<(Id, Vec<u8>)> {
-        let mut all = self.all();
+        let mut all = self.lock_all();
         let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
         readers
-            .map(|(peer, link)| (*peer, SideFrame::<Kv>::Probe(link.build_outgoing_probe(stamp, load, now)).encode()))
+            .map(|(peer, link)| {
+                (*peer, RuntimeFrame::<Kv>::Probe(link.build_outgoing_probe(stamp, load, now)).encode())
+            })
             .collect()
     }
 }

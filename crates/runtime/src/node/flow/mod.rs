@@ -22,7 +22,7 @@ mod route;
 pub(super) use admission::UNMEASURED_LINK_BUDGET_BYTES;
 pub use links::Links;
 pub use outbound::AddressedMessages;
-pub(super) use outbound::SharedOutbound;
+pub(super) use outbound::SharedOutboundFilter;
 
 use super::Timeouts;
 use super::health::health_samples::HealthSamples;
@@ -32,10 +32,10 @@ use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use admission::WriteCapacity;
-use conditions::{IDLE_PROBE_INTERVAL_TICKS, LinkAndDiskConditions, bytes_transferred};
+use conditions::{IDLE_PROBE_INTERVAL_TICKS, LinkAndDiskConditions, transferable_bytes};
 use election::ElectionTimer;
-use overlap::{RoundPacer, spacing};
-use paxos_model::replica::inputs::{Flow, Successor, Window};
+use overlap::{RoundPacer, pipelined_round_interval};
+use paxos_model::replica::inputs::{HandoverTarget, SendLimits, Window};
 use paxos_model::replica::message::Message;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::settings::Change;
@@ -63,7 +63,7 @@ const RAISED_SESSION_REPLIES_MAX: u64 = 16 * 1024;
 pub(super) struct FlowControl<M: Hosted> {
     links: Arc<Links>,
     conditions: LinkAndDiskConditions,
-    outbound: SharedOutbound<M>,
+    outbound: SharedOutboundFilter<M>,
     route: Route,
     handover: Option<handover::LeadershipTransfer>,
     election: ElectionTimer,
@@ -117,7 +117,7 @@ impl<M: Hosted> FlowControl<M> {
         id: Id,
         options: Options,
         links: Arc<Links>,
-        outbound: SharedOutbound<M>,
+        outbound: SharedOutboundFilter<M>,
         memory: Gauge,
         seed: u64,
         now: Instant,
@@ -125,7 +125,7 @@ impl<M: Hosted> FlowControl<M> {
         outbound.lock().ack_pause = Some(options.resend / 4);
         let conditions =
             LinkAndDiskConditions { id, options, memory, now, links: BTreeMap::new(), commits: Default::default() };
-        let budget = bytes_transferred(ASSUMED_BANDWIDTH, conditions.target_write_latency(id));
+        let budget = transferable_bytes(ASSUMED_BANDWIDTH, conditions.target_write_latency(id));
         FlowControl {
             batches: RoundPacer::default(),
             batches_in_flight_max: 0,
@@ -138,7 +138,7 @@ impl<M: Hosted> FlowControl<M> {
             route: Route::default(),
             handover: None,
             election: ElectionTimer::new(now),
-            capacity: WriteCapacity { budget, ..WriteCapacity::unmeasured(Duration::ZERO) },
+            capacity: WriteCapacity { budget, ..WriteCapacity::for_unmeasured_links(Duration::ZERO) },
             is_origin: false,
             admitted: AdmittedWrites::default(),
             writes_wanted: WRITES_IN_FLIGHT_MIN,
@@ -155,12 +155,16 @@ impl<M: Hosted> FlowControl<M> {
     /// links.
     fn refresh_link_conditions(&mut self, now: Instant) {
         self.conditions.now = now;
-        self.conditions.links.clone_from(&self.links.all());
+        self.conditions.links.clone_from(&self.links.lock_all());
     }
 
     /// Whether the node may pass another client write to its replica, given its current unanswered
     /// writes.
-    pub(super) fn admits(&self, state: &State<M>, AdmittedWrites { writes, bytes, largest }: AdmittedWrites) -> bool {
+    pub(super) fn can_admit_write(
+        &self,
+        state: &State<M>,
+        AdmittedWrites { writes, bytes, largest }: AdmittedWrites,
+    ) -> bool {
         // A session keeps only `replies_max` replies. Writes beyond that would wait inside this
         // node's session, and delay the lease renewals behind them.
         let writes_max =
@@ -203,12 +207,12 @@ impl<M: Hosted> FlowControl<M> {
         self.conditions.commits.disk_hang_timeout()
     }
 
-    pub(super) fn begin_commit(&mut self, now: Instant) {
-        self.conditions.commits.begin(now);
+    pub(super) fn record_commit_start(&mut self, now: Instant) {
+        self.conditions.commits.record_commit_start(now);
     }
 
-    pub(super) fn end_commit(&mut self, at: Instant) {
-        self.conditions.commits.end(at);
+    pub(super) fn record_commit_end(&mut self, at: Instant) {
+        self.conditions.commits.record_commit_end(at);
     }
 
     /// Chooses a new route to the leader. Call this after the replica has found or lost a leader.
@@ -220,17 +224,17 @@ impl<M: Hosted> FlowControl<M> {
     /// Returns what the replica needs in order to propose or forward its waiting requests: the next
     /// hop to the leader, the maximum size of a batch, and the time until the next batch and the
     /// next read confirmation may start.
-    pub(super) fn batch_pacing_and_route(&self, state: &State<M>, now: Instant) -> Flow {
+    pub(super) fn batch_pacing_and_route(&self, state: &State<M>, now: Instant) -> SendLimits {
         let has_free_slot =
             matches!(&state.role, Role::Leading(leader) if leader.proposals.len() < self.batches_in_flight_max);
         let next_batch = self.batches.time_until_next_round(now).filter(|_| has_free_slot);
         let next_round = self.read_rounds.time_until_next_round(now);
-        Flow {
+        SendLimits {
             route: self.route.next_hop,
             batch_bytes: self.capacity.batch_bytes,
             next_batch,
             next_round,
-            ..Flow::default()
+            ..SendLimits::default()
         }
     }
 
@@ -263,7 +267,7 @@ impl<M: Hosted> FlowControl<M> {
         admitted: AdmittedWrites,
         health_samples: &HealthSamples,
         now: Instant,
-    ) -> Flow {
+    ) -> SendLimits {
         self.refresh_link_conditions(now);
         self.idle_ticks = self.idle_ticks.wrapping_add(1);
         self.are_probes_due |= self.idle_ticks < LINK_PROBE_TICKS_AFTER_ACTIVITY
@@ -274,9 +278,9 @@ impl<M: Hosted> FlowControl<M> {
         self.writes_wanted = timeouts.writes_in_flight_max().min(conditions.options.requests_max / 4 * 3);
         let readings = conditions.links.iter().filter(|(peer, _)| conditions.is_peer_reachable(**peer));
         health_samples
-            .set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.reading()?))).collect());
+            .set_timeouts(timeouts, readings.filter_map(|(peer, link)| Some((*peer, link.measurements()?))).collect());
 
-        let mut flow = Flow {
+        let mut flow = SendLimits {
             requests_below: self.route.resend_cutoff(state, conditions, &timeouts, admitted.bytes),
             ..self.batch_pacing_and_route(state, now)
         };
@@ -284,12 +288,14 @@ impl<M: Hosted> FlowControl<M> {
             let pause = conditions.options.resend + 4 * conditions.round_trip_plus_sync_time(source);
             links::time_since(conditions.link(source).last_large_byte_at, now) < pause
         });
-        self.outbound.lock().tick(&mut flow, state, conditions, timeouts.backlog);
+        self.outbound.lock().mark_due_resends(&mut flow, state, conditions, timeouts.backlog);
         if is_leader_without_vote(conditions.id, state) {
             self.begin_handover(None, state, now);
         }
-        Flow {
-            successor: self.next_successor(state, health_samples, now).map_or(Successor::Nobody, Successor::Voter),
+        SendLimits {
+            successor: self
+                .next_successor(state, health_samples, now)
+                .map_or(HandoverTarget::Nobody, HandoverTarget::Voter),
             ..flow
         }
     }
@@ -306,7 +312,7 @@ impl<M: Hosted> FlowControl<M> {
             Role::Leading(leader) => WriteCapacity::for_leader::<M>(
                 leader,
                 self.is_origin,
-                self.outbound.lock().peers_by_lag(false),
+                self.outbound.lock().peers_by_catch_up_state(false),
                 members,
                 conditions,
             ),
@@ -316,7 +322,7 @@ impl<M: Hosted> FlowControl<M> {
         // transfer time only gradually.
         let draining =
             self.capacity.backlog.mul_f64(BACKLOG_DECAY_FACTOR_PER_TICK).saturating_sub(conditions.options.resend);
-        self.capacity = measured.unwrap_or_else(|| WriteCapacity::leaderless(members, conditions));
+        self.capacity = measured.unwrap_or_else(|| WriteCapacity::for_leaderless_node(members, conditions));
         self.capacity.backlog = self.capacity.backlog.max(draining);
         let WriteCapacity { round, backlog, bandwidth, .. } = self.capacity;
         let peer = conditions
@@ -325,10 +331,11 @@ impl<M: Hosted> FlowControl<M> {
         let base_round_trip = conditions.link(peer).base_round_trip;
         let window = state.executor.window(&conditions.options);
         let sync = conditions.round_trip_plus_sync_time(peer) - base_round_trip;
-        self.batches.spacing = spacing(base_round_trip, sync, window).filter(|_| !self.has_fixed_pipeline);
+        self.batches.spacing =
+            pipelined_round_interval(base_round_trip, sync, window).filter(|_| !self.has_fixed_pipeline);
         self.batches_in_flight_max = overlap::batches_in_flight_max(base_round_trip, sync, self.batches.spacing);
         let to_leader = self.route.next_hop.map_or(Duration::ZERO, |peer| conditions.link(peer).base_round_trip);
-        let read_spacing = spacing(base_round_trip.max(to_leader), Duration::ZERO, window);
+        let read_spacing = pipelined_round_interval(base_round_trip.max(to_leader), Duration::ZERO, window);
         self.read_rounds.spacing = read_spacing;
         self.tail = self.extended_log_tail_length();
         Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth, read_spacing }
@@ -336,7 +343,7 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Records `message` from `src`. If the replica may answer it with chunks of the log or of a
     /// snapshot, returns the limits on those chunks.
-    pub(super) fn receive(
+    pub(super) fn record_received_message(
         &mut self,
         src: Id,
         message: &MessageOf<M>,
@@ -348,7 +355,7 @@ impl<M: Hosted> FlowControl<M> {
         if matches!(message, Message::Decided { .. }) && self.route.next_hop == Some(src) {
             self.route.record_peer_answer();
         }
-        self.outbound.lock().receive(src, message, state, &self.conditions, now)
+        self.outbound.lock().record_received_message(src, message, state, &self.conditions, now)
     }
 
     /// Records that the replica has sent `message` to node `dst`, which may be this node itself.
@@ -376,7 +383,7 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Forgets the route to the leader. Call this when the replica restarts from its saved state,
     /// because the replica then numbers its requests from the start again.
-    pub(super) fn restart(&mut self) {
+    pub(super) fn reset_route(&mut self) {
         self.route = Route::default();
     }
 

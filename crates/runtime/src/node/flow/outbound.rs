@@ -4,9 +4,9 @@
 //!
 //! | when | method | decides |
 //! |---|---|---|
-//! | before a step | `tick`, `receive` | what the replica sends again, and how many chunks |
-//! | after a step | `admits` | which of its messages are useless to a peer now |
-//! | after their commit | `release` | which heartbeats and acknowledgements wait, or are left out |
+//! | before a step | `mark_due_resends`, `record_received_message` | what the replica sends again, and how many chunks |
+//! | after a step | `should_send` | which of its messages are useless to a peer now |
+//! | after their commit | `messages_to_send_now` | which heartbeats and acknowledgements wait, or are left out |
 //! | during long work | `keepalives_to_resend` | which heartbeats and acknowledgements repeat |
 //!
 //! None of this affects safety, because the protocol is model-checked with a network that may lose,
@@ -22,7 +22,7 @@ use crate::MessageOf;
 use crate::machine::{Hosted, sizes};
 use crate::util::mutex::Mutex;
 use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::inputs::{Flow, Window};
+use paxos_model::replica::inputs::{SendLimits, Window};
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{Role, State};
 use smallvec::{SmallVec, smallvec};
@@ -85,7 +85,7 @@ struct PromiseResendState {
 
 impl<M: Hosted> PeerProgress<M> {
     fn accepts_proposals(&self) -> bool {
-        !self.is_blocked && !self.transfer.is_behind()
+        !self.is_blocked && !self.transfer.is_catching_up()
     }
 }
 
@@ -102,7 +102,7 @@ struct LastHeartbeat {
 /// Flow control for outgoing messages: tracks what is in flight to each peer, and decides what to
 /// send, hold back or repeat.
 #[derive(Default)]
-pub(crate) struct Outbound<M: Hosted> {
+pub(crate) struct OutboundMessageFilter<M: Hosted> {
     peers: BTreeMap<Id, PeerProgress<M>>,
     /// The minimum time between two identical acknowledgements of a heartbeat. `None` if flow
     /// control is off: no heartbeat is then held back, and no acknowledgement is dropped.
@@ -120,9 +120,9 @@ pub(crate) struct Outbound<M: Hosted> {
     pub(crate) is_closed: bool,
 }
 
-/// [`Outbound`] behind a lock, because the loop, the disk thread and the keepalive thread all send
+/// [`OutboundMessageFilter`] behind a lock, because the loop, the disk thread and the keepalive thread all send
 /// messages. None of them holds the lock during a step or during I/O.
-pub(crate) type SharedOutbound<M> = Arc<Mutex<Outbound<M>>>;
+pub(crate) type SharedOutboundFilter<M> = Arc<Mutex<OutboundMessageFilter<M>>>;
 
 /// What flow control has measured when a message is sent.
 #[derive(Clone, Copy)]
@@ -133,9 +133,9 @@ pub(crate) struct Measurements<'a> {
     pub(crate) next_hop: Option<Id>,
 }
 
-impl<M: Hosted> Outbound<M> {
+impl<M: Hosted> OutboundMessageFilter<M> {
     /// Forgets what is in flight. Call this when the replica restarts from its store.
-    pub(crate) fn restart(&mut self) {
+    pub(crate) fn clear_peer_progress(&mut self) {
         self.peers.clear();
     }
 
@@ -151,35 +151,35 @@ impl<M: Hosted> Outbound<M> {
 
     /// Returns the peers that are catching up if `are_behind` is true, and otherwise all other
     /// peers.
-    pub(super) fn peers_by_lag(&self, are_behind: bool) -> impl Iterator<Item = Id> + Clone {
-        self.peers.iter().filter(move |(_, it)| it.transfer.is_behind() == are_behind).map(|(peer, _)| *peer)
+    pub(super) fn peers_by_catch_up_state(&self, are_behind: bool) -> impl Iterator<Item = Id> + Clone {
+        self.peers.iter().filter(move |(_, it)| it.transfer.is_catching_up() == are_behind).map(|(peer, _)| *peer)
     }
 
     /// Determines which unanswered messages are due to be sent again, and records the due proposals
     /// in `flow`. Call this each time the resend timer fires.
-    pub(super) fn tick(
+    pub(super) fn mark_due_resends(
         &mut self,
-        flow: &mut Flow,
+        flow: &mut SendLimits,
         state: &State<M>,
         conditions: &LinkAndDiskConditions,
         backlog: Duration,
     ) {
         for (peer, progress) in &mut self.peers {
             progress.is_blocked = !conditions.link(*peer).is_connected || conditions.is_link_congested(*peer, backlog);
-            progress.transfer.tick(conditions);
+            progress.transfer.expire_overdue_chunks(conditions);
             flow.awaits_chunk |=
                 state.serving.contains_key(peer) && progress.transfer.can_still_expect_answer(conditions);
             if let Some(promise) = progress.promise.as_mut().filter(|promise| !promise.is_due) {
-                promise.is_due = promise.retry.is_due(conditions, promise.bytes, Duration::ZERO);
+                promise.is_due = promise.retry.poll_resend_due(conditions, promise.bytes, Duration::ZERO);
             }
             if let Some(lag) = progress.lag.as_mut().filter(|lag| !lag.is_due) {
-                lag.is_due = lag.retry.is_due(conditions, 0, Duration::ZERO);
+                lag.is_due = lag.retry.poll_resend_due(conditions, 0, Duration::ZERO);
             }
             if let Role::Leading(leader) = &state.role
                 && flow.proposals.is_none()
                 && progress.accepts_proposals()
             {
-                flow.proposals = progress.replication.due_proposals(*peer, leader, conditions);
+                flow.proposals = progress.replication.proposals_to_send(*peer, leader, conditions);
             }
         }
         assert!(
@@ -190,7 +190,7 @@ impl<M: Hosted> Outbound<M> {
 
     /// Records `message` from `src`. If the replica may answer it with chunks of the log or of a
     /// snapshot, returns the limits on those chunks.
-    pub(super) fn receive(
+    pub(super) fn record_received_message(
         &mut self,
         src: Id,
         message: &MessageOf<M>,
@@ -218,12 +218,12 @@ impl<M: Hosted> Outbound<M> {
             }
             _ => return None,
         };
-        Some(self.peers.entry(src).or_default().transfer.next_window(src, from, arrived, conditions))
+        Some(self.peers.entry(src).or_default().transfer.next_send_window(src, from, arrived, conditions))
     }
 
     /// Returns whether to send `message`, which the replica in `state` has just addressed to `dst`.
     /// `measured` is `None` if flow control is off.
-    pub(crate) fn admits(
+    pub(crate) fn should_send(
         &mut self,
         dst: Id,
         message: &MessageOf<M>,
@@ -250,7 +250,7 @@ impl<M: Hosted> Outbound<M> {
                 let link = conditions.link(dst);
                 let idle = time_since(peer.forwarded_write_at, conditions.now);
                 let helps = link.base_round_trip >= LONG_LINK_ROUND_TRIP_MIN || idle < FORWARDED_REQUEST_RECENCY_WINDOW;
-                return helps && link.probe().is_some() && peer.accepts_proposals();
+                return helps && link.last_received_probe().is_some() && peer.accepts_proposals();
             }
             Message::Promise { ballot, votes, .. } if !votes.is_empty() => match &mut peer.promise {
                 Some(promise) if promise.ballot == *ballot => return std::mem::take(&mut promise.is_due),
@@ -274,7 +274,11 @@ impl<M: Hosted> Outbound<M> {
 
     /// Returns those of `messages` that are to be sent at `now`, preceded by any heartbeat that was
     /// held back earlier.
-    pub(crate) fn release(&mut self, messages: AddressedMessages<M>, now: Instant) -> AddressedMessages<M> {
+    pub(crate) fn messages_to_send_now(
+        &mut self,
+        messages: AddressedMessages<M>,
+        now: Instant,
+    ) -> AddressedMessages<M> {
         for (to, message) in &messages {
             if let Message::Heartbeat { ballot, .. } | Message::HeartbeatAck { ballot, .. } = *message {
                 to.iter().for_each(|it| {
@@ -282,7 +286,7 @@ impl<M: Hosted> Outbound<M> {
                 });
             }
         }
-        self.thin_out_heartbeats_and_acks(messages, now)
+        self.coalesce_heartbeats_and_acks(messages, now)
     }
 
     /// Returns the heartbeats and acknowledgements to repeat while the node is busy with long work
@@ -291,7 +295,7 @@ impl<M: Hosted> Outbound<M> {
     pub(crate) fn keepalives_to_resend(&mut self, ages: Range<Duration>, now: Instant) -> AddressedMessages<M> {
         let last = self.peers.iter().filter_map(|(peer, it)| Some((*peer, it.last_heartbeat_or_ack.as_ref()?)));
         let due = last.filter(|(_, (.., at))| ages.contains(&(now - *at)));
-        self.thin_out_heartbeats_and_acks(
+        self.coalesce_heartbeats_and_acks(
             due.map(|(peer, (_, message, _))| (smallvec![peer], message.clone())).collect(),
             now,
         )
@@ -300,7 +304,7 @@ impl<M: Hosted> Outbound<M> {
     /// Reduces the number of heartbeats and acknowledgements. The leader sends a heartbeat after
     /// each decision. While proposals follow each other closely, that heartbeat is held back to be
     /// sent with the next proposal. An acknowledgement that duplicates a recent one is dropped.
-    fn thin_out_heartbeats_and_acks(
+    fn coalesce_heartbeats_and_acks(
         &mut self,
         mut messages: AddressedMessages<M>,
         now: Instant,
@@ -369,15 +373,23 @@ mod tests {
 
     /// Passes each `(time in milliseconds, peer, message)` of `sent` through `outbound`. Returns,
     /// for each of them, how many messages `outbound` lets out at that time.
-    fn sent_counts<const N: usize>(outbound: &mut Outbound<Kv>, sent: [(u64, usize, MessageOf<Kv>); N]) -> [usize; N] {
+    fn sent_counts<const N: usize>(
+        outbound: &mut OutboundMessageFilter<Kv>,
+        sent: [(u64, usize, MessageOf<Kv>); N],
+    ) -> [usize; N] {
         let begin = now();
         sent.map(|(ms, peer, message)| {
-            outbound.release(smallvec![(smallvec![peer.into()], message)], begin + Duration::from_millis(ms)).len()
+            outbound
+                .messages_to_send_now(smallvec![(smallvec![peer.into()], message)], begin + Duration::from_millis(ms))
+                .len()
         })
     }
 
-    fn paced_outbound() -> (Outbound<Kv>, Ballot) {
-        (Outbound { ack_pause: Some(Duration::from_millis(10)), ..Outbound::default() }, Ballot::default())
+    fn paced_outbound() -> (OutboundMessageFilter<Kv>, Ballot) {
+        (
+            OutboundMessageFilter { ack_pause: Some(Duration::from_millis(10)), ..OutboundMessageFilter::default() },
+            Ballot::default(),
+        )
     }
 
     #[test]

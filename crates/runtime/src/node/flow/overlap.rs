@@ -27,7 +27,7 @@ fn disk_sync_time_plus_pause(sync: Duration) -> Duration {
 ///
 /// A round lasts one network round trip (`round_trip`) plus one disk sync (`sync`). `window` is the
 /// maximum number of rounds in flight.
-pub(super) fn spacing(round_trip: Duration, sync: Duration, window: u64) -> Option<Duration> {
+pub(super) fn pipelined_round_interval(round_trip: Duration, sync: Duration, window: u64) -> Option<Duration> {
     // Use only three quarters of the rounds that may be in flight. The rest is a reserve for late
     // answers, and for batches that are sent early because they are full.
     let even_spacing = (round_trip + sync).div_f64(window as f64 * 0.75);
@@ -88,7 +88,7 @@ mod tests {
     fn batches_overlap_as_far_as_the_link_is_slower_than_the_disk() {
         let pacing = |(round_trip, sync)| {
             let [round_trip, sync] = [round_trip, sync].map(Duration::from_micros);
-            let spacing = spacing(round_trip, sync, 32);
+            let spacing = pipelined_round_interval(round_trip, sync, 32);
             (
                 spacing.map(|it| it.as_millis()),
                 batches_in_flight_max(round_trip, sync, spacing).min(32),

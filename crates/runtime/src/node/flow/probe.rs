@@ -19,7 +19,7 @@ impl Micros {
         Micros(time.as_micros().try_into().unwrap_or(u32::MAX))
     }
 
-    pub(crate) fn get(self) -> Duration {
+    pub(crate) fn to_duration(self) -> Duration {
         Duration::from_micros(self.0.into())
     }
 }

@@ -4,7 +4,7 @@ use super::conditions::LinkAndDiskConditions;
 use super::retry::ResendTimer;
 use paxos_model::machine::Value;
 use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::inputs::Proposals;
+use paxos_model::replica::inputs::ProposalsToResend;
 use paxos_model::replica::leader::Leader;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -29,21 +29,21 @@ impl ProposalTracker {
     }
 
     /// Returns the proposals to send to `voter` on this tick, if any.
-    pub(super) fn due_proposals<C: Value>(
+    pub(super) fn proposals_to_send<C: Value>(
         &mut self,
         voter: Id,
         leader: &Leader<C>,
         conditions: &LinkAndDiskConditions,
-    ) -> Option<Proposals> {
+    ) -> Option<ProposalsToResend> {
         let unvoted = |below: Slot| leader.proposals.range(..below).filter(|(_, it)| !it.votes.contains(&voter));
         if let Some((from, last)) = self.withheld.take() {
             self.awaited.iter_mut().for_each(|(below, _)| *below = from.min(*below));
-            return Some(Proposals { voter, from, below: last + 1 });
+            return Some(ProposalsToResend { voter, from, below: last + 1 });
         }
         if let Some((below, retry)) = &mut self.awaited
             && let Some(bytes) = unvoted(*below).map(|(_, it)| it.bytes).reduce(usize::saturating_add)
         {
-            return retry.is_due(conditions, bytes, Duration::ZERO).then(|| {
+            return retry.poll_resend_due(conditions, bytes, Duration::ZERO).then(|| {
                 // Reset the backoff if the voter has made progress since the last resend.
                 // Otherwise, a voter that loses some proposals of each resend would wait longer and
                 // longer for the next one.
@@ -53,7 +53,7 @@ impl ProposalTracker {
                 }
                 // Extend the awaited range to all proposals made so far. The newer proposals can
                 // then be resent even if the votes on the older ones are still missing.
-                Proposals { voter, from: 0, below: std::mem::replace(below, leader.next) }
+                ProposalsToResend { voter, from: 0, below: std::mem::replace(below, leader.next) }
             });
         }
         self.repeated_from = None;

@@ -73,7 +73,12 @@ impl ResendTimer {
 
     /// Returns whether to repeat the messages now. Call this on each tick. `bytes` is their size,
     /// and `answer_time` is the time that the peer needs in addition to its own syncs.
-    pub(super) fn is_due(&mut self, conditions: &LinkAndDiskConditions, bytes: usize, answer_time: Duration) -> bool {
+    pub(super) fn poll_resend_due(
+        &mut self,
+        conditions: &LinkAndDiskConditions,
+        bytes: usize,
+        answer_time: Duration,
+    ) -> bool {
         let link = conditions.link(self.peer);
         let LinkAndDiskConditions { commits, now, options, .. } = conditions;
         if link.is_connected && link.connections != self.connection {
@@ -83,7 +88,8 @@ impl ResendTimer {
         // If the peer sends no probes (frames that confirm what it has received), this node cannot
         // tell when the messages have arrived. So the timeout must also cover their transfer over a
         // slow link.
-        let rate = if link.probe().is_some() { PEER_PROCESSING_BYTES_PER_SECOND } else { ASSUMED_BANDWIDTH };
+        let rate =
+            if link.last_received_probe().is_some() { PEER_PROCESSING_BYTES_PER_SECOND } else { ASSUMED_BANDWIDTH };
         let expected = options.resend + 3 * conditions.sync_time(self.peer) + transfer_time(bytes, rate) + answer_time;
         self.timeout = if matches!(self.stage, UnansweredMessagesStage::Arrived(_)) {
             self.timeout.max(expected)
@@ -91,7 +97,7 @@ impl ResendTimer {
             expected
         };
         let mut waited = Duration::ZERO;
-        match (self.stage, link.probe()) {
+        match (self.stage, link.last_received_probe()) {
             (UnansweredMessagesStage::AwaitingCommit(count), _)
                 if commits.running_since.is_some() && commits.completed < count => {}
             (UnansweredMessagesStage::AwaitingCommit(_), _) | (UnansweredMessagesStage::Arrived(_), None) => {

@@ -89,7 +89,7 @@ impl Route {
         }
         let path_through = |peer: Id| {
             let link = conditions.link(peer);
-            let leader = match link.role() {
+            let leader = match link.peer_role() {
                 _ if state.following.is_some_and(|leader| leader.node == peer) => state.following,
                 Some(PeerRole::Leader(ballot) | PeerRole::Follower(ballot)) if ballot.node != conditions.id => {
                     Some(ballot)
@@ -154,7 +154,7 @@ impl Route {
             .link(peer)
             .reported_bandwidth_to_peer()
             .map_or(Duration::MAX, |rate| transfer_time(RESEND_DELAY_BACKLOG_BYTES_MAX, rate));
-        if !retry.is_due(
+        if !retry.poll_resend_due(
             conditions,
             bytes,
             DECISION_TIMEOUT_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max),

@@ -1,6 +1,6 @@
 use super::*;
 use crate::node::driver::timers::now;
-use crate::node::side_frame::SideFrame;
+use crate::node::side_frame::RuntimeFrame;
 use paxos_model::kv::Kv;
 use probe::Probe;
 use retry::ResendTimer;
@@ -20,7 +20,7 @@ impl LinkedNodes {
         let (options, links, commits, memory) = Default::default();
         let conditions = LinkAndDiskConditions { id: 0.into(), options, now: now(), links, commits, memory };
         let mut pair = LinkedNodes { links: Links::default(), conditions, stamp: 0, echo: 0 };
-        pair.links.connected(1.into(), true);
+        pair.links.record_connection(1.into(), true);
         pair.tick(true, true);
         pair
     }
@@ -34,14 +34,14 @@ impl LinkedNodes {
             let probe = Probe { stamp: self.stamp, echo: self.echo, ..Probe::default() };
             self.links.record_probe(1.into(), probe, self.conditions.now);
         }
-        self.conditions.links.clone_from(&self.links.all());
+        self.conditions.links.clone_from(&self.links.lock_all());
     }
 
     /// Runs 200 ticks, and returns those on which `retry` is due.
     fn repeat_ticks(&mut self, retry: &mut ResendTimer, reaches_peer: bool, hears_peer: bool) -> Vec<u32> {
         let is_due = |_: &u32| {
             self.tick(reaches_peer, hears_peer);
-            retry.is_due(&self.conditions, 0, Duration::ZERO)
+            retry.poll_resend_due(&self.conditions, 0, Duration::ZERO)
         };
         (1..=200).filter(is_due).collect()
     }
@@ -53,7 +53,7 @@ fn delay_causes_no_repeat_and_a_new_connection_causes_one() {
     let mut retry = ResendTimer::new(1.into(), &pair.conditions);
     assert!(pair.repeat_ticks(&mut retry, false, true).is_empty());
     assert!(pair.repeat_ticks(&mut retry, true, false).is_empty());
-    pair.links.connected(1.into(), true);
+    pair.links.record_connection(1.into(), true);
     assert_eq!(pair.repeat_ticks(&mut retry, false, true), [1]);
 }
 
@@ -84,9 +84,9 @@ fn extreme_values_in_a_probe_cause_no_overflow() {
     let load = NodeLoad { sync: longest, round: longest, backlog: longest, budget: u32::MAX, ..NodeLoad::default() };
     for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
         let probe = Probe { stamp, echo, echo_age: longest, bandwidth, load, ..Probe::default() };
-        let probe = SideFrame::<Kv>::Probe(probe).encode();
-        assert!(!pair.links.take_probe(1.into(), &probe[..probe.len() - 1], pair.conditions.now));
-        assert!(pair.links.take_probe(1.into(), &probe, pair.conditions.now));
+        let probe = RuntimeFrame::<Kv>::Probe(probe).encode();
+        assert!(!pair.links.try_handle_probe_frame(1.into(), &probe[..probe.len() - 1], pair.conditions.now));
+        assert!(pair.links.try_handle_probe_frame(1.into(), &probe, pair.conditions.now));
         pair.tick(false, false);
         assert!(WriteCapacity::for_follower(1.into(), 1 << 30, &pair.conditions).bandwidth > 0);
     }
@@ -99,9 +99,9 @@ fn a_disk_with_a_high_latency_gets_many_bytes_and_one_with_a_low_bandwidth_few()
         for _ in 0..200 {
             let bytes = conditions.bytes_to_keep_disks_busy(0.into()).min(32 << 20) / 3;
             conditions.commits.waiting_bytes = bytes;
-            conditions.commits.begin(conditions.now);
+            conditions.commits.record_commit_start(conditions.now);
             conditions.now += Duration::from_millis(latency_ms + 1000 * bytes as u64 / bandwidth);
-            conditions.commits.end(conditions.now);
+            conditions.commits.record_commit_end(conditions.now);
         }
         conditions.bytes_to_keep_disks_busy(0.into()) >> 20
     };

@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
 /// Returns the name of the setting that `change` sets.
-pub(crate) fn name(change: Change) -> &'static str {
+pub(crate) fn setting_name(change: Change) -> &'static str {
     match change {
         Change::Window(_) => "window",
         Change::SnapshotEvery(_) => "snapshot_every",
@@ -20,7 +20,7 @@ pub(crate) fn name(change: Change) -> &'static str {
 
 /// The settings as fields of a JSON object.
 pub fn fields(settings: &Settings) -> Map<String, Value> {
-    settings.values().into_iter().map(|change| (name(change).into(), change.value().into())).collect()
+    settings.values().into_iter().map(|change| (setting_name(change).into(), change.value().into())).collect()
 }
 
 /// Returns the settings whose values in `file` differ from `settings`, with the file's values. The
@@ -29,7 +29,7 @@ pub fn settings_differing_in_file(settings: &Settings, file: &Settings) -> Map<S
     let common = settings.values();
     let is_in_file = |change: &Change| matches!(change, Change::Window(_) | Change::SnapshotEvery(_));
     let differ = file.values().into_iter().filter(|change| is_in_file(change) && !common.contains(change));
-    differ.map(|change| (name(change).into(), change.value().into())).collect()
+    differ.map(|change| (setting_name(change).into(), change.value().into())).collect()
 }
 
 /// Logs a warning if settings in this node's configuration file differ from the cluster's settings.
@@ -76,12 +76,12 @@ pub fn parse(
     current: &Settings,
     snapshot_every_max: u64,
 ) -> Result<Vec<Change>, String> {
-    let known = current.values().map(name).as_slice().join(", ");
+    let known = current.values().map(setting_name).as_slice().join(", ");
     if wanted.is_empty() {
         return Err(format!("no setting to change was given; the available settings are {known}"));
     }
     let change = |(wanted, value): (&String, &u64)| {
-        let change = current.values().into_iter().find(|change| name(*change) == wanted);
+        let change = current.values().into_iter().find(|change| setting_name(*change) == wanted);
         let Some(change) = change.map(|change| change.to(*value)) else {
             return Err(format!("there is no setting {wanted:?}; the settings are {known}"));
         };
@@ -121,9 +121,9 @@ mod tests {
     fn a_setting_has_the_same_name_wherever_it_is_read_or_written() {
         let settings = Settings::of_file(&Configuration::of_voters(3), &Options::default());
         for change in settings.values() {
-            let wanted = BTreeMap::from([(name(change).to_owned(), change.value())]);
+            let wanted = BTreeMap::from([(setting_name(change).to_owned(), change.value())]);
             assert_eq!(parse(&wanted, &settings, 1 << 20), Ok(vec![change]));
-            assert_eq!(fields(&settings)[name(change)], change.value());
+            assert_eq!(fields(&settings)[setting_name(change)], change.value());
         }
         let file = Settings { window: 5, ..settings.clone() };
         assert_eq!(Value::from(settings_differing_in_file(&settings, &file)).to_string(), r#"{"window":5}"#);

@@ -42,7 +42,7 @@ pub(crate) fn write_state_differs_marker(directory: &Path, slot: Slot) {
 
 /// Fails if the data directory is marked as holding a state that differs from the majority's. Such
 /// a node has to be replaced.
-pub(crate) fn check(directory: &Path) -> Result<(), Failure> {
+pub(crate) fn check_no_state_differs_marker(directory: &Path) -> Result<(), Failure> {
     match std::fs::read_to_string(directory.join(STATE_DIFFERS_MARKER_FILE)) {
         Ok(why) => Err(Failure::NeedsReplacement(format!(
             "this node stopped before and must not start again, because {}",
@@ -67,13 +67,13 @@ pub(crate) struct StateDisagreement<M: Hosted>(Option<(Slot, Option<SnapshotKeyO
 impl<M: Hosted> StateDisagreement<M> {
     /// Records or clears the disagreement, based on the leader's latest comparison of the nodes'
     /// states. Returns the slot at which the states differed, if a disagreement remains.
-    pub(crate) fn update(&mut self, state: &State<M>) -> Option<Slot> {
+    pub(crate) fn update_from_comparison(&mut self, state: &State<M>) -> Option<Slot> {
         if !matches!(state.role, Role::Leading(_)) {
             self.0 = None;
             return None;
         }
         let (comparison, settings) = state.comparison.as_ref().zip(state.executor.settings.as_ref())?;
-        match comparison.is_agreed(settings.latest()) {
+        match comparison.has_quorum_agreement(settings.latest()) {
             Some(true) => _ = self.0.take_if(|(_, after)| *after == comparison.after),
             Some(false) if self.0.as_ref().is_none_or(|(slot, _)| *slot != comparison.slot) => {
                 self.0 = Some((comparison.slot, comparison.after.clone()));

@@ -24,9 +24,10 @@ pub fn set_node_gauges(node: u64, status: &Status, queued: [(&'static str, usize
         ("paxos_store_full", f64::from(u8::from(status.full))),
         ("paxos_store_bytes", store_bytes.map_or(f64::NAN, |bytes| bytes as f64)),
     ] {
-        gauge!(name, group::labels(&[("node", &node)])).set(value);
+        gauge!(name, group::labels_with_group(&[("node", &node)])).set(value);
     }
     for (queue, length) in queued {
-        gauge!("paxos_queue_length", group::labels(&[("node", &node), ("queue", &queue)])).set(length as f64);
+        gauge!("paxos_queue_length", group::labels_with_group(&[("node", &node), ("queue", &queue)]))
+            .set(length as f64);
     }
 }

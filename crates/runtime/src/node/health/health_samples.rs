@@ -88,7 +88,7 @@ struct LockedMeasurements {
     /// files.
     has_files_aside: bool,
     retention: RetentionMonitor,
-    links: BTreeMap<Id, LinkReading>,
+    links: BTreeMap<Id, LinkMeasurements>,
     is_too_full_to_vote: bool,
     full_learners: Vec<Id>,
     space: Option<(Usage, Option<Room>)>,
@@ -97,7 +97,7 @@ struct LockedMeasurements {
     /// Samples of the first undecided slot, each with its time, from [`APPLY_LAG_THRESHOLD`] ago up
     /// to now.
     decided: VecDeque<(Instant, Slot)>,
-    events: VecDeque<(Instant, EventKind, String)>,
+    events: VecDeque<(Instant, ClusterEventKind, String)>,
 }
 
 /// What a measured round trip to a peer consists of: a proposal and its vote, or a heartbeat and
@@ -169,13 +169,13 @@ pub struct Contact {
     pub heartbeat_ms: Option<f64>,
     /// The measured link to the peer. `None` for a peer of release 0.3.0 or earlier, which sends no
     /// probes.
-    pub link: Option<LinkReading>,
+    pub link: Option<LinkMeasurements>,
 }
 
 /// The measured latency, bandwidth and utilization of the network link from this node to a peer.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LinkReading {
+pub struct LinkMeasurements {
     /// The network round-trip time, in milliseconds. It includes queueing delay, but no disk sync.
     pub round_trip_ms: f64,
     /// The estimated bandwidth. While the link is busy, the estimate equals the link's capacity.
@@ -189,13 +189,13 @@ pub struct LinkReading {
 pub struct Event {
     pub ms_ago: u64,
     #[serde(flatten)]
-    pub kind: EventKind,
+    pub kind: ClusterEventKind,
     pub text: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "snake_case")]
-pub enum EventKind {
+pub enum ClusterEventKind {
     Elected,
     /// The leader was lost. A planned handover does not count.
     LeaderLost {
@@ -265,7 +265,7 @@ impl HealthSamples {
         self.request_constraints.load()
     }
 
-    pub(crate) fn set_timeouts(&self, timeouts: Timeouts, links: BTreeMap<Id, LinkReading>) {
+    pub(crate) fn set_timeouts(&self, timeouts: Timeouts, links: BTreeMap<Id, LinkMeasurements>) {
         self.timeouts.store(timeouts);
         self.measured.lock().links = links;
     }
@@ -276,7 +276,7 @@ impl HealthSamples {
     }
 
     /// Waits until the node has registered its disk ID, or its first attempt has failed.
-    pub async fn until_registered(&self) {
+    pub async fn wait_for_disk_id_registration(&self) {
         let _ = self.is_registering.subscribe().wait_for(|is_registering| !is_registering).await;
     }
 
@@ -307,7 +307,7 @@ impl HealthSamples {
 
     /// Returns the store's used bytes and size limit. The second value describes the store's free
     /// and reserved disk space, and is `None` if the store reserves no space.
-    pub fn space(&self) -> (Usage, Option<Room>) {
+    pub fn disk_space(&self) -> (Usage, Option<Room>) {
         self.measured.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
     }
 
@@ -338,13 +338,13 @@ impl HealthSamples {
     }
 
     /// Returns when the latest sync ended, or the current time if a sync hangs.
-    pub(crate) fn last_sync(&self) -> Option<Instant> {
+    pub(crate) fn last_sync_completed_at(&self) -> Option<Instant> {
         let measured = self.measured.lock();
         let now = now();
         measured.hung_sync_time(now).map(|_| now).or(measured.syncs.0.front().map(|(end, _)| *end))
     }
 
-    pub(crate) fn note_round_trip(&self, peer: Id, trip: RoundTripKind, sent: Instant, now: Instant) {
+    pub(crate) fn record_round_trip(&self, peer: Id, trip: RoundTripKind, sent: Instant, now: Instant) {
         self.measured.lock().round_trips.entry((peer, trip)).or_default().add(sent, now);
     }
 
@@ -355,7 +355,7 @@ impl HealthSamples {
         latest(RoundTripKind::Vote).max(latest(RoundTripKind::Heartbeat)).map(|(_, time)| time)
     }
 
-    pub(crate) fn note_event(&self, kind: EventKind, text: String) {
+    pub(crate) fn record_event(&self, kind: ClusterEventKind, text: String) {
         let events = &mut self.measured.lock().events;
         events.truncate(RECENT_EVENTS_MAX - 1);
         events.push_front((now(), kind, text));
@@ -397,7 +397,7 @@ impl HealthSamples {
             sync_ms: measured.syncs.median(SAMPLE_AGE_MAX, now).max(measured.hung_sync_time(now)).map(duration_as_ms),
             damage: measured.damage.clone(),
             has_files_aside: measured.has_files_aside,
-            retention_loss: measured.retention.loss(now),
+            retention_loss: measured.retention.recent_early_compaction(now),
             disk_error: measured.failed_probe.as_ref().map(|(_, why)| why.clone()),
             resend_ms: duration_as_ms(measured.loop_sample.resend),
             peers: measured.loop_sample.heard.iter().map(contact).collect(),

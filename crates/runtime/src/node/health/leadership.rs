@@ -4,7 +4,7 @@
 //! This module only observes. After each turn of the node loop, it compares the replica's view of
 //! the leader with the view after the previous turn.
 
-use super::health_samples::{EventKind, HealthSamples};
+use super::health_samples::{ClusterEventKind, HealthSamples};
 use super::timeouts::Timeouts;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::StateChangeLogLimiter;
@@ -99,7 +99,10 @@ impl LeaderChangeLogger {
             restarted: false,
             timeouts: Timeouts::default(),
             limit: StateChangeLogLimiter::default(),
-            changes: metrics::counter!("paxos_leader_changes_total", group::labels(&[("node", &usize::from(id))])),
+            changes: metrics::counter!(
+                "paxos_leader_changes_total",
+                group::labels_with_group(&[("node", &usize::from(id))])
+            ),
         }
     }
 
@@ -122,7 +125,7 @@ impl LeaderChangeLogger {
 
     /// Compares `view` with the view of the previous call, and logs any change of leader or loss of
     /// quorum.
-    pub(crate) fn observe(&mut self, view: LeaderView, health_samples: &HealthSamples, now: Instant) {
+    pub(crate) fn log_if_changed(&mut self, view: LeaderView, health_samples: &HealthSamples, now: Instant) {
         if view.following.is_none() {
             self.timeouts = health_samples.timeouts();
         }
@@ -177,12 +180,12 @@ impl LeaderChangeLogger {
             }
             (None, None) => {
                 let leaderless_time = now.saturating_duration_since(self.since);
-                if leaderless_time >= self.timeouts.extend(LEADER_LOSS_LOG_DELAY)
+                if leaderless_time >= self.timeouts.add_request_latency(LEADER_LOSS_LOG_DELAY)
                     && let Some((last, why)) = self.last.zip(self.unlogged_loss.take())
                 {
                     return Some(LeadershipEvent::Lost(last, why));
                 }
-                (leaderless_time >= self.timeouts.leaderless_time_max()
+                (leaderless_time >= self.timeouts.quorum_loss_timeout()
                     && !std::mem::replace(&mut self.quorum_lost, true))
                 .then_some(LeadershipEvent::QuorumLost(leaderless_time))
             }
@@ -208,11 +211,11 @@ impl LeaderChangeLogger {
     fn record_event_for_web_console(&self, event: LeadershipEvent, health_samples: &HealthSamples) {
         let elected = |ballot: Ballot| {
             let text = format!("node {} was elected with ballot {ballot}", usize::from(ballot.node));
-            health_samples.note_event(EventKind::Elected, text);
+            health_samples.record_event(ClusterEventKind::Elected, text);
         };
         let lost = |ballot: Ballot, how: &str| {
             let text = format!("node {} {how} of ballot {ballot}", usize::from(self.id));
-            health_samples.note_event(EventKind::LeaderLost { ballot: ballot.to_string() }, text);
+            health_samples.record_event(ClusterEventKind::LeaderLost { ballot: ballot.to_string() }, text);
         };
         match event {
             LeadershipEvent::LeaderFound(ballot, HowLeaderWasFound::Elected) | LeadershipEvent::Moved(_, ballot) => {

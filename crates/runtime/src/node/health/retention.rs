@@ -60,7 +60,7 @@ impl RetentionMonitor {
 
     /// Returns the latest compaction that dropped revisions too early. Returns `None` once those
     /// revisions would have expired anyway, or after [`EARLY_COMPACTION_WARNING_TTL`].
-    pub(crate) fn loss(&self, now: Instant) -> Option<EarlyCompaction> {
+    pub(crate) fn recent_early_compaction(&self, now: Instant) -> Option<EarlyCompaction> {
         self.loss
             .filter(|(at, loss)| {
                 now < *at + EARLY_COMPACTION_WARNING_TTL && self.is_revision_within_retention(loss.revision)
@@ -83,7 +83,10 @@ mod tests {
             let mut retention = RetentionMonitor { oldest: oldest_at_trim, loss: None };
             retention.record_forced_compaction(trim, now);
             retention.oldest = Some(oldest_later);
-            assert_eq!([now, now + EARLY_COMPACTION_WARNING_TTL].map(|at| retention.loss(at)), [expected, None]);
+            assert_eq!(
+                [now, now + EARLY_COMPACTION_WARNING_TTL].map(|at| retention.recent_early_compaction(at)),
+                [expected, None]
+            );
         }
     }
 }

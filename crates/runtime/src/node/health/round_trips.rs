@@ -76,19 +76,22 @@ impl RoundTripTracker {
                 .take_if(|(awaited_ballot, awaited_slot, _)| (*awaited_ballot, *awaited_slot) == (ballot, slot))
         {
             measured.seconds.get_or_insert_with(|| self.histogram(peer)).record(now.saturating_duration_since(sent));
-            self.health_samples.note_round_trip(peer, RoundTripKind::Vote, sent, now);
+            self.health_samples.record_round_trip(peer, RoundTripKind::Vote, sent, now);
         }
         if let Message::HeartbeatAck { round, .. } = *message
             && let Some((awaited, sent)) = measured.awaited_round.take_if(|(awaited, _)| *awaited <= (ballot, round))
             && awaited == (ballot, round)
         {
-            self.health_samples.note_round_trip(peer, RoundTripKind::Heartbeat, sent, now);
+            self.health_samples.record_round_trip(peer, RoundTripKind::Heartbeat, sent, now);
         }
     }
 
     fn histogram(&self, peer: Id) -> Histogram {
         let [node, peer] = [self.node, peer].map(|id| usize::from(id).to_string());
-        metrics::histogram!("paxos_peer_round_trip_seconds", group::labels(&[("node", &node), ("peer", &peer)]))
+        metrics::histogram!(
+            "paxos_peer_round_trip_seconds",
+            group::labels_with_group(&[("node", &node), ("peer", &peer)])
+        )
     }
 }
 

@@ -43,13 +43,13 @@ pub struct Timeouts {
 
 impl Default for Timeouts {
     fn default() -> Self {
-        Timeouts::configured(&Options::default())
+        Timeouts::from_options(&Options::default())
     }
 }
 
 impl Timeouts {
     /// Returns the timeouts that apply before anything is measured.
-    pub(crate) fn configured(options: &Options) -> Self {
+    pub(crate) fn from_options(options: &Options) -> Self {
         Timeouts {
             election: options.election.end,
             round: Default::default(),
@@ -71,7 +71,7 @@ impl Timeouts {
     /// Returns the extra time to grant a request whose default deadline has just expired, or `None`
     /// to grant none. Extra time is needed if the request was queued behind large values that this
     /// node did not know about when it set the deadline.
-    pub fn extension(&self) -> Option<Duration> {
+    pub fn deadline_extension(&self) -> Option<Duration> {
         (self.backlog >= DEADLINE_EXTENSION_BACKLOG_MIN)
             .then(|| self.request(0).min(Duration::from_millis(TIMEOUT_MS_MAX.into())))
     }

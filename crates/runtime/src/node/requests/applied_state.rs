@@ -62,7 +62,7 @@ impl<M: Hosted> AppliedStates<M> {
         while !matches!(*self.published.borrow(), PublishedState::Closed) && self.published.changed().await.is_ok() {
             match &*self.published.borrow_and_update() {
                 PublishedState::State(state) => return Ok(state.clone()),
-                PublishedState::Nothing => self.wake.ring(),
+                PublishedState::Nothing => self.wake.notify(),
                 PublishedState::Closed => {}
             }
         }
@@ -87,7 +87,7 @@ impl<M: Hosted> StatePublisher<M> {
 
     /// Publishes `state` if there are subscribers. If there are none, only drops the previously
     /// published state once it is out of date.
-    pub(crate) fn update(&mut self, state: &Executor<M>) {
+    pub(crate) fn publish_if_subscribed(&mut self, state: &Executor<M>) {
         if self.slot == Some(state.applied) {
             return;
         }
@@ -131,18 +131,18 @@ mod tests {
     #[test]
     fn a_state_is_published_only_for_a_subscriber_and_kept_only_while_it_is_current() {
         let mut publisher = StatePublisher::new(Notifier::default());
-        publisher.update(&state_at(1));
+        publisher.publish_if_subscribed(&state_at(1));
         let mut states = publisher.channel.subscribe();
         assert!(next(&mut states).is_none(), "nothing was published without a subscriber");
-        assert!(publisher.channel.wake.take(), "the subscriber wakes the loop");
-        publisher.update(&state_at(1));
+        assert!(publisher.channel.wake.take_notification(), "the subscriber wakes the loop");
+        publisher.publish_if_subscribed(&state_at(1));
         let first = Arc::downgrade(&next(&mut states).expect("it is published"));
         drop(states);
-        publisher.update(&state_at(1));
+        publisher.publish_if_subscribed(&state_at(1));
         let again = next(&mut publisher.channel.subscribe()).map(|state| Arc::as_ptr(&state));
         assert_eq!(again, Some(first.as_ptr()));
-        assert!(!publisher.channel.wake.take(), "a current state is read without the loop");
-        publisher.update(&state_at(2));
+        assert!(!publisher.channel.wake.take_notification(), "a current state is read without the loop");
+        publisher.publish_if_subscribed(&state_at(2));
         assert!(first.upgrade().is_none(), "the state that is out of date is freed");
         assert!(next(&mut publisher.channel.subscribe()).is_none());
     }
@@ -152,7 +152,7 @@ mod tests {
         let mut publisher = StatePublisher::new(Notifier::default());
         let mut states = publisher.channel.subscribe();
         for (slots, expected) in [(&[3][..], Some(3)), (&[3], None), (&[4, 900], Some(900)), (&[2], Some(2))] {
-            slots.iter().for_each(|slot| publisher.update(&state_at(*slot)));
+            slots.iter().for_each(|slot| publisher.publish_if_subscribed(&state_at(*slot)));
             assert_eq!(next(&mut states).map(|state| state.applied), expected);
         }
         let channel = publisher.channel.clone();

@@ -41,7 +41,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// Starts a read barrier. The future completes once this node has applied everything that a
     /// read with this `consistency` must see, and returns the first unapplied slot at that moment.
     #[doc(hidden)]
-    pub fn queue_barrier(
+    pub fn queue_read_barrier(
         &self,
         consistency: Consistency,
         timeout_ms: u32,
@@ -50,7 +50,7 @@ impl<M: Hosted> NodeHandle<M> {
             Consistency::Linearizable => Request::Read(M::probe()),
             Consistency::Local => Request::LocalRead(M::probe()),
         };
-        let answer = self.queue_request_for_waiter(super::waiter::Waiter::Detached, true, request, timeout_ms)?;
+        let answer = self.queue_with_wait_mode(super::waiter::WaitMode::Detached, true, request, timeout_ms)?;
         Ok(async move {
             match answer.await {
                 Ok(ClientAnswer::Outcome(Outcome::Answer { applied, .. })) => Ok(applied),
@@ -84,7 +84,7 @@ mod tests {
             (Consistency::Linearizable, ClientAnswer::Full, Err(BarrierError::Full)),
             (Consistency::Local, ClientAnswer::Interrupted, Err(BarrierError::Interrupted)),
         ] {
-            let barrier = node.handle.queue_barrier(consistency, 1000).expect("the queue has space");
+            let barrier = node.handle.queue_read_barrier(consistency, 1000).expect("the queue has space");
             let (number, request) = node.asked.try_recv().expect("the barrier's read is queued");
             assert_eq!(matches!(request, Request::Read(_)), consistency == Consistency::Linearizable);
             node.answer(number, answer);

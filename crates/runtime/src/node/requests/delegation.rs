@@ -8,11 +8,11 @@
 
 use super::pending_requests::ClientAnswer;
 use crate::machine::Hosted;
-use crate::node::side_frame::{DELEGATION_MESSAGE_BYTES_MAX, Delegation, SideFrame};
+use crate::node::side_frame::{DELEGATION_MESSAGE_BYTES_MAX, DelegationMessage, RuntimeFrame};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
 use crate::util::mutex::Mutex;
-use paxos_model::mvcc::delegation::{Delegations, Ticket};
+use paxos_model::mvcc::delegation::{ForwardedLeaseRenewals, Ticket};
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request};
 use stateright::actor::Id;
 use std::sync::Weak;
@@ -28,7 +28,7 @@ const DELEGATION_TIMEOUT_MS: u32 = 3000;
 /// acknowledged all replies.
 type OperationIdAndAckedSequence = Option<(OperationId, u64)>;
 
-type PendingForwardedRenewals<R> = Delegations<oneshot::Sender<Option<R>>>;
+type PendingForwardedRenewals<R> = ForwardedLeaseRenewals<oneshot::Sender<Option<R>>>;
 
 /// Sends the lease renewals that this node delegates to the leader, and tracks those that await an
 /// outcome.
@@ -53,11 +53,15 @@ impl<M: Hosted> Drop for ForwardedRenewalGuard<'_, M> {
 
 impl<M: Hosted> LeaseRenewalForwarder<M> {
     pub(crate) fn new(peers: Weak<dyn Peers<M>>) -> Self {
-        LeaseRenewalForwarder { peers, waiting: Mutex::new(Delegations::new(rand::random())), leader_applied: 0.into() }
+        LeaseRenewalForwarder {
+            peers,
+            waiting: Mutex::new(ForwardedLeaseRenewals::new(rand::random())),
+            leader_applied: 0.into(),
+        }
     }
 
-    fn send(&self, dst: Id, delegation: Delegation<M::Command, M::Reply>) -> bool {
-        let body = SideFrame::<M>::Delegation(delegation).encode();
+    fn send(&self, dst: Id, delegation: DelegationMessage<M::Command, M::Reply>) -> bool {
+        let body = RuntimeFrame::<M>::Delegation(delegation).encode();
         let peers = self.peers.upgrade();
         body.len() <= DELEGATION_MESSAGE_BYTES_MAX && peers.is_some_and(|peers| peers.send_delegation(dst, body))
     }
@@ -74,7 +78,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// Sends `command` to `leader`. Returns `None` if nothing was sent, for example because the
     /// leader runs an older release. The future returns `None` if the outcome is unknown.
     #[doc(hidden)]
-    pub fn delegate(
+    pub fn forward_lease_renewal(
         &self,
         leader: Id,
         session: OperationIdAndAckedSequence,
@@ -84,21 +88,21 @@ impl<M: Hosted> NodeHandle<M> {
         let delegator = &*self.delegator;
         let ticket = delegator.waiting.lock().begin(waiter);
         let end = ForwardedRenewalGuard(delegator, ticket);
-        delegator.send(leader, Delegation::Request { ticket, session, command }).then_some(async move {
+        delegator.send(leader, DelegationMessage::Request { ticket, session, command }).then_some(async move {
             let _end = end;
-            let time = Duration::from_millis(self.timeouts().extend_ms(DELEGATION_TIMEOUT_MS).into());
+            let time = Duration::from_millis(self.timeouts().add_request_latency_ms(DELEGATION_TIMEOUT_MS).into());
             tokio::time::timeout(time, reply).await.ok()?.ok()?
         })
     }
 
     /// Handles a message from node `src` about a delegated lease renewal: either a request to
     /// submit the renewal here, or the outcome of a renewal that this node has delegated.
-    pub(crate) fn handle_delegation_message(&self, src: Id, delegation: Delegation<M::Command, M::Reply>) {
+    pub(crate) fn handle_delegation_message(&self, src: Id, delegation: DelegationMessage<M::Command, M::Reply>) {
         match delegation {
-            Delegation::Request { ticket, session, command } => {
+            DelegationMessage::Request { ticket, session, command } => {
                 self.submit_delegated_request(src, ticket, Request::Write { session, act: Act::Apply(command) });
             }
-            Delegation::Outcome { ticket, reply, applied } => {
+            DelegationMessage::Outcome { ticket, reply, applied } => {
                 if let Some(waiter) = self.delegator.waiting.lock().end(ticket) {
                     self.delegator.leader_applied.store(applied, Relaxed);
                     let _ = waiter.send(reply);
@@ -112,7 +116,7 @@ impl<M: Hosted> NodeHandle<M> {
     fn submit_delegated_request(&self, origin: Id, ticket: Ticket, request: crate::RequestOf<M>) {
         // Each accepted request spawns a task below. The number of these tasks is bounded, because
         // the node's event loop refuses requests when its queues are full.
-        let Ok(answer) = self.request(request, self.timeouts().extend_ms(DELEGATION_TIMEOUT_MS)) else {
+        let Ok(answer) = self.request(request, self.timeouts().add_request_latency_ms(DELEGATION_TIMEOUT_MS)) else {
             return count_dropped("inputs_full");
         };
         let delegator = self.delegator.clone();
@@ -123,7 +127,7 @@ impl<M: Hosted> NodeHandle<M> {
                 _ => None,
             };
             let applied = status.borrow().applied;
-            if !delegator.send(origin, Delegation::Outcome { ticket, reply, applied }) {
+            if !delegator.send(origin, DelegationMessage::Outcome { ticket, reply, applied }) {
                 count_dropped("not_connected");
             }
         });

@@ -11,7 +11,7 @@
 //! before it was admitted, it was certainly not executed. After admission, only the replica knows,
 //! so the client is told that the outcome is unknown.
 
-use super::waiter::{Waiter, WriteQueues};
+use super::waiter::{WaitMode, WriteQueues};
 use crate::machine::Hosted;
 use crate::machine::sizes;
 use crate::memory::Gauge;
@@ -50,20 +50,20 @@ const OVERLOAD_QUEUE_WAIT_THRESHOLD: Duration = Duration::from_secs(8);
 const ABANDONED_WRITE_QUEUE_TIME_MAX: Duration = Duration::from_millis(500);
 /// The maximum size of an urgent request: a read, lease renewal or administrative operation, which
 /// bypasses the queue of ordinary writes.
-const URGENT_REQUEST_BYTES_MAX: usize = 64 << 10;
+const PRIORITY_REQUEST_BYTES_MAX: usize = 64 << 10;
 
 /// Returns by how much a write of `bytes` bytes changes the overload counter (`refusals`) when it
 /// is refused or accepted. A large write counts several times, because large writes are few, and
 /// the start and the end of an overload would otherwise be detected too late.
 fn overload_weight(bytes: usize) -> usize {
-    (bytes / URGENT_REQUEST_BYTES_MAX).clamp(1, OVERLOAD_REFUSALS_MIN / 2)
+    (bytes / PRIORITY_REQUEST_BYTES_MAX).clamp(1, OVERLOAD_REFUSALS_MIN / 2)
 }
 
 /// Returns whether `request` bypasses the queue of ordinary writes, so that it is served even under
 /// overload. This applies to small reads, lease renewals and administrative operations.
-pub fn is_urgent<M: Hosted>(request: &RequestOf<M>) -> bool {
+pub fn is_priority_request<M: Hosted>(request: &RequestOf<M>) -> bool {
     let is_ordinary = matches!(request, Request::Write { act: Act::Apply(command), .. } if !M::is_urgent(command));
-    !is_ordinary && sizes::request_memory_bytes::<M>(request) <= URGENT_REQUEST_BYTES_MAX
+    !is_ordinary && sizes::request_memory_bytes::<M>(request) <= PRIORITY_REQUEST_BYTES_MAX
 }
 
 /// The answer that a waiting client gets.
@@ -103,7 +103,7 @@ struct PendingRequest<M: Hosted> {
     /// read.
     queued_at: Option<Instant>,
     bytes: usize,
-    waiter: Waiter,
+    waiter: WaitMode,
     /// Whether the request was queued for at least [`ABANDONED_WRITE_QUEUE_TIME_MAX`] before it was
     /// passed to the replica.
     has_waited_long: bool,
@@ -180,7 +180,7 @@ impl<M: Hosted> PendingRequest<M> {
     }
 
     fn is_abandoned(&self) -> bool {
-        self.waiter != Waiter::Detached && self.client.is_closed()
+        self.waiter != WaitMode::Detached && self.client.is_closed()
     }
 
     /// Returns how many bytes the request adds to `admitted_bytes` while the replica has it. An
@@ -219,16 +219,16 @@ impl<M: Hosted> RequestTable<M> {
     }
 
     /// Extends the expired deadline of request `number` if that is allowed, and returns the time
-    /// until the new deadline. See [`PendingRequests::extend`].
-    fn extend(&mut self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
+    /// until the new deadline. See [`PendingRequests::extend_deadline`].
+    fn extend_deadline(&mut self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
         let waiting = self.waiting.get_mut(&number).filter(|it| !it.is_abandoned())?;
         let (deadline, waiter) = match waiting.waiter {
-            Waiter::Detached | Waiter::FixedDeadline => return None,
-            Waiter::ExtendableDeadline => (now + extension?, Waiter::FixedDeadline),
-            Waiter::Sliding(sliding) => {
+            WaitMode::Detached | WaitMode::FixedDeadline => return None,
+            WaitMode::ExtendableDeadline => (now + extension?, WaitMode::FixedDeadline),
+            WaitMode::Sliding(sliding) => {
                 match self.last_write_progress_time.map(|at| sliding.deadline_after_progress(at)) {
                     Some(deadline) if deadline > now => (deadline, waiting.waiter),
-                    _ => (sliding.limit.min(now + extension?), Waiter::FixedDeadline),
+                    _ => (sliding.limit.min(now + extension?), WaitMode::FixedDeadline),
                 }
             }
         };
@@ -244,7 +244,7 @@ impl<M: Hosted> RequestTable<M> {
     /// its deadline. Executing it would then waste capacity.
     fn would_miss_deadline(&self, write: &PendingRequest<M>, since: Instant, now: Instant) -> bool {
         let is_half_over = |end: Instant| since + (end - since) / 2 <= now;
-        let Waiter::Sliding(sliding) = write.waiter else { return is_half_over(write.deadline) };
+        let WaitMode::Sliding(sliding) = write.waiter else { return is_half_over(write.deadline) };
         // Estimate how long this write would take from how long the replica has already been
         // working on its oldest unanswered write.
         let oldest = || self.waiting.values().find(|it| it.queued_at.is_some()).and_then(|it| it.admitted_at);
@@ -278,7 +278,7 @@ impl<M: Hosted> RequestTable<M> {
     }
 
     /// Answers each request for which `is_selected` holds with "outcome unknown".
-    fn interrupt(&mut self, is_selected: impl Fn(&PendingRequest<M>) -> bool) {
+    fn fail_matching_as_unknown(&mut self, is_selected: impl Fn(&PendingRequest<M>) -> bool) {
         let numbers: Vec<u64> =
             self.waiting.iter().filter(|(_, waiting)| is_selected(waiting)).map(|(n, _)| *n).collect();
         for number in numbers {
@@ -302,22 +302,22 @@ impl<M: Hosted> PendingRequests<M> {
         timeout_ms: u32,
         now: Instant,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
-        self.begin_with_waiter(Waiter::Detached, request, timeout_ms, now)
+        self.begin_with_wait_mode(WaitMode::Detached, request, timeout_ms, now)
     }
 
     /// Like [`PendingRequests::begin`], but `waiter` says whether the request's deadline may move,
     /// and whether its client can give up.
     #[doc(hidden)]
-    pub fn begin_with_waiter(
+    pub fn begin_with_wait_mode(
         &self,
-        waiter: Waiter,
+        waiter: WaitMode,
         request: &RequestOf<M>,
         timeout_ms: u32,
         now: Instant,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
         let timeout = Duration::from_millis(timeout_ms.into());
-        let waited = if let Waiter::Sliding(sliding) = waiter { sliding.waited } else { Duration::ZERO };
-        let queued_at = (!is_urgent::<M>(request)).then(|| now.checked_sub(waited).unwrap_or(now));
+        let waited = if let WaitMode::Sliding(sliding) = waiter { sliding.waited } else { Duration::ZERO };
+        let queued_at = (!is_priority_request::<M>(request)).then(|| now.checked_sub(waited).unwrap_or(now));
         self.insert(waiter, now + timeout, queued_at, sizes::request_memory_bytes::<M>(request))
     }
 
@@ -325,7 +325,7 @@ impl<M: Hosted> PendingRequests<M> {
     /// number and the receiver of its answer, like [`PendingRequests::begin`].
     fn insert(
         &self,
-        waiter: Waiter,
+        waiter: WaitMode,
         deadline: Instant,
         queued_at: Option<Instant>,
         bytes: usize,
@@ -353,7 +353,7 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Removes request `number` without answering it. Call this if the event loop's queue was too
     /// full to take the request.
-    pub(crate) fn forget(&self, number: u64) {
+    pub(crate) fn remove_unanswered(&self, number: u64) {
         let mut table = self.table.lock();
         table.remove(number);
         table.record_dequeued(number);
@@ -362,7 +362,13 @@ impl<M: Hosted> PendingRequests<M> {
     /// Updates the overload counter, and records whether the node has made progress, which extends
     /// the deadlines of waiting writes. Call this each time the resend timer fires. `is_receiving`
     /// says whether log entries are arriving from a peer.
-    pub(crate) fn tick(&self, timeouts: Timeouts, queues: &WriteQueues, is_receiving: bool, now: Instant) {
+    pub(crate) fn update_progress_and_overload(
+        &self,
+        timeouts: Timeouts,
+        queues: &WriteQueues,
+        is_receiving: bool,
+        now: Instant,
+    ) {
         let mut table = self.table.lock();
         // Exclude the transfer time of the values in flight. An overload lengthens that time, and
         // so would raise the threshold for its own detection.
@@ -382,7 +388,7 @@ impl<M: Hosted> PendingRequests<M> {
         self.table.lock().waiting.len()
     }
 
-    pub(crate) fn admitted(&self) -> AdmittedWrites {
+    pub(crate) fn admitted_writes(&self) -> AdmittedWrites {
         let table = self.table.lock();
         AdmittedWrites { writes: table.admitted_writes, bytes: table.admitted_bytes, largest: table.largest.bytes }
     }
@@ -390,27 +396,27 @@ impl<M: Hosted> PendingRequests<M> {
     /// Returns whether another write may be passed to the replica now. Two conditions must hold:
     /// the unanswered writes are below their memory limit, and the flow control callback
     /// `flow_admits` reports that the links and disks can handle more.
-    pub(crate) fn admits(&self, flow_admits: impl FnOnce(AdmittedWrites) -> bool) -> bool {
-        let admitted = self.admitted();
+    pub(crate) fn can_admit_write(&self, flow_admits: impl FnOnce(AdmittedWrites) -> bool) -> bool {
+        let admitted = self.admitted_writes();
         admitted.bytes < self.memory.share(shares::ADMITTED_WRITES, ADMITTED_BYTES_MAX) && flow_admits(admitted)
     }
 
-    /// Gives request `number` more time after its deadline has passed, if the request's [`Waiter`]
+    /// Gives request `number` more time after its deadline has passed, if the request's [`WaitMode`]
     /// allows a later deadline. `extension` is the extra time that a request can get once: see
-    /// [`Timeouts::extension`]. Returns the time until the new deadline, or `None` if the deadline
+    /// [`Timeouts::deadline_extension`]. Returns the time until the new deadline, or `None` if the deadline
     /// stays.
-    pub(crate) fn extend(&self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
-        self.table.lock().extend(number, now, extension)
+    pub(crate) fn extend_deadline(&self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
+        self.table.lock().extend_deadline(number, now, extension)
     }
 
     /// Passes request `number` from the queued state to the state in which the replica handles it.
     /// Call this when the event loop dequeues the request. Returns the time until its deadline.
     /// Returns `None` if the request is already answered, or if it is refused here because it has
     /// waited too long.
-    pub(crate) fn admit(&self, number: u64, now: Instant) -> Option<Duration> {
+    pub(crate) fn try_admit(&self, number: u64, now: Instant) -> Option<Duration> {
         let mut table = self.table.lock();
         if table.waiting.get(&number).is_some_and(|it| it.deadline <= now) {
-            table.extend(number, now, None);
+            table.extend_deadline(number, now, None);
         }
         // Under overload, keep the queue short, so that it drains soon after the overload ends.
         let wait_max = if table.refusals >= OVERLOAD_REFUSALS_MIN { OVERLOAD_WAIT_MAX } else { Duration::MAX };
@@ -494,7 +500,7 @@ impl<M: Hosted> PendingRequests<M> {
         while let Some((at, number)) = table.due.first().copied()
             && at <= now
         {
-            if table.extend(number, now, None).is_none()
+            if table.extend_deadline(number, now, None).is_none()
                 && let Some(waiting) = table.remove(number)
             {
                 let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
@@ -509,7 +515,7 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Answers "outcome unknown" to each request that was already passed to the replica.
     pub(crate) fn fail_admitted_as_unknown(&self) {
-        self.table.lock().interrupt(|waiting| waiting.admitted_at.is_some());
+        self.table.lock().fail_matching_as_unknown(|waiting| waiting.admitted_at.is_some());
     }
 
     /// Tells every client that the outcome of its request is unknown, and accepts no further
@@ -517,7 +523,7 @@ impl<M: Hosted> PendingRequests<M> {
     pub fn close(&self) {
         let mut table = self.table.lock();
         table.closed = true;
-        table.interrupt(|_| true);
+        table.fail_matching_as_unknown(|_| true);
     }
 }
 

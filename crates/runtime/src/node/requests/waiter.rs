@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// How the sender of a request waits for its answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Waiter {
+pub enum WaitMode {
     /// Fire and forget: the request is executed even if the caller drops the channel on which the
     /// answer arrives.
     Detached,
@@ -15,7 +15,7 @@ pub enum Waiter {
     /// answer's channel, it has given up on the request.
     FixedDeadline,
     /// Like `FixedDeadline`, but the deadline may be extended once, because it is only the default
-    /// timeout. See [`Timeouts::extension`](crate::node::Timeouts::extension).
+    /// timeout. See [`Timeouts::deadline_extension`](crate::node::Timeouts::deadline_extension).
     ExtendableDeadline,
     /// Like `ExtendableDeadline`, but the deadline also moves forward while the node completes
     /// writes or receives entries.
@@ -62,7 +62,7 @@ pub struct QueuedWrite<'a> {
 
 impl WriteQueues {
     /// Counts a write of `bytes` bytes as queued.
-    pub fn enter(&self, bytes: usize) -> QueuedWrite<'_> {
+    pub fn track_queued_write(&self, bytes: usize) -> QueuedWrite<'_> {
         let bytes = bytes + crate::machine::sizes::MEMORY_OVERHEAD_BYTES;
         self.bytes.fetch_add(bytes, Relaxed);
         QueuedWrite { queues: self, bytes }

@@ -44,7 +44,7 @@ pub fn adopt_orphans() {
 
 /// Returns the process IDs of this process's children that belong to its session, except those in
 /// the process group `group`.
-pub fn children(group: i32) -> Vec<i32> {
+pub fn children_outside_group(group: i32) -> Vec<i32> {
     let Ok(own) = procfs::process::Process::myself().and_then(|it| it.stat()) else { return Vec::new() };
     // If `/proc` belongs to another PID namespace, the PIDs in it mean different processes here.
     // Return no children in that case.

@@ -30,7 +30,7 @@ pub fn parse_unix_socket_address(name: &OsStr) -> io::Result<SocketAddr> {
 /// Returns how long the remote host has been silent although TCP has repeatedly retransmitted to it
 /// or probed it. Returns zero if TCP has not retried repeatedly yet, or if the host answers but its
 /// receive window is full. Returns `None` if no data is waiting to be sent or acknowledged.
-pub fn time_since_remote_host_heard(socket: &impl AsFd) -> Option<Duration> {
+pub fn remote_host_silence_duration(socket: &impl AsFd) -> Option<Duration> {
     // SAFETY: the struct consists of integers.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
     let mut bytes = size_of_val(&info) as libc::socklen_t;

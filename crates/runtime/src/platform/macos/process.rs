@@ -46,6 +46,6 @@ pub fn adopt_orphans() {}
 
 /// Returns an empty list. Callers look only for orphans that this process has adopted, and on macOS
 /// it never adopts any.
-pub fn children(_group: i32) -> Vec<i32> {
+pub fn children_outside_group(_group: i32) -> Vec<i32> {
     Vec::new()
 }

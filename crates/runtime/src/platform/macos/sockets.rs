@@ -44,6 +44,6 @@ pub fn parse_unix_socket_address(name: &OsStr) -> io::Result<SocketAddr> {
 
 /// Returns `None`, because macOS does not report how long a remote host has been silent. A dead
 /// connection is detected only by TCP's own limit on retransmissions.
-pub fn time_since_remote_host_heard(_: &impl AsFd) -> Option<Duration> {
+pub fn remote_host_silence_duration(_: &impl AsFd) -> Option<Duration> {
     None
 }

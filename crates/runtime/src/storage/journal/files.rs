@@ -9,7 +9,7 @@ use crate::machine::Hosted;
 use crate::storage::identity::format_for_feature_level;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::highest_feature_level_of_entries;
-use crate::storage::space::full_disk::is_full;
+use crate::storage::space::full_disk::is_disk_full_error;
 use crate::storage::{OpenError, SpaceClass, Usage, classify_commit_by_space_use, journal};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
@@ -30,7 +30,7 @@ pub(crate) struct StoreFiles<M: Hosted> {
     pub(crate) lmdb: LmdbStore<M>,
     pub(crate) journal: File,
     /// The size, in bytes, from which a snapshot is written in several transactions instead of one.
-    /// It is [`gradual::SNAPSHOT_IN_PARTS_BYTES_MIN`], except in tests.
+    /// It is [`gradual::INCREMENTAL_SNAPSHOT_BYTES_MIN`], except in tests.
     pub(crate) snapshot_in_parts_bytes_min: u64,
     /// The bytes of log entries that the node has promised the leader to accept. See
     /// [`crate::storage::Store::owe`].
@@ -52,7 +52,7 @@ impl<M: Hosted> StoreFiles<M> {
             path: path.into(),
             lmdb,
             journal: journal::open(path)?,
-            snapshot_in_parts_bytes_min: gradual::SNAPSHOT_IN_PARTS_BYTES_MIN,
+            snapshot_in_parts_bytes_min: gradual::INCREMENTAL_SNAPSHOT_BYTES_MIN,
             granted_credit: Credit::default(),
             announce_long_commit: Box::new(|| ()),
             events: None,
@@ -72,15 +72,17 @@ impl<M: Hosted> StoreFiles<M> {
         Usage { used: used + 2 * bytes as u64 + 4096 * records, limit }
     }
 
-    pub(crate) fn room(&self, held: (u64, usize)) -> Room {
-        self.lmdb.budget.room(self.usage(held))
+    pub(crate) fn free_space(&self, held: (u64, usize)) -> Room {
+        self.lmdb.budget.space_for_new_data(self.usage(held))
     }
 
     /// Converts the result of a journal operation. `verb` names the operation in the error message.
     fn map_journal_error(&self, verb: &str, result: io::Result<()>) -> Result<(), Fault> {
-        result.map_err(|error| match is_full(&error).then(|| OpenError::from_io(&self.path, &error)) {
-            Some(OpenError::NoRoom(_, why)) => Fault::Full(format!("the {} could not be {verb}: {why}", journal::FILE)),
-            _ => Fault::Failed(format!("the {} could not be written: {error}", journal::FILE)),
+        result.map_err(|error| match is_disk_full_error(&error).then(|| OpenError::from_io(&self.path, &error)) {
+            Some(OpenError::NoRoom(_, why)) => {
+                Fault::Full(format!("the {} could not be {verb}: {why}", journal::JOURNAL_FILE))
+            }
+            _ => Fault::Failed(format!("the {} could not be written: {error}", journal::JOURNAL_FILE)),
         })
     }
 
@@ -88,7 +90,7 @@ impl<M: Hosted> StoreFiles<M> {
     /// the commit took effect.
     fn map_lmdb_commit_error(&self, result: Result<(), Fault>) -> Result<(), Fault> {
         result.map_err(|error| match error {
-            Fault::Full(why) if self.lmdb.is_unusable() => Fault::Unsettled(why),
+            Fault::Full(why) if self.lmdb.needs_reopen() => Fault::Unsettled(why),
             fault => fault,
         })
     }
@@ -103,13 +105,13 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
             .memory
             .check_memory_for_loading((self.start().sectors * journal::SECTOR_BYTES) as u64 * 2)
             .map_err(Fault::Failed)?;
-        journal::read(&self.path).map_err(OpenError::into_fault)
+        journal::read_file(&self.path).map_err(OpenError::into_fault)
     }
 
     fn write(&mut self, at: usize, bytes: &[u8]) -> Result<(), Fault> {
         let written = match at < self.start().sectors * journal::SECTOR_BYTES {
             true => self.journal.write_all_at(bytes, at as u64),
-            false => journal::extend(&self.journal, at, bytes),
+            false => journal::write_page_by_page(&self.journal, at, bytes),
         };
         self.map_journal_error("written", written)
     }
@@ -140,14 +142,14 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn is_writing(&mut self) -> bool {
-        self.lmdb.is_writing()
+        self.lmdb.is_checkpoint_running()
     }
 
     fn end_checkpoint(&mut self) -> Result<(), Fault> {
-        if self.lmdb.is_writing() {
+        if self.lmdb.is_checkpoint_running() {
             (self.announce_long_commit)();
         }
-        let ended = self.lmdb.end_checkpoint();
+        let ended = self.lmdb.wait_for_checkpoint();
         if let Err(Fault::Full(why)) = &ended {
             tracing::warn!(why, "a background checkpoint of the journal into the database failed for lack of space");
         }
@@ -167,11 +169,11 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn format(&self) -> Format {
-        journal::journal_format_for(self.lmdb.format())
+        journal::journal_format_for(self.lmdb.disk_format())
     }
 
     fn format_with(&self, value: &Durable<M>) -> Format {
-        journal::journal_format_for(self.lmdb.format_with(value))
+        journal::journal_format_for(self.lmdb.disk_format_after_commit(value))
     }
 
     fn encode(&mut self, delta: &Delta<M>) -> Option<Vec<u8>> {
@@ -179,7 +181,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         if self.skips_journal {
             return None;
         }
-        (self.lmdb.format() >= format_for_feature_level(highest_feature_level_of_entries::<M>(delta.entries())))
+        (self.lmdb.disk_format() >= format_for_feature_level(highest_feature_level_of_entries::<M>(delta.entries())))
             .then(|| journal::encode(delta))
     }
 
@@ -189,9 +191,9 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
 
     fn space(&self, held: (u64, usize)) -> Space {
         let usage = self.usage(held);
-        if self.lmdb.budget.compacts(usage) {
+        if self.lmdb.budget.must_compact_on_commit(usage) {
             Space::NearlyFull
-        } else if usage.used < usage.limit / 4 * 3 && !self.lmdb.budget.is_tight() && !self.lmdb.has_failed() {
+        } else if usage.used < usage.limit / 4 * 3 && !self.lmdb.budget.is_low_on_space() && !self.lmdb.has_failed() {
             Space::Ample
         } else {
             Space::Scarce
@@ -206,7 +208,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         // Round down to whole MiB. The store's limit can follow the free disk space, and the
         // journal should not be resized for each small change.
         let share = (self.lmdb.budget.usage().limit / STORE_TO_JOURNAL_SIZE_RATIO) as usize;
-        let by_space = (share >> 20 << 20).max(journal::BYTES);
+        let by_space = (share >> 20 << 20).max(journal::INITIAL_FILE_BYTES);
         by_space.min(self.lmdb.memory.journal_bytes_max())
     }
 
@@ -215,7 +217,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     }
 
     fn tight_step(&self) -> Option<u64> {
-        self.lmdb.budget.is_tight().then(|| self.lmdb.budget.compaction_step_bytes())
+        self.lmdb.budget.is_low_on_space().then(|| self.lmdb.budget.compaction_step_bytes())
     }
 
     fn gradual_step(&self, stored: &Durable<M>, value: &Durable<M>) -> Option<u64> {

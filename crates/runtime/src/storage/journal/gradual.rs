@@ -6,22 +6,22 @@ use paxos_model::replica::operation::entry_bytes;
 
 /// The size threshold for writing a snapshot in parts. If the log entries since the stored snapshot
 /// have fewer bytes than this, the new snapshot is written in one transaction.
-pub(crate) const SNAPSHOT_IN_PARTS_BYTES_MIN: u64 = 16 << 20;
+pub(crate) const INCREMENTAL_SNAPSHOT_BYTES_MIN: u64 = 16 << 20;
 /// The number of parts in which a large snapshot is written. Each part is one LMDB transaction, and
 /// one part is written each time the journal (the write-ahead log) is full. The number is small
 /// enough that a snapshot is complete before the next one is taken.
 const PARTS_PER_SNAPSHOT: u64 = 8;
-/// Dividing [`SNAPSHOT_IN_PARTS_BYTES_MIN`] by this constant gives 16 KiB. A snapshot is written in
+/// Dividing [`INCREMENTAL_SNAPSHOT_BYTES_MIN`] by this constant gives 16 KiB. A snapshot is written in
 /// parts only if the average operation in the log has at least that size.
 ///
 /// Writing in parts applies every operation a second time, which would take too long for many small
 /// operations.
-const AVERAGE_OPERATION_BYTES_MIN_DIVISOR: u64 = 1024;
+const LARGE_OPERATION_THRESHOLD_DIVISOR: u64 = 1024;
 
 /// Decides whether the snapshot of `value` is written in parts, on top of the older one in
 /// `stored`. Returns how many bytes of log entries each part applies, or `None` to write the
 /// snapshot at once. See [`paxos_model::storage::Disk::gradual_step`]. Outside tests, `bytes_min`
-/// is [`SNAPSHOT_IN_PARTS_BYTES_MIN`].
+/// is [`INCREMENTAL_SNAPSHOT_BYTES_MIN`].
 pub(crate) fn log_bytes_per_snapshot_part<M: Hosted>(
     stored: &Durable<M>,
     value: &Durable<M>,
@@ -40,7 +40,7 @@ pub(crate) fn log_bytes_per_snapshot_part<M: Hosted>(
     // much larger than the snapshot written at once.
     let mut changed_bytes = 0;
     let is_gradual = bytes >= bytes_min
-        && bytes >= operations * (bytes_min / AVERAGE_OPERATION_BYTES_MIN_DIVISOR)
+        && bytes >= operations * (bytes_min / LARGE_OPERATION_THRESHOLD_DIVISOR)
         && value.snapshot.machine.changes(&stored.snapshot.machine).any(|(place, item)| {
             changed_bytes += item.map_or(0, |item| M::item_size(&place, &item) as u64);
             2 * changed_bytes >= bytes

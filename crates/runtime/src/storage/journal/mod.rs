@@ -25,13 +25,13 @@ use std::path::Path;
 /// The first disk format that has a journal.
 pub(super) const FIRST_FORMAT_WITH_JOURNAL: u32 = 3;
 /// The name of the journal's file in the data directory.
-pub(super) const FILE: &str = "journal";
+pub(super) const JOURNAL_FILE: &str = "journal";
 /// The size of a new journal file, in bytes. The whole file is written at its creation, so that
 /// appends still succeed on a full disk. This does not help on copy-on-write file systems, which
 /// need free space to overwrite a block.
-pub(super) const BYTES: usize = Limits::PRODUCTION.linear;
+pub(super) const INITIAL_FILE_BYTES: usize = Limits::PRODUCTION.linear;
 pub(super) const SECTOR_BYTES: usize = Limits::PRODUCTION.sector;
-pub(super) const SECTOR_COUNT: usize = BYTES / SECTOR_BYTES;
+pub(super) const SECTOR_COUNT: usize = INITIAL_FILE_BYTES / SECTOR_BYTES;
 /// The extra capacity, beyond the size of its log entries, of the buffer in which a record is
 /// encoded. With it, most records need no reallocation.
 const RECORD_OVERHEAD_BYTES: usize = 8 << 10;
@@ -65,15 +65,15 @@ pub fn decode<M: Hosted>(record: &[u8]) -> Result<Delta<M>, String> {
 /// Creates an empty journal in `directory`, replacing any existing one.
 pub(super) fn create(directory: &Path) -> io::Result<()> {
     let mut options = File::options();
-    let file = private_files::open(options.create(true).write(true).truncate(true), &directory.join(FILE))?;
-    extend(&file, 0, &vec![0; BYTES])?;
+    let file = private_files::open(options.create(true).write(true).truncate(true), &directory.join(JOURNAL_FILE))?;
+    write_page_by_page(&file, 0, &vec![0; INITIAL_FILE_BYTES])?;
     file.sync_all()
 }
 
 /// Extends the journal file by writing `bytes` at `offset`, one page at a time. One large write
 /// would slow down later appends: the kernel caches the file in units as large as the writes that
 /// created it, and scans a whole unit whenever an append touches it.
-pub(super) fn extend(file: &File, offset: usize, bytes: &[u8]) -> io::Result<()> {
+pub(super) fn write_page_by_page(file: &File, offset: usize, bytes: &[u8]) -> io::Result<()> {
     const PAGE_BYTES: usize = 4096;
     (offset as u64..)
         .step_by(PAGE_BYTES)
@@ -84,7 +84,7 @@ pub(super) fn extend(file: &File, offset: usize, bytes: &[u8]) -> io::Result<()>
 /// Whether the journal in `directory` is missing or contains only zeros, as it does until its store
 /// is first opened. Such a journal holds no commits, so a new one may replace it.
 pub(super) fn is_unused(directory: &Path) -> io::Result<bool> {
-    match std::fs::read(directory.join(FILE)) {
+    match std::fs::read(directory.join(JOURNAL_FILE)) {
         Ok(bytes) => Ok(bytes.iter().all(|byte| *byte == 0)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
         Err(error) => Err(error),
@@ -93,13 +93,13 @@ pub(super) fn is_unused(directory: &Path) -> io::Result<bool> {
 
 /// Opens the journal of the store in `path` for writing.
 pub(super) fn open(path: &Path) -> Result<File, OpenError> {
-    File::options().write(true).open(path.join(FILE)).map_err(|error| to_open_error(path, &error))
+    File::options().write(true).open(path.join(JOURNAL_FILE)).map_err(|error| to_open_error(path, &error))
 }
 
 /// Reads the whole journal. An unreadable sector is filled with 0xff, so that it counts as damaged.
-pub(super) fn read(path: &Path) -> Result<Vec<u8>, OpenError> {
+pub(super) fn read_file(path: &Path) -> Result<Vec<u8>, OpenError> {
     let read_sector_by_sector = || {
-        let file = File::open(path.join(FILE))?;
+        let file = File::open(path.join(JOURNAL_FILE))?;
         let mut bytes = vec![0; file.metadata()?.len() as usize];
         for (offset, sector) in (0..).step_by(SECTOR_BYTES).zip(bytes.chunks_mut(SECTOR_BYTES)) {
             if file.read_exact_at(sector, offset).is_err() {
@@ -108,7 +108,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, OpenError> {
         }
         Ok(bytes)
     };
-    let read = match std::fs::read(path.join(FILE)) {
+    let read = match std::fs::read(path.join(JOURNAL_FILE)) {
         Err(error) if error.raw_os_error() == Some(libc::EIO) => read_sector_by_sector(),
         read => read,
     };
@@ -117,7 +117,7 @@ pub(super) fn read(path: &Path) -> Result<Vec<u8>, OpenError> {
 
 /// Reads the journal's records from `start` on, without modifying the file. `has_writer` says
 /// whether another process may be appending.
-pub(super) fn records(
+pub(super) fn read_records(
     path: &Path,
     identity: &Identity,
     start: Start,
@@ -126,7 +126,7 @@ pub(super) fn records(
     if identity.format < FIRST_FORMAT_WITH_JOURNAL {
         return Ok(Vec::new());
     }
-    let bytes = read(path)?;
+    let bytes = read_file(path)?;
     let scan = JournalScan::from_file(
         &bytes,
         sector_codec_for_store(identity.store),
@@ -157,5 +157,5 @@ fn to_open_error(path: &Path, error: &io::Error) -> OpenError {
 }
 
 fn damaged_journal_error(path: &Path, why: &str) -> OpenError {
-    OpenError::Damaged(path.into(), format!("{FILE}: {why}"))
+    OpenError::Damaged(path.into(), format!("{JOURNAL_FILE}: {why}"))
 }

@@ -23,10 +23,10 @@ impl<T: Send + 'static> Checkpoint<T> {
         let timed = move || {
             let begin = tokio::time::Instant::now();
             let result = write();
-            metrics::histogram!("paxos_checkpoint_seconds", group::labels(&[])).record(begin.elapsed());
+            metrics::histogram!("paxos_checkpoint_seconds", group::labels_with_group(&[])).record(begin.elapsed());
             result
         };
-        group::spawn("checkpoint", timed).map(|thread| Checkpoint::Thread(Some(thread)))
+        group::spawn_thread_in_group("checkpoint", timed).map(|thread| Checkpoint::Thread(Some(thread)))
     }
 
     pub(crate) fn is_finished(&self) -> bool {

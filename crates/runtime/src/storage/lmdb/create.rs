@@ -5,9 +5,9 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::file_names::FILE;
+use super::file_names::DATA_FILE;
 use super::layout::{PAGE_BYTES, empty_data_file_bytes};
-use super::map::{allocate_reader_table, commit_durably, map};
+use super::map::{allocate_reader_table, commit_durably, open_environment_with_raw_error};
 use super::schema::Tables;
 use crate::storage::directory::{LOCK_FILE, sync};
 use crate::storage::identity::Identity;
@@ -56,11 +56,11 @@ pub(crate) fn create_without_leftover_check(
     let install = || {
         journal::create(path)?;
         sync(path)?;
-        fs::rename(build_directory.path().join(FILE), path.join(FILE))
+        fs::rename(build_directory.path().join(DATA_FILE), path.join(DATA_FILE))
     };
     install().map_err(|error| {
         // The disk may be full, so free the space of the unused journal.
-        let _ = fs::remove_file(path.join(journal::FILE));
+        let _ = fs::remove_file(path.join(journal::JOURNAL_FILE));
         unusable(error)
     })?;
     sync(path).map_err(unusable)
@@ -78,11 +78,11 @@ pub(crate) fn check_no_leftover_files(path: &Path) -> Result<(), OpenError> {
             || name == NEW_TOKEN_HASH_FILE
             || name == BOOTSTRAP_FILE
             || is_temporary_file_name(&name)
-            || name == journal::FILE && journal::is_unused(path).map_err(unusable)?;
+            || name == journal::JOURNAL_FILE && journal::is_unused(path).map_err(unusable)?;
         if entry.file_type().map_err(unusable)?.is_file() && !is_expected {
             let why = format!(
-                "{} is there without the store that belongs to it (the database file {FILE}). A node that lost its \
-                 votes must not rejoin with its old node ID: put {FILE} back, or move the directory aside and \
+                "{} is there without the store that belongs to it (the database file {DATA_FILE}). A node that lost its \
+                 votes must not rejoin with its old node ID: put {DATA_FILE} back, or move the directory aside and \
                  replace the node",
                 name.display()
             );
@@ -98,10 +98,10 @@ fn build_data_file(build_directory: &Path, identity: &Identity, bytes_max: usize
     // write an empty file with `PAGE_BYTES`-byte pages first if the kernel's size differs.
     if rustix::param::page_size() != PAGE_BYTES {
         let mut file =
-            private_files::open(fs::File::options().create_new(true).write(true), &build_directory.join(FILE))?;
+            private_files::open(fs::File::options().create_new(true).write(true), &build_directory.join(DATA_FILE))?;
         file.write_all(&empty_data_file_bytes())?;
     }
-    let env = map(build_directory, Some(bytes_max))?;
+    let env = open_environment_with_raw_error(build_directory, Some(bytes_max))?;
     let mut txn = env.write_txn()?;
     let tables = Tables::create(&env, &mut txn, identity.format)?;
     tables.write_identity(&mut txn, identity)?;

@@ -25,7 +25,7 @@ impl DirectIoFile {
     }
 
     /// Evicts the file's clean, unmapped pages from the page cache.
-    pub(crate) fn evict(&self) -> io::Result<()> {
+    pub(crate) fn evict_from_page_cache(&self) -> io::Result<()> {
         platform::evict_from_page_cache(&self.cached, 0, 0)
     }
 }

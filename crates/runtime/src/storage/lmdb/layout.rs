@@ -5,7 +5,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::map::MAP_SIZE_PER_STORE_LIMIT;
+use super::map::MAP_TO_STORE_SIZE_RATIO;
 use crate::storage::STORE_MIB_MAX;
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -23,7 +23,7 @@ const TREE_HEADER_BYTES: usize = 48;
 /// The next field is the transaction number.
 pub(crate) const LAST_PAGE_FIELD_OFFSET: usize = 120;
 /// The size in bytes of the memory map for the largest configurable store.
-const MAP_BYTES_MAX: u64 = ((MAP_SIZE_PER_STORE_LIMIT * STORE_MIB_MAX) << 20) as u64;
+const MAP_BYTES_MAX: u64 = ((MAP_TO_STORE_SIZE_RATIO * STORE_MIB_MAX) << 20) as u64;
 
 /// The root page number of an empty tree.
 pub(crate) const NO_PAGE: u64 = u64::MAX;
@@ -106,7 +106,7 @@ pub(crate) struct MetaPages {
 }
 
 /// Reads and checks both meta pages.
-pub(crate) fn meta_pages(file: &dyn FileReader) -> DataFileCheckResult<MetaPages> {
+pub(crate) fn read_and_check_meta_pages(file: &dyn FileReader) -> DataFileCheckResult<MetaPages> {
     let first = MetaPage::read(file, 0, None)?;
     let second = MetaPage::read(file, 1, Some(MetaPage::page_size(file)?))?;
     if second.page_size != first.page_size {
@@ -146,7 +146,7 @@ pub(crate) struct TreeHeader {
 }
 
 impl TreeHeader {
-    pub(crate) fn read(bytes: &[u8]) -> DataFileCheckResult<TreeHeader> {
+    pub(crate) fn parse(bytes: &[u8]) -> DataFileCheckResult<TreeHeader> {
         if bytes.len() != TREE_HEADER_BYTES {
             return Err(format!("an LMDB tree header has {} bytes instead of {TREE_HEADER_BYTES}", bytes.len()));
         }
@@ -178,7 +178,7 @@ pub(crate) struct MetaPage {
 impl MetaPage {
     fn page_size(file: &dyn FileReader) -> DataFileCheckResult<usize> {
         let mut bytes = [0; PAGE_HEADER_BYTES + META_PAGE_BODY_BYTES];
-        read(file, &mut bytes, 0, 0)?;
+        read_page_bytes(file, &mut bytes, 0, 0)?;
         let size = u32_at(&bytes, PAGE_HEADER_BYTES + 24) as usize;
         if !size.is_power_of_two() || !(512..=1 << 15).contains(&size) {
             return Err(format!("the data file's first page gives an invalid page size of {size} bytes"));
@@ -192,7 +192,7 @@ impl MetaPage {
             None => MetaPage::page_size(file)?,
         };
         let mut bytes = [0; PAGE_HEADER_BYTES + META_PAGE_BODY_BYTES];
-        read(file, &mut bytes, page, page * page_size as u64)?;
+        read_page_bytes(file, &mut bytes, page, page * page_size as u64)?;
         let (header, meta) = bytes.split_at(PAGE_HEADER_BYTES);
         if u64_at(header, 0) != page || u16_at(header, 10) != PAGE_IS_META {
             return Err(format!("page {page} is not a meta page"));
@@ -209,8 +209,8 @@ impl MetaPage {
                 "meta page {page} requests a fixed address for the memory map, which this program never does"
             ));
         }
-        let free = TreeHeader::read(&meta[24..72])?;
-        let tables = TreeHeader::read(&meta[72..120])?;
+        let free = TreeHeader::parse(&meta[24..72])?;
+        let tables = TreeHeader::parse(&meta[72..120])?;
         let free_pad = free.pad as usize;
         if free_pad != page_size || tables.pad != 0 || free.flags != TREE_HAS_INTEGER_KEYS || tables.flags != 0 {
             return Err(format!(
@@ -240,7 +240,7 @@ pub(crate) struct PageNode<'p> {
 impl PageNode<'_> {
     /// Returns the number of the child page that this entry of a branch page points to. LMDB stores
     /// that number in the entry's length and flags fields.
-    pub(crate) fn child(&self) -> u64 {
+    pub(crate) fn child_page_number(&self) -> u64 {
         self.length as u64 | u64::from(self.flags) << 32
     }
 }
@@ -293,7 +293,7 @@ impl<'p> Page<'p> {
     }
 }
 
-pub(crate) fn read(file: &dyn FileReader, bytes: &mut [u8], page: u64, at: u64) -> DataFileCheckResult<()> {
+pub(crate) fn read_page_bytes(file: &dyn FileReader, bytes: &mut [u8], page: u64, at: u64) -> DataFileCheckResult<()> {
     file.read_bytes(bytes, at).map_err(|error| match error.kind() {
         ErrorKind::UnexpectedEof => format!("the file is truncated: it ends before the end of page {page}"),
         _ => format!("page {page} cannot be read: {error}"),

@@ -7,7 +7,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::file_names::{FILE, READER_TABLE_FILE};
+use super::file_names::{DATA_FILE, READER_TABLE_FILE};
 use crate::platform::{self, is_on_copy_on_write_file_system};
 use crate::storage::OpenError;
 use crate::storage::directory::{Lock, is_in_use};
@@ -26,7 +26,7 @@ use std::path::Path;
 /// rewrite the whole state. Free pages may also be too scattered to hold a large record. With the
 /// extra space, a store at its limit can still save promises, the number of decided slots, and the
 /// snapshot that lets it truncate its log.
-pub(crate) const MAP_SIZE_PER_STORE_LIMIT: usize = 4;
+pub(crate) const MAP_TO_STORE_SIZE_RATIO: usize = 4;
 const MAP_BYTES_MIN: usize = 2 << 20;
 /// The maximum number of tables (named databases) that LMDB may open. It is more than any version
 /// of the disk format uses.
@@ -38,12 +38,12 @@ const READERS_MAX: u32 = 120;
 
 /// Opens the store in `path`. `bytes_max` is the store's size limit in bytes. If it is `None`, the
 /// store is opened read-only.
-pub(crate) fn environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<WithoutTls>, OpenError> {
-    map(path, bytes_max).map_err(|error| OpenError::from_lmdb(path, error))
+pub(crate) fn open_environment(path: &Path, bytes_max: Option<usize>) -> Result<Env<WithoutTls>, OpenError> {
+    open_environment_with_raw_error(path, bytes_max).map_err(|error| OpenError::from_lmdb(path, error))
 }
 
-/// Like [`environment`], but returns LMDB's error unchanged.
-pub(crate) fn map(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<WithoutTls>> {
+/// Like [`open_environment`], but returns LMDB's error unchanged.
+pub(crate) fn open_environment_with_raw_error(path: &Path, bytes_max: Option<usize>) -> heed::Result<Env<WithoutTls>> {
     open_lmdb_environment(path, bytes_max, !is_on_copy_on_write_file_system(path))
 }
 
@@ -66,9 +66,9 @@ fn open_lmdb_environment(
         Some(bytes_max) => {
             // The operator may have lowered the limit below the store's current size. The map must
             // then still be larger than the file, so that deletes can be committed.
-            let file = fs::metadata(path.join(FILE)).map_or(0, |file| file.len() as usize);
+            let file = fs::metadata(path.join(DATA_FILE)).map_or(0, |file| file.len() as usize);
             let bytes_max = bytes_max.max(file / 2);
-            options.map_size((MAP_SIZE_PER_STORE_LIMIT * bytes_max).max(MAP_BYTES_MIN).next_multiple_of(MAP_BYTES_MIN));
+            options.map_size((MAP_TO_STORE_SIZE_RATIO * bytes_max).max(MAP_BYTES_MIN).next_multiple_of(MAP_BYTES_MIN));
         }
         None => flags |= EnvFlags::READ_ONLY,
     }
@@ -96,7 +96,7 @@ pub(crate) fn commit_durably(env: &Env<WithoutTls>, txn: RwTxn) -> heed::Result<
     if !platform::DSYNC_IS_DURABLE {
         // The commit is already visible. So hide the error's kind, or the caller could mistake it
         // for a full disk and retry.
-        env.force_sync().map_err(|error| io::Error::other(format!("cannot sync {FILE}: {error}")))?;
+        env.force_sync().map_err(|error| io::Error::other(format!("cannot sync {DATA_FILE}: {error}")))?;
     }
     Ok(())
 }
@@ -104,15 +104,15 @@ pub(crate) fn commit_durably(env: &Env<WithoutTls>, txn: RwTxn) -> heed::Result<
 /// Opens the store in `path` for reading, while another process may be writing it.
 pub(crate) fn open_environment_for_concurrent_read(path: &Path) -> Result<Env<WithoutTls>, OpenError> {
     if !is_on_copy_on_write_file_system(path) {
-        return environment(path, None);
+        return open_environment(path, None);
     }
     match clone_data_file(path) {
         // The clone's temporary directory is deleted when this function returns, but the memory map
         // keeps the data accessible.
-        Ok(clone) => environment(clone.path(), None),
+        Ok(clone) => open_environment(clone.path(), None),
         // Cloning can fail, for example on a read-only file system. Without a writer, the original
         // is safe to read.
-        Err(_) if !is_in_use(path) => environment(path, None),
+        Err(_) if !is_in_use(path) => open_environment(path, None),
         Err(error) => Err(OpenError::from_io(path, &error)),
     }
 }
@@ -122,7 +122,7 @@ pub(crate) fn open_environment_for_concurrent_read(path: &Path) -> Result<Env<Wi
 /// original.
 fn clone_data_file(path: &Path) -> io::Result<tempfile::TempDir> {
     let directory = tempfile::Builder::new().prefix(".read-").tempdir_in(path)?;
-    platform::clone_file(&path.join(FILE), &directory.path().join(FILE))?;
+    platform::clone_file(&path.join(DATA_FILE), &directory.path().join(DATA_FILE))?;
     Ok(directory)
 }
 

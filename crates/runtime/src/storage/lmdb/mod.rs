@@ -35,10 +35,10 @@ use crate::machine::Hosted;
 use crate::memory::Gauge;
 use checkpoint::Checkpoint;
 use create::create;
-use file_names::FILE;
+use file_names::DATA_FILE;
 use heed::{Env, MdbError, WithoutTls};
-use map::{allocate_reader_table, environment};
-use open_check::{complete_unnumbered_commit, find_unnumbered_commit, sync_data_file_at_open, verify};
+use map::{allocate_reader_table, open_environment};
+use open_check::{complete_unnumbered_commit, find_unnumbered_commit, sync_data_file_at_open, verify_store};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::Fault;
@@ -51,7 +51,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use transaction::{CommittedState, JournalRetention, Transaction, TransactionFailure, WriterLock};
-use upgrade::upgrade;
+use upgrade::upgrade_disk_format;
 
 /// A transaction is large if it changes the size of the store by at least this many bytes.
 const LARGE_TRANSACTION_BYTES: u64 = 16 << 20;
@@ -126,9 +126,9 @@ impl<M: Hosted> LmdbStore<M> {
         memory: Gauge,
     ) -> Result<Self, OpenError> {
         let unusable = |error| OpenError::from_io(path, &error);
-        directory::create(path).map_err(unusable)?;
+        directory::create_and_sync(path).map_err(unusable)?;
         let lock = directory::lock(path)?;
-        if !path.join(FILE).try_exists().map_err(unusable)? {
+        if !path.join(DATA_FILE).try_exists().map_err(unusable)? {
             create(path, &Identity::new(cluster, node), bytes_max)?;
         }
         directory::make_private(path).map_err(unusable)?;
@@ -180,7 +180,7 @@ impl<M: Hosted> LmdbStore<M> {
     /// This is so if it is closed, or if LMDB failed to write a meta page. After that failure LMDB
     /// refuses even read transactions, and a caller that tried to read would report an intact store
     /// as damaged.
-    pub(super) fn is_unusable(&self) -> bool {
+    pub(super) fn needs_reopen(&self) -> bool {
         let refused = |Environment { env, .. }: &_| matches!(env.read_txn(), Err(heed::Error::Mdb(MdbError::Panic)));
         self.environment.as_ref().is_none_or(refused)
     }
@@ -202,7 +202,7 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Whether anything was ever committed to the store.
-    pub(super) fn is_used(&self) -> Result<bool, OpenError> {
+    pub(super) fn has_committed_state(&self) -> Result<bool, OpenError> {
         let unreadable = |error| OpenError::from_lmdb(&self.path, error);
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(unreadable)?;
@@ -210,17 +210,17 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Whether the stored snapshot lists the members of the cluster.
-    pub(super) fn names_members(&self) -> Result<bool, OpenError> {
+    pub(super) fn snapshot_lists_members(&self) -> Result<bool, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
         tables.snapshot_lists_members(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
     }
 
     /// Returns the first slot that LMDB does not record as decided.
-    pub(super) fn decided(&self) -> Result<u64, OpenError> {
+    pub(super) fn first_undecided_slot(&self) -> Result<u64, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
-        tables.decided::<M>(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
+        tables.first_undecided_slot::<M>(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))
     }
 
     pub(super) fn identity(&self) -> Identity {
@@ -228,13 +228,13 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// The current disk format of the store.
-    pub(super) fn format(&self) -> u32 {
+    pub(super) fn disk_format(&self) -> u32 {
         self.identity.format
     }
 
     /// The disk format that the store will have after a commit of `value`. The format is raised
     /// only when necessary, so that earlier releases can open the store for as long as possible.
-    pub(super) fn format_with(&self, value: &Durable<M>) -> u32 {
+    pub(super) fn disk_format_after_commit(&self, value: &Durable<M>) -> u32 {
         match self.identity.format {
             format if format >= format_for_feature_level(M::highest_level()) => format,
             format => format.max(format_for_feature_level(highest_feature_level_in_commit(
@@ -248,12 +248,13 @@ impl<M: Hosted> LmdbStore<M> {
     pub(super) fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         let Environment { env, tables } = self.environment()?;
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
-        let loaded = tables.read::<M>(&txn, &mut self.memory.memory_checker_for_loading());
+        let loaded = tables.read_durable_state::<M>(&txn, &mut self.memory.memory_checker_for_loading());
         let error =
             if self.memory.load_failed_for_lack_of_memory() { OpenError::Directory } else { OpenError::Damaged };
         let loaded = loaded.map_err(|why| error(self.path.clone(), why))?;
         let (committed, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
-        let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
+        let journal_start =
+            tables.read_journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         drop(txn);
         self.journal_start = journal_start;
         self.budget.set_history_bytes(committed.as_ref().map_or(0, |value| value.snapshot.machine.history_bytes()));
@@ -268,17 +269,19 @@ impl<M: Hosted> LmdbStore<M> {
         self.budget.recreate_reserve_file();
         self.refresh_free_disk_space();
         let free_bytes_in_file = self.free_bytes_in_file();
-        self.budget.decide_commit_retry(free_bytes_in_file)
+        self.budget.should_retry_commit(free_bytes_in_file)
     }
 
     /// Whether a commit of `value` would fit. To find out, writes `value` in a transaction and then
     /// aborts that transaction.
-    pub(super) fn has_room_for(&mut self, class: SpaceClass, value: &StoredOf<M>) -> bool {
+    pub(super) fn has_space_for_commit(&mut self, class: SpaceClass, value: &StoredOf<M>) -> bool {
         let trial = self
             .prepare_transaction(class, value, JournalRetention::From(self.journal_start))
             .and_then(Transaction::dry_run);
         let free_bytes_in_file = self.free_bytes_in_file();
-        trial.is_ok_and(|result| self.budget.has_room_for(result.used_bytes, result.written_bytes, free_bytes_in_file))
+        trial.is_ok_and(|result| {
+            self.budget.try_make_space_for_commit(result.used_bytes, result.written_bytes, free_bytes_in_file)
+        })
     }
 
     /// Atomically commits `value`, the replica's whole durable state.
@@ -305,7 +308,7 @@ impl<M: Hosted> LmdbStore<M> {
             // disk), so retry in the freed space. That file can be deleted only once, so this
             // recursion ends.
             Err(FailureCleanupOutcome { has_deleted_reserve: true, .. })
-                if class < SpaceClass::Values && !self.is_unusable() =>
+                if class < SpaceClass::Values && !self.needs_reopen() =>
             {
                 self.commit_with_space_class(class, value, sectors)
             }
@@ -336,13 +339,13 @@ impl<M: Hosted> LmdbStore<M> {
     }
 
     /// Returns whether a checkpoint (a background write to LMDB) is still running, so that
-    /// [`Self::end_checkpoint`] would block.
-    pub(super) fn is_writing(&self) -> bool {
+    /// [`Self::wait_for_checkpoint`] would block.
+    pub(super) fn is_checkpoint_running(&self) -> bool {
         self.checkpoint.as_ref().is_some_and(|checkpoint| !checkpoint.is_finished())
     }
 
     /// Waits for the running checkpoint to finish, and records its result.
-    pub(super) fn end_checkpoint(&mut self) -> Result<(), Fault> {
+    pub(super) fn wait_for_checkpoint(&mut self) -> Result<(), Fault> {
         let checkpoint =
             self.checkpoint.take().expect("a checkpoint should exist, because `begin_checkpoint` is called first");
         checkpoint.wait().map(|committed| self.update_after_commit(committed)).map_err(|(failure, before)| {
@@ -385,8 +388,8 @@ impl<M: Hosted> LmdbStore<M> {
         // Damage can look like a full disk: a corrupt page number makes LMDB write beyond its map,
         // or beyond the file size limit. So verify the file first.
         if !matches!(failure, TransactionFailure::Limit(..))
-            && !self.is_unusable()
-            && let Err(OpenError::Damaged(_, why)) = verify(&self.path)
+            && !self.needs_reopen()
+            && let Err(OpenError::Damaged(_, why)) = verify_store(&self.path)
         {
             return FailureCleanupOutcome { fault: Fault::Damaged(why), has_deleted_reserve: false };
         }
@@ -395,7 +398,7 @@ impl<M: Hosted> LmdbStore<M> {
             TransactionFailure::Limit(SpaceClass::Marks | SpaceClass::Entries | SpaceClass::Snapshot, why) => {
                 (Fault::Full(why), SpaceShortage::Other)
             }
-            TransactionFailure::Disk(error, bytes) => (error, self.disk_shortage(bytes)),
+            TransactionFailure::Disk(error, bytes) => (error, self.disk_shortage_for_commit(bytes)),
             TransactionFailure::Other(error) => (error, SpaceShortage::Other),
         };
         let is_full = matches!(error, Fault::Full(_));
@@ -409,11 +412,11 @@ impl<M: Hosted> LmdbStore<M> {
 
     /// Records that the disk was too full to append `bytes` bytes to the journal.
     pub(super) fn record_full_disk(&mut self, bytes: u64) {
-        let shortage = self.disk_shortage(bytes);
+        let shortage = self.disk_shortage_for_commit(bytes);
         self.budget.record_shortage(shortage);
     }
 
-    fn disk_shortage(&self, bytes: u64) -> SpaceShortage {
+    fn disk_shortage_for_commit(&self, bytes: u64) -> SpaceShortage {
         SpaceShortage::Disk {
             free_bytes_in_file: self.free_bytes_in_file(),
             needed: 2 * bytes + SMALL_COMMIT_BYTES as u64,
@@ -428,9 +431,9 @@ impl<M: Hosted> LmdbStore<M> {
     /// pages, on which the error is still pending. That pending error would fail the next commit
     /// even if space were free by then.
     pub(super) fn renew_file_descriptors(&mut self) {
-        if !self.is_unusable() {
+        if !self.needs_reopen() {
             self.environment = None;
-            let env = environment(&self.path, Some(self.budget.configured_limit_bytes() as usize));
+            let env = open_environment(&self.path, Some(self.budget.configured_limit_bytes() as usize));
             let opened = env.and_then(|env| Ok(Environment::open_tables(&self.path, env, &self.writer)?.environment));
             self.environment = opened
                 .inspect_err(|error| {
@@ -471,10 +474,10 @@ impl<M: Hosted> LmdbStore<M> {
         let closed = || TransactionFailure::Other(Fault::Full(ENVIRONMENT_CLOSED_MESSAGE.into()));
         let Environment { env, tables } = self.environment.as_ref().ok_or_else(closed)?;
         let before = self.committed.clone().unwrap_or_default();
-        let format = self.format_with(value);
+        let format = self.disk_format_after_commit(value);
         let mut limit = self.budget.size_limit_for_commit_class(class, value.snapshot.machine.history_bytes());
         if value.arriving.is_some() && changes_incoming_snapshot(&before, value) {
-            limit = limit.min(self.budget.limit_for_incoming_snapshot());
+            limit = limit.min(self.budget.size_limit_for_incoming_snapshot());
         }
         let raised_identity = (format > self.identity.format).then(|| Identity { format, ..self.identity.clone() });
         Ok(Transaction {
@@ -518,8 +521,8 @@ impl Environment {
         let unreadable = |error| OpenError::from_lmdb(path, error);
         let txn = env.read_txn().map_err(unreadable)?;
         let tables = Tables::open(&env, &txn, FORMAT).map_err(|why| OpenError::Damaged(path.into(), why))?;
-        let used = tables.used(&txn).map_err(unreadable)?;
-        let journal_start = tables.journal_start(&txn).map_err(|why| OpenError::Damaged(path.into(), why))?;
+        let used = tables.used_bytes(&txn).map_err(unreadable)?;
+        let journal_start = tables.read_journal_start(&txn).map_err(|why| OpenError::Damaged(path.into(), why))?;
         *writer.lock() = Some(txn.id() as u64);
         // LMDB closes the handles of the tables if the transaction that opened them is dropped.
         txn.commit().map_err(unreadable)?;
@@ -539,13 +542,13 @@ fn verify_and_open_environment<M: Hosted>(
     free_reserve_and_retry_if_full(path, || sync_data_file_at_open(path))?;
     let (mut identity, newest) = verify_and_repair_last_commit(path, cluster, node)?;
     identity.check(path, cluster, node)?;
-    identity.check_format::<M>(path)?;
+    identity.check_format_supported::<M>(path)?;
     allocate_reader_table(path).map_err(unusable)?;
-    let env = environment(path, Some(bytes_max))?;
+    let env = open_environment(path, Some(bytes_max))?;
     check_transaction_number(path, &env, newest)?;
     if identity.format < FORMAT_AT_LEVEL_0 {
         let from = std::mem::replace(&mut identity.format, FORMAT_AT_LEVEL_0);
-        free_reserve_and_retry_if_full(path, || upgrade::<M>(path, &env, &identity, from, newest))?;
+        free_reserve_and_retry_if_full(path, || upgrade_disk_format::<M>(path, &env, &identity, from, newest))?;
     }
     Ok((identity, env))
 }
@@ -556,11 +559,11 @@ fn verify_and_open_environment<M: Hosted>(
 /// number. This function then writes the number, provided that the store belongs to node `node` of
 /// `cluster`.
 fn verify_and_repair_last_commit(path: &Path, cluster: &str, node: u64) -> Result<(Identity, u64), OpenError> {
-    verify(path).or_else(|error| {
+    verify_store(path).or_else(|error| {
         let (commit, owner) = find_unnumbered_commit(path).ok_or(error)?;
         owner.check(path, cluster, node)?;
         complete_unnumbered_commit(path, &commit).map_err(|error| OpenError::from_io(path, &error))?;
-        verify(path)
+        verify_store(path)
     })
 }
 

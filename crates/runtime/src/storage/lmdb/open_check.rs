@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
 use super::codec::decode;
-use super::file_names::FILE;
+use super::file_names::DATA_FILE;
 use super::layout::{self, DataFileCheckResult, FileReader, MetaPageLocations};
 use super::schema::{
     self, IDENTITY_KEY, JOURNAL_START_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY,
@@ -19,14 +19,16 @@ use std::path::Path;
 
 /// Verifies every page of the store in `path`. Returns its identity, and the number of its last
 /// transaction. The file is only read, and is not memory-mapped.
-pub(crate) fn verify(path: &Path) -> Result<(Identity, u64), OpenError> {
-    let file = fs::File::open(path.join(FILE)).map_err(|error| OpenError::Directory(path.into(), error.to_string()))?;
+pub(crate) fn verify_store(path: &Path) -> Result<(Identity, u64), OpenError> {
+    let file =
+        fs::File::open(path.join(DATA_FILE)).map_err(|error| OpenError::Directory(path.into(), error.to_string()))?;
     verify_file(path, &file)
 }
 
 /// Like [`verify`], for a data file that is already open.
 pub(crate) fn verify_file(path: &Path, file: &dyn FileReader) -> Result<(Identity, u64), OpenError> {
-    validate_last_commits(path, verify::verify(file)).map(|(identity, newest)| (identity, newest.transaction))
+    validate_last_commits(path, verify::verify_newest_commit(file))
+        .map(|(identity, newest)| (identity, newest.transaction))
 }
 
 /// Verifies only the few pages that describe the last two commits. Returns the store's identity and
@@ -42,7 +44,7 @@ fn validate_last_commits(
     path: &Path,
     commits: DataFileCheckResult<LastCommits>,
 ) -> Result<(Identity, CommitSummary), OpenError> {
-    let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
+    let damaged = |why: String| OpenError::Damaged(path.into(), format!("{DATA_FILE}: {why}"));
     let LastCommits { newest, previous } = commits.map_err(damaged)?;
     for summary in [&newest, &previous] {
         validated_store_identity(path, summary)?;
@@ -64,9 +66,9 @@ fn validate_last_commits(
 /// If the meta pages did not change, the damage is real, because LMDB never overwrites the pages of
 /// the two commits that they point to.
 pub(crate) fn verify_despite_concurrent_writer(path: &Path) -> Result<Option<(Identity, u64)>, OpenError> {
-    let read_meta_pages = || read_meta_pages(&fs::File::open(path.join(FILE)).ok()?).ok();
+    let read_meta_pages = || read_meta_pages(&fs::File::open(path.join(DATA_FILE)).ok()?).ok();
     let before = read_meta_pages();
-    match verify(path) {
+    match verify_store(path) {
         Err(OpenError::Damaged(..)) if read_meta_pages() != before => Ok(None),
         verified => verified.map(Some),
     }
@@ -76,7 +78,7 @@ pub(crate) fn verify_despite_concurrent_writer(path: &Path) -> Result<Option<(Id
 /// inside the commit (its *stamp*) differs from the one in its meta page, or if the commit's tables
 /// do not match its format version.
 fn validated_store_identity(path: &Path, summary: &CommitSummary) -> Result<Identity, OpenError> {
-    let damaged = |why: String| OpenError::Damaged(path.into(), format!("{FILE}: {why}"));
+    let damaged = |why: String| OpenError::Damaged(path.into(), format!("{DATA_FILE}: {why}"));
     let record = summary
         .meta
         .get(TRANSACTION_NUMBER_KEY)
@@ -103,7 +105,7 @@ fn validated_store_identity(path: &Path, summary: &CommitSummary) -> Result<Iden
 /// Checks whether the last commit is complete except for its transaction number, as happens when
 /// LMDB fails to write a meta page. If so, returns that commit and the store's identity.
 pub(crate) fn find_unnumbered_commit(path: &Path) -> Option<(UnnumberedCommit, Identity)> {
-    let commit = verify::find_unnumbered_commit(&fs::File::open(path.join(FILE)).ok()?).ok()?;
+    let commit = verify::find_unnumbered_commit(&fs::File::open(path.join(DATA_FILE)).ok()?).ok()?;
     let LastCommits { newest, previous } = &commit.summaries;
     validated_store_identity(path, newest).ok()?;
     let owner = validated_store_identity(path, previous).ok()?;
@@ -120,7 +122,7 @@ pub(crate) fn find_unnumbered_commit(path: &Path) -> Option<(UnnumberedCommit, I
 pub(crate) fn complete_unnumbered_commit(path: &Path, commit: &UnnumberedCommit) -> std::io::Result<()> {
     let transaction = commit.summaries.newest.transaction;
     tracing::warn!(commit = transaction, "completing a commit whose meta page could not be written");
-    let file = fs::File::options().write(true).open(path.join(FILE))?;
+    let file = fs::File::options().write(true).open(path.join(DATA_FILE))?;
     file.write_all_at(&commit.bytes, commit.at)?;
     file.sync_all()
 }
@@ -134,8 +136,9 @@ pub(crate) fn complete_unnumbered_commit(path: &Path, commit: &UnnumberedCommit)
 /// content.
 pub(crate) fn sync_data_file_at_open(path: &Path) -> Result<(), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
-    let unreadable = |error| OpenError::Damaged(path.into(), format!("{FILE}: a meta page cannot be read: {error}"));
-    let file = fs::File::options().read(true).write(true).open(path.join(FILE)).map_err(unusable)?;
+    let unreadable =
+        |error| OpenError::Damaged(path.into(), format!("{DATA_FILE}: a meta page cannot be read: {error}"));
+    let file = fs::File::options().read(true).write(true).open(path.join(DATA_FILE)).map_err(unusable)?;
     for (offset, meta) in read_meta_pages(&file).map_err(unreadable)? {
         file.write_all_at(&meta, offset).map_err(unusable)?;
     }
@@ -163,7 +166,7 @@ pub(crate) fn decode_identity(path: &Path, record: Option<&[u8]>) -> Result<Iden
 impl Identity {
     /// Fails if the store's format is for a feature level that the state machine `M` does not
     /// support.
-    pub(crate) fn check_format<M: Hosted>(&self, path: &Path) -> Result<(), OpenError> {
+    pub(crate) fn check_format_supported<M: Hosted>(&self, path: &Path) -> Result<(), OpenError> {
         match self.format {
             found if found > format_for_feature_level(M::highest_level()) => {
                 Err(OpenError::Newer { path: path.into(), found })

@@ -1,6 +1,6 @@
 //! Reads a store that another process may be writing.
 
-use super::file_names::FILE;
+use super::file_names::DATA_FILE;
 use super::map::{allocate_reader_table, open_environment_for_concurrent_read, open_environment_under_lock};
 use super::open_check::{decode_identity, find_unnumbered_commit, verify_despite_concurrent_writer};
 use super::schema::{self, Tables};
@@ -14,7 +14,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The contents of a store as [`peek`] has read them, possibly while a node was using the store.
+/// The contents of a store as [`peek_store`] has read them, possibly while a node was using the store.
 pub(crate) struct PeekedStore<M: Hosted, T> {
     pub(crate) identity: Identity,
     /// The durable state as of the last LMDB transaction.
@@ -30,22 +30,22 @@ pub(crate) struct PeekedStore<M: Hosted, T> {
 /// arguments are the identity, the start of the records, and whether another process has the store
 /// open for writing. Such a writer may overwrite the journal during the read. So if `read_journal`
 /// fails while there is a writer, this function starts over with the latest transaction.
-pub(crate) fn peek<M: Hosted, T>(
+pub(crate) fn peek_store<M: Hosted, T>(
     path: &Path,
     lock: Option<&Lock>,
     mut read_journal: impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
 ) -> Result<PeekedStore<M, T>, OpenError> {
     const READ_ATTEMPTS_MAX: u32 = 100;
-    if !path.join(FILE).is_file() {
+    if !path.join(DATA_FILE).is_file() {
         return Err(OpenError::Directory(path.into(), "the directory contains no database file".into()));
     }
     match verify_despite_concurrent_writer(path) {
-        Ok(verified) => verified.map_or(Ok(()), |(identity, _)| identity.check_format::<M>(path))?,
+        Ok(verified) => verified.map_or(Ok(()), |(identity, _)| identity.check_format_supported::<M>(path))?,
         // Verification also fails if the last commit was written except for its transaction number.
         // That is not damage: LMDB ignores such a commit, and reads the previous one.
         Err(error) => {
             let (_, identity) = find_unnumbered_commit(path).ok_or(error)?;
-            identity.check_format::<M>(path)?;
+            identity.check_format_supported::<M>(path)?;
         }
     }
     match lock.map_or_else(|| allocate_reader_table(path), |_| Ok(())) {
@@ -75,15 +75,16 @@ fn try_read_store<M: Hosted, T>(
     let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(path, error))?;
     // A node may start during this read and upgrade the store's format. The identity names the
     // format, so read it in the same transaction as the durable state.
-    let identity = decode_identity(path, schema::identity_record(&env, &txn).map_err(damaged)?)?;
-    identity.check_format::<M>(path)?;
+    let identity = decode_identity(path, schema::read_identity_record(&env, &txn).map_err(damaged)?)?;
+    identity.check_format_supported::<M>(path)?;
     let tables = Tables::open(&env, &txn, identity.format).map_err(damaged)?;
     let has_writer = is_in_use(path);
-    let records = match read_journal(&identity, tables.journal_start(&txn).map_err(damaged)?, has_writer) {
+    let records = match read_journal(&identity, tables.read_journal_start(&txn).map_err(damaged)?, has_writer) {
         Ok(records) => records,
         Err(error) if !has_writer && !is_in_use(path) => return Err(error),
         Err(_) => return Ok(None),
     };
-    let stored = tables.read(&txn, &mut |_| Ok(())).map_err(damaged)?.map(|loaded| Arc::new(loaded.value));
+    let stored =
+        tables.read_durable_state(&txn, &mut |_| Ok(())).map_err(damaged)?.map(|loaded| Arc::new(loaded.value));
     Ok(Some(PeekedStore { identity, stored, journal: records }))
 }

@@ -91,7 +91,7 @@ struct JournalStartRecord {
 /// Returns the position of the first journal record that is newer than the LMDB transaction number
 /// `transaction`. `record` is the `journal` record of the `meta` table, which formats before 7
 /// lack.
-pub(crate) fn journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
+pub(crate) fn decode_journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
     let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTOR_COUNT)) };
     let JournalStartRecord { base, record, sector, sectors } = decode(JOURNAL_START_KEY, record)
         .map_err(|why| format!("the record of the journal's start position cannot be decoded: {why}"))?;
@@ -112,7 +112,7 @@ pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
 
 /// Returns the undecoded bytes of the store's [`Identity`] record. Works for every version of the
 /// disk format.
-pub(crate) fn identity_record<'t>(
+pub(crate) fn read_identity_record<'t>(
     env: &Env<WithoutTls>,
     txn: &'t RoTxn<'_, WithoutTls>,
 ) -> Result<Option<&'t [u8]>, String> {
@@ -162,7 +162,7 @@ impl<M: Hosted> From<Format1Metadata> for ReplicaMetadata<M> {
     }
 }
 
-/// The replica's durable state as [`Tables::read`] has loaded it, and which tables hold its
+/// The replica's durable state as [`Tables::read_durable_state`] has loaded it, and which tables hold its
 /// snapshot.
 pub(crate) struct LoadedState<M: Hosted> {
     pub(crate) value: Durable<M>,
@@ -171,7 +171,7 @@ pub(crate) struct LoadedState<M: Hosted> {
     pub(crate) uses_second_pair: bool,
 }
 
-/// What [`Tables::write`] has done: how many bytes it wrote, and which tables now hold the
+/// What [`Tables::write_durable_state`] has done: how many bytes it wrote, and which tables now hold the
 /// snapshot.
 pub(crate) struct TablesWriteSummary {
     /// Whether the snapshot is now stored in the second pair of snapshot tables (`items1` and
@@ -273,21 +273,22 @@ impl Tables {
 
     /// Returns the position of the first journal record whose changes are not yet in the database,
     /// as `txn` sees the database.
-    pub(crate) fn journal_start(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Start, String> {
-        journal_start(self.meta.get(txn, JOURNAL_START_KEY).map_err(error_text)?, txn.id() as u64)
+    pub(crate) fn read_journal_start(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Start, String> {
+        decode_journal_start(self.meta.get(txn, JOURNAL_START_KEY).map_err(error_text)?, txn.id() as u64)
     }
 
     /// How many bytes of the data file the tables occupy.
-    pub(crate) fn used(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<TableSizes> {
+    pub(crate) fn used_bytes(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<TableSizes> {
         let add = |bytes: u64, table: Table| {
             let stat = table.stat(txn)?;
             // Saturate, because a corrupt page count can be any number.
             let pages = stat.branch_pages.saturating_add(stat.leaf_pages).saturating_add(stat.overflow_pages);
             heed::Result::Ok(bytes.saturating_add((pages as u64).saturating_mul(stat.page_size.into())))
         };
-        let log = self.log.parts().try_fold(0, add)?;
+        let log = self.log.underlying_tables().try_fold(0, add)?;
         let states = self.states.iter().flatten().flat_map(|state| [state.items, state.sessions]);
-        let other_tables = [self.votes].into_iter().chain(states).flat_map(|table| table.parts()).chain([self.meta]);
+        let other_tables =
+            [self.votes].into_iter().chain(states).flat_map(|table| table.underlying_tables()).chain([self.meta]);
         Ok(TableSizes { all: other_tables.into_iter().try_fold(log, add)?, log })
     }
 
@@ -310,7 +311,7 @@ impl Tables {
     }
 
     /// Returns the first slot that is not recorded as decided.
-    pub(crate) fn decided<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Slot, String> {
+    pub(crate) fn first_undecided_slot<M: Hosted>(&self, txn: &RoTxn<'_, WithoutTls>) -> Result<Slot, String> {
         Ok(self.read_metadata_record::<M>(txn)?.map_or(0, |marks| marks.decided))
     }
 
@@ -346,7 +347,7 @@ impl Tables {
 
     /// Reads the committed durable state. Returns `None` if nothing was committed. An error says
     /// what is wrong with the stored data.
-    pub(crate) fn read<M: Hosted>(
+    pub(crate) fn read_durable_state<M: Hosted>(
         &self,
         txn: &RoTxn<'_, WithoutTls>,
         check_memory: DecodeMemoryCheck<'_>,
@@ -404,7 +405,7 @@ impl Tables {
     ///
     /// There are two pairs of snapshot tables, and this write may change which pair holds the
     /// replica's snapshot. `uses_second_pair` is true if the second pair holds it before the write.
-    pub(crate) fn write<M: Hosted>(
+    pub(crate) fn write_durable_state<M: Hosted>(
         &self,
         txn: &mut RwTxn<'_>,
         before: &Durable<M>,
@@ -415,10 +416,10 @@ impl Tables {
         let Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving } = value;
         let states = SnapshotHeaders::<M> {
             uses_second_pair: uses_second_pair != swaps_pairs,
-            snapshot: SnapshotHeader::of(snapshot),
+            snapshot: SnapshotHeader::from_state(snapshot),
             arriving: arriving
                 .as_ref()
-                .map(|arriving| (SnapshotHeader::of(&arriving.executor), arriving.after.clone())),
+                .map(|arriving| (SnapshotHeader::from_state(&arriving.executor), arriving.after.clone())),
         };
         let promised = *promised;
         let promised_at = *promised_at;

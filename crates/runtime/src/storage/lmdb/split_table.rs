@@ -56,7 +56,7 @@ fn split_off_record_tail(record: &[u8]) -> SplitRecord<'_> {
 impl SplitTable {
     /// Returns the underlying LMDB tables: the main table and, if records are split, the table for
     /// their cut-off ends.
-    pub(crate) fn parts(self) -> impl Iterator<Item = Table> {
+    pub(crate) fn underlying_tables(self) -> impl Iterator<Item = Table> {
         [Some(self.records), self.rests].into_iter().flatten()
     }
 
@@ -65,7 +65,7 @@ impl SplitTable {
     }
 
     pub(crate) fn clear(&self, txn: &mut RwTxn<'_>) -> heed::Result<()> {
-        self.parts().try_for_each(|part| part.clear(txn))
+        self.underlying_tables().try_for_each(|part| part.clear(txn))
     }
 
     /// Writes a record. Returns the total size of the key and the record in bytes.
@@ -85,7 +85,7 @@ impl SplitTable {
     }
 
     pub(crate) fn delete(&self, txn: &mut RwTxn<'_>, key: &[u8]) -> heed::Result<()> {
-        self.parts().try_for_each(|part| part.delete(txn, key).map(drop))
+        self.underlying_tables().try_for_each(|part| part.delete(txn, key).map(drop))
     }
 
     /// Iterates over all keys in order, each with its reassembled record.

@@ -39,7 +39,7 @@ pub(crate) struct SnapshotHeader {
 }
 
 impl SnapshotHeader {
-    pub(crate) fn of<M: Hosted>(state: &Executor<M>) -> SnapshotHeader {
+    pub(crate) fn from_state<M: Hosted>(state: &Executor<M>) -> SnapshotHeader {
         SnapshotHeader { applied: state.applied, floor: state.machine.floor() }
     }
 }
@@ -85,8 +85,8 @@ impl SnapshotTables {
         for record in self.sessions.iter(txn).map_err(|error| error.to_string())? {
             let (key, record) = record.map_err(|error| error.to_string())?;
             check_memory(record.len())?;
-            let place =
-                snapshot_key::<M>(key).ok_or("in the stored snapshot, the key of a session has a wrong length")?;
+            let place = decode_session_table_key::<M>(key)
+                .ok_or("in the stored snapshot, the key of a session has a wrong length")?;
             let item = decode(key, &record).map_err(|why| format!("{place:?}: {why}"))?;
             match (&place, &item) {
                 (SnapshotKey::Session(_), SnapshotItem::Session { .. }) => {}
@@ -193,7 +193,7 @@ fn result_key(OperationId { session, sequence }: OperationId) -> [u8; RESULT_KEY
     key
 }
 
-fn snapshot_key<M: Hosted>(key: &[u8]) -> Option<SnapshotKeyOf<M>> {
+fn decode_session_table_key<M: Hosted>(key: &[u8]) -> Option<SnapshotKeyOf<M>> {
     let (slot, rest) = key.split_first_chunk()?;
     let (position, rest) = rest.split_first_chunk()?;
     let session = SessionId { slot: Slot::from_be_bytes(*slot), position: u32::from_be_bytes(*position) };

@@ -1,6 +1,6 @@
 //! One LMDB write transaction. It owns all of its inputs, so any thread can commit it.
 
-use super::file_names::FILE;
+use super::file_names::DATA_FILE;
 use super::map::commit_durably;
 use super::schema::{TableSizes, Tables, TablesWriteSummary};
 use crate::StoredOf;
@@ -84,7 +84,7 @@ pub(crate) enum TransactionFailure {
 impl TransactionFailure {
     /// Classifies an LMDB `error`. Call this immediately after the error, because it may probe
     /// whether the disk is full.
-    pub(crate) fn classify(path: &Path, error: heed::Error, bytes: u64) -> TransactionFailure {
+    pub(crate) fn from_lmdb(path: &Path, error: heed::Error, bytes: u64) -> TransactionFailure {
         let is_io_error = matches!(error, heed::Error::Io(_));
         let error = classify_commit_error(path, error, bytes);
         if is_io_error { TransactionFailure::Disk(error, bytes) } else { TransactionFailure::Other(error) }
@@ -93,17 +93,17 @@ impl TransactionFailure {
 
 impl<M: Hosted> Transaction<M> {
     pub(crate) fn commit(self) -> Result<CommittedState<M>, TransactionFailure> {
-        self.write(true).map(|(committed, _)| committed)
+        self.write_and_commit_or_abort(true).map(|(committed, _)| committed)
     }
 
     /// Writes the changes and aborts the transaction, to measure how much space a commit would
     /// need.
     pub(crate) fn dry_run(self) -> Result<CommitSpaceEstimate, TransactionFailure> {
-        self.write(false)
+        self.write_and_commit_or_abort(false)
             .map(|(committed, written_bytes)| CommitSpaceEstimate { used_bytes: committed.used.all, written_bytes })
     }
 
-    fn write(self, should_commit: bool) -> Result<(CommittedState<M>, u64), TransactionFailure> {
+    fn write_and_commit_or_abort(self, should_commit: bool) -> Result<(CommittedState<M>, u64), TransactionFailure> {
         let Transaction {
             path,
             env,
@@ -119,7 +119,7 @@ impl<M: Hosted> Transaction<M> {
             ..
         } = self;
         let mut last_number = self.writer.lock();
-        let failed = |error| TransactionFailure::classify(&path, error, 0);
+        let failed = |error| TransactionFailure::from_lmdb(&path, error, 0);
         // LMDB does not reuse pages that a registered reader may still need. Unregister readers
         // whose process has died, so that their pages can be reused.
         env.clear_stale_readers().map_err(failed)?;
@@ -128,10 +128,10 @@ impl<M: Hosted> Transaction<M> {
         // transaction number are still those of the last commit. Otherwise corrupt page counts
         // would look like a full store, and a corrupt transaction number would lose a commit.
         let number = txn.id() as u64;
-        if tables.used(&txn).map_err(failed)?.all != self.used
+        if tables.used_bytes(&txn).map_err(failed)?.all != self.used
             || last_number.is_some_and(|last_number| last_number + 1 != number)
         {
-            let why = format!("{FILE}: the file no longer matches the last commit that this process wrote");
+            let why = format!("{DATA_FILE}: the file no longer matches the last commit that this process wrote");
             return Err(TransactionFailure::Other(Fault::Damaged(why)));
         }
         if let Some(identity) = &raised_identity {
@@ -148,8 +148,8 @@ impl<M: Hosted> Transaction<M> {
             tables.write_journal_start(&mut txn, journal).map_err(failed)?;
         }
         let TablesWriteSummary { uses_second_pair, bytes } =
-            tables.write(&mut txn, &before, uses_second_pair, &value).map_err(failed)?;
-        let used = tables.used(&txn).map_err(failed)?;
+            tables.write_durable_state(&mut txn, &before, uses_second_pair, &value).map_err(failed)?;
+        let used = tables.used_bytes(&txn).map_err(failed)?;
         if used.all > limit {
             let used = used.all;
             let why =
@@ -158,7 +158,7 @@ impl<M: Hosted> Transaction<M> {
         }
         if should_commit {
             *last_number = None;
-            commit_durably(&env, txn).map_err(|error| TransactionFailure::classify(&path, error, bytes))?;
+            commit_durably(&env, txn).map_err(|error| TransactionFailure::from_lmdb(&path, error, bytes))?;
             *last_number = Some(number);
         }
         Ok((CommittedState { value, uses_second_pair, format, journal, used }, bytes))

@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 /// Upgrades the store at `path` from the on-disk format version `from` to the version in
 /// `identity`. `newest` is the ID of the store's last LMDB transaction.
-pub(crate) fn upgrade<M: Hosted>(
+pub(crate) fn upgrade_disk_format<M: Hosted>(
     path: &Path,
     env: &Env<WithoutTls>,
     identity: &Identity,
@@ -42,13 +42,15 @@ pub(crate) fn upgrade<M: Hosted>(
         // once the upgrade has committed a newer transaction. So write their changes into LMDB as
         // part of the upgrade.
         let tables = Tables::open(env, &txn, from).map_err(damaged)?;
-        let loaded = tables.read::<M>(&txn, &mut |_| Ok(())).map_err(damaged)?;
+        let loaded = tables.read_durable_state::<M>(&txn, &mut |_| Ok(())).map_err(damaged)?;
         let (stored, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
         let before = stored.map(Arc::new);
-        let records = journal::records(path, identity, Start::after(newest, journal::SECTOR_COUNT), false)?;
+        let records = journal::read_records(path, identity, Start::after(newest, journal::SECTOR_COUNT), false)?;
         if let Some(value) = journal::replay(path, before.clone(), &records)? {
             let before = before.unwrap_or_default();
-            tables.write(&mut txn, &before, uses_second_pair.unwrap_or_default(), &value).map_err(failed)?;
+            tables
+                .write_durable_state(&mut txn, &before, uses_second_pair.unwrap_or_default(), &value)
+                .map_err(failed)?;
         }
     }
     Tables::upgrade::<M>(env, &mut txn, identity, from).map_err(damaged)?;
@@ -63,13 +65,13 @@ fn create_journal(path: &Path) -> Result<(), OpenError> {
         let why = format!(
             "the data directory has a {} file, but the database's format uses none, so that file must belong to a \
              later store",
-            journal::FILE
+            journal::JOURNAL_FILE
         );
         return Err(OpenError::Damaged(path.into(), why));
     }
     journal::create(path).and_then(|()| sync(path)).map_err(|error| {
         // The disk may be full, so free the space of the unused journal.
-        let _ = fs::remove_file(path.join(journal::FILE));
+        let _ = fs::remove_file(path.join(journal::JOURNAL_FILE));
         OpenError::from_io(path, &error)
     })
 }

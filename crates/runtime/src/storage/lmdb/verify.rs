@@ -24,7 +24,7 @@
 use super::layout::{
     DataFileCheckResult, FileReader, LAST_PAGE_FIELD_OFFSET, MetaPage, MetaPages, NO_PAGE, NODE_IS_TREE,
     NODE_VALUE_ON_OVERFLOW_PAGES, PAGE_HEADER_BYTES, PAGE_IS_BRANCH, PAGE_IS_LEAF, PAGE_IS_OVERFLOW, Page, TreeHeader,
-    meta_pages, read, u16_at, u32_at, u64_at,
+    read_and_check_meta_pages, read_page_bytes, u16_at, u32_at, u64_at,
 };
 use super::schema::META_TABLE;
 use std::cmp::Ordering;
@@ -52,8 +52,8 @@ pub(crate) struct LastCommits {
 }
 
 /// Verifies all pages of the newest commit. Returns the summaries of the last two commits.
-pub(crate) fn verify(file: &dyn FileReader) -> DataFileCheckResult<LastCommits> {
-    let MetaPages { newest, older } = meta_pages(file)?;
+pub(crate) fn verify_newest_commit(file: &dyn FileReader) -> DataFileCheckResult<LastCommits> {
+    let MetaPages { newest, older } = read_and_check_meta_pages(file)?;
     let mut walk = TreeWalk::new(file, &newest)?;
     let verified = walk.verify_commit(&newest, true)?;
     walk.check_no_page_is_used_twice(&newest)?;
@@ -61,10 +61,10 @@ pub(crate) fn verify(file: &dyn FileReader) -> DataFileCheckResult<LastCommits> 
     Ok(LastCommits { newest: verified, previous: before })
 }
 
-/// Returns the summaries of the last two commits. Unlike [`verify`], verifies only each commit's
+/// Returns the summaries of the last two commits. Unlike [`verify_newest_commit`], verifies only each commit's
 /// list of tables and its table named `meta`.
 pub(crate) fn read_commit_summaries(file: &dyn FileReader) -> DataFileCheckResult<LastCommits> {
-    let pages = meta_pages(file)?;
+    let pages = read_and_check_meta_pages(file)?;
     let summarize = |meta: &MetaPage| TreeWalk::new(file, meta)?.verify_commit(meta, false);
     let newest = summarize(&pages.newest);
     let older = summarize(&pages.older);
@@ -74,7 +74,7 @@ pub(crate) fn read_commit_summaries(file: &dyn FileReader) -> DataFileCheckResul
 /// Verifies the newest commit's lists of free pages. This is cheap, because the lists take only
 /// eight bytes per free page.
 pub(crate) fn verify_free_lists(file: &dyn FileReader) -> DataFileCheckResult<()> {
-    let newest = meta_pages(file)?.newest;
+    let newest = read_and_check_meta_pages(file)?.newest;
     TreeWalk::new(file, &newest)?.check_no_page_is_used_twice(&newest)
 }
 
@@ -89,7 +89,7 @@ pub(crate) fn visit_records_from_key(
     from: &[u8],
     reader: RecordVisitor<'_>,
 ) -> DataFileCheckResult<()> {
-    let newest = meta_pages(file)?.newest;
+    let newest = read_and_check_meta_pages(file)?.newest;
     let mut walk = TreeWalk::new(file, &newest)?;
     let mut is_stopped = false;
     let tree = walk
@@ -132,7 +132,7 @@ pub(crate) struct UnnumberedCommit {
 /// The caller must check that the commit's stamp record holds the repaired transaction number. That
 /// shows that the trees were written by this transaction and not by an older one.
 pub(crate) fn find_unnumbered_commit(file: &dyn FileReader) -> DataFileCheckResult<UnnumberedCommit> {
-    let MetaPages { newest, older } = meta_pages(file)?;
+    let MetaPages { newest, older } = read_and_check_meta_pages(file)?;
     if older.last_page > newest.last_page {
         return Err("the older of the data file's last two commits has more pages than the newer one".into());
     }
@@ -174,7 +174,7 @@ impl LeafValue<'_> {
             LeafValue::Inline(bytes) => Ok(bytes.to_vec()),
             LeafValue::Overflow { page, length } => {
                 let mut bytes = vec![0; length];
-                read(file, &mut bytes, page, page * page_size as u64 + PAGE_HEADER_BYTES as u64)?;
+                read_page_bytes(file, &mut bytes, page, page * page_size as u64 + PAGE_HEADER_BYTES as u64)?;
                 Ok(bytes)
             }
             LeafValue::Tree(_) => Err("found a tree where a record was expected in the LMDB data file".into()),
@@ -350,7 +350,7 @@ impl<'f> TreeWalk<'f> {
         let needed = (PAGE_HEADER_BYTES + length).div_ceil(self.page_size) as u64;
         self.mark_pages_used(first, needed)?;
         let mut header = [0; PAGE_HEADER_BYTES];
-        read(self.file, &mut header, first, first * self.page_size as u64)?;
+        read_page_bytes(self.file, &mut header, first, first * self.page_size as u64)?;
         let count = u64::from(u32_at(&header, 12));
         if u64_at(&header, 0) != first || u16_at(&header, 10) != PAGE_IS_OVERFLOW || count < needed {
             return Err(format!(
@@ -376,7 +376,7 @@ impl<'f> TreeWalk<'f> {
     ) -> DataFileCheckResult<()> {
         self.mark_pages_used(number, 1)?;
         let mut bytes = vec![0; self.page_size];
-        read(self.file, &mut bytes, number, number * self.page_size as u64)?;
+        read_page_bytes(self.file, &mut bytes, number, number * self.page_size as u64)?;
         let page = Page::parse(&bytes, number, if depth == 1 { PAGE_IS_LEAF } else { PAGE_IS_BRANCH })?;
         let page_error = |why: &str| Err(format!("page {number}: {why}"));
         for (at, node) in page.nodes.iter().enumerate() {
@@ -399,7 +399,14 @@ impl<'f> TreeWalk<'f> {
                 let low = if at == 0 { bounds.low } else { Some(node.key) };
                 let high = page.nodes.get(at + 1).map(|next| next.key).or(bounds.high);
                 if high.is_none_or(|high| high >= self.from) {
-                    self.walk_page(node.child(), depth - 1, KeyBounds { low, high }, order, counted, visit)?;
+                    self.walk_page(
+                        node.child_page_number(),
+                        depth - 1,
+                        KeyBounds { low, high },
+                        order,
+                        counted,
+                        visit,
+                    )?;
                 }
             }
             return Ok(());
@@ -410,7 +417,7 @@ impl<'f> TreeWalk<'f> {
         for node in page.nodes.iter().filter(|node| node.key >= from) {
             let value = match node.flags {
                 0 => LeafValue::Inline(node.data),
-                NODE_IS_TREE => LeafValue::Tree(TreeHeader::read(node.data)?),
+                NODE_IS_TREE => LeafValue::Tree(TreeHeader::parse(node.data)?),
                 NODE_VALUE_ON_OVERFLOW_PAGES => {
                     let page = u64_at(node.data, 0);
                     let length = node.length;

@@ -27,7 +27,7 @@
 //!
 //! Other programs may still fill the disk. When a commit then runs out of space, the store deletes
 //! its *reserve*, a file that only occupies space, so that smaller commits and the values in flight
-//! still succeed. The node calls [`SpaceBudget::decide_commit_retry`] from time to time to decide
+//! still succeed. The node calls [`SpaceBudget::should_retry_commit`] from time to time to decide
 //! whether to try larger commits again.
 
 use super::full_disk::{self, probe_free_space};
@@ -117,7 +117,7 @@ struct UnusedPageTracker {
 }
 
 impl UnusedPageTracker {
-    fn measure(&mut self, file: u64, used: u64) {
+    fn update_from_file_usage(&mut self, file: u64, used: u64) {
         if file >= self.file + SMALL_COMMIT_BYTES as u64 {
             self.fragmented = self.bytes;
             self.file = file;
@@ -198,13 +198,13 @@ impl SpaceBudget {
     /// Returns how much space the store has for new data. The node uses the result to tell the
     /// leader how many bytes of log entries it can accept. `usage` must include the size of the
     /// journal.
-    pub(crate) fn room(&self, usage: Usage) -> Room {
+    pub(crate) fn space_for_new_data(&self, usage: Usage) -> Room {
         self.assess_remaining_space(usage).space
     }
 
     /// Whether every commit must also compact the log. True while space is low or large writes are
     /// refused, because the space of deleted keys is freed only when the log is compacted.
-    pub(crate) fn compacts(&self, usage: Usage) -> bool {
+    pub(crate) fn must_compact_on_commit(&self, usage: Usage) -> bool {
         let SpaceAssessment { space, refuses_large_values } = self.assess_remaining_space(usage);
         space.is_tight || refuses_large_values
     }
@@ -237,7 +237,7 @@ impl SpaceBudget {
         let refuses_large_values = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
         let space = Room {
             held: if has_disk_space { guaranteed_log_space_bytes.min(fits).min(below_hard_limit) } else { 0 },
-            held_max: self.limit.min(reserve::credit(Limits::PRODUCTION.ring_max) as u64),
+            held_max: self.limit.min(reserve::in_flight_entry_bytes(Limits::PRODUCTION.ring_max) as u64),
             free,
             is_tight,
         };
@@ -249,7 +249,7 @@ impl SpaceBudget {
     /// space that is reserved for deletes.
     fn guaranteed_log_space_bytes(&self) -> u64 {
         if self.has_reserve {
-            return reserve::credit(self.reserved_journal_bytes) as u64;
+            return reserve::in_flight_entry_bytes(self.reserved_journal_bytes) as u64;
         }
         let on_disk = self.free.saturating_sub(reserve::RESERVE_BYTES_FOR_DELETES as u64);
         let bytes = on_disk.saturating_add(self.unused.bytes - self.unused.fragmented) / 2;
@@ -262,12 +262,12 @@ impl SpaceBudget {
     /// Measures the capacity of the disk. `file` is the size of the data file in bytes.
     pub(crate) fn refresh_free_disk_space(&mut self, file: u64) {
         let before = self.has_reached_safety_margin();
-        let reserve = if self.has_reserve { 0 } else { reserve::BYTES as u64 };
-        self.free = full_disk::free_bytes(&self.path);
+        let reserve = if self.has_reserve { 0 } else { reserve::INITIAL_RESERVE_BYTES as u64 };
+        self.free = full_disk::free_disk_bytes(&self.path);
         // If the reserve file is missing, subtract the space needed to recreate it. Subtract it
         // only from the free space, because the data file's own pages stay usable.
         self.capacity = self.free.saturating_sub(reserve).saturating_add(file);
-        self.unused.measure(file, self.used);
+        self.unused.update_from_file_usage(file, self.used);
         if self.has_reached_safety_margin() && !before {
             let path = self.path.display();
             let free = self.capacity.saturating_sub(self.used);
@@ -286,10 +286,10 @@ impl SpaceBudget {
     }
 
     /// Whether space is so low that a snapshot might not fit in addition to the log.
-    pub(crate) fn is_tight(&self) -> bool {
+    pub(crate) fn is_low_on_space(&self) -> bool {
         self.capacity < self.small_disk_bytes
-            || self.remaining_capacity() < LOW_SPACE_MARGIN_FACTOR * self.safety_margin_bytes()
-            || self.compacts(self.usage())
+            || self.remaining_capacity_bytes() < LOW_SPACE_MARGIN_FACTOR * self.safety_margin_bytes()
+            || self.must_compact_on_commit(self.usage())
     }
 
     /// For tests: `true` makes the disk always count as low on space. `false` turns off the rule
@@ -306,14 +306,14 @@ impl SpaceBudget {
         self.limit_without_values = self.limit;
     }
 
-    fn remaining_capacity(&self) -> u64 {
+    fn remaining_capacity_bytes(&self) -> u64 {
         self.capacity.saturating_sub(self.used)
     }
 
     /// Returns how many bytes of log entries the next transaction applies to the stored snapshot
     /// while disk space is low.
     pub(crate) fn compaction_step_bytes(&self) -> u64 {
-        (self.remaining_capacity() / 8).clamp(COMPACTION_STEP_BYTES_MIN, COMPACTION_STEP_BYTES_MAX)
+        (self.remaining_capacity_bytes() / 8).clamp(COMPACTION_STEP_BYTES_MIN, COMPACTION_STEP_BYTES_MAX)
     }
 
     /// The maximum size of the store after a commit of `class`, in bytes. `history` is the size of
@@ -333,7 +333,7 @@ impl SpaceBudget {
 
     /// Returns the maximum size of the store, in bytes, while it receives a peer's snapshot. The
     /// disk's safety margin is excluded, so that deletes still fit.
-    pub(crate) fn limit_for_incoming_snapshot(&self) -> u64 {
+    pub(crate) fn size_limit_for_incoming_snapshot(&self) -> u64 {
         self.used.max(self.capacity - self.safety_margin_bytes())
     }
 
@@ -373,7 +373,8 @@ impl SpaceBudget {
     /// while the disk is so full that the next commit would have to delete the file again.
     pub(crate) fn recreate_reserve_file(&mut self) {
         if !self.has_reserve
-            && full_disk::free_bytes(&self.path) >= (reserve::BYTES + 2 * IN_FLIGHT_ENTRY_BYTES_MIN) as u64
+            && full_disk::free_disk_bytes(&self.path)
+                >= (reserve::INITIAL_RESERVE_BYTES + 2 * IN_FLIGHT_ENTRY_BYTES_MIN) as u64
         {
             self.create_reserve_file();
         }
@@ -384,7 +385,7 @@ impl SpaceBudget {
     pub(crate) fn grow_reserve_for_journal(&mut self, bytes: usize) -> bool {
         if self.has_reserve
             && self.reserved_journal_bytes < bytes
-            && reserve::extend(&self.path, bytes).unwrap_or(false)
+            && reserve::extend_for_journal(&self.path, bytes).unwrap_or(false)
         {
             self.reserved_journal_bytes = bytes;
         }
@@ -434,19 +435,19 @@ impl SpaceBudget {
     ///
     /// If the commit fits only without the reserve file, and will free at least as much space as it
     /// needs, this function deletes the reserve file.
-    pub(crate) fn has_room_for(&mut self, used: u64, bytes: u64, free_bytes_in_file: u64) -> bool {
+    pub(crate) fn try_make_space_for_commit(&mut self, used: u64, bytes: u64, free_bytes_in_file: u64) -> bool {
         let on_disk = (2 * bytes + SMALL_COMMIT_BYTES as u64).saturating_sub(free_bytes_in_file);
-        let free_with_reserve = self.free.saturating_add(reserve::bytes(&self.path));
+        let free_with_reserve = self.free.saturating_add(reserve::file_size_bytes(&self.path));
         if on_disk > self.free && on_disk <= free_with_reserve && used + on_disk <= self.used {
             reserve::delete(&self.path);
             self.has_reserve = false;
             self.reserved_journal_bytes = 0;
         }
         let fits_on_disk = || {
-            on_disk <= full_disk::free_bytes(&self.path)
+            on_disk <= full_disk::free_disk_bytes(&self.path)
                 && probe_free_space(&self.path, on_disk.min(IN_FLIGHT_ENTRY_BYTES_MIN as u64)).is_ok()
         };
-        let has_space = used <= self.limit_for_incoming_snapshot() && (on_disk == 0 || fits_on_disk());
+        let has_space = used <= self.size_limit_for_incoming_snapshot() && (on_disk == 0 || fits_on_disk());
         self.shortage.take_if(|_| has_space);
         has_space
     }
@@ -454,7 +455,7 @@ impl SpaceBudget {
     /// Whether it is worth retrying after a commit has run out of space: returns true if a similar
     /// commit may succeed now. `free_bytes_in_file` is the number of bytes in the data file that
     /// hold no record.
-    pub(crate) fn decide_commit_retry(&mut self, free_bytes_in_file: u64) -> bool {
+    pub(crate) fn should_retry_commit(&mut self, free_bytes_in_file: u64) -> bool {
         let has_space = match &self.shortage {
             None | Some(SpaceShortage::Other) => true,
             // Return true as soon as a little space is free. A commit that adds client data may

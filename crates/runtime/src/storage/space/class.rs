@@ -35,7 +35,7 @@ pub(crate) fn classify_commit_by_space_use<M: Hosted>(
         })
     };
     let last_value = entries().flatten().filter(|(_, entry)| entry_adds_client_data::<M>(entry)).last();
-    if last_value.is_some_and(|(slot, _)| !owed.covers(value, slot)) {
+    if last_value.is_some_and(|(slot, _)| !owed.covers_slot(value, slot)) {
         SpaceClass::Values
     } else if value.snapshot.applied > before.snapshot.applied || changes_incoming_snapshot(before, value) {
         SpaceClass::Snapshot
@@ -47,7 +47,7 @@ pub(crate) fn classify_commit_by_space_use<M: Hosted>(
 }
 
 /// Whether the operation `act` adds client data to the store, as a put does and a delete does not.
-fn brings_values<M: Hosted>(act: &Act<M::Command>) -> bool {
+fn operation_adds_client_data<M: Hosted>(act: &Act<M::Command>) -> bool {
     match act {
         Act::Apply(command) => M::brings_values(command),
         Act::OpenSession
@@ -62,7 +62,7 @@ fn brings_values<M: Hosted>(act: &Act<M::Command>) -> bool {
 
 fn entry_adds_client_data<M: Hosted>(entry: &Entry<M::Command>) -> bool {
     entry.operations().iter().any(|operation| match operation {
-        Operation::InSession { act, .. } => brings_values::<M>(act),
+        Operation::InSession { act, .. } => operation_adds_client_data::<M>(act),
         Operation::Open { .. } => false,
     })
 }

@@ -13,7 +13,7 @@ const FILE_SYSTEM_WRITE_SLACK_BYTES: u64 = 8 << 20;
 
 /// Whether `error` means that the disk is full, a quota is exceeded, or a file has reached its
 /// maximum size.
-pub(crate) fn is_full(error: &io::Error) -> bool {
+pub(crate) fn is_disk_full_error(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded | ErrorKind::FileTooLarge)
 }
 
@@ -31,10 +31,10 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
 pub(crate) fn is_lmdb_disk_full_error(path: &Path, error: &io::Error, bytes: u64) -> bool {
     const EIO: i32 = 5;
     let lacks_space = || {
-        free_bytes(path) < 2 * bytes + FILE_SYSTEM_WRITE_SLACK_BYTES
-            || probe_free_space(path, 1).is_err_and(|error| is_full(&error))
+        free_disk_bytes(path) < 2 * bytes + FILE_SYSTEM_WRITE_SLACK_BYTES
+            || probe_free_space(path, 1).is_err_and(|error| is_disk_full_error(&error))
     };
-    is_full(error) || error.raw_os_error() == Some(EIO) && lacks_space()
+    is_disk_full_error(error) || error.raw_os_error() == Some(EIO) && lacks_space()
 }
 
 /// Fails if the disk of `path` has no space for `bytes` bytes.
@@ -45,7 +45,7 @@ pub(crate) fn is_lmdb_disk_full_error(path: &Path, error: &io::Error, bytes: u64
 /// programs.
 pub(crate) fn probe_free_space(path: &Path, bytes: u64) -> io::Result<()> {
     const PROBE_CHUNK_BYTES: usize = 16 << 10;
-    if free_bytes(path) < bytes {
+    if free_disk_bytes(path) < bytes {
         return Err(ErrorKind::StorageFull.into());
     }
     let mut file = tempfile::tempfile_in(path)?;
@@ -57,7 +57,7 @@ pub(crate) fn probe_free_space(path: &Path, bytes: u64) -> io::Result<()> {
 
 /// The free bytes that the file system of `path` reports for this process, or `u64::MAX` if
 /// unknown. This ignores thin provisioning and some quotas.
-pub fn free_bytes(path: &Path) -> u64 {
+pub fn free_disk_bytes(path: &Path) -> u64 {
     rustix::fs::statvfs(path).map_or(u64::MAX, |status| status.f_bavail.saturating_mul(status.f_frsize))
 }
 

@@ -8,7 +8,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::full_disk::{free_bytes, incompressible_bytes};
+use super::full_disk::{free_disk_bytes, incompressible_bytes};
 use crate::platform;
 use crate::storage::{OpenError, journal};
 use crate::util::private_files;
@@ -17,7 +17,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-pub(crate) const FILE: &str = "reserve";
+pub(crate) const RESERVE_FILE_NAME: &str = "reserve";
 /// An upper bound on the disk space for a commit that changes only a few pages.
 pub(crate) const SMALL_COMMIT_BYTES: usize = 256 << 10;
 /// How many bytes of the reserve file are filled with data, so that deleting the file frees space
@@ -27,7 +27,7 @@ pub(crate) const SMALL_COMMIT_BYTES: usize = 256 << 10;
 /// The freed space must suffice for one small commit that also moves all records of a full
 /// write-ahead journal into LMDB. Those records may take twice as many bytes in LMDB, hence the
 /// factor 2.
-const RESERVE_PREFILLED_BYTES: usize = 2 * journal::BYTES + SMALL_COMMIT_BYTES;
+const RESERVE_PREFILLED_BYTES: usize = 2 * journal::INITIAL_FILE_BYTES + SMALL_COMMIT_BYTES;
 /// The disk space that is reserved for log compaction: enough to move two log entries of the
 /// largest size into the snapshot. Each takes 1 MiB in the snapshot, plus 1 MiB for its result,
 /// which the client's session caches. Space for one entry would not do, because LMDB reuses the
@@ -40,26 +40,26 @@ pub(crate) const RESERVE_BYTES_FOR_DELETES: usize = RESERVE_PREFILLED_BYTES + RE
 /// the leader. That is enough for the largest entry under the default limits.
 pub(crate) const IN_FLIGHT_ENTRY_BYTES_MIN: usize = 2 << 20;
 /// The initial size of the reserve file.
-pub(crate) const BYTES: usize = RESERVE_BYTES_FOR_DELETES + 2 * IN_FLIGHT_ENTRY_BYTES_MIN;
+pub(crate) const INITIAL_RESERVE_BYTES: usize = RESERVE_BYTES_FOR_DELETES + 2 * IN_FLIGHT_ENTRY_BYTES_MIN;
 
 /// Returns how many bytes of in-flight log entries (already proposed by the leader) the reserve
 /// file must have space for. The amount grows with the size of the write-ahead journal,
 /// `journal_bytes`, because a large journal indicates heavy writes, with more entries in flight.
-pub(crate) fn credit(journal_bytes: usize) -> usize {
+pub(crate) fn in_flight_entry_bytes(journal_bytes: usize) -> usize {
     (journal_bytes / 2).max(IN_FLIGHT_ENTRY_BYTES_MIN)
 }
 
 /// The size of the reserve in the directory `path`; 0 if there is none.
-pub(crate) fn bytes(path: &Path) -> u64 {
-    fs::metadata(path.join(FILE)).map_or(0, |file| file.len())
+pub(crate) fn file_size_bytes(path: &Path) -> u64 {
+    fs::metadata(path.join(RESERVE_FILE_NAME)).map_or(0, |file| file.len())
 }
 
 /// Creates the reserve file in the directory `path`, or extends it if it is too small. If the disk
 /// lacks the space, fails and restores the file's previous size.
 pub(crate) fn create(path: &Path) -> io::Result<()> {
-    let file = path.join(FILE);
+    let file = path.join(RESERVE_FILE_NAME);
     let before = fs::metadata(&file).map_or(0, |metadata| metadata.len());
-    if before >= BYTES as u64 {
+    if before >= INITIAL_RESERVE_BYTES as u64 {
         return Ok(());
     }
     let mut options = fs::File::options();
@@ -74,12 +74,13 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
 /// Extends the reserve file after the write-ahead journal has grown to `journal_bytes`, so that the
 /// reserve has space for the journal's records. Does nothing if free disk space is scarce. Returns
 /// whether the reserve is now large enough.
-pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
-    let wanted =
-        (RESERVE_BYTES_FOR_DELETES + 2 * (journal_bytes.saturating_sub(journal::BYTES) + credit(journal_bytes))) as u64;
-    let file = fs::File::options().write(true).open(path.join(FILE))?;
+pub(crate) fn extend_for_journal(path: &Path, journal_bytes: usize) -> io::Result<bool> {
+    let wanted = (RESERVE_BYTES_FOR_DELETES
+        + 2 * (journal_bytes.saturating_sub(journal::INITIAL_FILE_BYTES) + in_flight_entry_bytes(journal_bytes)))
+        as u64;
+    let file = fs::File::options().write(true).open(path.join(RESERVE_FILE_NAME))?;
     let before = file.metadata()?.len();
-    if before >= wanted || free_bytes(path) < 4 * wanted {
+    if before >= wanted || free_disk_bytes(path) < 4 * wanted {
         return Ok(before >= wanted);
     }
     match platform::allocate_disk_blocks(&file, before, wanted - before) {
@@ -89,8 +90,8 @@ pub(crate) fn extend(path: &Path, journal_bytes: usize) -> io::Result<bool> {
 }
 
 fn allocate_and_prefill_file(file: &mut fs::File) -> io::Result<()> {
-    let written = match platform::allocate_disk_blocks(file, 0, BYTES as u64) {
-        Err(Errno::OPNOTSUPP) => BYTES,
+    let written = match platform::allocate_disk_blocks(file, 0, INITIAL_RESERVE_BYTES as u64) {
+        Err(Errno::OPNOTSUPP) => INITIAL_RESERVE_BYTES,
         allocated => allocated.map(|()| RESERVE_PREFILLED_BYTES)?,
     };
     file.write_all(&incompressible_bytes(written))?;
@@ -99,7 +100,7 @@ fn allocate_and_prefill_file(file: &mut fs::File) -> io::Result<()> {
 
 /// Deletes the reserve. Returns whether there was one.
 pub(crate) fn delete(path: &Path) -> bool {
-    fs::remove_file(path.join(FILE)).is_ok()
+    fs::remove_file(path.join(RESERVE_FILE_NAME)).is_ok()
 }
 
 /// Runs `work`. If that fails because the disk is full, deletes the reserve file to free space, and

@@ -7,7 +7,7 @@ use super::full_disk::MountedDisk;
 use super::mvcc::{entry, put};
 use crate::storage::disk::{DiskStore, peek_of};
 use crate::storage::journal::{self, SECTOR_BYTES};
-use crate::storage::lmdb::file_names::FILE as LMDB_FILE;
+use crate::storage::lmdb::file_names::DATA_FILE as LMDB_FILE;
 use crate::storage::space::reserve;
 use crate::storage::{CommitError, OpenError, Store};
 use paxos_model::machine::StateMachine;
@@ -76,7 +76,7 @@ impl CheckpointFixture {
 
     fn files(&self) -> FileCopies {
         let read = |file: &str| fs::read(self.path.join(file)).unwrap();
-        FileCopies { lmdb: read(LMDB_FILE), journal: read(journal::FILE) }
+        FileCopies { lmdb: read(LMDB_FILE), journal: read(journal::JOURNAL_FILE) }
     }
 
     /// Checks that a store opened from `files` holds the entries of all slots below the number
@@ -95,7 +95,7 @@ impl CheckpointFixture {
 fn load_from_copies(FileCopies { lmdb, journal }: &FileCopies) -> Result<Arc<Durable<Mvcc>>, OpenError> {
     let copy = tempfile::tempdir().unwrap();
     fs::write(copy.path().join(LMDB_FILE), lmdb).unwrap();
-    fs::write(copy.path().join(journal::FILE), journal).unwrap();
+    fs::write(copy.path().join(journal::JOURNAL_FILE), journal).unwrap();
     let loaded = DiskStore::<Mvcc>::of_machine(copy.path(), "c", 1, SMALL_LIMIT)?.load()?;
     assert!(peek_of::<Mvcc>(copy.path())?.1 == loaded);
     Ok(loaded.expect("something was committed"))
@@ -131,7 +131,7 @@ fn a_record_that_is_torn_at_the_end_of_the_ring_is_dropped() {
     fixture.store.await_checkpoint();
     let after = fixture.files().journal;
     fixture.assert_holds(&FileCopies { lmdb: lmdb.clone(), journal: after.clone() }, 5);
-    for lost in [0..SECTOR_BYTES, journal::BYTES - SECTOR_BYTES..journal::BYTES] {
+    for lost in [0..SECTOR_BYTES, journal::INITIAL_FILE_BYTES - SECTOR_BYTES..journal::INITIAL_FILE_BYTES] {
         let mut torn = after.clone();
         torn[lost.clone()].copy_from_slice(&before[lost]);
         fixture.assert_holds(&FileCopies { lmdb: lmdb.clone(), journal: torn }, 4);
@@ -162,8 +162,11 @@ fn the_journal_grows_with_its_reserve_and_a_checkpoint_stores_a_short_tail() {
     let mut files = fixture.files();
     assert_eq!((files.journal.len(), fixture.assert_holds(&files, 12)), (8 << 20, 10));
     assert_eq!(load_from_copies(&files).unwrap().first(), 7);
-    assert_eq!(fs::metadata(directory.path().join(reserve::FILE)).unwrap().len(), reserve::BYTES as u64 + (18 << 20));
-    files.journal.truncate(journal::BYTES);
+    assert_eq!(
+        fs::metadata(directory.path().join(reserve::RESERVE_FILE_NAME)).unwrap().len(),
+        reserve::INITIAL_RESERVE_BYTES as u64 + (18 << 20)
+    );
+    files.journal.truncate(journal::INITIAL_FILE_BYTES);
     assert!(matches!(load_from_copies(&files).err(), Some(OpenError::Damaged(..))));
 }
 
@@ -242,7 +245,7 @@ fn a_reopened_store_knows_the_format_that_its_failed_commit_wrote() {
     drop(CheckpointFixture::new(raised.path(), SMALL_LIMIT));
     fs::rename(raised.path().join(LMDB_FILE), old.path().join(LMDB_FILE)).unwrap();
     lmdb.reopen().unwrap();
-    assert_eq!(lmdb.format(), 7);
+    assert_eq!(lmdb.disk_format(), 7);
 }
 
 #[test]

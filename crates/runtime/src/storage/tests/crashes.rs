@@ -121,12 +121,12 @@ impl CrashFixture {
     /// Commits a vote, and then simulates a crash in which only some of the written sectors reach
     /// the disk. The bits of `picks` select the sectors. Returns the value that was committed.
     pub(super) fn tear(&mut self, length: usize, picks: u64) -> Stored {
-        let before = read(self.path(), journal::FILE);
+        let before = read(self.path(), journal::JOURNAL_FILE);
         let attempted = Arc::new(vote(&self.committed, length));
         self.store.as_mut().unwrap().commit(&attempted).unwrap();
         self.store = None;
-        let after = read(self.path(), journal::FILE);
-        fs::write(self.path().join(journal::FILE), partly_written(&before, &after, bits(picks))).unwrap();
+        let after = read(self.path(), journal::JOURNAL_FILE);
+        fs::write(self.path().join(journal::JOURNAL_FILE), partly_written(&before, &after, bits(picks))).unwrap();
         attempted
     }
 
@@ -158,11 +158,12 @@ impl CrashFixture {
             }
             CrashStep::TornAgain(length, first, then) => {
                 let attempted = self.tear(length, first);
-                let before = read(self.path(), journal::FILE);
+                let before = read(self.path(), journal::JOURNAL_FILE);
                 self.reopen();
                 self.store = None;
-                let after = read(self.path(), journal::FILE);
-                fs::write(self.path().join(journal::FILE), partly_written(&before, &after, bits(then))).unwrap();
+                let after = read(self.path(), journal::JOURNAL_FILE);
+                fs::write(self.path().join(journal::JOURNAL_FILE), partly_written(&before, &after, bits(then)))
+                    .unwrap();
                 self.recover(&attempted);
             }
         }
@@ -205,9 +206,9 @@ fn a_torn_record_is_dropped_whichever_sectors_are_left() {
     for picks in 0..1 << 5 {
         let mut fixture = CrashFixture::new();
         fixture.commit(vote(&fixture.committed, 1));
-        let before = read(fixture.path(), journal::FILE);
+        let before = read(fixture.path(), journal::JOURNAL_FILE);
         let attempted = fixture.tear(2000, picks << 1);
-        let sectors = differing_sectors(&before, &read(fixture.path(), journal::FILE));
+        let sectors = differing_sectors(&before, &read(fixture.path(), journal::JOURNAL_FILE));
         assert_eq!(sectors, picks.count_ones() as usize, "exactly the selected sectors were written");
         fixture.recover(&attempted);
         assert_eq!(fixture.committed == attempted, sectors == 5);
@@ -323,7 +324,7 @@ fn a_store_whose_last_commit_was_completed_is_refused_while_another_process_read
 /// Whether `work` writes to the journal of the store in `path`. Panics if `work` writes only a part
 /// of the file.
 fn writes_the_journal(path: &Path, work: impl FnOnce()) -> bool {
-    let file = path.join(journal::FILE);
+    let file = path.join(journal::JOURNAL_FILE);
     let bytes = fs::read(&file).unwrap();
     // Prepares the file so that a write can be detected: pages of zeros become holes, and the
     // modification time is set far back. Writing to a hole allocates a block.

@@ -8,7 +8,7 @@ use super::{STORE_LIMIT, change_tables, entry, open, open_lmdb, table, value};
 use crate::Stored;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::codec::encode;
-use crate::storage::lmdb::peek::peek;
+use crate::storage::lmdb::peek::peek_store;
 use crate::storage::lmdb::schema::REPLICA_METADATA_KEY;
 use crate::storage::{OpenError, Store, directory, disk};
 use heed::{Env, RwTxn, WithoutTls};
@@ -76,7 +76,7 @@ impl DamageFixture {
     fn loads_committed_state(&self, what: &str) -> bool {
         let loaded =
             LmdbStore::open(self.path(), "c", 1, STORE_LIMIT, Default::default()).and_then(|mut store| store.load());
-        let peek_result = peek::<Kv, _>(self.path(), None, |_, _, _| Ok(())).map(|peeked| peeked.stored);
+        let peek_result = peek_store::<Kv, _>(self.path(), None, |_, _, _| Ok(())).map(|peeked| peeked.stored);
         assert_eq!(loaded.is_ok(), peek_result.is_ok(), "{what}: {:?}, {:?}", loaded.err(), peek_result.err());
         match loaded {
             Ok(loaded) => {
@@ -136,9 +136,9 @@ fn a_flipped_bit_anywhere_is_found_or_does_no_harm() {
 fn damage_is_found_while_a_node_starts() {
     let fixture = DamageFixture::new();
     let node_lock = directory::lock(fixture.path()).unwrap();
-    assert!(peek::<Kv, _>(fixture.path(), None, |_, _, _| Ok(())).is_ok());
+    assert!(peek_store::<Kv, _>(fixture.path(), None, |_, _, _| Ok(())).is_ok());
     fixture.file().set_len(fixture.bytes.len() as u64 / 2).unwrap();
-    let refused = peek::<Kv, _>(fixture.path(), None, |_, _, _| Ok(())).err();
+    let refused = peek_store::<Kv, _>(fixture.path(), None, |_, _, _| Ok(())).err();
     assert!(matches!(refused, Some(OpenError::Damaged(..))), "{refused:?}");
     fs::write(fixture.path().join("data.mdb"), &fixture.bytes).unwrap();
     // While a writer holds the lock, a wrong checksum may only mean that the sector is being

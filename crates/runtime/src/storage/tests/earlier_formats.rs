@@ -12,7 +12,7 @@ use crate::storage::journal;
 use crate::storage::lmdb::codec::encode;
 use crate::storage::lmdb::create::create;
 use crate::storage::lmdb::map::allocate_reader_table;
-use crate::storage::lmdb::peek::{PeekedStore, peek};
+use crate::storage::lmdb::peek::{PeekedStore, peek_store};
 use crate::storage::lmdb::schema::{Format1Metadata, IDENTITY_KEY, REPLICA_METADATA_KEY, Tables};
 use crate::storage::space::reserve;
 use crate::storage::{OpenError, Store, directory};
@@ -54,7 +54,7 @@ fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable
     create(path, identity, STORE_LIMIT).unwrap();
     let has_journal = identity.format >= journal::FIRST_FORMAT_WITH_JOURNAL;
     if !has_journal {
-        std::fs::remove_file(path.join(journal::FILE)).unwrap();
+        std::fs::remove_file(path.join(journal::JOURNAL_FILE)).unwrap();
     }
     let Some(value) = value else { return };
     let mut before = value.clone();
@@ -66,7 +66,7 @@ fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable
     change_tables(path, |env, txn| {
         base = txn.id() as u64;
         let trees = Tables::open(env, txn, identity.format).unwrap();
-        trees.write(txn, &Durable::default(), false, &before).unwrap();
+        trees.write_durable_state(txn, &Durable::default(), false, &before).unwrap();
     });
     if has_journal {
         // Encode the journal as earlier releases did: unused sectors are all zeros.
@@ -79,8 +79,8 @@ fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable
             let summed = [&identity.store.0.to_le_bytes()[..], &(index as u64).to_le_bytes(), &sector].concat();
             file.extend(crc32fast::hash(&summed).to_le_bytes().into_iter().chain(sector));
         }
-        file.resize(journal::BYTES, 0);
-        std::fs::write(path.join(journal::FILE), file).unwrap();
+        file.resize(journal::INITIAL_FILE_BYTES, 0);
+        std::fs::write(path.join(journal::JOURNAL_FILE), file).unwrap();
     }
 }
 
@@ -144,7 +144,7 @@ fn a_store_can_be_read_while_a_node_upgrades_it() {
             create_format_2_or_3(path, &old, Some(&stored))
         }
         let mut node = None;
-        let peeked = peek(path, None, |identity, _, _| {
+        let peeked = peek_store(path, None, |identity, _, _| {
             if node.is_some() {
                 return Ok(identity.format);
             }

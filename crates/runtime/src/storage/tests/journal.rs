@@ -25,7 +25,7 @@ fn assert_refused_after_overwrite(fixture: &CrashFixture, file: &str, bytes: &[u
 fn assert_refused(fixture: &CrashFixture, what: &str) -> String {
     let opened = DiskStore::open(fixture.path(), "c", 1, STORE_LIMIT).err();
     let Some(OpenError::Damaged(_, why)) = opened else { panic!("{what}: {opened:?}") };
-    assert!(why.contains(journal::FILE), "{what}: {why}");
+    assert!(why.contains(journal::JOURNAL_FILE), "{what}: {why}");
     let peeked = disk::peek(fixture.path()).err();
     assert_eq!(peeked, Some(OpenError::Damaged(fixture.path().into(), why.clone())), "{what}");
     why
@@ -34,7 +34,7 @@ fn assert_refused(fixture: &CrashFixture, what: &str) -> String {
 #[test]
 fn damage_to_the_journal_is_found() {
     let mut fixture = store_with_journal_records();
-    let intact = read(fixture.path(), journal::FILE);
+    let intact = read(fixture.path(), journal::JOURNAL_FILE);
     let base = |sector: &[u8]| sector[4..12].to_vec();
     let live = intact.chunks(SECTOR_BYTES).take_while(|sector| base(sector) == base(&intact)).count();
     assert!(live > 10, "{live} sectors");
@@ -43,29 +43,39 @@ fn damage_to_the_journal_is_found() {
         for at in [0, 5, 13, 17, 21, 25, 28, 100, SECTOR_BYTES - 1] {
             let mut bytes = intact.clone();
             bytes[sector * SECTOR_BYTES + at] ^= 1 << (sector % 8);
-            assert_refused_after_overwrite(&fixture, journal::FILE, &bytes, &format!("byte {at} of sector {sector}"));
+            assert_refused_after_overwrite(
+                &fixture,
+                journal::JOURNAL_FILE,
+                &bytes,
+                &format!("byte {at} of sector {sector}"),
+            );
         }
     }
     // These are the sectors of all records except the last one, which has one sector.
     for sector in 0..12 {
         let mut bytes = intact.clone();
         bytes[sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES].fill(0);
-        let why = assert_refused_after_overwrite(&fixture, journal::FILE, &bytes, &format!("sector {sector} is lost"));
+        let why = assert_refused_after_overwrite(
+            &fixture,
+            journal::JOURNAL_FILE,
+            &bytes,
+            &format!("sector {sector} is lost"),
+        );
         assert!(why.contains("not whole"), "{why}");
     }
     let mut swapped = intact.clone();
     swapped[..2 * SECTOR_BYTES].rotate_left(SECTOR_BYTES);
-    assert_refused_after_overwrite(&fixture, journal::FILE, &swapped, "two sectors in each other's place");
+    assert_refused_after_overwrite(&fixture, journal::JOURNAL_FILE, &swapped, "two sectors in each other's place");
     for length in [0, SECTOR_BYTES, intact.len() - 1] {
-        assert_refused_after_overwrite(&fixture, journal::FILE, &intact[..length], "truncated");
+        assert_refused_after_overwrite(&fixture, journal::JOURNAL_FILE, &intact[..length], "truncated");
     }
-    assert_refused_after_overwrite(&fixture, journal::FILE, &[intact.clone(), vec![0]].concat(), "too long");
-    fs::remove_file(fixture.path().join(journal::FILE)).unwrap();
+    assert_refused_after_overwrite(&fixture, journal::JOURNAL_FILE, &[intact.clone(), vec![0]].concat(), "too long");
+    fs::remove_file(fixture.path().join(journal::JOURNAL_FILE)).unwrap();
     assert!(assert_refused(&fixture, "removed").contains("missing"));
     let mut with_unused_sectors_damaged = intact;
     (live + 1..journal::SECTOR_COUNT)
         .for_each(|sector| with_unused_sectors_damaged[sector * SECTOR_BYTES + sector % SECTOR_BYTES] ^= 1);
-    fs::write(fixture.path().join(journal::FILE), &with_unused_sectors_damaged).unwrap();
+    fs::write(fixture.path().join(journal::JOURNAL_FILE), &with_unused_sectors_damaged).unwrap();
     fixture.reopen();
     fixture.assert_committed();
 }
@@ -73,15 +83,15 @@ fn damage_to_the_journal_is_found() {
 #[test]
 fn a_journal_of_another_store_or_of_a_later_commit_is_found() {
     let mut fixture = store_with_journal_records();
-    let [lmdb, intact] = [LMDB_FILE, journal::FILE].map(|file| read(fixture.path(), file));
+    let [lmdb, intact] = [LMDB_FILE, journal::JOURNAL_FILE].map(|file| read(fixture.path(), file));
     let other = store_with_journal_records();
     assert_refused_after_overwrite(
         &fixture,
-        journal::FILE,
-        &read(other.path(), journal::FILE),
+        journal::JOURNAL_FILE,
+        &read(other.path(), journal::JOURNAL_FILE),
         "the journal of another store",
     );
-    fs::write(fixture.path().join(journal::FILE), &intact).unwrap();
+    fs::write(fixture.path().join(journal::JOURNAL_FILE), &intact).unwrap();
     fixture.reopen();
     fixture.assert_committed();
     fixture.step(&CrashStep::Snapshot);
@@ -95,12 +105,12 @@ fn a_journal_of_another_store_or_of_a_later_commit_is_found() {
 fn votes_go_to_the_journal_until_it_is_full() {
     let mut fixture = CrashFixture::new();
     let lmdb = read(fixture.path(), LMDB_FILE);
-    let mut journal = read(fixture.path(), journal::FILE);
+    let mut journal = read(fixture.path(), journal::JOURNAL_FILE);
     let mut commits = 0;
     while read(fixture.path(), LMDB_FILE) == lmdb {
         fixture.commit(vote(&fixture.committed, 60_000));
         commits += 1;
-        let now = read(fixture.path(), journal::FILE);
+        let now = read(fixture.path(), journal::JOURNAL_FILE);
         assert!(differing_sectors(&journal, &now) < 130);
         journal = now;
     }
@@ -178,7 +188,7 @@ fn entries_without_values_go_to_the_journal_while_lmdb_is_full() {
     let mut store = DiskStore::open(fixture.path(), "c", 1, 400 << 10).unwrap();
     store.apply_size_limit_to_all_commits();
     store.load().unwrap();
-    let files = || [LMDB_FILE, journal::FILE].map(|file| read(fixture.path(), file));
+    let files = || [LMDB_FILE, journal::JOURNAL_FILE].map(|file| read(fixture.path(), file));
     let mut with_entry = |entry: Entry<Command>| {
         let before = files();
         let mut attempted = value.clone();
@@ -207,16 +217,16 @@ fn open_again(store: DiskStore, path: &Path) -> DiskStore {
 #[test]
 fn an_upgrade_does_not_replace_a_journal_with_records() {
     let fixture = store_with_journal_records();
-    let file = fixture.path().join(journal::FILE);
+    let file = fixture.path().join(journal::JOURNAL_FILE);
     let used = fs::read(&file).unwrap();
     let directory = tempfile::tempdir().unwrap();
     let identity = Identity { format: 2, ..Identity::new("c", 1) };
     create(directory.path(), &identity, STORE_LIMIT).unwrap();
-    fs::write(directory.path().join(journal::FILE), &used).unwrap();
+    fs::write(directory.path().join(journal::JOURNAL_FILE), &used).unwrap();
     let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("later store")), "{refused:?}");
-    assert!(fs::read(directory.path().join(journal::FILE)).unwrap() == used);
-    fs::remove_file(directory.path().join(journal::FILE)).unwrap();
+    assert!(fs::read(directory.path().join(journal::JOURNAL_FILE)).unwrap() == used);
+    fs::remove_file(directory.path().join(journal::JOURNAL_FILE)).unwrap();
     assert_eq!(open(directory.path()).load(), Ok(None));
 }
 
@@ -226,7 +236,7 @@ fn a_store_is_created_beside_an_unused_journal_and_not_beside_a_used_one() {
     journal::create(directory.path()).unwrap();
     drop(open(directory.path()));
     let fixture = store_with_journal_records();
-    fs::copy(fixture.path().join(journal::FILE), directory.path().join(journal::FILE)).unwrap();
+    fs::copy(fixture.path().join(journal::JOURNAL_FILE), directory.path().join(journal::JOURNAL_FILE)).unwrap();
     fs::remove_file(directory.path().join(LMDB_FILE)).unwrap();
     let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("without the store")), "{refused:?}");

@@ -181,6 +181,6 @@ fn every_commit_opens_again_and_passes_the_scrub() {
             store = open();
             assert!(store.load().unwrap() == Some(value), "seed {seed}, step {number}");
         }
-        assert_eq!(store.scrub().unwrap().pass(&|_| true), Ok(()), "seed {seed}");
+        assert_eq!(store.scrub().unwrap().run_pass(&|_| true), Ok(()), "seed {seed}");
     }
 }

@@ -22,7 +22,7 @@ use super::disk::DiskStore;
 use super::identity::Identity;
 use super::lmdb::LmdbStore;
 use super::lmdb::codec::encode;
-use super::lmdb::map::map;
+use super::lmdb::map::open_environment_with_raw_error;
 use super::lmdb::schema::TRANSACTION_NUMBER_KEY;
 use super::lmdb::split_table::Table;
 use super::{CommitError, OpenError, SpaceClass, Store, Usage};
@@ -94,7 +94,7 @@ impl Store for LmdbStore {
 /// Lets `work` edit the LMDB tables of a closed store in one transaction. Also writes that
 /// transaction's ID to the store's `stamp` record.
 fn change_tables(path: &Path, work: impl FnOnce(&Env<WithoutTls>, &mut RwTxn<'_>)) {
-    let env = map(path, Some(STORE_LIMIT)).unwrap();
+    let env = open_environment_with_raw_error(path, Some(STORE_LIMIT)).unwrap();
     let mut txn = env.write_txn().unwrap();
     work(&env, &mut txn);
     let stamp = txn.id() as u64;

@@ -6,7 +6,7 @@
 use super::{STORE_LIMIT, entry, open, value};
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::lmdb::file_names::READER_TABLE_FILE;
-use crate::storage::lmdb::map::map;
+use crate::storage::lmdb::map::open_environment_with_raw_error;
 use crate::storage::{OpenError, Store};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
@@ -94,13 +94,13 @@ fn another_process() {
             }
         }
         "maps" => {
-            let env = map(&path, None).unwrap();
+            let env = open_environment_with_raw_error(&path, None).unwrap();
             drop(env.read_txn().unwrap());
             report("here");
             wait();
         }
         "reads" => {
-            let env = map(&path, None).unwrap();
+            let env = open_environment_with_raw_error(&path, None).unwrap();
             let _txn = env.read_txn().unwrap();
             report("here");
             wait();
@@ -111,7 +111,7 @@ fn another_process() {
             wait();
         }
         "dies in a commit" => {
-            let env = map(&path, Some(STORE_LIMIT)).unwrap();
+            let env = open_environment_with_raw_error(&path, Some(STORE_LIMIT)).unwrap();
             let _txn = env.write_txn().unwrap();
             // Simulate a commit that is interrupted at its very end. The file `later` is LMDB's
             // file as it is after the commit. Copying it puts all pages of the commit in place, but

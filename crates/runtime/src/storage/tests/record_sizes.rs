@@ -3,8 +3,8 @@
 #![allow(clippy::disallowed_types, reason = "the verifier reads a file")]
 
 use super::{STORE_LIMIT, change_tables, entry, open, open_lmdb, table, value};
-use crate::storage::lmdb::file_names::FILE;
-use crate::storage::lmdb::map::map;
+use crate::storage::lmdb::file_names::DATA_FILE;
+use crate::storage::lmdb::map::open_environment_with_raw_error;
 use crate::storage::lmdb::schema::META_TABLE;
 use crate::storage::lmdb::verify;
 use crate::storage::{Store, disk};
@@ -25,7 +25,7 @@ use std::sync::Arc;
 const PAGE_BYTES: usize = 4096;
 
 fn verify(path: &Path) -> Result<BTreeMap<Vec<u8>, Vec<u8>>, String> {
-    verify::verify(&fs::File::open(path.join(FILE)).unwrap()).map(|commits| commits.newest.meta)
+    verify::verify_newest_commit(&fs::File::open(path.join(DATA_FILE)).unwrap()).map(|commits| commits.newest.meta)
 }
 
 /// A random length near a multiple of half a page, where LMDB changes how it stores a record.
@@ -77,7 +77,7 @@ fn the_verifier_accepts_every_commit_of_random_puts_and_deletes() {
         let path = directory.path();
         let mut random = StdRng::seed_from_u64(seed);
         drop(open_lmdb(path));
-        let env = map(path, Some(16 * STORE_LIMIT)).unwrap();
+        let env = open_environment_with_raw_error(path, Some(16 * STORE_LIMIT)).unwrap();
         let mut meta = verify(path).unwrap();
         for round in 0..60 {
             let mut txn = env.write_txn().unwrap();
@@ -117,11 +117,11 @@ fn a_wrong_number_of_overflow_pages_is_found_where_a_record_has_spare_ones() {
         log.put(txn, b"key", record).unwrap();
     });
     verify(path).expect("the store is intact");
-    let bytes = fs::read(path.join(FILE)).unwrap();
+    let bytes = fs::read(path.join(DATA_FILE)).unwrap();
     // The number of pages is the last field of the header before the record.
     let at = bytes.windows(record.len()).position(|found| found == record).unwrap() - 4;
     assert_eq!(bytes[at..at + 4], 5u32.to_ne_bytes());
-    let file = fs::File::options().write(true).open(path.join(FILE)).unwrap();
+    let file = fs::File::options().write(true).open(path.join(DATA_FILE)).unwrap();
     for count in [0, 1, 4, 6, u32::MAX] {
         file.write_all_at(&count.to_ne_bytes(), at as u64).unwrap();
         assert!(verify(path).is_err(), "{count} pages");

@@ -5,8 +5,8 @@
 
 use super::mvcc::{entry, put};
 use crate::storage::disk::DiskStore;
-use crate::storage::lmdb::file_names::FILE as LMDB_FILE;
-use crate::storage::lmdb::layout::meta_pages;
+use crate::storage::lmdb::file_names::DATA_FILE as LMDB_FILE;
+use crate::storage::lmdb::layout::read_and_check_meta_pages;
 use crate::storage::scrub::ScrubError;
 use crate::storage::{CommitError, OpenError, Store, journal};
 use paxos_model::machine::StateMachine;
@@ -65,11 +65,11 @@ fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
     let file = directory.path().join(LMDB_FILE);
     let intact = fs::read(&file).unwrap();
     let mut found = 0;
-    fs::copy(directory.path().join(journal::FILE), copy.path().join(journal::FILE)).unwrap();
+    fs::copy(directory.path().join(journal::JOURNAL_FILE), copy.path().join(journal::JOURNAL_FILE)).unwrap();
     for at in (0..intact.len()).step_by(PAGE_BYTES).flat_map(|page| [page + 10, page + 72, page + PAGE_BYTES - 20]) {
         overwrite(&file, at, &[intact[at] ^ 4]);
         fs::copy(&file, copy.path().join(LMDB_FILE)).unwrap();
-        let scrubbed = scrub.pass(&|_| true);
+        let scrubbed = scrub.run_pass(&|_| true);
         let restarted = open(copy.path()).err();
         assert_eq!(
             matches!(scrubbed, Err(ScrubError::Damaged(_))),
@@ -80,9 +80,9 @@ fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
         overwrite(&file, at, &[intact[at]]);
     }
     assert!(found > 80, "{found}");
-    overwrite(&directory.path().join(journal::FILE), 0, &[0; journal::SECTOR_BYTES]);
+    overwrite(&directory.path().join(journal::JOURNAL_FILE), 0, &[0; journal::SECTOR_BYTES]);
     assert_eq!(
-        scrub.pass(&|_| true),
+        scrub.run_pass(&|_| true),
         Err(ScrubError::Damaged("journal: the checksum of sector 0 does not match".into()))
     );
 }
@@ -93,7 +93,7 @@ fn a_sector_that_reverts_to_older_content_is_found() {
     let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
     let mut value = Durable::default();
     store.commit(&Arc::new(value.clone())).unwrap();
-    let file = directory.path().join(journal::FILE);
+    let file = directory.path().join(journal::JOURNAL_FILE);
     let mut journals = Vec::new();
     for _ in 0..2 {
         journals.push(fs::read(&file).unwrap());
@@ -101,11 +101,11 @@ fn a_sector_that_reverts_to_older_content_is_found() {
         store.commit(&Arc::new(value.clone())).unwrap();
     }
     let scrub = store.scrub().unwrap();
-    assert_eq!(scrub.pass(&|_| true), Ok(()));
+    assert_eq!(scrub.run_pass(&|_| true), Ok(()));
     let changed = journals[0].iter().zip(&journals[1]).position(|(old, new)| old != new).unwrap();
     let at = changed - changed % journal::SECTOR_BYTES;
     overwrite(&file, at, &journals[0][at..][..journal::SECTOR_BYTES]);
-    let found = scrub.pass(&|_| true);
+    let found = scrub.run_pass(&|_| true);
     assert!(matches!(&found, Err(ScrubError::Damaged(why)) if why.contains("is not whole")), "{found:?}");
 }
 
@@ -120,7 +120,7 @@ fn concurrent_commits_cause_no_false_alarm_and_hide_no_damage() {
         std::thread::scope(|scope| {
             let writer = scope.spawn(|| (0..150).for_each(|_| write_keys_and_vote(&mut store, &mut value, 4).unwrap()));
             while !writer.is_finished() {
-                let scrubbed = scrub.pass(&|_| true);
+                let scrubbed = scrub.run_pass(&|_| true);
                 assert_eq!(scrubbed.is_err(), is_damaged, "{scrubbed:?}");
             }
         });
@@ -135,9 +135,9 @@ fn damaged_free_lists_are_found_despite_constant_commits() {
     let (store, _) = filled_store(directory.path());
     let scrub = store.scrub().unwrap();
     let file = directory.path().join(LMDB_FILE);
-    let newest = meta_pages(&fs::File::open(&file).unwrap()).unwrap().newest;
+    let newest = read_and_check_meta_pages(&fs::File::open(&file).unwrap()).unwrap().newest;
     overwrite(&file, (newest.free.root as usize + 1) * PAGE_BYTES - 1800, &[0; 1800]);
-    let scrubbed = scrub.pass(&|_| scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some());
+    let scrubbed = scrub.run_pass(&|_| scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some());
     assert!(matches!(&scrubbed, Err(ScrubError::Damaged(why)) if why.contains("tree free")), "{scrubbed:?}");
 }
 
@@ -148,11 +148,11 @@ fn a_scrub_limits_its_read_rate() {
     let paused = Cell::new(Duration::ZERO);
     let pause = |time: Duration| paused.replace(paused.get() + time) < Duration::MAX;
     let scrub = store.scrub().unwrap();
-    assert_eq!(scrub.pass(&pause), Ok(()));
+    assert_eq!(scrub.run_pass(&pause), Ok(()));
     let idle = paused.take();
     assert!(idle.as_secs_f64() >= (store.usage().used as usize / PAGE_BYTES) as f64 / 512.0, "{idle:?}");
     let commits = || scrub.writer.lock().as_mut().map(|commit| *commit += 1).is_some();
-    assert_eq!(scrub.pass(&|time| pause(time) && commits()), Ok(()));
+    assert_eq!(scrub.run_pass(&|time| pause(time) && commits()), Ok(()));
     assert!(paused.get() > 2 * idle, "{paused:?} with checkpoints, {idle:?} without");
 }
 

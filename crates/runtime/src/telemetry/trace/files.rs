@@ -92,7 +92,7 @@ impl TraceFiles {
     }
 
     /// Returns the number of the newest file, if there is a file.
-    pub(super) fn latest(&self) -> Option<FileNumber> {
+    pub(super) fn latest_file_number(&self) -> Option<FileNumber> {
         self.latest
     }
 
@@ -136,14 +136,14 @@ impl TraceFiles {
     /// Marks the newest closed file as incomplete, because the events after it are not recorded.
     fn mark_last_closed_incomplete(&mut self) {
         if let Some(ClosedFile { path, length }) = self.closed_files.pop() {
-            self.closed_files.push(ClosedFile { path: mark_incomplete(&path), length });
+            self.closed_files.push(ClosedFile { path: rename_as_incomplete(&path), length });
         }
     }
 
     /// Sets the size at which the current file is rotated. After its first line, the file may grow
     /// by its share of the trace's total size limit, but at least by `ROTATION_BYTES_MIN` and at
     /// least by the length of that first line.
-    pub(super) fn set_size_limit(&mut self, first_line_bytes: u64) {
+    pub(super) fn set_rotation_threshold(&mut self, first_line_bytes: u64) {
         self.full_at =
             first_line_bytes + first_line_bytes.max(self.bytes_max / TARGET_TRACE_FILE_COUNT).max(ROTATION_BYTES_MIN);
     }
@@ -163,7 +163,7 @@ impl TraceFiles {
             let _ = fs::remove_file(&self.path);
             self.mark_last_closed_incomplete();
         } else {
-            self.closed_files.push(ClosedFile { path: mark_incomplete(&self.path), length: self.length });
+            self.closed_files.push(ClosedFile { path: rename_as_incomplete(&self.path), length: self.length });
         }
     }
 
@@ -178,7 +178,7 @@ impl TraceFiles {
 }
 
 /// Renames the file `path` to mark it as incomplete. Returns its new path.
-fn mark_incomplete(path: &Path) -> PathBuf {
+fn rename_as_incomplete(path: &Path) -> PathBuf {
     let name = path.file_name().and_then(|name| name.to_str()).and_then(FileName::parse);
     let Some(name) = name.filter(|name| !name.cut) else { return path.into() };
     let to = path.with_file_name(FileName { cut: true, ..name }.to_string());
@@ -211,7 +211,7 @@ mod tests {
         }
         assert_eq!(sorted_file_names(directory.path())[0], "node0-life000000-file0000-cut.ndjson");
         assert_eq!(
-            files.latest(),
+            files.latest_file_number(),
             Some(FileNumber { incarnation: 0, sequence: 0 }),
             "the next file will name this one as its predecessor"
         );
@@ -220,7 +220,7 @@ mod tests {
         files.start_file(4, 0).unwrap();
         files.mark_incomplete();
         assert_eq!(
-            files.latest(),
+            files.latest_file_number(),
             Some(FileNumber { incarnation: 4, sequence: 0 }),
             "even though the file was empty and has been deleted"
         );

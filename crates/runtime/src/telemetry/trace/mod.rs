@@ -19,7 +19,7 @@ use files::TraceFiles;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::line::{At, Begin, Line, Outputs, StepLine, StepWithInputs, Taken, format_of};
+use paxos_model::trace::line::{At, Begin, Line, Outputs, StepTraceLine, StepWithInputs, Taken, format_of};
 use paxos_model::trace::{Input, OutputOf};
 use serde::Serialize;
 use stateright::actor::{Command as Output, Id};
@@ -92,7 +92,7 @@ impl<M: Hosted> Trace<M> {
     }
 
     /// Records that the replica starts, or restarts, from the durable state `stored`. The caller
-    /// then passes the outputs of this start to [`Trace::step`].
+    /// then passes the outputs of this start to [`Trace::record_step`].
     pub(crate) fn record_start(&self, id: Id, replica: &Replica<M>, stored: &Option<StoredOf<M>>) {
         let mut writer = self.0.lock();
         writer.flush();
@@ -104,7 +104,7 @@ impl<M: Hosted> Trace<M> {
             node: id,
             life: incarnation,
             file: 0,
-            after: writer.files.latest().map(Into::into),
+            after: writer.files.latest_file_number().map(Into::into),
             configuration: initial_membership(replica),
             options: replica.options.clone(),
             at: At::Start(stored.clone()),
@@ -118,14 +118,14 @@ impl<M: Hosted> Trace<M> {
     }
 
     /// Records a step of the replica. `state` is the state after the step.
-    pub(crate) fn step(
+    pub(crate) fn record_step(
         &self,
         input: Input<MessageOf<M>, Timer>,
         replica: &Replica<M>,
         outputs: &[OutputOf<Replica<M>>],
         state: &State<M>,
     ) {
-        self.0.lock().step(input, replica, outputs, state);
+        self.0.lock().record_step(input, replica, outputs, state);
     }
 
     /// Records that the replica continues from `state` with new `options`. Options appear only in a
@@ -152,7 +152,7 @@ impl<M: Hosted> Trace<M> {
     }
 
     /// Records that `count` more messages are about to leave the node.
-    pub(crate) fn record_messages_released(&self, count: usize) {
+    pub(crate) fn record_messages_sent(&self, count: usize) {
         let mut writer = self.0.lock();
         writer.released += count as u64;
         let line = Line::Released { messages: writer.released, us: writer.elapsed_us() };
@@ -202,7 +202,10 @@ impl<M: Hosted> TraceWriter<M> {
     /// Starts a new file with the header `begin`.
     fn start_file(&mut self, begin: Begin<M>) {
         let opened = self.files.start_file(begin.life, begin.file);
-        self.write(&BTreeMap::from([("begin", TimestampedFileHeader { begin: &begin, began: self.opened_at_us })]));
+        self.write_json_line(&BTreeMap::from([(
+            "begin",
+            TimestampedFileHeader { begin: &begin, began: self.opened_at_us },
+        )]));
         // Keep the header as a template for the next file, but without the state, which is already
         // written.
         self.header = Some(Begin { at: At::Start(None), ..begin });
@@ -210,10 +213,10 @@ impl<M: Hosted> TraceWriter<M> {
         let length = self.buffer.len() as u64;
         self.flush();
         self.buffer.shrink_to(WRITE_BUFFER_BYTES);
-        self.files.set_size_limit(length);
+        self.files.set_rotation_threshold(length);
     }
 
-    fn step(
+    fn record_step(
         &mut self,
         input: Input<MessageOf<M>, Timer>,
         replica: &Replica<M>,
@@ -231,12 +234,12 @@ impl<M: Hosted> TraceWriter<M> {
         let taken = Taken::<M> { n: self.step, us: self.elapsed_us(), input, out };
         self.step += 1;
         let mut mode = replica.mode();
-        let measured = replica.measured();
+        let measured = replica.measurements();
         // A replica whose disk is full does not save permission changes at once. Version 4 of the
         // trace format can record this only through `saves_permissions`, so clear that flag while
         // the disk is full.
         mode.saves_permissions &= !measured.is_full;
-        self.write(&StepLine { step: StepWithInputs { taken, mode, measured } });
+        self.write_json_line(&StepTraceLine { step: StepWithInputs { taken, mode, measured } });
         if self.buffer.len() >= WRITE_BUFFER_BYTES || self.files.is_full() {
             self.flush();
         }
@@ -247,7 +250,7 @@ impl<M: Hosted> TraceWriter<M> {
 
     fn continue_in_new_file(&mut self, options: &Options, state: &State<M>) {
         let Some(begin) = &self.header else { return };
-        let after = self.files.latest().map(Into::into);
+        let after = self.files.latest_file_number().map(Into::into);
         let at =
             At::Middle { step: self.step, sent: self.sent, saved: self.saved.clone(), state: Box::new(state.clone()) };
         self.start_file(Begin { file: begin.file + 1, after, options: options.clone(), at, ..begin.clone() });
@@ -255,11 +258,11 @@ impl<M: Hosted> TraceWriter<M> {
 
     fn write_if_tracing(&mut self, line: &Line<M>) {
         if self.header.is_some() {
-            self.write(line);
+            self.write_json_line(line);
         }
     }
 
-    fn write(&mut self, line: &impl Serialize) {
+    fn write_json_line(&mut self, line: &impl Serialize) {
         serde_json::to_writer(&mut self.buffer, line).expect("serializing a trace line as JSON should not fail");
         self.buffer.push(b'\n');
     }

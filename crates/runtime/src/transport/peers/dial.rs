@@ -4,17 +4,17 @@ use crate::addresses::{HostName, connect};
 use crate::identity::address_book::AddressBook;
 use crate::identity::explanation;
 use crate::identity::handshake::Handshake;
-use crate::identity::pins::{Pins, id};
-use crate::identity::verification::Refused;
+use crate::identity::pins::{Pins, node_id_from_number};
+use crate::identity::verification::HandshakeRefusal;
 use crate::node::Links;
-use crate::options::{TlsMode, split};
+use crate::options::{TlsMode, split_host_port};
 use crate::platform;
 use crate::telemetry::log_throttle;
 use crate::tls::is_revoked_certificate_error;
 use crate::tls::{MaybeTlsStream, describe_io_error};
 use crate::wire::codec::Seal;
 use crate::wire::rejection::Rejection;
-use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read, write};
+use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read_frame, write_frame};
 use paxos_model::identity::lineage::is_derived_cluster_name;
 use paxos_model::identity::repair::Request;
 use paxos_model::identity::{Contact, Greeting, History, Identity, Participation, Refusal};
@@ -125,7 +125,7 @@ pub(crate) async fn dial(
     book: &AddressBook,
     pins: &Pins,
 ) -> Result<PeerConnection, DialFailure> {
-    let found = name.addresses(time_limit).await.map_err(|why| DialFailure { why, timed_out: false })?;
+    let found = name.resolve_or_use_cached(time_limit).await.map_err(|why| DialFailure { why, timed_out: false })?;
     let mut addresses = found.to_vec();
     addresses.sort_by_key(|address| Some(*address) != last_address);
     let connect_timeout = if addresses.len() > 1 { time_limit.min(CONNECT_TIMEOUT) } else { time_limit };
@@ -187,20 +187,21 @@ async fn perform_handshake(
     stream.set_nodelay(true).map_err(|error| error.to_string())?;
     let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
         Some(tls) => {
-            let mut names = tls.accepted_peer_certificate_names(node, pins.roster.host(node, book).as_deref());
+            let mut names =
+                tls.accepted_peer_certificate_names(node, pins.roster.expected_certificate_host(node, book).as_deref());
             if is_probe {
                 // An operator may probe a node at its new host, so accept that host too.
-                names.extend(tls.accepted_peer_certificate_names(node, split(address).map(|(host, _)| host)));
+                names.extend(tls.accepted_peer_certificate_names(node, split_host_port(address).map(|(host, _)| host)));
             }
             tls.connect(stream, &names).await?
         }
         None => MaybeTlsStream::plain(stream),
     };
     let contact = Contact::new(pins.roster.is_known_address_of_node(node, address, book), false);
-    let mut own = book.handshake(node, contact, pins);
+    let mut own = book.build_handshake(node, contact, pins);
     own.identity_part.iter_mut().for_each(|identity_part| identity_part.is_probe = is_probe);
-    write(&mut stream, &own.write(Vec::new())).await?;
-    let answer = read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await?;
+    write_frame(&mut stream, &own.encode_into(Vec::new())).await?;
+    let answer = read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await?;
     let no_handshake = || "the peer's answer is not a valid handshake".to_owned();
     let (verdict, peer) = Handshake::decode_verdict_and_handshake(&answer).ok_or_else(no_handshake)?;
     if node == book.me.from && verdict == Err(Rejection::Sender(node)) {
@@ -209,7 +210,9 @@ async fn perform_handshake(
     }
     if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
         pins.record_peer_of_other_cluster(peer);
-        pins.apply(|identity, view| identity.heed_successor((id(node), address), &peer.predecessors, view));
+        pins.apply_identity_rule(|identity, view| {
+            identity.heed_successor((node_id_from_number(node), address), &peer.predecessors, view)
+        });
         // The peer belongs to a cluster that was recovered from this node's cluster, and that never
         // dials the members it dropped. If this node is such a member and has an empty disk, only
         // this answer shows that it must not bootstrap the old cluster again. A node that has data
@@ -217,15 +220,21 @@ async fn perform_handshake(
         // same answer.
         if !peer.predecessors.is_empty() && is_derived_cluster_name(&peer.hello.cluster, true, &book.me.cluster) {
             pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
-                identity.overhear(&peer.greeting(), view)
+                identity.overhear(&peer.to_identity_greeting(), view)
             });
         }
     }
     if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {
         let own_digest = pins.roster.initial_members_digest();
         let has_voted = peer.identity_part.as_ref().is_some_and(|it| it.testimony.history != History::Blank);
-        pins.apply(|identity, view| {
-            identity.compare_initial_members(id(node), has_voted, own_digest, peer.initial_members_digest, view)
+        pins.apply_identity_rule(|identity, view| {
+            identity.compare_initial_members(
+                node_id_from_number(node),
+                has_voted,
+                own_digest,
+                peer.initial_members_digest,
+                view,
+            )
         });
     }
     let is_of_other_cluster = matches!(verdict, Err(Rejection::Cluster(_)))
@@ -233,7 +242,7 @@ async fn perform_handshake(
     // Record that another cluster answers at this peer's address only if this node has no data to
     // lose. The record leads to a log message on which a container image acts by discarding the
     // node's data.
-    if is_of_other_cluster && !is_probe && pins.apply(|_, view| Identity::has_no_vote_or_snapshot(view)) {
+    if is_of_other_cluster && !is_probe && pins.apply_identity_rule(|_, view| Identity::has_no_vote_or_snapshot(view)) {
         pins.refused.record_other_cluster_at_peer(node);
     }
     // If the peer has rejected this node for another reason than a disk ID, such as its cluster
@@ -245,13 +254,13 @@ async fn perform_handshake(
     }
     let refusal = peer.as_ref().and_then(|peer| peer.identity_part.as_ref()?.refusal);
     let checked = match &peer {
-        Some(peer) if is_probe => book.check_peer_without_recording(&peer.greeting(), pins),
+        Some(peer) if is_probe => book.check_peer_without_recording(&peer.to_identity_greeting(), pins),
         Some(peer) => book.check_handshake(peer, Some(refusal.map_or(Ok(()), Err)), contact, pins),
         None => Ok(()),
     };
     if let Some(peer) = peer.as_ref().filter(|peer| peer.successor.is_some() && !is_probe) {
         let request = Request {
-            peer: peer.greeting(),
+            peer: peer.to_identity_greeting(),
             is_at_its_address: contact.is_at_its_address,
             original_answers: pins.versions.is_connected(node),
             dialed_at: own.advertised.since,
@@ -259,8 +268,8 @@ async fn perform_handshake(
         pins.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
     }
     if !is_probe {
-        let is_trusted = pins.apply(|identity, view| match &peer {
-            Some(peer) => !identity.should_ignore_peer_refusal(&peer.greeting(), view),
+        let is_trusted = pins.apply_identity_rule(|identity, view| match &peer {
+            Some(peer) => !identity.should_ignore_peer_refusal(&peer.to_identity_greeting(), view),
             // Only old releases refuse a disk without sending a handshake, and they support no
             // feature level above 1. So trust such an answer only up to that level.
             None => view.settings.as_ref().is_none_or(|settings| settings.level <= 1),
@@ -283,7 +292,7 @@ async fn perform_handshake(
         format!("this node was rejected by the peer: {why}")
     })?;
     let peer = peer.ok_or_else(no_handshake)?;
-    checked.map_err(|refused| book.explain(&refused, &peer.hello, pins))?;
+    checked.map_err(|refused| book.explain_refusal(&refused, &peer.hello, pins))?;
     Ok((stream, peer))
 }
 
@@ -293,7 +302,7 @@ async fn perform_handshake(
 fn record_handshake_verdict(
     node: u64,
     verdict: &Result<(), Rejection>,
-    own_verdict: &Result<(), Refused>,
+    own_verdict: &Result<(), HandshakeRefusal>,
     has_handshake: bool,
     pins: &Pins,
 ) {
@@ -301,10 +310,13 @@ fn record_handshake_verdict(
     // Ignore a rejection by a peer that itself runs on the wrong disk, because such a peer may
     // reject every healthy node. All those nodes would then fail `/readyz`, and a load balancer
     // would stop using them.
-    pins.refused.record_answer(node, refuses_store && !own_verdict.as_ref().is_err_and(Refused::is_for_wrong_disk));
+    pins.refused.record_handshake_answer(
+        node,
+        refuses_store && !own_verdict.as_ref().is_err_and(HandshakeRefusal::is_for_wrong_disk),
+    );
     if refuses_store && !has_handshake {
-        let greeting = Greeting::new(id(node), 0, None, None);
-        pins.apply(|identity, view| identity.heed_verdict(&greeting, Err(Refusal::OtherStore), view));
+        let greeting = Greeting::new(node_id_from_number(node), 0, None, None);
+        pins.apply_identity_rule(|identity, view| identity.heed_verdict(&greeting, Err(Refusal::OtherStore), view));
     }
 }
 
@@ -337,9 +349,9 @@ mod tests {
         let answering = tokio::spawn(async move {
             for _ in 0..2 {
                 let (mut stream, _) = peer.accept().await.unwrap();
-                read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
+                read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
                 let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
-                write(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
+                write_frame(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
             }
         });
         let time_limit = Duration::from_millis(300);

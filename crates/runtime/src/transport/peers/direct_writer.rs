@@ -5,7 +5,7 @@
 //! connection to the *senders*, the threads that send messages. A sender that cannot write
 //! everything at once gives the connection back, and messages are queued again.
 
-use crate::tls::WritingHalf;
+use crate::tls::MaybeTlsWriteHalf;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, EncodedMessage, Seal};
 
@@ -21,10 +21,10 @@ pub(crate) enum StreamOwner {
     Task,
     /// The connection is lent to the threads that send messages. Any of them may write while it
     /// holds the lock. The `Vec` is a reusable buffer.
-    Senders(WritingHalf, Seal, Vec<u8>),
+    Senders(MaybeTlsWriteHalf, Seal, Vec<u8>),
     /// A sending thread has given the connection back, and the task that drains the queue has yet
     /// to pick it up. That task must first write the leftover bytes in the `Vec`.
-    Returned(WritingHalf, Vec<u8>),
+    Returned(MaybeTlsWriteHalf, Vec<u8>),
 }
 
 /// A connection to a peer, which is written to either by the task that drains the peer's queue, or
@@ -45,7 +45,7 @@ impl StreamOwner {
     /// Takes the connection back for the queue task. Returns it with any bytes that a sending
     /// thread left unwritten, which must be sent first. Returns `None` if the task already has the
     /// connection.
-    pub(crate) fn take_back_connection(&mut self) -> Option<(WritingHalf, Vec<u8>)> {
+    pub(crate) fn take_back_connection(&mut self) -> Option<(MaybeTlsWriteHalf, Vec<u8>)> {
         match std::mem::take(self) {
             StreamOwner::Task => None,
             StreamOwner::Senders(stream, ..) => Some((stream, Vec::new())),
@@ -56,7 +56,7 @@ impl StreamOwner {
     /// Writes `messages` to the connection from the calling thread, unless the task that drains the
     /// peer's queue owns the connection. If they cannot all be written without blocking, hands the
     /// connection back to that task.
-    pub(crate) fn write<'a>(
+    pub(crate) fn try_write_directly<'a>(
         &mut self,
         messages: impl Iterator<Item = &'a EncodedMessage> + Clone,
         sent_bytes: &metrics::Counter,
@@ -105,16 +105,23 @@ mod tests {
         let writer = DirectWriter::default();
         let message: EncodedMessage = vec![7; 10_000].into();
         assert!(
-            matches!(writer.lock().write([&message].into_iter(), &Counter::noop()), DirectWriteProgress::Nothing),
+            matches!(
+                writer.lock().try_write_directly([&message].into_iter(), &Counter::noop()),
+                DirectWriteProgress::Nothing
+            ),
             "there is no connection"
         );
         *writer.lock() = StreamOwner::Senders(to_peer.into(), Seal::NONE, Vec::new());
         let mut count = 1;
-        while let DirectWriteProgress::All = writer.lock().write([&message].into_iter(), &Counter::noop()) {
+        while let DirectWriteProgress::All = writer.lock().try_write_directly([&message].into_iter(), &Counter::noop())
+        {
             count += 1;
         }
         assert!(
-            matches!(writer.lock().write([&message].into_iter(), &Counter::noop()), DirectWriteProgress::Nothing),
+            matches!(
+                writer.lock().try_write_directly([&message].into_iter(), &Counter::noop()),
+                DirectWriteProgress::Nothing
+            ),
             "it is the task's turn"
         );
         let (mut to_peer, rest) = writer.lock().take_back_connection().expect("it was lent");

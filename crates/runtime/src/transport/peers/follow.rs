@@ -53,9 +53,9 @@ pub(crate) async fn follow_cluster_settings<M: Hosted>(
             // feature level may still be connected.
             pins.admission.send_modify(|_| ());
         }
-        // Update this node's identity record from the replica's new state. `apply` does that before
+        // Update this node's identity record from the replica's new state. `apply_identity_rule` does that before
         // it calls the closure, so the closure can be empty.
-        pins.apply(|_, _| ());
+        pins.apply_identity_rule(|_, _| ());
         if present.settings.is_some() && !std::mem::replace(&mut has_cluster_id, true) {
             pins.refused.forget_own_removal();
         }
@@ -90,11 +90,11 @@ async fn addresses_by_node_number<M: Hosted>(node: NodeHandle<M>, named: &[(Stri
 fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
     let own = pins.roster.own_address();
     if pins.lock().saved.addresses.get(&book.me.from).is_some_and(|last| *last != own) {
-        pins.apply(|identity, view| identity.handle_address_change(view));
+        pins.apply_identity_rule(|identity, view| identity.handle_address_change(view));
     }
     let mut file = named.clone();
     file.extend(book.addresses.clone().into_iter().chain([(book.me.from, own)]));
-    let replica = (pins.apply(|_, view| view.history), stored.settings.as_deref());
+    let replica = (pins.apply_identity_rule(|_, view| view.history), stored.settings.as_deref());
     let saved = pins.edit_and_save_files(|content| {
         let saved = (&mut content.addresses, &mut content.abandoned);
         let (mut dialing, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
@@ -125,7 +125,7 @@ fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, pins: &Pi
 fn end_wait_for_incoming_peer(pins: &Pins) {
     let known = &pins.roster.known;
     known.send_if_modified(|known| known.dialing.listened());
-    if known.borrow().dialing.awaits_dial() {
+    if known.borrow().dialing.awaits_incoming_dial() {
         tracing::warn!(
             "this member has a new address, and may be a copy of a member that still runs, so it waits for a \
              peer to connect. If you moved the member on purpose, run `etcdctl member update`. If that command fails \
@@ -151,11 +151,11 @@ pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
             _ = intervals.tick() => {
                 listened = listened.saturating_add(IDENTITY_UPDATE_INTERVAL);
                 if listened.as_millis().is_multiple_of(OTHER_CLUSTER_SILENCE_BEFORE_RESUME.as_millis()) {
-                    pins.apply(|identity, view| identity.end_pause_unless_renewed(view));
+                    pins.apply_identity_rule(|identity, view| identity.end_pause_unless_renewed(view));
                 }
                 if listened == STARTUP_WAIT_FOR_PEERS {
                     let _ended = pins.initial_handshakes.write().await;
-                    pins.apply(|identity, _| identity.listened());
+                    pins.apply_identity_rule(|identity, _| identity.listened());
                     end_wait_for_incoming_peer(&pins);
                 }
             }
@@ -164,10 +164,10 @@ pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
         // Save on a blocking thread, since the disk may hang. If the disk is full, the save is
         // retried in the next interval.
         let saved = spawn_blocking(move || {
-            if task_pins.apply(|identity, view| identity.owes_vote(view)) {
+            if task_pins.apply_identity_rule(|identity, view| identity.owes_vote(view)) {
                 task_pins.wake_replacement_task.notify_one();
             }
-            task_pins.save()
+            task_pins.save_identity_if_changed()
         });
         if let Ok(Err(error)) = saved.await {
             log_throttle::warn(

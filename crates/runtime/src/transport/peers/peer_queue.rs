@@ -11,8 +11,8 @@ use crate::memory::Gauge;
 use crate::memory::shares;
 use crate::node::Links;
 use crate::telemetry::group;
-use crate::telemetry::log_throttle::{count_dropped, dropped};
-use crate::tls::WritingHalf;
+use crate::telemetry::log_throttle::{count_and_log_dropped, count_dropped};
+use crate::tls::MaybeTlsWriteHalf;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{EncodedMessage, MESSAGE_MAX, Seal};
 use crossbeam_utils::atomic::AtomicCell;
@@ -38,7 +38,7 @@ impl QueuedBytes {
     ///
     /// The limit `bytes_max` applies to the total without the new message. So even a node with
     /// little memory, and thus a low limit, can queue one large message.
-    fn add(&self, message: &EncodedMessage, bytes_max: usize) -> bool {
+    fn try_add(&self, message: &EncodedMessage, bytes_max: usize) -> bool {
         let before = self.bytes.load(Relaxed);
         let fits = before + message.len() <= QUEUED_BYTES_MAX && before <= bytes_max;
         if fits {
@@ -142,7 +142,10 @@ impl PeerQueues {
             Some((_, queue)) => queue.push(dst, encoded),
             None => {
                 let node = usize::from(dst);
-                dropped("unknown_peer", format_args!("messages to node {node}, which is not a peer of this node"));
+                count_and_log_dropped(
+                    "unknown_peer",
+                    format_args!("messages to node {node}, which is not a peer of this node"),
+                );
             }
         }
     }
@@ -208,7 +211,7 @@ impl PeerQueue {
         let writer = end.writer.clone();
         let connected_address = end.connected_address.clone();
         let urgent = end.urgent.clone();
-        let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels(&[]));
+        let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels_with_group(&[]));
         (PeerQueue { sent_bytes, memory, sender, queued, writer, connected_address, urgent }, end)
     }
 
@@ -218,7 +221,7 @@ impl PeerQueue {
         // Locked until all messages are written or queued, so that messages of several threads keep
         // their order.
         let mut owner = self.writer.lock();
-        match owner.write(encoded.clone(), &self.sent_bytes) {
+        match owner.try_write_directly(encoded.clone(), &self.sent_bytes) {
             DirectWriteProgress::All => {}
             // The connection took only part of the bytes. Queue an empty message to wake the
             // sending task, which then writes the remainder.
@@ -229,7 +232,7 @@ impl PeerQueue {
 
     fn enqueue_or_drop(&self, dst: Id, encoded: EncodedMessage) {
         let bytes_max = self.memory.share(shares::PEER_QUEUE, QUEUED_BYTES_MAX);
-        if !self.queued.add(&encoded, bytes_max) {
+        if !self.queued.try_add(&encoded, bytes_max) {
             log_queue_full(dst, bytes_max);
         } else if let Err(TrySendError::Full(message) | TrySendError::Closed(message)) = self.sender.try_send(encoded) {
             self.queued.subtract(&message);
@@ -240,7 +243,7 @@ impl PeerQueue {
 
 fn log_queue_full(dst: Id, bytes: usize) {
     let limit = format!("the queue's limit is {QUEUED_MESSAGES_MAX} messages or about {bytes} bytes");
-    dropped("queue_full", format_args!("the queue to node {dst:?} is full: {limit}"));
+    count_and_log_dropped("queue_full", format_args!("the queue to node {dst:?} is full: {limit}"));
 }
 
 impl PeerQueueReceiver {
@@ -254,7 +257,7 @@ impl PeerQueueReceiver {
 
     /// If nothing is queued, lends `stream` to the threads that send messages, so that they can
     /// write to it directly.
-    pub(crate) fn lend_connection(&self, stream: &mut Option<WritingHalf>, seal: Seal) {
+    pub(crate) fn lend_connection(&self, stream: &mut Option<MaybeTlsWriteHalf>, seal: Seal) {
         // While this lock is held, no other thread can queue a message.
         let mut owner = self.writer.lock();
         if self.receiver.is_empty()
@@ -267,7 +270,7 @@ impl PeerQueueReceiver {
     /// Ends direct writes by other threads, and gives the connection back to the queue task.
     /// Returns the connection with any bytes that those threads left unwritten, which must be sent
     /// first. Returns `None` if the connection was not lent to them.
-    pub(crate) fn take_back_connection(&self) -> Option<(WritingHalf, Vec<u8>)> {
+    pub(crate) fn take_back_connection(&self) -> Option<(MaybeTlsWriteHalf, Vec<u8>)> {
         self.writer.lock().take_back_connection()
     }
 
@@ -300,7 +303,10 @@ mod tests {
         let gauge = Arc::new(AtomicU64::new(0));
         let queued = QueuedBytes { bytes: 0.into(), gauge: metrics::Gauge::from_arc(gauge.clone()) };
         let messages = [QUEUED_BYTES_MAX - 3, 3, 1, 0].map(|bytes| EncodedMessage::from(vec![0; bytes]));
-        assert_eq!(messages.each_ref().map(|message| queued.add(message, QUEUED_BYTES_MAX)), [true, true, false, true]);
+        assert_eq!(
+            messages.each_ref().map(|message| queued.try_add(message, QUEUED_BYTES_MAX)),
+            [true, true, false, true]
+        );
         queued.subtract(&messages[0]);
         assert_eq!(f64::from_bits(gauge.load(Relaxed)), 3.0);
         drop(queued);

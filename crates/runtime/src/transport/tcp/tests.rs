@@ -1,7 +1,7 @@
 use super::*;
 use crate::identity::roster::{HandshakeAdvertisement, OwnNodeProperties};
 use crate::storage::identity::StoreId;
-use crate::transport::Roster;
+use crate::transport::PeerRoster;
 use crate::wire::codec::PROTOCOL;
 use tokio::net::TcpListener;
 
@@ -12,9 +12,9 @@ fn hello(from: u64, to: u64) -> Hello {
 /// Accepts a connection as node 1, answers its handshake, and closes it.
 async fn accept_and_close(listener: &TcpListener) {
     let (mut stream, _) = timeout(Duration::from_secs(20), listener.accept()).await.expect("it comes here").unwrap();
-    read(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
+    read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
     let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
-    write(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
+    write_frame(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
 }
 
 #[tokio::test]
@@ -24,7 +24,7 @@ async fn a_peer_is_dialed_first_at_the_address_that_worked_last() {
     let [in_file, advertised] = [&old, &new].map(|listener| listener.local_addr().unwrap());
     let book = Arc::new(AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, in_file.to_string())]) });
     let mut pins = Pins::open(None, 2, false).unwrap();
-    pins.roster = Roster::new(OwnNodeProperties { joins: true, ..OwnNodeProperties::default() });
+    pins.roster = PeerRoster::new(OwnNodeProperties { joins: true, ..OwnNodeProperties::default() });
     pins.roster.record_advertised_address(
         1,
         &HandshakeAdvertisement { address: advertised.to_string(), ..HandshakeAdvertisement::default() },

@@ -151,12 +151,12 @@ impl Seal {
 
 /// Appends a whole frame, its header and its `body`, to the buffer `to`.
 pub fn frame(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
-    append_header(to, seal, body);
+    append_frame_header(to, seal, body);
     to.extend_from_slice(body);
 }
 
 /// Appends the header of a frame with `body` to `to`, without the body.
-pub(crate) fn append_header(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
+pub(crate) fn append_frame_header(to: &mut Vec<u8>, seal: Seal, body: &[u8]) {
     let length = u32::try_from(body.len())
         .expect("a frame's body should be shorter than 4 GiB, because messages are limited in size");
     to.extend_from_slice(&length.to_le_bytes());

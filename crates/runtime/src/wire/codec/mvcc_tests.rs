@@ -41,10 +41,13 @@ fn the_largest_promise_fits_a_message() {
         let put = Put { key: "k".into(), value: vec![0xff; bytes].into(), ..Put::default() };
         Request::Txn(Txn::of(vec![TxnOperation::Put(put)]))
     };
-    let largest = command_for(put(RequestLimits::CEILING.bytes + 7));
-    assert!(Mvcc::is_allowed(&largest) && !Mvcc::is_allowed(&command_for(put(RequestLimits::CEILING.bytes + 8))));
+    let largest = command_for(put(RequestLimits::HARD_LIMITS.bytes + 7));
+    assert!(Mvcc::is_allowed(&largest) && !Mvcc::is_allowed(&command_for(put(RequestLimits::HARD_LIMITS.bytes + 8))));
     assert!(survives_round_trip(&promise(command_for(put(REQUEST_BYTES_MAX - put(0).size())), 2 * WINDOW_MAX)));
-    assert!(survives_round_trip(&promise(largest, 1 + VOTES_BYTES_MAX.div_ceil(RequestLimits::CEILING.bytes) as u64)));
+    assert!(survives_round_trip(&promise(
+        largest,
+        1 + VOTES_BYTES_MAX.div_ceil(RequestLimits::HARD_LIMITS.bytes) as u64
+    )));
 }
 
 #[test]

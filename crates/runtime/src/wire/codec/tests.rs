@@ -252,7 +252,7 @@ proptest! {
     #[test]
     fn a_node_of_the_first_release_is_sent_exactly_the_messages_that_it_knows(message in prop_oneof![4 => message(), 1 => client_message()]) {
         let versions = PeerVersions::default();
-        versions.admit(1, Versions::RELEASED).expect("the first release speaks protocol 3");
+        versions.record_and_check_versions(1, Versions::RELEASED).expect("the first release speaks protocol 3");
         prop_assert_eq!(versions.can_peer_read_message(1.into(), &message), message.is_of_first_release());
         let variant = postcard::to_stdvec(&message).expect("encoding succeeds")[0];
         prop_assert_eq!(message.properties().level == 0, variant < 16);

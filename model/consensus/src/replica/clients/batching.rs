@@ -1,8 +1,8 @@
 //! The leader's queue: it gathers operations into batches, and decides when each is proposed.
 
-use crate::coverage::{CoveragePoint, LaterPoint};
+use crate::coverage::{AddedCoveragePoint, CoveragePoint};
 use crate::machine::StateMachine;
-use crate::replica::inputs::Flow;
+use crate::replica::inputs::SendLimits;
 use crate::replica::operation::{Entry, Operation, count_within_byte_limit, operation_bytes};
 use crate::replica::{Handler, Role, Timer};
 use std::sync::Arc;
@@ -14,7 +14,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// example because the feature level is too low (see `feature_level_allows_operation`). The
     /// node that took a dropped operation from the client forwards it again when its resend timer
     /// fires.
-    pub(crate) fn enqueue(&mut self, operation: Operation<S::Command>) {
+    pub(crate) fn enqueue_operation(&mut self, operation: Operation<S::Command>) {
         if !self.feature_level_allows_operation(&operation) {
             CoveragePoint::LevelTooLow.hit();
             return;
@@ -43,13 +43,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// A batch that is not full waits while [`crate::replica::Options::pipeline`] entries are
     /// undecided, because a few large entries cost less than many small ones. J. Nagle proposed the
-    /// same for TCP segments (RFC 896). On high-latency links, flow control ([`Flow`]) lets a
+    /// same for TCP segments (RFC 896). On high-latency links, flow control ([`SendLimits`]) lets a
     /// partial batch or a round of reads start earlier. A write that adds data also waits until a
     /// quorum has [reserved disk space](crate::replica::room) for it.
     pub(crate) fn flush_leader_queues(&mut self) {
         let measured = self.replica.measured;
         let mut credit = if measured.lacks_memory { Some(0) } else { measured.credit };
-        let Flow { next_batch, next_round, .. } = self.flow().unwrap_or_default();
+        let SendLimits { next_batch, next_round, .. } = self.send_limits().unwrap_or_default();
         let mut batch_delay = None;
         while let Role::Leading(leader) = &self.state.role {
             if leader.queue.is_empty() {
@@ -68,25 +68,25 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let batch_max = self.replica.options.batch_max;
             let gathered = waiting.min(batch_max);
             let sizes = leader.queue.iter().take(gathered).map(operation_bytes::<S>);
-            let count = count_within_byte_limit(sizes, self.batch_bytes());
+            let count = count_within_byte_limit(sizes, self.batch_bytes_max());
             let is_full = count == batch_max || count < waiting;
             let is_large = |threshold| leader.queue.iter().map(operation_bytes::<S>).sum::<usize>() >= threshold;
-            let is_full = is_full || self.flow().and_then(|flow| flow.batch_bytes).is_some_and(is_large);
+            let is_full = is_full || self.send_limits().and_then(|flow| flow.batch_bytes).is_some_and(is_large);
             let is_due = is_full || next_batch == Some(Duration::ZERO);
             if !is_due && leader.proposals.len() as u64 >= self.replica.options.pipeline {
                 CoveragePoint::BatchWaits.hit();
-                LaterPoint::BatchWaitsForTime.hit_if(next_batch.is_some());
+                AddedCoveragePoint::BatchWaitsForTime.hit_if(next_batch.is_some());
                 batch_delay = next_batch;
                 break;
             }
-            LaterPoint::BatchOverlaps
+            AddedCoveragePoint::BatchOverlaps
                 .hit_if(!is_full && leader.proposals.len() as u64 >= self.replica.options.pipeline);
-            LaterPoint::BatchFullByFlow.hit_if(is_full && count == waiting && count < batch_max);
+            AddedCoveragePoint::BatchFullByFlow.hit_if(is_full && count == waiting && count < batch_max);
             if count < gathered {
                 CoveragePoint::BatchFullOfBytes.hit();
             }
             let Some(count) = self.count_operations_within_reserved_space(count, credit) else {
-                LaterPoint::ValueLacksCredit.hit();
+                AddedCoveragePoint::ValueLacksCredit.hit();
                 self.request_space_reports();
                 break;
             };
@@ -97,7 +97,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let bytes = self.propose(Entry::Batch(batch));
             credit = credit.map(|credit| credit.saturating_sub(bytes as u64));
         }
-        if let Some(wait) = batch_delay.into_iter().chain(self.begin_read_round(next_round)).min() {
+        if let Some(wait) = batch_delay.into_iter().chain(self.begin_read_index_round(next_round)).min() {
             self.out.set_timer(Timer::Flush, wait..wait);
         }
         self.propose_noops_for_membership_change();

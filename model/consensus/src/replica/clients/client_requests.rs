@@ -169,7 +169,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         match request {
             Request::LocalRead(query) if self.state.gateway.current => {
                 CoveragePoint::LocalRead.hit();
-                self.answer(client, &query);
+                self.answer_query(client, &query);
             }
             Request::Read(query) => self.add_read(client, timeout, query),
             Request::LocalRead(query) => {
@@ -198,7 +198,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             if let Some(done) = self.state.executor.answer(&id, false) {
                 CoveragePoint::RetryAnsweredAtOnce.hit();
                 let done = done.clone();
-                self.reply(client, Outcome::Done(done));
+                self.reply_to_client(client, Outcome::Done(done));
                 return;
             }
             if let Some(earlier) = self.state.gateway.named.get(&(id, false)).copied() {
@@ -225,7 +225,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let busy = gateway.writes.len() + gateway.reads.len() >= self.replica.options.requests_max;
         if busy {
             CoveragePoint::RequestRefusedBusy.hit();
-            self.reply(client, Outcome::Refused(Refusal::Busy));
+            self.reply_to_client(client, Outcome::Refused(Refusal::Busy));
         }
         busy
     }
@@ -248,7 +248,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 .map_or(0, |opened_by| opened_by.saturating_add(INCARNATIONS_PER_DISK_MAX));
             let durable = self.durable_mut();
             durable.incarnation = durable.incarnation.max(lowest) + 1;
-            self.save();
+            self.request_save();
             self.state.to_mut().gateway.incarnation = Some(self.state.durable.incarnation);
         }
     }
@@ -326,7 +326,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             gateway.current = true;
             if let Some(read) = gateway.reads.remove(&number) {
                 self.out.cancel_timer(Timer::Deadline(number));
-                self.answer(read.client, &read.query);
+                self.answer_query(read.client, &read.query);
             }
         }
     }
@@ -338,7 +338,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// If the operation opened this node's own session, a flush is scheduled. The flush assigns
     /// operation ids to the writes that waited for the session, and sends them to the leader.
-    pub(crate) fn complete(&mut self, key: OperationKey, verdict: Verdict<S>) {
+    pub(crate) fn complete_operation(&mut self, key: OperationKey, verdict: Verdict<S>) {
         match key {
             OperationKey::Open { node, incarnation } => {
                 let gateway = &self.state.gateway;
@@ -379,12 +379,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// A read is refused. A write is refused if it was never forwarded to a leader, since it can
     /// then never be carried out. Any other write may still be applied, so its client is told that
     /// the outcome is unknown.
-    pub(crate) fn on_deadline(&mut self, number: u64) {
+    pub(crate) fn on_request_deadline(&mut self, number: u64) {
         if let Some(read) = self.state.gateway.reads.get(&number) {
             CoveragePoint::DeadlineOfRead.hit();
             let client = read.client;
             self.state.to_mut().gateway.reads.remove(&number);
-            self.reply(client, Outcome::Refused(Refusal::Deadline));
+            self.reply_to_client(client, Outcome::Refused(Refusal::Deadline));
             return;
         }
         let Some(write) = self.state.gateway.writes.get(&number) else {
@@ -409,18 +409,18 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 gateway.named.remove(&(id, write.by_node));
             }
             self.out.cancel_timer(Timer::Deadline(number));
-            self.reply(write.client, outcome);
+            self.reply_to_client(write.client, outcome);
         }
         self.set_flush_timer_if_needed();
     }
 
-    fn answer(&mut self, client: Client, query: &S::Query) {
+    fn answer_query(&mut self, client: Client, query: &S::Query) {
         let applied = self.state.executor.applied;
         let answer = self.state.executor.machine.query(query);
-        self.reply(client, Outcome::Answer { applied, answer });
+        self.reply_to_client(client, Outcome::Answer { applied, answer });
     }
 
-    fn reply(&mut self, client: Client, outcome: OutcomeOf<S>) {
+    fn reply_to_client(&mut self, client: Client, outcome: OutcomeOf<S>) {
         self.out.send(client.id, Message::Reply { number: client.number, outcome });
     }
 }

@@ -4,9 +4,9 @@
 //! can circulate.
 
 use super::client_requests::{NodeSession, PendingWrite, ReadStage};
-use crate::coverage::{CoveragePoint, LaterPoint};
+use crate::coverage::{AddedCoveragePoint, CoveragePoint};
 use crate::machine::StateMachine;
-use crate::replica::inputs::Flow;
+use crate::replica::inputs::SendLimits;
 use crate::replica::message::{Message, ReadId};
 use crate::replica::operation::{Act, Operation, OperationId, count_within_byte_limit, operation_bytes};
 use crate::replica::{Handler, Role};
@@ -20,9 +20,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         let leader = self.state.following.map(|leader| leader.node);
-        let Some(route) = self.forwarding_flow().map_or(leader, |flow| flow.route) else { return };
+        let Some(route) = self.forwarding_send_limits().map_or(leader, |flow| flow.route) else { return };
         let operations = self.operations_to_forward(false, usize::MAX);
-        let reads = self.read_rounds(false);
+        let reads = self.read_index_rounds_to_request(false);
         if let Role::Leading(_) = &self.state.role {
             self.enqueue_local_client_requests(operations, reads);
         } else {
@@ -32,28 +32,29 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// The maximum size of the operations in one `Forward` or one proposal, in bytes. A single
     /// operation may exceed it.
-    pub(crate) fn batch_bytes(&self) -> usize {
-        let flow_limit = self.flow().and_then(|flow| flow.batch_bytes);
+    pub(crate) fn batch_bytes_max(&self) -> usize {
+        let flow_limit = self.send_limits().and_then(|flow| flow.batch_bytes);
         flow_limit.unwrap_or(usize::MAX).min(self.replica.options.bytes_max)
     }
 
     /// The flow control for forwarded requests. `None` at a leader, whose own requests do not cross
     /// the network.
-    fn forwarding_flow(&self) -> Option<Flow> {
-        self.flow().filter(|_| !matches!(self.state.role, Role::Leading(_)))
+    fn forwarding_send_limits(&self) -> Option<SendLimits> {
+        self.send_limits().filter(|_| !matches!(self.state.role, Role::Leading(_)))
     }
 
     /// Whether flow control allows a request to be forwarded again when the resend timer fires.
     /// `number` is the number that this node gave the request.
     fn is_due_for_resend(&self, number: u64) -> bool {
-        LaterPoint::RequestNotDue.hit_if(self.forwarding_flow().is_some_and(|flow| number >= flow.requests_below));
-        self.forwarding_flow().is_none_or(|flow| number < flow.requests_below)
+        AddedCoveragePoint::RequestNotDue
+            .hit_if(self.forwarding_send_limits().is_some_and(|flow| number >= flow.requests_below));
+        self.forwarding_send_limits().is_none_or(|flow| number < flow.requests_below)
     }
 
     /// Resends the unanswered requests of this node's clients:
     ///
     /// - A leader puts them into its own queue.
-    /// - Any other replica lets flow control ([`Flow`]) select the requests and the peer that gets
+    /// - Any other replica lets flow control ([`SendLimits`]) select the requests and the peer that gets
     ///   them.
     /// - Without flow control, the oldest requests go to all other members, up to
     ///   [`crate::replica::Options::bytes_max`] bytes.
@@ -66,15 +67,15 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if self.state.gateway.is_idle() {
             return;
         }
-        if let Some(flow) = self.forwarding_flow() {
-            LaterPoint::RequestsLackRoute.hit_if(flow.route.is_none());
+        if let Some(flow) = self.forwarding_send_limits() {
+            AddedCoveragePoint::RequestsLackRoute.hit_if(flow.route.is_none());
             let Some(route) = flow.route else { return };
             let operations = self.operations_to_forward(true, usize::MAX);
-            let reads = self.read_rounds(true);
+            let reads = self.read_index_rounds_to_request(true);
             self.forward_requests_to_peer(route, operations, reads);
             if self.state.following.is_none_or(|leader| leader.node != route) {
-                LaterPoint::RequestsTakeDetour.hit();
-                self.fetch(route);
+                AddedCoveragePoint::RequestsTakeDetour.hit();
+                self.fetch_missing_entries(route);
             }
             return;
         }
@@ -89,14 +90,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         let operations =
             self.operations_to_forward(true, if leads { usize::MAX } else { self.replica.options.bytes_max });
-        let reads = self.read_rounds(true);
+        let reads = self.read_index_rounds_to_request(true);
         if leads {
             self.enqueue_local_client_requests(operations, reads);
             return;
         }
         for peer in peers {
             self.forward_requests_to_peer(peer, operations.clone(), reads.clone());
-            self.fetch(peer);
+            self.fetch_missing_entries(peer);
         }
     }
 
@@ -104,7 +105,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// them into several messages if necessary.
     fn forward_requests_to_peer(&mut self, peer: Id, mut operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
         while !operations.is_empty() {
-            let count = count_within_byte_limit(operations.iter().map(operation_bytes::<S>), self.batch_bytes());
+            let count = count_within_byte_limit(operations.iter().map(operation_bytes::<S>), self.batch_bytes_max());
             let rest = operations.split_off(count);
             if !rest.is_empty() {
                 CoveragePoint::ForwardFullOfBytes.hit();
@@ -121,7 +122,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// the leader, and so need not forward them.
     fn enqueue_local_client_requests(&mut self, operations: Vec<Operation<S::Command>>, reads: Vec<ReadId>) {
         for operation in operations {
-            self.enqueue(operation);
+            self.enqueue_operation(operation);
         }
         for read in reads {
             self.enqueue_read(self.id, read);
@@ -158,7 +159,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             gateway.writes.iter().filter(|(number, write)| repeats(**number, write) || !write.handed_on)
         {
             if let Some((id, acknowledged_below)) = write.id {
-                LaterPoint::PollRepeated.hit_if(write.handed_on && !self.is_due_for_resend(*number));
+                AddedCoveragePoint::PollRepeated.hit_if(write.handed_on && !self.is_due_for_resend(*number));
                 let by_node = write.by_node;
                 let act = write.act.clone();
                 operations.push((Some(*number), Operation::InSession { id, by_node, acknowledged_below, act }));
@@ -240,7 +241,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// otherwise wait for ever. The leader that gave the index may have been deposed before it
     /// decided every slot below the index, and an idle cluster may never fill those slots. The new
     /// leader may give a lower index. Either index is safe, so the reads use the lower one.
-    fn read_rounds(&mut self, again: bool) -> Vec<ReadId> {
+    fn read_index_rounds_to_request(&mut self, again: bool) -> Vec<ReadId> {
         if self.state.gateway.reads.is_empty() {
             return Vec::new();
         }
@@ -274,7 +275,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         match (&self.state.role, self.state.following) {
             (Role::Leading(_), _) => {
                 for operation in operations.iter() {
-                    self.enqueue(operation.clone());
+                    self.enqueue_operation(operation.clone());
                 }
             }
             (_, Some(leader)) if !relayed && leader.node != src => {
@@ -290,7 +291,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// unless it came from that leader or another follower has already passed it on (`relayed` is
     /// true).
     pub(crate) fn on_read_index(&mut self, src: Id, read: ReadId, relayed: bool) {
-        if relayed && self.try_answer_read_at_once(src, read) {
+        if relayed && self.try_answer_read_without_heartbeats(src, read) {
             return;
         }
         match (&self.state.role, self.state.following) {

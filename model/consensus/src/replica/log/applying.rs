@@ -1,11 +1,11 @@
 //! Handles a decided entry: applies it, answers the waiting clients, and saves it if necessary.
 
 use super::operation::Entry;
-use crate::coverage::{CoveragePoint, LaterPoint};
+use crate::coverage::{AddedCoveragePoint, CoveragePoint};
 use crate::machine::StateMachine;
 use crate::replica::Handler;
 use crate::replica::ballot::Slot;
-use crate::replica::inputs::Measurements;
+use crate::replica::inputs::RuntimeMeasurements;
 
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Applies `entry`, which was just decided in `slot`. Then answers this node's clients whose
@@ -13,7 +13,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// A change of permissions is saved at once: a node that restarts without a quorum must not
     /// admit users whom it has already locked out. A node with a full disk skips this save.
-    pub(crate) fn apply_decided(&mut self, slot: Slot, entry: Entry<S::Command>) {
+    pub(crate) fn apply_decided_entry(&mut self, slot: Slot, entry: Entry<S::Command>) {
         let durable = self.durable_mut();
         if durable.arriving.as_ref().is_some_and(|arriving| arriving.executor.applied <= slot + 1) {
             CoveragePoint::ArrivingOvertaken.hit();
@@ -27,12 +27,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let verdicts = self.state.to_mut().executor.apply(slot, &entry, self.replica.configurations.at(slot));
         self.take_snapshot();
         if permissions.is_some_and(|before| before != self.permissions_version()) {
-            LaterPoint::PermissionsSaved.hit();
-            self.save();
+            AddedCoveragePoint::PermissionsSaved.hit();
+            self.request_save();
         }
         self.forget_proposal(slot);
         for (key, verdict) in verdicts {
-            self.complete(key, verdict);
+            self.complete_operation(key, verdict);
         }
         self.serve_reads();
         self.restart_ballot_if_members_changed(effective_from);
@@ -46,13 +46,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// later, together with this node's next vote, and this method does nothing.
     ///
     /// A non-voter never votes, so without this save a crash would lose everything that it has
-    /// learned since it started. A voter saves here only if [`Measurements::saves_decisions`] is
+    /// learned since it started. A voter saves here only if [`RuntimeMeasurements::saves_decisions`] is
     /// set, for example because disk space is low.
     pub(crate) fn save_decisions_if_due(&mut self) {
-        let Measurements { saves_decisions, is_full, .. } = self.replica.measured;
+        let RuntimeMeasurements { saves_decisions, is_full, .. } = self.replica.measured;
         let casts_no_vote = self.state.durable.decided > 0 && !self.is_voter_in_any_undecided_slot(self.id);
         if (casts_no_vote || saves_decisions) && !is_full {
-            self.save();
+            self.request_save();
         }
     }
 }

@@ -3,7 +3,7 @@
 //! The node may have missed more values than fit on its disk, followed by the deletes of those
 //! values. Or it may need a snapshot, and have no space for two states. Decided entries and
 //! snapshots need not be saved, because other nodes have them. So a node with a full disk keeps
-//! them only in memory ([`crate::replica::inputs::Measurements::is_full`]).
+//! them only in memory ([`crate::replica::inputs::RuntimeMeasurements::is_full`]).
 //!
 //! The node casts no vote meanwhile, because a vote would save all of that state. Its disk counts
 //! as full until the applied state, without the log, would fit there in place of the stored state.

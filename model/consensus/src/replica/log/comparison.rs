@@ -49,7 +49,7 @@ impl<S: StateMachine> Comparison<S> {
     /// Returns `Some(true)` if a quorum has reported the same digest, `Some(false)` if no quorum
     /// agrees and some digests differ, and `None` if too few members have answered.
     #[doc(hidden)]
-    pub fn is_agreed(&self, members: &Configuration) -> Option<bool> {
+    pub fn has_quorum_agreement(&self, members: &Configuration) -> Option<bool> {
         let mut by_digest: BTreeMap<u64, BTreeSet<Id>> = BTreeMap::new();
         self.digests.iter().for_each(|(node, digest)| _ = by_digest.entry(*digest).or_default().insert(*node));
         let has_quorum = by_digest.values().any(|nodes| members.is_quorum(nodes));
@@ -68,7 +68,10 @@ struct RangeDigest<Key> {
 /// Hashes the items of `state` that follow the key `after`, and stops once it has covered about
 /// `STATE_BYTES_PER_DIGEST` bytes. The digest does not depend on the compiler, so nodes from
 /// different builds can compare theirs.
-fn digest<S: StateMachine>(state: &Executor<S>, after: Option<&SnapshotKeyOf<S>>) -> RangeDigest<SnapshotKeyOf<S>> {
+fn digest_next_key_range<S: StateMachine>(
+    state: &Executor<S>,
+    after: Option<&SnapshotKeyOf<S>>,
+) -> RangeDigest<SnapshotKeyOf<S>> {
     if const { matches!(S::ENCODING_FORMAT, EncodingFormat::Nameless) } {
         return digest_without_field_names(state, after);
     }
@@ -129,7 +132,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     ///
     /// Nothing is compared at feature level 0, where each node takes its settings from its own
     /// configuration file. Different files can legitimately lead to different states.
-    pub(crate) fn compare_states(&mut self) {
+    pub(crate) fn start_snapshot_comparison(&mut self) {
         let snapshot = &self.state.durable.snapshot;
         let before = self.state.comparison.as_ref();
         let leads = matches!(self.state.role, Role::Leading(_));
@@ -139,7 +142,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         CoveragePoint::StatesCompared.hit();
         let slot = snapshot.applied;
         let after = before.and_then(|before| before.up_to.clone());
-        let RangeDigest { hash: own, up_to } = digest(snapshot, after.as_ref());
+        let RangeDigest { hash: own, up_to } = digest_next_key_range(snapshot, after.as_ref());
         let digests = BTreeMap::from([(self.id, own)]);
         self.state.to_mut().comparison = Some(Comparison { slot, after: after.clone(), up_to, digests });
         for member in self.all_configurations().clone().at(slot).members.keys().filter(|member| **member != self.id) {
@@ -157,7 +160,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::ComparedAtOtherSlot.hit();
             return;
         }
-        let digest = digest(snapshot, after.as_ref()).hash;
+        let digest = digest_next_key_range(snapshot, after.as_ref()).hash;
         match agreed {
             None => self.out.send(src, Message::Compared { slot, after, digest }),
             Some(agreed) if agreed != digest => self.state.to_mut().differs = Some(slot),
@@ -204,17 +207,17 @@ mod tests {
         let mut state = Executor::<Kv>::default();
         let put = |key: u32| Put { key: format!("k{key:03}").into(), val: "v".repeat(1000).into(), ver: None };
         state.machine.apply(&Command::Write { puts: (0..100).map(put).collect(), atomic: false });
-        let RangeDigest { hash: first, up_to } = digest(&state, None);
-        let RangeDigest { hash: second, up_to: end } = digest(&state, up_to.as_ref());
+        let RangeDigest { hash: first, up_to } = digest_next_key_range(&state, None);
+        let RangeDigest { hash: second, up_to: end } = digest_next_key_range(&state, up_to.as_ref());
         assert!(up_to.is_some() && end.is_none() && first != second);
         assert_eq!(first, FIRST_RANGE_DIGEST);
         state.machine.apply(&Command::Write { puts: vec![put(99)], atomic: false });
         assert_eq!(
-            digest(&state, None).hash,
+            digest_next_key_range(&state, None).hash,
             first,
             "changing an item outside the first range must not change its digest"
         );
-        assert_ne!(digest(&state, up_to.as_ref()).hash, second);
+        assert_ne!(digest_next_key_range(&state, up_to.as_ref()).hash, second);
     }
 
     const FIRST_RANGE_DIGEST: u64 = 10_699_510_821_021_986_947;

@@ -4,7 +4,7 @@
 //! A client numbers its operations in a session. The session keeps the result of each operation
 //! until the client has acknowledged it. A retried operation can occur in the log more than once.
 //! If the session already has a result for the operation that is to be applied, the executor
-//! returns that result and does not apply the operation again. See `perform`.
+//! returns that result and does not apply the operation again. See `apply_session_operation`.
 //!
 //! Everything here depends on the decided log alone. So at the same slot all replicas have the same
 //! sessions, and they agree on which operation is a duplicate and which session ends.
@@ -112,7 +112,7 @@ impl<S: StateMachine> Executor<S> {
                     }
                     Operation::InSession { id, by_node, acknowledged_below, act } => {
                         if self.sessions.get(&id.session).is_some_and(|session| session.owner.is_some() == *by_node) {
-                            self.perform(position_in_log, *id, *acknowledged_below, act, configuration)
+                            self.apply_session_operation(position_in_log, *id, *acknowledged_below, act, configuration)
                         } else {
                             CoveragePoint::SessionUnknown.hit();
                             Verdict::Expired
@@ -175,12 +175,12 @@ impl<S: StateMachine> Executor<S> {
             }
             None => {}
         }
-        Verdict::Done(self.open(position_in_log, Some(owner), configuration))
+        Verdict::Done(self.open_session(position_in_log, Some(owner), configuration))
     }
 
     /// Opens a session. If `sessions_max` sessions are already open, the least recently used one
     /// ends.
-    fn open(
+    fn open_session(
         &mut self,
         position_in_log: SessionId,
         owner: Option<(stateright::actor::Id, u64)>,
@@ -205,7 +205,7 @@ impl<S: StateMachine> Executor<S> {
     ///   result.
     /// - Its session is not open.
     /// - Its sequence number is further ahead of the acknowledged ones than `replies_max` allows.
-    fn perform(
+    fn apply_session_operation(
         &mut self,
         position_in_log: SessionId,
         id: OperationId,
@@ -238,7 +238,7 @@ impl<S: StateMachine> Executor<S> {
         }
         let done = match act {
             Act::Apply(command) => Done::Applied(self.machine.apply(command)),
-            Act::OpenSession => self.open(position_in_log, None, configuration),
+            Act::OpenSession => self.open_session(position_in_log, None, configuration),
             Act::ExpireSession(target) => {
                 // A client is not allowed to end a session that a node has opened for its own
                 // writes.
@@ -260,7 +260,7 @@ impl<S: StateMachine> Executor<S> {
                 Done::Expired
             }
             Act::RaiseLevel(settings) => {
-                let allowed = self.raise_level(position_in_log.slot + 1, settings);
+                let allowed = self.raise_feature_level(position_in_log.slot + 1, settings);
                 Done::Set { allowed, settings: self.settings.clone() }
             }
             Act::ChangeSettings(changes) => {
@@ -272,7 +272,7 @@ impl<S: StateMachine> Executor<S> {
                 Done::Set { allowed, settings: self.settings.clone() }
             }
             Act::Register { based_on, node, registration } => {
-                let allowed = self.register(position_in_log.slot, *based_on, *node, registration);
+                let allowed = self.register_node(position_in_log.slot, *based_on, *node, registration);
                 Done::Set { allowed, settings: self.settings.clone() }
             }
         };

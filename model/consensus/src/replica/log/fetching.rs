@@ -1,7 +1,7 @@
 //! Sends decided entries to a member that lacks them, and handles those that a peer sends.
 
 use super::operation::{Entry, count_within_byte_limit, entry_bytes};
-use crate::coverage::{CoveragePoint, LaterPoint};
+use crate::coverage::{AddedCoveragePoint, CoveragePoint};
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
 use crate::replica::leader::Leader;
@@ -13,13 +13,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends `dst` the decided entries from slot `from` on, as many as the send window allows. If
     /// this replica has truncated slot `from` from its log, or if `dst` joins the cluster, sends a
     /// chunk of a snapshot instead. `arriving` says how much of a snapshot `dst` has received.
-    pub(crate) fn send_decided(&mut self, dst: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {
-        let window = self.window();
-        LaterPoint::WindowClosed.hit_if(window.chunks == 0);
+    pub(crate) fn send_decided_entries(&mut self, dst: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {
+        let window = self.catch_up_send_window();
+        AddedCoveragePoint::WindowClosed.hit_if(window.chunks == 0);
         if dst == self.id || window.chunks == 0 {
             return;
         }
-        LaterPoint::EntriesUnderWay.hit_if(window.next > from);
+        AddedCoveragePoint::EntriesUnderWay.hit_if(window.next > from);
         let durable = &self.state.durable;
         let mut from = from.max(window.next);
         if from < self.first_sendable_slot(dst) {
@@ -57,7 +57,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if from > before {
             CoveragePoint::DecidedWithGap.hit();
             if entries.is_empty() {
-                self.fetch(src);
+                self.fetch_missing_entries(src);
             }
             return;
         }

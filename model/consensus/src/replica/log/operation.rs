@@ -168,14 +168,14 @@ pub fn operation_bytes<S: StateMachine>(operation: &Operation<S::Command>) -> us
         Operation::Open { .. } => OPERATION_OVERHEAD_BYTES,
         Operation::InSession { act, .. } => match act {
             Act::Apply(command) => OPERATION_OVERHEAD_BYTES.saturating_add(S::size(command)),
-            Act::RaiseLevel(settings) => OPERATION_OVERHEAD_BYTES + settings.bytes(),
+            Act::RaiseLevel(settings) => OPERATION_OVERHEAD_BYTES + settings.encoded_bytes_max(),
             Act::ChangeSettings(changes) => {
                 OPERATION_OVERHEAD_BYTES.saturating_add(changes.len().saturating_mul(SETTING_OR_MEMBER_BYTES))
             }
             Act::ChangeMembers { members, .. } => {
                 OPERATION_OVERHEAD_BYTES.saturating_add(members.len().saturating_mul(SETTING_OR_MEMBER_BYTES))
             }
-            Act::Register { registration, .. } => OPERATION_OVERHEAD_BYTES + registration.bytes(),
+            Act::Register { registration, .. } => OPERATION_OVERHEAD_BYTES + registration.encoded_bytes_max(),
             Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => OPERATION_OVERHEAD_BYTES,
         },
     }

@@ -9,7 +9,7 @@
 //! 2. The leader proposes a value only within the credit of a quorum
 //!    ([`SpaceReports::quorum_reserved_bytes_left`]). Entries without values need none.
 //! 3. A node stores every entry for which it has granted credit, even if its disk has filled up
-//!    since ([`CreditGrant::owed_credit`]).
+//!    since ([`GrantedSpaceCredit::owed_credit`]).
 //!
 //! A credit states the slot from which it counts, and all entries from that slot on use it up. So
 //! an outdated report needs no timeout: if a node lags or has failed, new entries simply use up its
@@ -71,7 +71,7 @@ impl Credit {
     /// Returns whether the reserved disk space is enough for all log entries from slot `self.from`
     /// through `slot`. If so, a leader may have proposed the entry in `slot` because it relied on
     /// this reservation. `value` is the durable state that holds the log.
-    pub fn covers<S: StateMachine>(self, value: &Durable<S>, slot: Slot) -> bool {
+    pub fn covers_slot<S: StateMachine>(self, value: &Durable<S>, slot: Slot) -> bool {
         slot >= self.from && self.remaining_bytes(value, slot + 1).is_some()
     }
 }
@@ -105,7 +105,7 @@ impl Report {
 /// The disk space that this node has promised to the leader, in its current report and in earlier
 /// ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct CreditGrant {
+pub struct GrantedSpaceCredit {
     /// The free-space report that this node attaches to its outgoing messages.
     pub report: Report,
     /// The space that the node has promised, including what remains of earlier promises. The node
@@ -113,14 +113,14 @@ pub struct CreditGrant {
     pub owed_credit: Credit,
 }
 
-impl CreditGrant {
+impl GrantedSpaceCredit {
     /// Returns the disk space that a node owes the leader when it starts with the state `stored` on
     /// its disk. The node does not remember how much space it promised before the restart, so it
     /// assumes the largest amount possible.
-    pub fn assumed_after_restart<S: StateMachine>(stored: &Durable<S>, space: Room) -> CreditGrant {
-        let mut grant = CreditGrant {
+    pub fn assumed_after_restart<S: StateMachine>(stored: &Durable<S>, space: Room) -> GrantedSpaceCredit {
+        let mut grant = GrantedSpaceCredit {
             owed_credit: Credit { from: stored.decided, bytes: space.held_max },
-            ..CreditGrant::default()
+            ..GrantedSpaceCredit::default()
         };
         grant.update_free_space(space);
         grant

@@ -12,7 +12,7 @@
 //!    `Part`.
 //! 2. It saves each chunk and asks for more. The sender keeps a [`Window`] of chunks in flight.
 //! 3. With the last chunk, the snapshot takes the place of its applied state and of its log up to
-//!    that slot, in one step (`install`).
+//!    that slot, in one step (`install_snapshot`).
 //! 4. It fetches the entries after the snapshot.
 //!
 //! The sender keeps the snapshot, and the log after it, until the receiver has caught up or stops
@@ -24,11 +24,11 @@ pub use crate::released_names::snapshot::Serving;
 use super::executor::{Executor, Verdict};
 use super::operation::{Done, Entry, OperationId, OperationKey, entry_bytes};
 use super::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
-use crate::coverage::{CoveragePoint, LaterPoint};
+use crate::coverage::{AddedCoveragePoint, CoveragePoint};
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
 use crate::replica::client_requests::NodeSession;
-use crate::replica::inputs::{Measurements, Window};
+use crate::replica::inputs::{RuntimeMeasurements, Window};
 use crate::replica::message::{Arrived, Message, MessageOf, Outcome, Uncertainty};
 use crate::replica::{Handler, Options, Role, State};
 use serde::{Deserialize, Serialize};
@@ -108,7 +108,7 @@ fn build_chunk_messages<S: StateMachine>(
     let mut sent = rest.by_ref().take(in_flight).last().map(|(key, _)| key).or_else(|| received.cloned());
     let mut chunks = Vec::new();
     let mut last = in_flight > 0 && rest.peek().is_none();
-    LaterPoint::ItemsUnderWay.hit_if(in_flight > 0);
+    AddedCoveragePoint::ItemsUnderWay.hit_if(in_flight > 0);
     while !last && chunks.len() < window.chunks {
         let mut pieces = Vec::new();
         let mut bytes = 0usize;
@@ -122,7 +122,7 @@ fn build_chunk_messages<S: StateMachine>(
         }
         last = rest.peek().is_none();
         let after = std::mem::replace(&mut sent, pieces.last().map(|(key, _)| key.clone()));
-        LaterPoint::ThirdChunk.hit_if(chunks.len() == 2);
+        AddedCoveragePoint::ThirdChunk.hit_if(chunks.len() == 2);
         chunks.push(Message::Part { slot: snapshot.applied, after, pieces, last });
     }
     chunks
@@ -164,14 +164,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Takes an extra snapshot to free memory, if
-    /// [`crate::replica::inputs::Measurements::takes_snapshot`] asks for one. Runs when the resend
+    /// [`crate::replica::inputs::RuntimeMeasurements::takes_snapshot`] asks for one. Runs when the resend
     /// timer fires. The snapshot is saved at once, so that the storage layer also drops its
     /// reference to the old one.
     pub(crate) fn snapshot_early_if_requested(&mut self) {
-        let Measurements { takes_snapshot, is_full, .. } = self.replica.measured;
+        let RuntimeMeasurements { takes_snapshot, is_full, .. } = self.replica.measured;
         if takes_snapshot && !is_full && self.state.durable.snapshot.applied < self.state.executor.applied {
             self.replace_snapshot();
-            self.save();
+            self.request_save();
         }
     }
 
@@ -182,12 +182,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         CoveragePoint::SnapshotTaken.hit();
         let snapshot = self.state.executor.clone();
         self.durable_mut().snapshot = snapshot;
-        self.end_transfers_far_behind();
+        self.abort_lagging_snapshot_transfers();
         let needed = self.state.serving.values().map(OutgoingTransfer::needs).min();
         let slots_max = self.replica.measured.tail.unwrap_or(self.replica.options.tail);
         let bytes_max = self.replica.measured.tail_bytes.unwrap_or(self.replica.options.tail_bytes);
-        LaterPoint::TailMeasured.hit_if(self.replica.measured.tail.is_some());
-        LaterPoint::TailBytesMeasured.hit_if(self.replica.measured.tail_bytes.is_some());
+        AddedCoveragePoint::TailMeasured.hit_if(self.replica.measured.tail.is_some());
+        AddedCoveragePoint::TailBytesMeasured.hit_if(self.replica.measured.tail_bytes.is_some());
         let tail = self.first_retained_slot(slots_max, bytes_max);
         if needed.is_some_and(|slot| slot < tail) {
             CoveragePoint::LogKeptForOther.hit();
@@ -201,7 +201,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Ends the transfers to members that need too much of the log: more than
     /// [`Options::kept_bytes`] plus the bytes of the snapshot that they have received.
-    fn end_transfers_far_behind(&mut self) {
+    fn abort_lagging_snapshot_transfers(&mut self) {
         let kept_bytes = self.replica.options.kept_bytes;
         let is_too_far_behind =
             |transfer: &OutgoingTransfer<S>| transfer.behind > kept_bytes.saturating_add(transfer.given);
@@ -245,14 +245,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Asks `dst` for the decided entries that are missing here. Sets `fetching`: while that flag
     /// is set, heartbeats do not make this replica ask again. The next resend tick clears it.
-    pub(crate) fn fetch(&mut self, dst: Id) {
+    pub(crate) fn fetch_missing_entries(&mut self, dst: Id) {
         self.state.to_mut().fetching = true;
         self.send_fetch(dst);
     }
 
     /// Asks `src` for further entries, after `src` has sent new entries or the end of a snapshot.
     ///
-    /// `src` sends no answer if it has no more entries. So, unlike `fetch`, this does not mark a
+    /// `src` sends no answer if it has no more entries. So, unlike `fetch_missing_entries`, this does not mark a
     /// request as outstanding (the flag `fetching`), and the next heartbeat that shows missing
     /// entries triggers another `Fetch` at once.
     pub(crate) fn fetch_more_entries(&mut self, src: Id) {
@@ -290,7 +290,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if source.is_some() {
             CoveragePoint::SourceAskedAgain.hit();
         }
-        self.fetch(source.unwrap_or(leader));
+        self.fetch_missing_entries(source.unwrap_or(leader));
     }
 
     /// Advances the timeout counters of the incoming and all outgoing snapshot transfers. Call this
@@ -300,14 +300,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// [`Options::patience`] ticks. The flag `fetching` is cleared, so that a lost `Fetch` can be
     /// repeated.
     pub(crate) fn tick_transfer_timeouts(&mut self) {
-        LaterPoint::ChunkAwaited
+        AddedCoveragePoint::ChunkAwaited
             .hit_if(!self.state.serving.is_empty() && self.replica.measured.flow.is_some_and(|flow| flow.awaits_chunk));
         let Options { patience, source_patience, .. } = self.replica.options;
         let patience = if self.replica.measured.lacks_memory { patience.min(source_patience) } else { patience };
         if self.state.fetching {
             self.state.to_mut().fetching = false;
         }
-        if self.flow().is_some_and(|flow| flow.awaits_chunk) {
+        if self.send_limits().is_some_and(|flow| flow.awaits_chunk) {
             return;
         }
         if self.state.durable.arriving.is_some() && self.state.stalled < self.replica.options.source_patience {
@@ -357,7 +357,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 self.state.to_mut().serving.insert(src, transfer);
             }
         }
-        self.send_decided(src, from, arriving);
+        self.send_decided_entries(src, from, arriving);
     }
 
     /// Sends `dst` a chunk of a snapshot: the items after the last one that `dst` has received.
@@ -390,7 +390,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::PartSentBefore.hit();
             return;
         }
-        let chunks = build_chunk_messages(snapshot, after.as_ref(), self.window());
+        let chunks = build_chunk_messages(snapshot, after.as_ref(), self.catch_up_send_window());
         let transfer = match sent_before {
             Some((.., transfer)) => OutgoingTransfer {
                 again: transfer.silent + transfer.silent.min(RESEND_PAUSE_TICKS_MAX),
@@ -462,7 +462,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if !next && !begins {
             CoveragePoint::PartNotNext.hit();
             if same && matches!(self.state.role, Role::Leading(_)) && !self.state.fetching {
-                self.fetch(src);
+                self.fetch_missing_entries(src);
             }
             return;
         }
@@ -484,21 +484,21 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             arriving.executor.put(key, item);
         }
         if last {
-            self.install(arriving.executor);
+            self.install_snapshot(arriving.executor);
         } else {
             CoveragePoint::PartTaken.hit();
             durable.arriving = Some(arriving);
         }
-        LaterPoint::ChunkUnsaved.hit_if(self.replica.measured.is_full);
+        AddedCoveragePoint::ChunkUnsaved.hit_if(self.replica.measured.is_full);
         if !self.replica.measured.is_full {
-            self.save();
+            self.request_save();
         }
         if last {
             self.fetch_more_entries(src);
             self.restart_candidacy_if_members_changed(before);
             self.lead_if_quorum_promised();
         } else {
-            self.fetch(src);
+            self.fetch_missing_entries(src);
         }
     }
 
@@ -508,7 +508,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// If this replica leads, it steps down. In those slots a higher ballot may have chosen entries
     /// other than this leader's proposals. Its next heartbeat would announce the slots as decided,
     /// and followers would wrongly conclude that its proposals were chosen.
-    fn install(&mut self, executor: Executor<S>) {
+    fn install_snapshot(&mut self, executor: Executor<S>) {
         CoveragePoint::SnapshotInstalled.hit();
         let slot = executor.applied;
         if matches!(self.state.role, Role::Leading(_)) {
@@ -559,7 +559,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             named.filter(|((id, by_node), number)| *by_node && has_ended(id) && gateway.writes[number].handed_on);
         let lost: Vec<u64> = lost.map(|(_, number)| *number).collect();
         for (key, verdict) in results {
-            self.complete(key, verdict);
+            self.complete_operation(key, verdict);
         }
         for number in lost {
             CoveragePoint::OperationLostSight.hit();

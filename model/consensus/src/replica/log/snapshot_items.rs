@@ -95,7 +95,7 @@ impl<S: StateMachine> Executor<S> {
                 SNAPSHOT_ITEM_OVERHEAD_BYTES.saturating_add(S::reply_size(reply))
             }
             SnapshotItem::Settings(settings) | SnapshotItem::Done(Done::Set { settings: Some(settings), .. }) => {
-                SNAPSHOT_ITEM_OVERHEAD_BYTES + settings.bytes()
+                SNAPSHOT_ITEM_OVERHEAD_BYTES + settings.encoded_bytes_max()
             }
             SnapshotItem::Session { .. } | SnapshotItem::Done(Done::Opened(_) | Done::Expired) => {
                 SNAPSHOT_ITEM_OVERHEAD_BYTES

@@ -9,7 +9,7 @@
 //! the entry is saved at the second firing of the resend timer, or just before a clean shutdown.
 
 use super::durable::Durable;
-use crate::coverage::LaterPoint;
+use crate::coverage::AddedCoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::Mode;
 use crate::replica::ballot::Slot;
@@ -29,7 +29,7 @@ impl UnsavedDecisions {
     /// Returns whether the node must save now, because an entry that was already decided at the
     /// previous call is still not on disk. Call this each time the resend timer fires. `stored` is
     /// the state on disk, and `durable` is the state in memory. The result goes into
-    /// [`Measurements::saves_decisions`](crate::replica::inputs::Measurements).
+    /// [`Measurements::saves_decisions`](crate::replica::inputs::RuntimeMeasurements).
     pub fn must_save_on_tick<S: StateMachine>(
         &mut self,
         mode: Mode,
@@ -40,7 +40,7 @@ impl UnsavedDecisions {
         let is_implied = |slot| stored.log.get(&slot).is_some_and(|voted| durable.log.get(&slot) == Some(voted));
         self.stored_below = (self.stored_below.max(stored.decided)..due).find(|slot| !is_implied(*slot)).unwrap_or(due);
         let saves = mode.saves_learned_entries && self.stored_below < due;
-        LaterPoint::LearnedSaved.hit_if(saves);
+        AddedCoveragePoint::LearnedSaved.hit_if(saves);
         saves
     }
 

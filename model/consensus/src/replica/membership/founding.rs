@@ -108,7 +108,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// (the bootstrap marker). The result then has the entry that bootstraps the cluster instead of
     /// that placeholder.
     pub(crate) fn own_votes_as_candidate(&self) -> Vec<Vote<S::Command>> {
-        let mut votes = self.votes();
+        let mut votes = self.undecided_votes();
         if let Some(marker) = votes.iter_mut().find(|vote| is_bootstrap_marker(vote)) {
             marker.entry =
                 self.bootstrap_entry(self.replica.level.clamp(1, bootstrap_marker_feature_level(&marker.entry) as u32));

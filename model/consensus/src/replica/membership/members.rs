@@ -36,7 +36,7 @@ use super::settings::Settings;
 use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::ballot::{Ballot, Slot};
-use crate::replica::inputs::Successor;
+use crate::replica::inputs::HandoverTarget;
 use crate::replica::message::Message;
 use crate::replica::operation::Entry;
 use crate::replica::{Handler, Role, State};
@@ -192,7 +192,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         if effective_from > before {
             CoveragePoint::MembersNamed.hit();
-            self.prepare();
+            self.start_prepare_phase();
         } else if self.is_leading_membership_change() {
             self.set_flush_timer_if_needed();
         }
@@ -215,7 +215,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         if self.is_voter() {
-            self.prepare();
+            self.start_prepare_phase();
         } else {
             self.become_leaderless_follower();
         }
@@ -223,10 +223,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Whether this replica leads, and the latest change of the members is not complete.
     pub(crate) fn is_leading_membership_change(&self) -> bool {
-        matches!(self.state.role, Role::Leading(_)) && self.complete_at() > self.state.durable.decided
+        matches!(self.state.role, Role::Leading(_)) && self.membership_change_end_slot() > self.state.durable.decided
     }
 
-    fn complete_at(&self) -> Slot {
+    fn membership_change_end_slot(&self) -> Slot {
         self.state.executor.settings.as_ref().map_or(0, |settings| settings.complete_at())
     }
 
@@ -236,7 +236,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn propose_noops_for_membership_change(&mut self) {
         while let Role::Leading(leader) = &self.state.role
             && leader.queue.is_empty()
-            && leader.next < self.complete_at()
+            && leader.next < self.membership_change_end_slot()
             && leader.next < self.state.durable.decided + self.state.executor.window(&self.replica.options)
         {
             CoveragePoint::FilledUp.hit();
@@ -248,9 +248,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// this leader is being removed or demoted. Runs when the resend timer fires.
     pub(crate) fn hand_over_leadership_if_due(&mut self) {
         match self.replica.measured.flow.unwrap_or_default().successor {
-            Successor::Unmeasured => self.hand_over_leadership_if_removed(),
-            Successor::Nobody => {}
-            Successor::Voter(voter) => self.on_hand_over(Some(voter)),
+            HandoverTarget::Unmeasured => self.hand_over_leadership_if_removed(),
+            HandoverTarget::Nobody => {}
+            HandoverTarget::Voter(voter) => self.on_hand_over(Some(voter)),
         }
     }
 
@@ -274,7 +274,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         CoveragePoint::HearsNoLeader.hit();
         for voter in self.all_configurations().clone().latest().1.voters() {
             self.out.send(voter, Message::Decided { from: self.state.durable.decided, entries: Vec::new() });
-            self.fetch(voter);
+            self.fetch_missing_entries(voter);
         }
     }
 }

@@ -86,7 +86,7 @@ impl Settings {
     /// element of `added`, which holds a peer address and a client address. These learners become
     /// voters once they have caught up.
     #[doc(hidden)]
-    pub fn prepare_new_cluster(&mut self, cluster_id: u64, added: &[[Arc<str>; 2]]) {
+    pub fn prepare_recovered_cluster(&mut self, cluster_id: u64, added: &[[Arc<str>; 2]]) {
         let mut configuration = self.latest().clone();
         for [rpc, http] in added.iter().cloned() {
             let node = Id::from(self.next_number);

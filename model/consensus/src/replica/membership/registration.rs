@@ -46,7 +46,7 @@ impl Registration {
     }
 
     /// An upper bound on the encoded size, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn encoded_bytes_max(&self) -> usize {
         32 + self.rpc.len() + self.http.len() + self.store.len()
     }
 }

@@ -144,9 +144,10 @@ impl Settings {
     }
 
     /// An upper bound on the encoded size, in bytes.
-    pub(crate) fn bytes(&self) -> usize {
+    pub(crate) fn encoded_bytes_max(&self) -> usize {
         let members = |(_, configuration): (Slot, &Configuration)| 32 + 16 * configuration.members.len();
-        let registered = self.registered.iter().map(|(_, registration)| registration.bytes()).sum::<usize>();
+        let registered =
+            self.registered.iter().map(|(_, registration)| registration.encoded_bytes_max()).sum::<usize>();
         64 + self.configurations.iter().map(members).sum::<usize>() + registered
     }
 
@@ -252,7 +253,7 @@ impl<S: StateMachine> Executor<S> {
     /// When the new level is above 1, only the level changes, and the other settings are kept. In
     /// that case `settings` lists the members that confirmed their support for the level. The
     /// operation is refused if another node has become a member since.
-    pub(crate) fn raise_level(&mut self, since: Slot, settings: &Settings) -> bool {
+    pub(crate) fn raise_feature_level(&mut self, since: Slot, settings: &Settings) -> bool {
         if let Some(present) = self.settings.clone() {
             let asked = settings.members_from(0);
             let is_allowed = settings.level == present.level + 1 && present.members_from(since).is_subset(&asked);
@@ -301,7 +302,7 @@ impl<S: StateMachine> Executor<S> {
 
     /// Records the addresses and the disk ID of `node`, as decided in `slot`. Returns false, and
     /// changes nothing, if that registration is not allowed.
-    pub(crate) fn register(&mut self, slot: Slot, based_on: Slot, node: Id, registration: &Registration) -> bool {
+    pub(crate) fn register_node(&mut self, slot: Slot, based_on: Slot, node: Id, registration: &Registration) -> bool {
         let settings = self.settings.as_ref();
         let changed = settings.and_then(|settings| settings.with_registration(slot, based_on, node, registration));
         let is_allowed = changed.is_some();

@@ -49,7 +49,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         } else {
             CoveragePoint::PrepareRepeated.hit();
         }
-        let message = Message::Promise { ballot, first: self.state.durable.decided, votes: self.votes() };
+        let message = Message::Promise { ballot, first: self.state.durable.decided, votes: self.undecided_votes() };
         self.out.send(src, message);
     }
 
@@ -75,14 +75,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if voted == Some(ballot) {
             CoveragePoint::AcceptRepeated.hit();
         } else {
-            self.vote(ballot, slot, entry);
+            self.record_vote(ballot, slot, entry);
         }
         self.out.send(src, Message::Accepted { ballot, slot });
     }
 
     /// Records and saves a vote for `entry` in `slot`. Voting in a ballot also promises that
     /// ballot.
-    fn vote(&mut self, ballot: Ballot, slot: Slot, entry: Entry<S::Command>) {
+    fn record_vote(&mut self, ballot: Ballot, slot: Slot, entry: Entry<S::Command>) {
         let durable = &self.state.durable;
         if durable.accepted.contains_key(&slot) {
             CoveragePoint::VoteReplaced.hit();
@@ -94,7 +94,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let durable = self.durable_mut();
         durable.accepted.insert(slot, ballot);
         durable.log.insert(slot, entry);
-        self.save();
+        self.request_save();
     }
 
     /// Returns whether this acceptor votes for a proposal. Ignoring a proposal is always safe, and
@@ -142,14 +142,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let durable = self.durable_mut();
         durable.promised = ballot;
         durable.promised_at = durable.decided;
-        self.save();
+        self.request_save();
         if self.state.following != Some(ballot) {
             self.become_leaderless_follower();
         }
     }
 
     /// The latest vote in each slot that is not decided here, in slot order.
-    pub(crate) fn votes(&self) -> Vec<Vote<S::Command>> {
+    pub(crate) fn undecided_votes(&self) -> Vec<Vote<S::Command>> {
         let durable = &self.state.durable;
         let vote =
             |(slot, ballot): (&Slot, &Ballot)| Vote { slot: *slot, ballot: *ballot, entry: durable.log[slot].clone() };

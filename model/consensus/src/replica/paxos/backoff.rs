@@ -5,11 +5,11 @@
 //! as its leader, as a follower, or as an acceptor that has promised it. A replica whose pre-vote
 //! requests go unanswered abandons no ballot, so a long partition does not make the timeout grow.
 //!
-//! A [`Backoff`] is not part of the replica's state. The code that runs the replica's timers owns
+//! A [`ElectionBackoff`] is not part of the replica's state. The code that runs the replica's timers owns
 //! it.
 
 use super::ballot::Ballot;
-use crate::coverage::LaterPoint;
+use crate::coverage::AddedCoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::{Replica, Role, State};
 use stateright::actor::Id;
@@ -17,13 +17,13 @@ use std::time::Duration;
 
 /// The exponential backoff of one replica's election timeout.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Backoff {
+pub struct ElectionBackoff {
     doublings: u32,
     /// The replica's promise when its election timer last fired.
     promised: Ballot,
 }
 
-impl Backoff {
+impl ElectionBackoff {
     /// Doubles the election timeout if the timer's expiry makes the replica abandon a ballot. Call
     /// this when the election timer of node `id` fires, before the replica handles the timer.
     pub fn on_timeout<S: StateMachine>(&mut self, replica: &Replica<S>, id: Id, state: &State<S>) {
@@ -31,7 +31,7 @@ impl Backoff {
             Role::Leading(leader) => !leader.heard_quorum(id, state.executor.configurations(&replica.configurations)),
             _ => state.following.is_some() || state.durable.promised > self.promised,
         };
-        LaterPoint::TimeoutDoubled.hit_if(gives_up);
+        AddedCoveragePoint::TimeoutDoubled.hit_if(gives_up);
         self.promised = state.durable.promised;
         self.doublings = self.doublings.saturating_add(u32::from(gives_up));
     }
@@ -39,7 +39,7 @@ impl Backoff {
     /// Shortens the election timeout, by halving the number of doublings. Call this when the
     /// replica has had the same leader for several timeouts.
     pub fn on_stable_leader(&mut self) {
-        LaterPoint::TimeoutShortened.hit_if(self.doublings > 0);
+        AddedCoveragePoint::TimeoutShortened.hit_if(self.doublings > 0);
         self.doublings /= 2;
     }
 

@@ -58,7 +58,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if self.replica.options.pre_vote {
             self.begin_pre_vote();
         } else {
-            self.prepare();
+            self.start_prepare_phase();
         }
     }
 
@@ -100,13 +100,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Role::Leading(leader) => {
                 if promised > leader.ballot {
                     CoveragePoint::LeaderOutbid.hit();
-                    self.prepare();
+                    self.start_prepare_phase();
                 }
             }
             _ if self.state.following.is_some() => CoveragePoint::PreVoteWhileFollowing.hit(),
             _ if ballot <= self.state.durable.promised => {
                 CoveragePoint::PreVoteBelowPromise.hit();
-                self.send_promised_ballot(src);
+                self.send_promised_ballot_if_needed(src);
             }
             Role::Following | Role::Polling { .. } | Role::Preparing(_) => {
                 CoveragePoint::PreVoteGranted.hit();
@@ -122,7 +122,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// pre-vote request will then carry the promised ballot to the candidate. Otherwise this
     /// replica may never send such a request, although log entries that it lacks may have made both
     /// nodes voters.
-    fn send_promised_ballot(&mut self, candidate: Id) {
+    fn send_promised_ballot_if_needed(&mut self, candidate: Id) {
         if !(self.is_voter() && self.is_voter_in_any_undecided_slot(candidate)) {
             CoveragePoint::PromiseTold.hit();
             self.out.send(candidate, self.promised_ballot_message());
@@ -156,7 +156,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             && self.all_configurations().is_quorum_over(self.undecided_slots(), granted)
         {
             CoveragePoint::PreVoteWon.hit();
-            self.prepare();
+            self.start_prepare_phase();
         }
     }
 

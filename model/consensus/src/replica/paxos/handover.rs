@@ -56,6 +56,6 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         CoveragePoint::TakesOver.hit();
-        self.prepare();
+        self.start_prepare_phase();
     }
 }

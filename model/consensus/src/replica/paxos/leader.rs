@@ -2,10 +2,10 @@
 //! proposals and heartbeats. [`super::learner`] counts the votes.
 
 use super::ballot::{Ballot, Slot};
-use crate::coverage::{CoveragePoint, LaterPoint};
+use crate::coverage::{AddedCoveragePoint, CoveragePoint};
 use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::{Configuration, Configurations};
-use crate::replica::inputs::Proposals;
+use crate::replica::inputs::ProposalsToResend;
 use crate::replica::message::{Message, ReadId};
 use crate::replica::operation::{Entry, Operation, OperationKey, count_within_byte_limit, entry_bytes};
 use crate::replica::{Handler, Role, Timer};
@@ -80,7 +80,7 @@ impl<C: Value> Leader<C> {
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Begins to lead in `ballot`. All slots below `decided` are decided. Every voter counts as
     /// heard at first, so the leader has a whole election timeout to hear a quorum.
-    pub(crate) fn lead(&mut self, ballot: Ballot, decided: Slot) {
+    pub(crate) fn become_leader(&mut self, ballot: Ballot, decided: Slot) {
         assert_eq!(
             self.state.durable.promised, ballot,
             "the promised ballot should be the one in which the replica begins to lead"
@@ -172,13 +172,14 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             }
             for (index, (slot, proposal)) in leader.proposals.iter().enumerate() {
                 for voter in self.all_configurations().clone().at(*slot).voters() {
-                    let is_selected = |due: Proposals| due.voter == voter && (due.from..due.below).contains(slot);
-                    let is_due = match self.flow() {
+                    let is_selected =
+                        |due: ProposalsToResend| due.voter == voter && (due.from..due.below).contains(slot);
+                    let is_due = match self.send_limits() {
                         Some(flow) if voter != self.id => flow.proposals.is_some_and(is_selected),
                         _ => index < count,
                     };
                     if is_due && !proposal.votes.contains(&voter) {
-                        LaterPoint::ProposalDue.hit_if(voter != self.id && self.flow().is_some());
+                        AddedCoveragePoint::ProposalDue.hit_if(voter != self.id && self.send_limits().is_some());
                         let message = Message::Accept { ballot, slot: *slot, entry: proposal.entry.clone() };
                         self.out.send(voter, message);
                     }

@@ -19,7 +19,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Counts a vote, once for each voter, and decides the entries that have a quorum.
     pub(crate) fn on_accepted(&mut self, src: Id, ballot: Ballot, slot: Slot) {
         let Role::Leading(leader) = &self.state.role else {
-            return self.on_shared_vote(src, ballot, slot);
+            return self.on_leader_vote(src, ballot, slot);
         };
         if leader.ballot != ballot {
             CoveragePoint::VoteOutdated.hit();
@@ -36,7 +36,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if counts && self.decide_entries_with_quorum() {
             self.send_heartbeats();
         } else if counts && src == self.id {
-            self.share_vote(ballot, slot);
+            self.send_leader_vote(ballot, slot);
         }
     }
 
@@ -81,7 +81,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         durable.accepted.remove(&slot);
         durable.log.insert(slot, entry.clone());
         durable.decided = slot + 1;
-        self.apply_decided(slot, entry);
+        self.apply_decided_entry(slot, entry);
     }
 
     /// Handles a heartbeat: follows its sender as the leader, and acknowledges it.
@@ -128,7 +128,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         if self.state.durable.decided > decided {
             CoveragePoint::LeaderBehind.hit();
-            self.send_decided(src, decided, None);
+            self.send_decided_entries(src, decided, None);
         }
     }
 }

@@ -70,7 +70,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Phase 1a: starts a new ballot. This node promises the ballot itself, and saves the promise
     /// before any other node sees the ballot. So it never starts the same ballot twice, even after
     /// a crash.
-    pub(crate) fn prepare(&mut self) {
+    pub(crate) fn start_prepare_phase(&mut self) {
         let ballot = self.next_ballot();
         self.promise(ballot);
         let decided = self.state.durable.decided;
@@ -112,7 +112,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if !votes.iter().all(|vote| self.is_within_horizon(vote.slot)) {
             CoveragePoint::PromiseBeyondHorizon.hit();
             if first > decided {
-                self.fetch(src);
+                self.fetch_missing_entries(src);
             }
             return;
         }
@@ -146,13 +146,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if proposer.first > decided {
             CoveragePoint::CandidateBehind.hit();
             let source = proposer.source;
-            self.fetch(source);
+            self.fetch_missing_entries(source);
             return;
         }
         let ballot = proposer.ballot;
         let mut votes = proposer.votes.clone();
         let end = votes.keys().next_back().map_or(decided, |last| (last + 1).max(decided));
-        self.lead(ballot, decided);
+        self.become_leader(ballot, decided);
         for slot in decided..end {
             let entry = match votes.remove(&slot) {
                 Some((_, entry)) => {

@@ -23,7 +23,7 @@
 
 use super::ballot::{Ballot, Slot};
 use super::leader::Leader;
-use crate::coverage::LaterPoint;
+use crate::coverage::AddedCoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::message::{Message, ReadId};
 use crate::replica::operation::{Act, Operation};
@@ -33,13 +33,13 @@ use stateright::actor::Id;
 impl<S: StateMachine> Handler<'_, '_, S> {
     /// Sends the leader's own vote in `slot`, which is synced, to each voter that forms a quorum
     /// with the leader.
-    pub(crate) fn share_vote(&mut self, ballot: Ballot, slot: Slot) {
-        if self.leader_for_shortcuts().is_none() {
+    pub(crate) fn send_leader_vote(&mut self, ballot: Ballot, slot: Slot) {
+        if self.leader_if_fast_path_allowed().is_none() {
             return;
         }
         for voter in self.all_configurations().clone().at(slot).voters() {
             if voter != self.id && self.forms_quorum_with_peer(voter, slot) {
-                LaterPoint::VoteShared.hit();
+                AddedCoveragePoint::VoteShared.hit();
                 self.out.send(voter, Message::Accepted { ballot, slot });
             }
         }
@@ -48,10 +48,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Handles the leader's own vote in `slot`, which the leader shares so that this follower can
     /// decide early. The message arrives twice. It comes first from the leader, and this node then
     /// forwards it to itself. The forwarded copy arrives only after this node's own vote is synced.
-    pub(crate) fn on_shared_vote(&mut self, src: Id, ballot: Ballot, slot: Slot) {
+    pub(crate) fn on_leader_vote(&mut self, src: Id, ballot: Ballot, slot: Slot) {
         let follows = self.replica.mode.takes_shortcuts && self.state.following == Some(ballot);
         let has_voted = self.state.durable.accepted.get(&slot) == Some(&ballot);
-        LaterPoint::SharedVoteOfSecondBallot.hit_if(
+        AddedCoveragePoint::SharedVoteOfSecondBallot.hit_if(
             follows
                 && self
                     .state
@@ -60,16 +60,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                     .get(&slot)
                     .is_some_and(|voted| voted.node == ballot.node && *voted < ballot),
         );
-        LaterPoint::SharedVoteUnfollowed.hit_if(has_voted && !follows);
+        AddedCoveragePoint::SharedVoteUnfollowed.hit_if(has_voted && !follows);
         if !(follows && has_voted && self.forms_quorum_with_peer(ballot.node, slot)) {
             return;
         }
-        LaterPoint::SharedVoteOutOfOrder.hit_if(slot > self.state.durable.decided);
+        AddedCoveragePoint::SharedVoteOutOfOrder.hit_if(slot > self.state.durable.decided);
         if src == ballot.node {
-            LaterPoint::SharedVoteAwaitsSync.hit();
+            AddedCoveragePoint::SharedVoteAwaitsSync.hit();
             self.out.send(self.id, Message::Accepted { ballot, slot });
         } else if src == self.id && slot == self.state.durable.decided {
-            LaterPoint::DecidedByShortcut.hit();
+            AddedCoveragePoint::DecidedByShortcut.hit();
             self.learn(slot, self.state.durable.log[&slot].clone());
         }
     }
@@ -85,13 +85,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// `src` has stated in its request that it follows this leader. That statement confirms the
     /// leadership if the reads come from the clients of `src`, and the two nodes form a quorum.
     /// Returns false if the read needs a round of heartbeats after all.
-    pub(crate) fn try_answer_read_at_once(&mut self, src: Id, read: ReadId) -> bool {
-        let Some(slot) = self.leader_for_shortcuts().map(|leader| leader.next) else { return false };
+    pub(crate) fn try_answer_read_without_heartbeats(&mut self, src: Id, read: ReadId) -> bool {
+        let Some(slot) = self.leader_if_fast_path_allowed().map(|leader| leader.next) else { return false };
         let is_confirmed = src == read.origin && self.forms_quorum_with_peer(src, slot);
-        LaterPoint::VouchedWithoutQuorum.hit_if(src == read.origin && !is_confirmed);
-        LaterPoint::VouchedForDemotedLeader.hit_if(!is_confirmed && !self.is_voter());
+        AddedCoveragePoint::VouchedWithoutQuorum.hit_if(src == read.origin && !is_confirmed);
+        AddedCoveragePoint::VouchedForDemotedLeader.hit_if(!is_confirmed && !self.is_voter());
         if is_confirmed {
-            LaterPoint::ReadVouchedFor.hit();
+            AddedCoveragePoint::ReadVouchedFor.hit();
             self.out.send(src, Message::ReadSlot { read, slot });
         }
         is_confirmed
@@ -105,9 +105,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// single round trip. Returns `None` while a membership change is proposed or incomplete. A
     /// follower could otherwise learn of a removal before the leader does, and then stop listening
     /// to the leader, or be switched off.
-    fn leader_for_shortcuts(&self) -> Option<&Leader<S::Command>> {
+    fn leader_if_fast_path_allowed(&self) -> Option<&Leader<S::Command>> {
         let Role::Leading(leader) = &self.state.role else { return None };
-        LaterPoint::ShortcutAwaitsMembers
+        AddedCoveragePoint::ShortcutAwaitsMembers
             .hit_if(self.replica.mode.takes_shortcuts && self.is_leading_membership_change());
         let mut proposed = leader.proposals.values().flat_map(|proposal| proposal.entry.operations());
         let is_change =

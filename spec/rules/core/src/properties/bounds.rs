@@ -19,7 +19,7 @@ use crate::display;
 use crate::messages::{Payload, row};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::inputs::{Flow, Measurements, Window};
+use paxos_model::replica::inputs::{RuntimeMeasurements, SendLimits, Window};
 use paxos_model::replica::message::{
     Act, Done, Entry, Message, MessageOf, Operation, OperationId, OperationKey, SessionId, operation_bytes,
 };
@@ -33,19 +33,19 @@ use std::collections::{BTreeSet, VecDeque};
 /// messages that it sends. Returns `None` if it keeps all limits.
 pub fn broken<S: Judged>(limits: (&Options, &Configuration), seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let (options, configuration) = limits;
-    broken_within(options, configuration, Measurements::default(), seen, state)
+    broken_within(options, configuration, RuntimeMeasurements::default(), seen, state)
 }
 
 /// Like [`broken`], for a replica whose `measured` inputs override some of its options.
 pub(crate) fn broken_within<S: Judged>(
     options: &Options,
     configuration: &Configuration,
-    measured: Measurements,
+    measured: RuntimeMeasurements,
     seen: &Seen<'_, S>,
     state: &State<S>,
 ) -> Option<String> {
     let credit = if measured.lacks_memory { Some(0) } else { measured.credit };
-    let Measurements { flow, window, .. } = measured;
+    let RuntimeMeasurements { flow, window, .. } = measured;
     let delivered = seen.delivered().map(|(_, message)| message);
     // The bootstrap entry has a fixed size, and cannot be split.
     let is_bootstrap = |message: &_| matches!(message, Message::Accept { slot, entry, .. } if founds(*slot, entry));
@@ -169,7 +169,7 @@ fn message_too_large<S: Judged>(options: &Options, window: Option<Window>, messa
 /// Reports a replica that resends more than `bytes_max` bytes of operations to one node when its
 /// resend timer fires. Such a burst could overload a slow node. The limit does not apply if only
 /// one `Accept` or `Forward` is resent to that node, or if the `flow` names that node.
-fn resends_too_much<S: Judged>(options: &Options, flow: Option<Flow>, seen: &Seen<'_, S>) -> Option<String> {
+fn resends_too_much<S: Judged>(options: &Options, flow: Option<SendLimits>, seen: &Seen<'_, S>) -> Option<String> {
     if *seen.input != Input::Timeout(Timer::Resend) {
         return None;
     }
@@ -243,7 +243,7 @@ fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
 /// needs them to complete a membership change. So is a batch that the flow lets overlap.
 fn early_partial_batch<S: Judged>(
     options: &Options,
-    flow: Option<Flow>,
+    flow: Option<SendLimits>,
     seen: &Seen<'_, S>,
     state: &State<S>,
 ) -> Option<String> {

@@ -4,13 +4,13 @@
 use super::judged::Judged;
 use super::seen::Seen;
 use paxos_model::replica::client_requests::ReadStage;
-use paxos_model::replica::inputs::{Flow, Measurements, Mode, Proposals, Successor, Window};
+use paxos_model::replica::inputs::{HandoverTarget, Mode, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
 use paxos_model::replica::message::{Act, Message, Operation, operation_bytes};
 use paxos_model::replica::{Role, Timer};
 use paxos_model::trace::Input;
 
 /// Reports a step that is required to save its decisions, but does not.
-pub(super) fn unsaved<S: Judged>(mode: Mode, measured: &Measurements, seen: &Seen<'_, S>) -> Option<String> {
+pub(super) fn unsaved<S: Judged>(mode: Mode, measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
     let stored = seen.stored_after.as_ref().map_or(0, |stored| stored.decided);
     if measured.is_full || stored == seen.after.durable.decided {
         return None;
@@ -25,7 +25,7 @@ pub(super) fn unsaved<S: Judged>(mode: Mode, measured: &Measurements, seen: &See
 }
 
 /// Reports messages that ignore the step's space credit, flow or window.
-pub(super) fn ignores_measurements<S: Judged>(measured: &Measurements, seen: &Seen<'_, S>) -> Option<String> {
+pub(super) fn ignores_measurements<S: Judged>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
     match seen.input {
         _ if seen.after.differs.is_some() => None,
         Input::Timeout(Timer::Flush) => beyond_credit(measured, seen).or_else(|| off_route(measured.flow?, seen)),
@@ -40,7 +40,7 @@ pub(super) fn ignores_measurements<S: Judged>(measured: &Measurements, seen: &Se
     }
 }
 
-fn beyond_credit<S: Judged>(measured: &Measurements, seen: &Seen<'_, S>) -> Option<String> {
+fn beyond_credit<S: Judged>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
     let credit = if measured.lacks_memory { 0 } else { measured.credit? };
     let (Role::Leading(before), Role::Leading(after)) = (&seen.before.role, &seen.after.role) else { return None };
     let mut bytes = 0;
@@ -57,7 +57,7 @@ fn beyond_credit<S: Judged>(measured: &Measurements, seen: &Seen<'_, S>) -> Opti
     None
 }
 
-fn off_route<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
+fn off_route<S: Judged>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> {
     let is_request = |message: &_| matches!(message, Message::Forward { .. } | Message::ReadIndex { .. });
     let (dst, _) = seen.sends.iter().find(|(dst, message)| is_request(message) && Some(*dst) != flow.route)?;
     Some(format!("sends requests to node {}, which is not its route", usize::from(*dst)))
@@ -65,7 +65,7 @@ fn off_route<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
 
 /// Checks that a leader's resend tick repeats exactly the proposals that its flow names. If the
 /// settings make the named node a voter, it must be sent each of them that lacks its vote.
-fn wrong_resent_proposals<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
+fn wrong_resent_proposals<S: Judged>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> {
     let Role::Leading(leader) = &seen.before.role else { return None };
     let mut sent = Vec::new();
     for (dst, message) in seen.sends.iter().filter(|(dst, _)| *dst != seen.node) {
@@ -75,7 +75,7 @@ fn wrong_resent_proposals<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<S
         }
         sent.push(*slot);
     }
-    let Proposals { voter, from, below } = flow.proposals.filter(|due| due.voter != seen.node)?;
+    let ProposalsToResend { voter, from, below } = flow.proposals.filter(|due| due.voter != seen.node)?;
     let settings = seen.before.executor.settings.as_ref();
     let votes_in =
         |slot| settings.map_or(!sent.is_empty(), |settings| settings.configurations.at(slot).is_voter(voter));
@@ -88,7 +88,7 @@ fn wrong_resent_proposals<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<S
 }
 
 /// Checks that a follower's resend tick repeats every request that is due, and no other command.
-fn wrong_resent_requests<S: Judged>(flow: Flow, seen: &Seen<'_, S>) -> Option<String> {
+fn wrong_resent_requests<S: Judged>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> {
     if flow.route.is_none() || matches!(seen.after.role, Role::Leading(_)) {
         return None;
     }
@@ -153,9 +153,18 @@ fn wrong_chunks<S: Judged>(window: Window, seen: &Seen<'_, S>) -> Option<String>
 }
 
 /// Formats the measurements of a step, as a suffix for its description in a counterexample.
-pub(crate) fn in_words(measured: &Measurements) -> String {
-    let Measurements { credit, saves_decisions, is_full, takes_snapshot, lacks_memory, tail, tail_bytes, flow, window } =
-        *measured;
+pub(crate) fn in_words(measured: &RuntimeMeasurements) -> String {
+    let RuntimeMeasurements {
+        credit,
+        saves_decisions,
+        is_full,
+        takes_snapshot,
+        lacks_memory,
+        tail,
+        tail_bytes,
+        flow,
+        window,
+    } = *measured;
     let mut parts = Vec::new();
     let mut add = |text: Option<String>| parts.extend(text);
     add(credit.map(|bytes| format!("a credit of {bytes} bytes")));
@@ -165,7 +174,7 @@ pub(crate) fn in_words(measured: &Measurements) -> String {
     add(lacks_memory.then(|| "no memory".into()));
     add(tail.map(|slots| format!("a tail of {slots} slots")));
     add(tail_bytes.map(|bytes| format!("a tail of {bytes} bytes")));
-    if let Some(Flow {
+    if let Some(SendLimits {
         route,
         requests_below,
         proposals,
@@ -183,7 +192,7 @@ pub(crate) fn in_words(measured: &Measurements) -> String {
         add(next_batch.map(|wait| format!("the next batch in {} ms", wait.as_millis())));
         add(next_round.map(|wait| format!("the next round in {} ms", wait.as_millis())));
         add(awaits_chunk.then(|| "a chunk under way".into()));
-        if let Successor::Voter(voter) = successor {
+        if let HandoverTarget::Voter(voter) = successor {
             add(Some(format!("node {} as the successor", usize::from(voter))));
         }
     }

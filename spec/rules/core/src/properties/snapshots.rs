@@ -16,7 +16,7 @@ use super::transition::stored_or_empty;
 use crate::display;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::{Measurements, Window};
+use paxos_model::replica::inputs::{RuntimeMeasurements, Window};
 use paxos_model::replica::message::{Message, MessageOf, entry_bytes};
 use paxos_model::replica::snapshot::{OutgoingTransfer, Sent};
 use paxos_model::replica::{Options, State, Timer};
@@ -31,13 +31,13 @@ pub fn broken<S: Judged>(
     after: &State<S>,
     extent: Extent,
 ) -> Option<String> {
-    broken_within(options, Measurements::default(), seen, before, after, extent)
+    broken_within(options, RuntimeMeasurements::default(), seen, before, after, extent)
 }
 
 /// Like [`broken`], for a replica with `measured` inputs, such as a window or a lack of memory.
 pub(crate) fn broken_within<S: Judged>(
     options: &Options,
-    measured: Measurements,
+    measured: RuntimeMeasurements,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -51,7 +51,7 @@ pub(crate) fn broken_within<S: Judged>(
 
 fn broken_in_memory<S: Judged>(
     options: &Options,
-    measured: Measurements,
+    measured: RuntimeMeasurements,
     seen: &Seen<'_, S>,
     before: &State<S>,
     after: &State<S>,
@@ -172,7 +172,7 @@ fn misplaced_snapshot<S: Judged>(
 /// budget is the option `kept_bytes` plus the snapshot bytes that the member has already received.
 fn wrong_truncation<S: Judged>(
     options: &Options,
-    measured: &Measurements,
+    measured: &RuntimeMeasurements,
     counts_tick: bool,
     seen: &Seen<'_, S>,
     before: &State<S>,

@@ -13,7 +13,7 @@ use super::transition::{self, ReplicaStep, stored_or_empty};
 use super::{again, answers, ballots, bounds, inputs, refines, sent_once, settings, snapshots, timers};
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 
 /// Checks the rule `promises-kept`. Describes the violation if the step goes back on a promise or
 /// vote, announces one that is not stored, or acts on a stale reply from a peer, such as a vote for
@@ -43,8 +43,11 @@ pub fn broken_anyway<S: Judged>(
     let options = &*settings::options_of(&replica.options, after);
     let limits = settings::configuration_of(configuration, after);
     let acted = !seen.is_idle();
-    let measured =
-        Measurements { flow: replica.flow(seen.node, before), window: replica.window(), ..replica.measured() };
+    let measured = RuntimeMeasurements {
+        flow: replica.send_limits(seen.node, before),
+        window: replica.window(),
+        ..replica.measurements()
+    };
     let found = [
         (
             Rule::PromisesKept,

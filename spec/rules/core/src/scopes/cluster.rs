@@ -4,7 +4,7 @@
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{Message, MessageOf, OutcomeOf};
 use paxos_model::replica::{Mode, Options, Replica, State, Timer};
 use paxos_model::trace::{self, Input};
@@ -62,9 +62,9 @@ pub fn step_among<'a, S: StateMachine>(
         return step(replica, node, state, input);
     }
     let mut informed = replica.clone();
-    informed.measure(Measurements {
-        flow: Some(replica.flow_among_reachable(node, &state, reaches)),
-        ..replica.measured()
+    informed.set_measurements(RuntimeMeasurements {
+        flow: Some(replica.send_limits_for_reachable_peers(node, &state, reaches)),
+        ..replica.measurements()
     });
     step(&informed, node, state, input)
 }

@@ -18,10 +18,10 @@ use paxos_model::machine::StateMachine;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, Outcome, OutcomeOf, Request};
 use paxos_model::replica::retained::RetainedState;
-use paxos_model::replica::room::{CreditGrant, Report, Room, SpaceReports};
+use paxos_model::replica::room::{GrantedSpaceCredit, Report, Room, SpaceReports};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Id, Out};
@@ -136,7 +136,7 @@ impl fmt::Display for FullDiskStep {
 struct NodeWithDisk {
     state: State<Kv>,
     stored: Arc<Durable<Kv>>,
-    grant: CreditGrant,
+    grant: GrantedSpaceCredit,
     reports: SpaceReports,
     retained: RetainedState<Kv>,
     /// How many more values the file system has space for.
@@ -163,7 +163,7 @@ impl NodeWithDisk {
         let added = values(value).saturating_sub(values(&self.stored));
         let is_new =
             |(slot, entry): &(&Slot, &Entry<Command>)| has_value(entry) && self.stored.log.get(*slot) != Some(*entry);
-        let is_owed = value.log.iter().filter(is_new).all(|(slot, _)| self.grant.owed_credit.covers(value, *slot));
+        let is_owed = value.log.iter().filter(is_new).all(|(slot, _)| self.grant.owed_credit.covers_slot(value, *slot));
         let needs = added.max(1);
         if needs > self.free && std::mem::take(&mut self.has_reserve) {
             self.free += RESERVE;
@@ -216,10 +216,10 @@ impl FullDiskWorld {
     }
 
     fn step(&mut self, at: usize, input: InputOf<Kv>) {
-        self.step_with(at, input, Measurements::default());
+        self.step_with(at, input, RuntimeMeasurements::default());
     }
 
-    fn step_with(&mut self, at: usize, input: InputOf<Kv>, mut measured: Measurements) {
+    fn step_with(&mut self, at: usize, input: InputOf<Kv>, mut measured: RuntimeMeasurements) {
         let node = &mut self.nodes[at];
         node.reports.record_report(at.into(), node.grant.report);
         match input {
@@ -232,7 +232,7 @@ impl FullDiskWorld {
             Input::Timeout(Timer::Election) => node.reports.forget_silent_nodes(),
             _ => {}
         }
-        self.replica.measure(measured);
+        self.replica.set_measurements(measured);
         let mut stepped = cluster::step(&self.replica, at.into(), Cow::Owned(node.state.clone()), input);
         let state = &*stepped.state;
         if stepped.saved.is_some() && !node.commit(&state.durable, &mut self.findings) {
@@ -373,7 +373,7 @@ impl Coarse for FullDiskWorld {
                 is_full,
                 shown,
             };
-            node.grant = CreditGrant::assumed_after_restart(&node.stored, node.free_space());
+            node.grant = GrantedSpaceCredit::assumed_after_restart(&node.stored, node.free_space());
             node
         };
         let nodes = (0..NODES).map(node).collect();
@@ -390,7 +390,8 @@ impl Coarse for FullDiskWorld {
             Fill(at) if self.nodes[at].has_reserve => self.nodes[at].free = 0,
             Fill(_) => {}
             Snapshot(at) => {
-                let measured = Measurements { takes_snapshot: true, tail: Some(0), ..Measurements::default() };
+                let measured =
+                    RuntimeMeasurements { takes_snapshot: true, tail: Some(0), ..RuntimeMeasurements::default() };
                 self.step_with(at, Input::Timeout(Timer::Resend), measured);
             }
             Ask(at) => (0..3).for_each(|_| self.ask(at)),
@@ -399,7 +400,7 @@ impl Coarse for FullDiskWorld {
             Restart(at) => {
                 let node = &mut self.nodes[at];
                 (node.reports, node.retained, node.is_full, node.shown) = Default::default();
-                node.grant = CreditGrant::assumed_after_restart(&node.stored, node.free_space());
+                node.grant = GrantedSpaceCredit::assumed_after_restart(&node.stored, node.free_space());
                 self.start_replica(at);
             }
         }

@@ -18,7 +18,7 @@ use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{Message, MessageOf, Outcome};
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
 use paxos_model::trace::Input;
@@ -101,7 +101,7 @@ impl SmallDiskWorld {
     /// Runs one step, and drops it if its save does not fit. Returns whether a write completed.
     fn step(&mut self, network: &mut Network<MessageOf<Kv>>, at: usize, input: InputOf<Kv>) -> bool {
         let is_full = at == SMALL && self.is_full;
-        self.replica.measure(Measurements { is_full, ..Measurements::default() });
+        self.replica.set_measurements(RuntimeMeasurements { is_full, ..RuntimeMeasurements::default() });
         let (before, stored) = &mut self.nodes[at];
         let is_last_part = matches!(input, Input::Deliver { msg: Message::Part { last: true, .. }, .. });
         let mut stepped = cluster::step(&self.replica, at.into(), Cow::Borrowed(before), input);

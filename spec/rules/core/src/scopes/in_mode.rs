@@ -16,7 +16,7 @@ use crate::properties::specified::Specified;
 use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::configuration::{Configuration, Configurations};
-use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{Act, Message, Operation};
 use paxos_model::replica::{Mode, Replica};
 use stateright::actor::{Actor, Id, Out};
@@ -36,7 +36,7 @@ pub struct ScopeInMode<M: Specified = Kv> {
     pub level: u32,
     /// For each replica, the alternative measurements that the search tries in each step after the
     /// setup script. Empty if nothing is measured.
-    pub measured: Vec<Vec<Measurements>>,
+    pub measured: Vec<Vec<RuntimeMeasurements>>,
     /// Whether a new cluster is recovered from each state that a node stores.
     pub recovers: bool,
     /// Witnesses that are specific to the state machine, in addition to [`ScopeOf::witnesses`].
@@ -148,7 +148,7 @@ impl<M: Specified> ScopeInMode<M> {
             checker.differing.insert(Id::from(*node), nodes[*node].clone());
         }
         for (node, measured) in self.measured.iter().enumerate() {
-            nodes[node].measure(measured[0]);
+            nodes[node].set_measurements(measured[0]);
             checker.differing.insert(Id::from(node), nodes[node].clone());
         }
         let parties = self.parties_of(nodes);

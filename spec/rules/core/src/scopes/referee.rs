@@ -102,7 +102,7 @@ impl<M: Specified> Referee<M> {
         for (node, all) in scope.measured.iter().enumerate() {
             for measured in &all[1..] {
                 let mut replica = step_checker.replica_of(node.into()).clone();
-                replica.measure(*measured);
+                replica.set_measurements(*measured);
                 variants[node].push(ParticipantOf::Replica(replica));
             }
         }

@@ -330,7 +330,7 @@ fn altered_files() -> Check {
     }
 }
 
-/// Checks `Storage::can_free_space`, with calls in an order that no step of a search has. The outer
+/// Checks `Storage::should_compact_to_free_space`, with calls in an order that no step of a search has. The outer
 /// error is an unexpected fault.
 fn needed_space() -> Result<Check, Fault> {
     let mut codec = Codec::default();
@@ -359,7 +359,7 @@ fn needed_space() -> Result<Check, Fault> {
         if compacts {
             storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));
         }
-        can_free_space.push(storage.can_free_space(&run));
+        can_free_space.push(storage.should_compact_to_free_space(&run));
     }
     let is_right = can_free_space == [false, false, false, true, false];
     Ok(if is_right { Ok(()) } else { Err(format!("whether another commit frees space: {can_free_space:?}")) })
@@ -379,7 +379,10 @@ fn caught_up() -> Result<Check, Fault> {
         let accepted = (decided..end).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())).collect();
         let value = Durable { decided, log, accepted, ..Durable::default() }.into();
         let (_, lean) = storage.space_class_and_smallest_state(&run, &value);
-        results.push((lean.log.len(), storage.commit(&mut run, &value).is_ok() && storage.committed() == Some(&lean)));
+        results.push((
+            lean.log.len(),
+            storage.commit(&mut run, &value).is_ok() && storage.committed_state() == Some(&lean),
+        ));
     }
     let is_right = results == [(1, true), (1, true), (3, false)];
     Ok(if is_right { Ok(()) } else { Err(format!("the least entries, and whether they are stored: {results:?}")) })
@@ -404,7 +407,7 @@ fn later_loads() -> Result<Check, Fault> {
     let is_refused = storage.commit(&mut run, &LosingVote.after(&value)).is_err();
     let decided = Snapshot(2).after(&Votes(0).after(&storage.load(&mut run)?.unwrap_or_default()));
     storage.commit(&mut run, &decided)?;
-    if !is_refused || !storage.committed().is_some_and(|stored| is_equivalent(stored, &decided)) {
+    if !is_refused || !storage.committed_state().is_some_and(|stored| is_equivalent(stored, &decided)) {
         return Ok(Err("the entry of a failed commit stays in a decided slot".into()));
     }
     run.choices = Choices::of(&[0, 1]);

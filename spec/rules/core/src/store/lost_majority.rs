@@ -18,7 +18,9 @@ use RecoveryStep::{
 };
 use paxos_model::identity::succession::{self, Predecessor, Predecessors};
 use paxos_model::identity::{Holder, Identity, Origin, Participation, Pin, Record, View};
-use paxos_model::mvcc::{self, Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, RevisionJump, WithLease, Write};
+use paxos_model::mvcc::{
+    self, Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, RevisionBumpOptions, WithLease, Write,
+};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Done, Message, Outcome, Request};
@@ -279,7 +281,7 @@ impl LostMajorityWorld {
         let stored = Arc::new(stored);
         let cluster =
             replica.state_with_votes_applied(0.into(), stored.clone()).settings.map(|settings| settings.cluster_id);
-        (Mvcc::recover(&replica, 0, stored, self.clock as u64, &[], RevisionJump::default(), clock), cluster)
+        (Mvcc::recover(&replica, 0, stored, self.clock as u64, &[], RevisionBumpOptions::default(), clock), cluster)
     }
 
     fn recover(&mut self, address: usize, found: &mut Findings) {

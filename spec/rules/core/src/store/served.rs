@@ -17,9 +17,9 @@ use crate::scopes::identity::Findings;
 use crate::scopes::space::salted;
 use crate::scopes::standalone::Alone;
 use SurvivorStep::{Compact, Elect, Restart, Tick, Write};
-use paxos_model::mvcc::{self, Call, Caller, KeyRange, Mvcc, Record, RevisionJump};
+use paxos_model::mvcc::{self, Call, Caller, KeyRange, Mvcc, Record, RevisionBumpOptions};
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{Act, Message, Request};
 use paxos_model::replica::unsaved::UnsavedDecisions;
 use paxos_model::replica::{Mode, State, Timer};
@@ -108,7 +108,7 @@ struct SurvivorWorld {
 }
 
 impl SurvivorWorld {
-    fn exchange(&mut self, group: &str, input: InputOf<Mvcc>, measured: Measurements, found: &mut Findings) {
+    fn exchange(&mut self, group: &str, input: InputOf<Mvcc>, measured: RuntimeMeasurements, found: &mut Findings) {
         let group = Vec::from_iter(group.bytes().map(|digit| usize::from(digit - b'0')));
         cluster::exchange(group[0], input, |network, at, input| {
             let Some(node) = self.nodes.get_mut(at).filter(|_| group.contains(&at)) else { return };
@@ -116,7 +116,7 @@ impl SurvivorWorld {
             let is_tick = input == Input::Timeout(Timer::Resend);
             let saves_decisions =
                 is_tick && node.unsaved.must_save_on_tick(replica.mode(), &node.stored, &node.state.durable);
-            replica.measure(Measurements { saves_decisions, ..measured });
+            replica.set_measurements(RuntimeMeasurements { saves_decisions, ..measured });
             let is_part = matches!(input, Input::Deliver { msg: Message::Part { .. }, .. });
             let is_fetched = is_part || matches!(input, Input::Deliver { msg: Message::Decided { .. }, .. });
             let reaches = |peer: stateright::actor::Id| group.contains(&peer.into());
@@ -143,7 +143,7 @@ impl SurvivorWorld {
     /// node 0, or in a backup of that disk.
     fn lost(&self, served: &[Record]) -> Option<String> {
         let stored = &self.nodes[0].stored;
-        let recovered = Mvcc::recover(&replica(3), 0, stored.clone(), 1, &[], RevisionJump::default(), CLOCK);
+        let recovered = Mvcc::recover(&replica(3), 0, stored.clone(), 1, &[], RevisionBumpOptions::default(), CLOCK);
         [("a recovery", Arc::new(recovered)), ("a backup of its disk", stored.clone())].into_iter().find_map(
             |(what, disk)| {
                 let store = replica(0).state_with_votes_applied(0.into(), disk).machine;
@@ -176,7 +176,7 @@ impl Coarse for SurvivorWorld {
 
     fn apply(&mut self, step: &SurvivorStep) -> Findings {
         let mut found = Findings::default();
-        let mut measured = Measurements::default();
+        let mut measured = RuntimeMeasurements::default();
         let (group, input) = match *step {
             Elect(group) => (group, Input::Timeout(Timer::Election)),
             Tick(group) => (group, Input::Timeout(Timer::Resend)),
@@ -220,7 +220,7 @@ impl Coarse for SurvivorWorld {
 
         let mut stopped = self.clone();
         if stopped.nodes[0].unsaved.must_save_before_stop(Mode::CURRENT, stored, &state.durable) {
-            stopped.exchange("0", Input::Timeout(Timer::Resend), Measurements::default(), &mut found);
+            stopped.exchange("0", Input::Timeout(Timer::Resend), RuntimeMeasurements::default(), &mut found);
             found.seen.extend(self.lost(&served).map(|_| ONLY_LEARNED));
         }
         let lost = stopped.lost(&served);

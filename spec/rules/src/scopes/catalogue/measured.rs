@@ -1,4 +1,4 @@
-//! Variants of other scopes in which the replicas receive [`Measurements`] of their links, disks
+//! Variants of other scopes in which the replicas receive [`RuntimeMeasurements`] of their links, disks
 //! and memory once the setup script has ended.
 //!
 //! No safety property may depend on measurements, so some are deliberately wrong: they claim that
@@ -12,7 +12,7 @@ use crate::scopes::blocks::{put_at, read_at, script, session};
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, ScopeInMode};
 use paxos_model::replica::Options;
-use paxos_model::replica::inputs::{Flow, Measurements, Mode, Proposals, Window};
+use paxos_model::replica::inputs::{Mode, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
 use paxos_model::replica::message::{Message, operation_bytes};
 use std::time::Duration;
 
@@ -23,12 +23,12 @@ struct ScopeVariant {
     description: &'static str,
     change: fn(&mut Scope),
     /// Returns the measurements of a node. Each step of that node is tried with each of them.
-    measured: fn(usize) -> Vec<Measurements>,
+    measured: fn(usize) -> Vec<RuntimeMeasurements>,
 }
 
 /// Returns a flow that sends all requests to `route`, and repeats them on each resend tick.
-fn via(route: usize) -> Flow {
-    Flow { route: Some(route.into()), requests_below: u64::MAX, ..Flow::default() }
+fn via(route: usize) -> SendLimits {
+    SendLimits { route: Some(route.into()), requests_below: u64::MAX, ..SendLimits::default() }
 }
 
 /// Returns a window of `chunks` chunks, each with one entry or item.
@@ -36,27 +36,27 @@ fn chunks(chunks: usize) -> Window {
     Window { chunks, chunk_bytes: 1, ..Window::default() }
 }
 
-fn fixed_measurements(flow: Flow, window: Window) -> Vec<Measurements> {
-    vec![Measurements { flow: Some(flow), window: Some(window), ..Measurements::default() }]
+fn fixed_measurements(flow: SendLimits, window: Window) -> Vec<RuntimeMeasurements> {
+    vec![RuntimeMeasurements { flow: Some(flow), window: Some(window), ..RuntimeMeasurements::default() }]
 }
 
-fn flows(all: &[Flow]) -> Vec<Measurements> {
-    all.iter().map(|flow| Measurements { flow: Some(*flow), ..Measurements::default() }).collect()
+fn flows(all: &[SendLimits]) -> Vec<RuntimeMeasurements> {
+    all.iter().map(|flow| RuntimeMeasurements { flow: Some(*flow), ..RuntimeMeasurements::default() }).collect()
 }
 
-pub(super) fn any_route(node: usize, nodes: usize) -> Vec<Measurements> {
+pub(super) fn any_route(node: usize, nodes: usize) -> Vec<RuntimeMeasurements> {
     let routes = Vec::from_iter((0..nodes).filter(|peer| *peer != node).map(via));
     [default_and_variants(&[]), flows(&routes)].concat()
 }
 
-fn windows(all: &[Window]) -> Vec<Measurements> {
-    all.iter().map(|window| Measurements { window: Some(*window), ..Measurements::default() }).collect()
+fn windows(all: &[Window]) -> Vec<RuntimeMeasurements> {
+    all.iter().map(|window| RuntimeMeasurements { window: Some(*window), ..RuntimeMeasurements::default() }).collect()
 }
 
 /// Returns the default measurements, which limit nothing, and one copy of them for each of
 /// `changes`.
-fn default_and_variants(changes: &[fn(&mut Measurements)]) -> Vec<Measurements> {
-    let mut all = vec![Measurements::default(); 1 + changes.len()];
+fn default_and_variants(changes: &[fn(&mut RuntimeMeasurements)]) -> Vec<RuntimeMeasurements> {
+    let mut all = vec![RuntimeMeasurements::default(); 1 + changes.len()];
     all[1..].iter_mut().zip(changes).for_each(|(measured, change)| change(measured));
     all
 }
@@ -99,14 +99,14 @@ const VARIANTS: &[ScopeVariant] = &[
         original: "two-replicas",
         description: "Requests go straight to the leader, and no tick finds them due again.",
         change: |scope| (scope.restarts, scope.elections, scope.timers.resend) = (Some(0), vec![0, 0], true),
-        measured: |node| fixed_measurements(Flow { requests_below: 0, ..via(1 - node) }, chunks(1)),
+        measured: |node| fixed_measurements(SendLimits { requests_below: 0, ..via(1 - node) }, chunks(1)),
     },
     ScopeVariant {
         name: "flow-without-route",
         original: "refusals",
         description: "Requests at a follower have no route, and wait until their deadlines pass.",
         change: |scope| (scope.timers.resend, scope.witnesses) = (true, vec![Witness::Refused]),
-        measured: |_| fixed_measurements(Flow::default(), chunks(0)),
+        measured: |_| fixed_measurements(SendLimits::default(), chunks(0)),
     },
     ScopeVariant {
         name: "flow-of-proposals",
@@ -114,8 +114,8 @@ const VARIANTS: &[ScopeVariant] = &[
         description: "Large batches do not wait for the pipeline, and a tick repeats all proposals that its flow names.",
         change: |scope| (scope.options.pipeline, scope.options.batch_max) = (1, 2),
         measured: |_| {
-            let proposals = Some(Proposals { voter: 1.into(), from: 0, below: 2 });
-            fixed_measurements(Flow { proposals, batch_bytes: Some(1), ..Flow::default() }, chunks(1))
+            let proposals = Some(ProposalsToResend { voter: 1.into(), from: 0, below: 2 });
+            fixed_measurements(SendLimits { proposals, batch_bytes: Some(1), ..SendLimits::default() }, chunks(1))
         },
     },
     ScopeVariant {
@@ -129,7 +129,10 @@ const VARIANTS: &[ScopeVariant] = &[
             scope.clients = vec![script([session(0), put_at(1), read_at(0)]), script([read_at(0)])];
         },
         measured: |node| {
-            fixed_measurements(Flow { next_round: Some(Duration::ZERO), ..via(usize::from(node == 0)) }, chunks(1))
+            fixed_measurements(
+                SendLimits { next_round: Some(Duration::ZERO), ..via(usize::from(node == 0)) },
+                chunks(1),
+            )
         },
     },
     ScopeVariant {
@@ -157,7 +160,10 @@ const VARIANTS: &[ScopeVariant] = &[
         description: "A snapshot is sent in larger chunks, and its sender's ticks do not count towards its timeout.",
         change: |_| {},
         measured: |node| {
-            fixed_measurements(Flow { awaits_chunk: node == 0, ..via(0) }, Window { chunk_bytes: 150, ..chunks(2) })
+            fixed_measurements(
+                SendLimits { awaits_chunk: node == 0, ..via(0) },
+                Window { chunk_bytes: 150, ..chunks(2) },
+            )
         },
     },
     ScopeVariant {
@@ -165,7 +171,7 @@ const VARIANTS: &[ScopeVariant] = &[
         original: "partitions-of-three",
         description: "Requests take one route at a time, and must be answered over every set of links.",
         change: |scope| scope.elections = vec![0; 3],
-        measured: |_| fixed_measurements(Flow::default(), chunks(1)),
+        measured: |_| fixed_measurements(SendLimits::default(), chunks(1)),
     },
     ScopeVariant {
         name: "slow-links",
@@ -175,7 +181,7 @@ const VARIANTS: &[ScopeVariant] = &[
             let links = [Links::among(&[1, 2]), Links::among(&[0, 1, 2]), Links::chain(&[0, 2, 1])];
             scope.progress = links.map(Links::slow).to_vec();
         },
-        measured: |_| fixed_measurements(Flow::default(), chunks(1)),
+        measured: |_| fixed_measurements(SendLimits::default(), chunks(1)),
     },
     ScopeVariant {
         name: "varied-routes",
@@ -184,7 +190,7 @@ const VARIANTS: &[ScopeVariant] = &[
         change: |scope| (scope.restarts, scope.progress) = (Some(0), Vec::new()),
         measured: |node| {
             let [next, last] = [1, 2].map(|hop| via((node + hop) % 3));
-            flows(&[next, last, Flow { requests_below: 0, ..last }, Flow::default()])
+            flows(&[next, last, SendLimits { requests_below: 0, ..last }, SendLimits::default()])
         },
     },
     ScopeVariant {
@@ -213,13 +219,16 @@ const VARIANTS: &[ScopeVariant] = &[
             scope.options.bytes_max = two_values();
         },
         measured: |_| {
-            let due = |from, below| Some(Proposals { voter: 1.into(), from, below });
-            let small = Flow { batch_bytes: Some(1), proposals: due(0, 3), ..Flow::default() };
+            let due = |from, below| Some(ProposalsToResend { voter: 1.into(), from, below });
+            let small = SendLimits { batch_bytes: Some(1), proposals: due(0, 3), ..SendLimits::default() };
             let sized =
-                |next_batch| Flow { next_batch, batch_bytes: Some(two_values()), proposals: due(1, 2), ..small };
+                |next_batch| SendLimits { next_batch, batch_bytes: Some(two_values()), proposals: due(1, 2), ..small };
             flows(
-                &[&[Flow::default(), small, Flow { batch_bytes: Some(usize::MAX), ..small }][..], &WAITS.map(sized)]
-                    .concat(),
+                &[
+                    &[SendLimits::default(), small, SendLimits { batch_bytes: Some(usize::MAX), ..small }][..],
+                    &WAITS.map(sized),
+                ]
+                .concat(),
             )
         },
     },
@@ -236,7 +245,7 @@ const VARIANTS: &[ScopeVariant] = &[
             scope.clients =
                 vec![script([session(0), put_at(2), read_at(0)]), script([read_at(0)]), script([read_at(0)])];
         },
-        measured: |_| flows(&WAITS.map(|next_round| Flow { next_round, ..Flow::default() })),
+        measured: |_| flows(&WAITS.map(|next_round| SendLimits { next_round, ..SendLimits::default() })),
     },
     ScopeVariant {
         name: "varied-credit",

@@ -3,7 +3,7 @@
 
 use super::Tables;
 use paxos_model::identity::lineage::{
-    CLUSTER_NAME_MAX, are_mismatched_restore_names, have_common_ancestor_cluster, is_derived_cluster_name,
+    CLUSTER_NAME_BYTES_MAX, are_mismatched_restore_names, have_common_ancestor_cluster, is_derived_cluster_name,
     is_usable_as_cluster_name, recovered_cluster_name, restored_cluster_name,
 };
 
@@ -62,14 +62,14 @@ pub(super) fn cases(tables: &Tables<'_>) {
             );
         }
     }
-    for token in (1..=CLUSTER_NAME_MAX).map(|bytes| "t".repeat(bytes)).chain(["é".repeat(32)]) {
+    for token in (1..=CLUSTER_NAME_BYTES_MAX).map(|bytes| "t".repeat(bytes)).chain(["é".repeat(32)]) {
         tables.expect(&token, "whether it can be a token", is_usable_as_cluster_name(&token), token.len() <= 38);
         for one in family(&token, &[1, 2, 20]) {
-            let is_kept = one.name.len() <= CLUSTER_NAME_MAX && is_derived_cluster_name(&one.name, true, &token);
+            let is_kept = one.name.len() <= CLUSTER_NAME_BYTES_MAX && is_derived_cluster_name(&one.name, true, &token);
             tables.expect(&one, "whether its name fits, and shows its token", is_kept, true);
         }
     }
-    let longest = recovered_cluster_name(&"t".repeat(CLUSTER_NAME_MAX - 18), 1);
+    let longest = recovered_cluster_name(&"t".repeat(CLUSTER_NAME_BYTES_MAX - 18), 1);
     tables.expect(
         &longest,
         "whether a recovery keeps all of it",

@@ -106,13 +106,18 @@ fn peers(tables: &Tables<'_>) {
     t.case("it is new", |c| c.with_empty_store().files = &["x"], ([true, false], false, "c".into()));
     t.case("it has moved, and knows no peer", |c| c.files = &["a", "x"], ([true, false], true, "c".into()));
 
-    let t = tables.table("whether a call ends the wait", |c| started(c, c.files).0.end_wait_for_dial());
+    let t = tables.table("whether a call ends the wait", |c| started(c, c.files).0.end_wait_for_incoming_dial());
     t.case("the node has moved, and registers its address itself", |c| c.files = &["a", "x"], false);
 
     let t = tables.table("under etcd's flags: whether time ends the wait, it lasts, a call ends it, it lasts", |c| {
         let mut dialing = started(c, c.files).0;
         dialing.require_dial_after_move(0.into(), c.clone().settings());
-        [dialing.listened(), dialing.awaits_dial(), dialing.end_wait_for_dial(), dialing.awaits_dial()]
+        [
+            dialing.listened(),
+            dialing.awaits_incoming_dial(),
+            dialing.end_wait_for_incoming_dial(),
+            dialing.awaits_incoming_dial(),
+        ]
     });
     let t = t.given(|c| c.files = &["a", "x"]);
     let by_time = [true, false, false, false];

@@ -13,10 +13,10 @@ use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
 use crate::scopes::probe::{applied, change_members, configuration, operation, receivers, subsets};
 use crate::scopes::standalone::Alone;
 use paxos_model::mvcc::NEWEST_LEVEL;
-use paxos_model::replica::backoff::Backoff;
+use paxos_model::replica::backoff::ElectionBackoff;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::inputs::{Flow, Successor};
+use paxos_model::replica::inputs::{HandoverTarget, SendLimits};
 use paxos_model::replica::message::{Act, Entry, Message, Operation, ReadId};
 use paxos_model::replica::room::{Report, SpaceReports};
 use paxos_model::replica::settings::Settings;
@@ -130,18 +130,18 @@ impl Situation<'_> {
         )?;
         let asked_on_tick = |successor| {
             let mut node = node.clone();
-            node.measured.flow = Some(Flow { successor, ..Flow::default() });
+            node.measured.flow = Some(SendLimits { successor, ..SendLimits::default() });
             let sends = node.fire(Timer::Resend);
             self.successors(&node, &sends)
         };
-        node.expect("whom it asks while no successor is due", asked_on_tick(Successor::Nobody), Nodes::default())?;
+        node.expect("whom it asks while no successor is due", asked_on_tick(HandoverTarget::Nobody), Nodes::default())?;
         for to in 0..5 {
             let mut node = node.clone();
             let sends = node.deliver(9, Message::HandOver { to: Some(to.into()) });
             let successor = Some(to).filter(|to| *to != 0 && self.new.voters.contains(to));
             node.expect(
                 "whom it asks on a tick",
-                asked_on_tick(Successor::Voter(to.into())),
+                asked_on_tick(HandoverTarget::Voter(to.into())),
                 successor.into_iter().collect(),
             )?;
             node.expect("to whom it hands over", self.successors(&node, &sends), successor.into_iter().collect())?;
@@ -162,7 +162,7 @@ impl Situation<'_> {
             let others = self.new.voters.iter().copied().filter(|voter| *voter != 0);
             let best = others.max_by_key(|voter| (heard.contains(voter), voted == Some(*voter), Reverse(*voter)));
             node.expect("to whom it hands over", self.successors(&node, &sends), best.into_iter().collect())?;
-            let mut backoff = Backoff::default();
+            let mut backoff = ElectionBackoff::default();
             backoff.on_timeout(node.replica, 0.into(), &node.state);
             node.fire(Timer::Election);
             let is_heard = (self.decided..=next).all(|slot| self.at(slot).is_quorum_with(&heard));

@@ -1,4 +1,4 @@
-//! Cases of flow control: what a replica sends under a given [`Flow`] and [`Window`]. Also covers
+//! Cases of flow control: what a replica sends under a given [`SendLimits`] and [`Window`]. Also covers
 //! the backoff of the election timer.
 
 use super::requests::{CLIENT, follower, forwarded, named_write};
@@ -7,8 +7,8 @@ use super::{Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds
 use crate::properties::audit::Audit;
 use crate::scopes::probe::{Broken, Probe, Sends, change_members, proposes, session_openings};
 use crate::scopes::sequences::lists;
-use paxos_model::replica::backoff::Backoff;
-use paxos_model::replica::inputs::{Flow, Proposals, Successor, Window};
+use paxos_model::replica::backoff::ElectionBackoff;
+use paxos_model::replica::inputs::{HandoverTarget, ProposalsToResend, SendLimits, Window};
 use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId, operation_bytes};
 use paxos_model::replica::{Options, Timer};
 use std::time::Duration;
@@ -16,7 +16,7 @@ use std::time::Duration;
 pub(super) const CASES: &[Case] =
     &[routes, repeats, proposals, windows, transfer_timeouts, backoff, backoff_in_turns, flow_in_traces];
 
-fn fire(node: &mut Probe<'_>, timer: Timer, flow: Flow) -> Sends {
+fn fire(node: &mut Probe<'_>, timer: Timer, flow: SendLimits) -> Sends {
     node.measured.flow = Some(flow);
     node.fire(timer)
 }
@@ -32,18 +32,19 @@ fn routes(cluster: &Cluster<'_>) -> Result<(), Broken> {
     ] {
         let mut node = follower(cluster, &cluster.listed);
         node.deliver(CLIENT, named_write(1));
-        let sends = fire(&mut node, timer, Flow { route: route.map(usize::into), ..Flow::default() });
+        let sends = fire(&mut node, timer, SendLimits { route: route.map(usize::into), ..SendLimits::default() });
         node.expect(&format!("what it sends with the route {route:?}"), receivers_and_kinds(&sends), expected)?;
     }
     let mut node = cluster.empty(&cluster.listed, 0, "node 0 follows nobody");
     node.deliver(CLIENT, named_write(1));
-    let sends = fire(&mut node, Timer::Flush, Flow { route: Some(2.into()), ..Flow::default() });
+    let sends = fire(&mut node, Timer::Flush, SendLimits { route: Some(2.into()), ..SendLimits::default() });
     node.expect("what it sends to a relay before the resend tick", receivers_and_kinds(&sends), vec![])?;
     for (batch_bytes, expected) in [(None, 1), (Some(1), 2)] {
         let mut node = follower(cluster, &cluster.listed);
         node.deliver(CLIENT, named_write(1));
         node.deliver(CLIENT, named_write(2));
-        let sends = fire(&mut node, Timer::Flush, Flow { route: Some(1.into()), batch_bytes, ..Flow::default() });
+        let sends =
+            fire(&mut node, Timer::Flush, SendLimits { route: Some(1.into()), batch_bytes, ..SendLimits::default() });
         node.expect(
             &format!("the forwards for two writes, with batches of {batch_bytes:?} bytes"),
             sends.len(),
@@ -69,7 +70,7 @@ fn repeats(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let first = node.state.gateway.writes.keys().next().copied().unwrap_or_default();
     // The read is in round 1.
     for (due, expected) in (0..).zip([vec![8, 9], vec![5, 8, 9], vec![5, 8, 9, 1], vec![5, 7, 8, 9, 1]]) {
-        let flow = Flow { route: Some(1.into()), requests_below: first + due, ..Flow::default() };
+        let flow = SendLimits { route: Some(1.into()), requests_below: first + due, ..SendLimits::default() };
         let sends = fire(&mut node, Timer::Resend, flow);
         node.expect(&format!("what it repeats if {due} requests are due"), forwarded(&sends), expected)?;
     }
@@ -80,7 +81,7 @@ fn proposals(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = elected(cluster.empty(&cluster.listed, 0, "node 0 has decided nothing, and has a pipeline of 1"));
     for (operation, lacking) in session_openings(5).zip([1, 0, 0, 0, 1]) {
         let batch_bytes = Some(operation_bytes::<Audit>(&operation) + lacking);
-        let is_first = node.measured.flow.replace(Flow { batch_bytes, ..Flow::default() }).is_none();
+        let is_first = node.measured.flow.replace(SendLimits { batch_bytes, ..SendLimits::default() }).is_none();
         let actual = proposes(&node.forward(&operation), &operation);
         node.expect(
             &format!("whether it proposes a batch that lacks {lacking} bytes"),
@@ -94,8 +95,8 @@ fn proposals(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (voter, expected) in
         [(None, vec![(0, 2)]), (Some(1), vec![(1, 1), (0, 2)]), (Some(2), vec![(2, 1), (0, 2), (2, 2)])]
     {
-        let proposals = voter.map(|voter: usize| Proposals { voter: voter.into(), from: 1, below: 3 });
-        let sends = fire(&mut node, Timer::Resend, Flow { proposals, ..Flow::default() });
+        let proposals = voter.map(|voter: usize| ProposalsToResend { voter: voter.into(), from: 1, below: 3 });
+        let sends = fire(&mut node, Timer::Resend, SendLimits { proposals, ..SendLimits::default() });
         let accept = |(dst, sent)| if let Message::Accept { slot, .. } = sent { Some((dst, slot)) } else { None };
         let actual = Vec::from_iter(sends.into_iter().filter_map(accept));
         node.expect(&format!("the voters and slots of its repeats for {proposals:?}"), actual, expected)?;
@@ -149,7 +150,7 @@ fn transfer_timeouts(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.deliver(1, fetch(0, None));
     node.deliver(2, chunk(cluster, 6, false));
     for (awaits_chunk, ticks) in [(true, 0), (false, 1)] {
-        fire(&mut node, Timer::Resend, Flow { awaits_chunk, ..Flow::default() });
+        fire(&mut node, Timer::Resend, SendLimits { awaits_chunk, ..SendLimits::default() });
         let actual = (node.state.stalled, node.state.serving.values().next().map(|transfer| transfer.silent));
         node.expect("the ticks that it has counted as a receiver and as a sender", actual, (ticks, Some(ticks)))?;
     }
@@ -159,8 +160,9 @@ fn transfer_timeouts(cluster: &Cluster<'_>) -> Result<(), Broken> {
 fn backoff(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(Options { pre_vote: true, ..cluster.options() });
     let mut node = cluster.empty(&replica, 0, "node 0 has decided nothing, and its first election timeout is 3 s");
-    let mut backoff = Backoff::default();
-    let seconds = |backoff: Backoff, cap| backoff.timeout(Duration::from_secs(3), Duration::from_secs(cap)).as_secs();
+    let mut backoff = ElectionBackoff::default();
+    let seconds =
+        |backoff: ElectionBackoff, cap| backoff.timeout(Duration::from_secs(3), Duration::from_secs(cap)).as_secs();
     let first = ballot(1).next(0.into());
     let second = ballot(1).next(0.into()).next(0.into());
     let promise = Message::Promise { ballot: second, first: 0, votes: Vec::new() };
@@ -191,7 +193,7 @@ fn backoff_in_turns(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let replica = cluster.with(Options { pre_vote: true, ..cluster.options() });
     for turns in lists(&[None, Some((0, false)), Some((1, false)), Some((1, true)), Some((2, false))], 4) {
         let mut node = cluster.empty(&replica, 0, "node 0 has decided nothing, and its first election timeout is 1 s");
-        let mut backoff = Backoff::default();
+        let mut backoff = ElectionBackoff::default();
         let mut expected = 1;
         node.fire(Timer::Election);
         for turn in turns {
@@ -220,8 +222,9 @@ fn backoff_in_turns(cluster: &Cluster<'_>) -> Result<(), Broken> {
 /// of earlier releases have no such field.
 fn flow_in_traces(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let node = cluster.empty(&cluster.listed, 0, "a flow is written to a trace");
-    let is_written = [Successor::Unmeasured, Successor::Nobody].map(|successor| {
-        serde_json::to_string(&Flow { successor, ..Flow::default() }).is_ok_and(|line| line.contains("successor"))
+    let is_written = [HandoverTarget::Unmeasured, HandoverTarget::Nobody].map(|successor| {
+        serde_json::to_string(&SendLimits { successor, ..SendLimits::default() })
+            .is_ok_and(|line| line.contains("successor"))
     });
     node.expect("whether it has a successor, if none was measured and if none is wanted", is_written, [false, true])
 }

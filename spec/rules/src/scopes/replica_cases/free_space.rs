@@ -12,13 +12,13 @@ use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use paxos_model::replica::configuration::{Configuration, Role as Member};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::{Measurements, Mode};
+use paxos_model::replica::inputs::{Mode, RuntimeMeasurements};
 use paxos_model::replica::message::{
     Act, Entry, Message, MessageOf, Operation, OperationId, Outcome, SessionId, entry_bytes,
 };
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::retained::RetainedState;
-use paxos_model::replica::room::{Credit, CreditGrant, Report, Room, SpaceReports};
+use paxos_model::replica::room::{Credit, GrantedSpaceCredit, Report, Room, SpaceReports};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::{Options, Replica, Role, State, Timer};
@@ -115,7 +115,7 @@ impl KvNode {
 
     fn leading(stored: Durable<Kv>) -> KvNode {
         let mut node = KvNode::start(stored);
-        node.fire(Timer::Election, Measurements::default());
+        node.fire(Timer::Election, RuntimeMeasurements::default());
         let ballot = node.state.durable.promised;
         let first = node.state.durable.decided;
         for src in 0..2 {
@@ -137,8 +137,8 @@ impl KvNode {
     }
 
     /// Returns whether the step saves.
-    fn fire(&mut self, timer: Timer, measured: Measurements) -> bool {
-        self.replica.measure(measured);
+    fn fire(&mut self, timer: Timer, measured: RuntimeMeasurements) -> bool {
+        self.replica.set_measurements(measured);
         let stepped = cluster::step(&self.replica, 0.into(), Cow::Owned(self.state.clone()), Input::Timeout(timer));
         self.state = stepped.state.into_owned();
         stepped.saved.is_some()
@@ -149,7 +149,7 @@ impl KvNode {
         let Role::Leading(leader) = &self.state.role else { return Backlog::default() };
         let operations = (10 + leader.known.len() as u64..).zip(vals).map(|(number, val)| write(number, val)).collect();
         self.deliver(1, Message::Forward { operations, relayed: false });
-        self.fire(Timer::Flush, Measurements { credit: Some(credit), ..Measurements::default() });
+        self.fire(Timer::Flush, RuntimeMeasurements { credit: Some(credit), ..RuntimeMeasurements::default() });
         let Role::Leading(leader) = &self.state.role else { return Backlog::default() };
         Backlog {
             batches: leader.proposals.values().map(|it| it.entry.operations().len()).collect(),
@@ -168,7 +168,7 @@ pub(super) fn cases(tally: &Tally) -> Result<(), Broken> {
 }
 
 fn grants(c: &Cases<'_>) -> Result<(), Broken> {
-    let covers = |bytes, slot| Credit { from: 2, bytes }.covers(&stored(0, 5), slot);
+    let covers = |bytes, slot| Credit { from: 2, bytes }.covers_slot(&stored(0, 5), slot);
     c.expect(
         "a credit covers entries up to its size",
         [covers(2 * value_bytes(), 3), covers(2 * value_bytes() - 1, 3)],
@@ -180,7 +180,7 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
         [true, false],
     )?;
     let space = |held| Room { held, held_max: 5 * value_bytes(), free: held + 7, ..Room::default() };
-    let started = CreditGrant::assumed_after_restart(&stored(0, 2), space(value_bytes()));
+    let started = GrantedSpaceCredit::assumed_after_restart(&stored(0, 2), space(value_bytes()));
     let granted =
         Report { credit: Credit { from: 2, bytes: value_bytes() }, free: value_bytes() + 7, free_at_quorum: 0 };
     c.expect(
@@ -344,11 +344,11 @@ fn proposals(c: &Cases<'_>) -> Result<(), Broken> {
         Backlog { batches: vec![0], queued: 1, known: 1 },
     )?;
     let mut replica = KvNode::start(stored(0, 2)).replica;
-    replica.measure(Measurements { credit: Some(1), ..Measurements::default() });
-    c.expect("the credit that the checker sees", replica.measured().credit, Some(1))?;
+    replica.set_measurements(RuntimeMeasurements { credit: Some(1), ..RuntimeMeasurements::default() });
+    c.expect("the credit that the checker sees", replica.measurements().credit, Some(1))?;
     let saves = [(false, false), (true, false), (true, true)].map(|(saves_decisions, is_full)| {
         KvNode::start(stored(0, 2))
-            .fire(Timer::Resend, Measurements { saves_decisions, is_full, ..Measurements::default() })
+            .fire(Timer::Resend, RuntimeMeasurements { saves_decisions, is_full, ..RuntimeMeasurements::default() })
     });
     c.expect("a voter saves on a tick only if its measurements say so, and is not full", saves, [false, true, false])?;
     let arriving = |applied: Slot| {
@@ -391,16 +391,16 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
             Reaction { saves: false, sends: false },
         ],
     )?;
-    let exhausted = Measurements { lacks_memory: true, ..Measurements::default() };
+    let exhausted = RuntimeMeasurements { lacks_memory: true, ..RuntimeMeasurements::default() };
     let mut leader = KvNode::leading(stored(0, 2));
     leader.deliver(1, Message::Forward { operations: [write(1, ""), write(2, "v")].into(), relayed: false });
-    leader.fire(Timer::Flush, Measurements { credit: Some(u64::MAX), ..exhausted });
+    leader.fire(Timer::Flush, RuntimeMeasurements { credit: Some(u64::MAX), ..exhausted });
     let sent = match &leader.state.role {
         Role::Leading(leader) => Vec::from_iter(leader.proposals.values().map(|it| it.entry.clone())),
         _ => Vec::new(),
     };
     c.expect("a leader without memory proposes a delete alone", sent, vec![Entry::Batch([write(1, "")].into())])?;
-    let kept = [Measurements::default(), exhausted].map(|measured| {
+    let kept = [RuntimeMeasurements::default(), exhausted].map(|measured| {
         let mut sender = KvNode::start(stored(2, 2));
         sender.deliver(1, Message::Fetch { from: 0, arriving: None });
         let is_kept = |_: &u32| {
@@ -413,7 +413,8 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
     let snapshots = [(false, false, 0), (true, true, 0), (true, false, 2), (true, false, 0)].map(
         |(takes_snapshot, is_full, first)| {
             let mut node = KvNode::start(stored(first, 2));
-            let saves = node.fire(Timer::Resend, Measurements { takes_snapshot, is_full, ..Measurements::default() });
+            let saves = node
+                .fire(Timer::Resend, RuntimeMeasurements { takes_snapshot, is_full, ..RuntimeMeasurements::default() });
             (saves, node.state.durable.snapshot.applied)
         },
     );
@@ -428,7 +429,7 @@ fn memory(c: &Cases<'_>) -> Result<(), Broken> {
 fn permissions(c: &Cases<'_>) -> Result<(), Broken> {
     let saves = [("", false), ("", true), ("k", false)].map(|(key, is_full)| {
         let mut node = KvNode::start(stored(0, 0));
-        node.replica.measure(Measurements { is_full, ..Measurements::default() });
+        node.replica.set_measurements(RuntimeMeasurements { is_full, ..RuntimeMeasurements::default() });
         let put = Put { key: key.into(), val: "v".into(), ver: None };
         let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
         let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: 1 };
@@ -476,7 +477,7 @@ fn recoveries(c: &Cases<'_>) -> Result<(), Broken> {
     let state = node.replica.state_with_votes_applied(0.into(), voted.into());
     c.expect("a state with its votes", (decided, state.applied, state.sessions.len()), (2, 4, 1))?;
     let mut settings = Settings::of_file(&Configuration::of_voters(1), &node.replica.options);
-    settings.prepare_new_cluster(7, &[["a", "b"].map(Arc::from), ["c", "d"].map(Arc::from)]);
+    settings.prepare_recovered_cluster(7, &[["a", "b"].map(Arc::from), ["c", "d"].map(Arc::from)]);
     let members = Vec::from_iter(settings.latest().members.values().copied());
     let added = settings.registration(2.into()).map(|known| (&*known.rpc, &*known.http, known.promotion));
     let expected = (7, 3, vec![Member::Voter, Member::Learner, Member::Learner], Some(("c", "d", Promotion::Votes)));

@@ -6,7 +6,7 @@ use crate::properties::participants::Msg;
 use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, change_members, configuration, operation, session_openings};
 use paxos_model::replica::Timer;
-use paxos_model::replica::inputs::Flow;
+use paxos_model::replica::inputs::SendLimits;
 use paxos_model::replica::message::{Act, Entry, Message, ReadId};
 use std::time::Duration;
 
@@ -86,8 +86,8 @@ fn overlap(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let leader = elected(cluster.start(0, cluster.raised(1), "the window is 2, and the pipeline is 1"));
         let mut writes = leader.clone();
         let mut reads = leader;
-        writes.measured.flow = Some(Flow { next_batch: wait, ..Flow::default() });
-        reads.measured.flow = Some(Flow { next_round: wait, ..Flow::default() });
+        writes.measured.flow = Some(SendLimits { next_batch: wait, ..SendLimits::default() });
+        reads.measured.flow = Some(SendLimits { next_round: wait, ..SendLimits::default() });
         for (expected, (number, open)) in
             [(true, false)].into_iter().chain(expected).zip((1..).zip(session_openings(5).skip(2)))
         {

@@ -108,7 +108,7 @@ fn verdicts(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (given, expected) in all {
         let mut comparison = Comparison::<Audit> { slot: 1, after: None, up_to: None, digests: Default::default() };
         comparison.digests.extend((0..).map(Id::from).zip(given.iter().copied()));
-        let is_agreed = comparison.is_agreed(&configuration(&[0, 1, 2], &[]));
+        let is_agreed = comparison.has_quorum_agreement(&configuration(&[0, 1, 2], &[]));
         node.expect(&format!("whether a quorum agrees, with the digests {given:?}"), is_agreed, expected)?;
     }
     Ok(())

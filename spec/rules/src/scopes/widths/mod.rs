@@ -44,7 +44,7 @@ impl InputGenerator {
     }
 
     fn below(&mut self, bound: u64) -> u64 {
-        self.random.below(bound as usize) as u64
+        self.random.next_below(bound as usize) as u64
     }
 
     fn one_in(&mut self, count: u64) -> bool {
@@ -52,7 +52,7 @@ impl InputGenerator {
     }
 
     fn pick<T: Clone>(&mut self, all: &[T]) -> T {
-        all[self.random.below(all.len())].clone()
+        all[self.random.next_below(all.len())].clone()
     }
 }
 

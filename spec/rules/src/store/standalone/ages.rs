@@ -8,7 +8,9 @@
 use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{AGES_PER_REPORT_MAX, Age, Contact, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request};
+use paxos_model::mvcc::{
+    Contact, LEASE_AGES_PER_REPORT_MAX, LeaseAge, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request,
+};
 use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
 
@@ -78,10 +80,12 @@ impl World {
         for (number, node) in self.nodes.iter_mut().enumerate() {
             match (action, number) {
                 (Action::Delay { fails: false }, 0) => {}
-                (Action::Delay { fails: true }, 0) => node.report.take().map_or((), |_| node.timers.reported(false)),
+                (Action::Delay { fails: true }, 0) => {
+                    node.report.take().map_or((), |_| node.timers.record_report_outcome(false))
+                }
                 _ => node.report.take().into_iter().for_each(|report| {
                     apply(&mut self.state, report);
-                    node.timers.reported(true);
+                    node.timers.record_report_outcome(true);
                 }),
             }
         }
@@ -104,7 +108,8 @@ impl World {
             for (number, node) in self.nodes.iter().enumerate() {
                 // A paused node hears nobody. A question may reach it before its next tick.
                 let error_ms = if node.unread_ms > 0 { node.unread_ms } else { left[number].saturating_sub(first) };
-                let is_true = node.timers.is_catching_up(node.unread_ms, NEWEST_LEVEL) || error_ms <= ERROR_MS_MAX;
+                let is_true =
+                    node.timers.may_overstate_remaining_ttl(node.unread_ms, NEWEST_LEVEL) || error_ms <= ERROR_MS_MAX;
                 ensure!(is_true, "node {number} says that lease {id} has {} ms left, not {first} ms", left[number]);
             }
         }
@@ -121,7 +126,7 @@ impl World {
             self.tick(action);
             self.inspect(if tick < 4 { &still_heard } else { &heard })?;
         }
-        let waits = |node: &&usize| self.nodes[**node].timers.is_catching_up(0, NEWEST_LEVEL);
+        let waits = |node: &&usize| self.nodes[**node].timers.may_overstate_remaining_ttl(0, NEWEST_LEVEL);
         ensure!(heard.iter().find(waits).is_none(), "a node still lets questions about leases wait");
         ensure!(unheard.is_some() || self.nodes.iter().all(|it| it.report.is_none()), "the nodes never stop reporting");
         Ok(())
@@ -176,40 +181,44 @@ fn idle() -> (Executor<Mvcc>, LeaseTimers) {
 pub(super) fn thresholds() -> Check {
     let (mut state, mut timers) = idle();
     ensure!(
-        !timers.is_catching_up(1249, 3) && timers.is_catching_up(1250, 3),
+        !timers.may_overstate_remaining_ttl(1249, 3) && timers.may_overstate_remaining_ttl(1250, 3),
         "a pause must be detected after exactly 1,250 ms"
     );
-    ensure!(!timers.is_catching_up(1250, 2), "a question waits at feature level 2, where no node answers");
+    ensure!(!timers.may_overstate_remaining_ttl(1250, 2), "a question waits at feature level 2, where no node answers");
     timers.observe(1000, Contact::NoLeader, &state);
-    ensure!(timers.needs_barrier() && timers.take_report().is_none(), "a node without leases must only read");
+    ensure!(timers.needs_read_barrier() && timers.take_report().is_none(), "a node without leases must only read");
     timers.observe(0, Contact::Quorum, &state);
     apply(&mut state, call(Request::Grant { id: 1, ttl: 9 }));
     timers.observe(999, Contact::NoLeader, &state);
     ensure!(timers.take_report().is_none(), "a node reports after missing 999 ms");
     timers.observe(1, Contact::NoLeader, &state);
     ensure!(
-        timers.is_catching_up(0, NEWEST_LEVEL) && timers.take_report().is_some(),
+        timers.may_overstate_remaining_ttl(0, NEWEST_LEVEL) && timers.take_report().is_some(),
         "a node has missed 1 s, but does not report or catch up"
     );
-    timers.reported(true);
+    timers.record_report_outcome(true);
     for (ms, waits) in [(499, true), (1, false)] {
         timers.observe(ms, Contact::Quorum, &state);
-        same!(timers.is_catching_up(0, NEWEST_LEVEL), waits, "whether questions wait, after another {ms} ms");
+        same!(
+            timers.may_overstate_remaining_ttl(0, NEWEST_LEVEL),
+            waits,
+            "whether questions wait, after another {ms} ms"
+        );
     }
     timers.observe(1250, Contact::Leader, &state);
     ensure!(
-        timers.is_catching_up(0, NEWEST_LEVEL),
+        timers.may_overstate_remaining_ttl(0, NEWEST_LEVEL),
         "questions don't wait although 1,250 ms wait for a sign of a quorum"
     );
     timers.observe(0, Contact::Quorum, &state);
     timers.observe(500, Contact::Quorum, &state);
     for (ms, answers) in [(251, false), (250, true)] {
-        apply(&mut state, Maintenance::Ages(vec![Age { serial: 1, ms }]));
+        apply(&mut state, Maintenance::Ages(vec![LeaseAge { serial: 1, ms }]));
         timers.observe(0, Contact::Quorum, &state);
         same!(timers.take_report().is_some(), answers, "whether a report of {ms} ms is answered at 1,500 ms");
         timers.observe(0, Contact::Quorum, &state);
         ensure!(
-            timers.take_report().is_none() && !timers.is_catching_up(0, NEWEST_LEVEL),
+            timers.take_report().is_none() && !timers.may_overstate_remaining_ttl(0, NEWEST_LEVEL),
             "an answer causes a further report or wait"
         );
     }
@@ -224,7 +233,7 @@ pub(super) fn thresholds() -> Check {
         state.machine.raise_level(level);
         apply(&mut state, call(Request::Grant { id: 1, ttl: 9 }));
         timers.observe(0, Contact::Quorum, &state);
-        let found = [timers.needs_barrier(), timers.take_report().is_some()];
+        let found = [timers.needs_read_barrier(), timers.take_report().is_some()];
         same!(found, [level > 2; 2], "whether a node that starts reads and reports, at feature level {level}");
     }
     Ok(())
@@ -235,8 +244,8 @@ pub(super) fn large_reports() -> Check {
     for (leases, apart_ms, wanted) in [
         (5, 249, 3),
         (5, 250, 5),
-        (AGES_PER_REPORT_MAX, 500, AGES_PER_REPORT_MAX),
-        (AGES_PER_REPORT_MAX + 1, 500, 8193),
+        (LEASE_AGES_PER_REPORT_MAX, 500, LEASE_AGES_PER_REPORT_MAX),
+        (LEASE_AGES_PER_REPORT_MAX + 1, 500, 8193),
     ] {
         let (mut state, mut timers) = idle();
         for id in 1..=leases as i64 {
@@ -244,7 +253,7 @@ pub(super) fn large_reports() -> Check {
             timers.observe(apart_ms, Contact::Quorum, &state);
         }
         // The oldest age now calls for a coarser resolution, which only too many leases may get.
-        if leases == AGES_PER_REPORT_MAX {
+        if leases == LEASE_AGES_PER_REPORT_MAX {
             timers.observe(apart_ms, Contact::Quorum, &state);
         }
         timers.observe(1000, Contact::NoLeader, &state);
@@ -254,10 +263,14 @@ pub(super) fn large_reports() -> Check {
         apply(&mut state, Maintenance::Ages(ages));
         let (place, item) = state.machine.items(None).last().ok_or("the store has no items")?;
         same!(Mvcc::item_size(&place, &item), 56 + 24 * wanted, "the size of their report in a snapshot");
-        timers.reported(true);
+        timers.record_report_outcome(true);
         for (ms, waits) in [(499, true), (leases as u64 / 64, true), (1, false)] {
             timers.observe(ms, Contact::Quorum, &state);
-            same!(timers.is_catching_up(0, NEWEST_LEVEL), waits, "whether questions wait after another {ms} ms");
+            same!(
+                timers.may_overstate_remaining_ttl(0, NEWEST_LEVEL),
+                waits,
+                "whether questions wait after another {ms} ms"
+            );
         }
         ensure!(timers.take_report().is_none(), "a node answers its own report of {leases} leases");
     }

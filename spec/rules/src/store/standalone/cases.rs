@@ -15,7 +15,7 @@ use paxos_model::mvcc::limits::{
 use paxos_model::mvcc::{
     Account, Bytes, Call, Caller, Command, Error, Expiry, FirstToken, IdempotencyKey, ItemKey, KeyRange, LEVEL,
     Maintenance, Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore,
-    RevisionJump, Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
+    RevisionBumpOptions, Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 use paxos_model::replica::durable::Durable;
 use paxos_rules_core::{ensure, same};
@@ -237,7 +237,7 @@ fn revision_jumps() -> Check {
     for (clock, wanted) in [(set, set), (0, 1 + gap + 5)] {
         let mut recovered = Durable::<Mvcc>::default();
         recovered.snapshot.machine.raise_level(NEWEST_LEVEL);
-        Mvcc::prepare_new_cluster(&mut recovered, 5, &[], RevisionJump::default(), clock);
+        Mvcc::prepare_new_cluster(&mut recovered, 5, &[], RevisionBumpOptions::default(), clock);
         same!(recovered.snapshot.machine.last_serial(), wanted as u64, "the serial number at the time {clock}");
     }
     Ok(())
@@ -250,7 +250,7 @@ fn short_revision_jumps() -> Check {
     // The last microsecond of a tick.
     let time_of = |tick: i64| 1_735_689_600_000_000 + 10 * tick + 9;
     let long = time_of(0);
-    same!(RevisionJump::known_revision_max(), JUMP_MAX - gap, "the highest floor");
+    same!(RevisionBumpOptions::backup_revision_max(), JUMP_MAX - gap, "the highest floor");
     for (known, floor, tick, wanted) in [
         (gap, 0, now, now),
         (now - 1, 0, now, now),
@@ -266,14 +266,14 @@ fn short_revision_jumps() -> Check {
         (gap, long, now, time_of(now)),
     ] {
         for level in LEVEL..=NEWEST_LEVEL {
-            let jump = RevisionJump { prefers_14_digits: true, floor };
+            let jump = RevisionBumpOptions { prefers_14_digits: true, floor };
             let mut restored = Mvcc::default();
             restored.raise_level(level);
             let mut recovered = Durable::<Mvcc>::default();
             recovered.snapshot.machine = restored.clone();
             recovered.snapshot.machine.leave_revisions_behind(0, known);
             Mvcc::prepare_new_cluster(&mut recovered, 1, &[], jump, time_of(tick));
-            let begin = jump.restore_begin_fields(known, time_of(tick));
+            let begin = jump.restore_begin_revision_and_clock(known, time_of(tick));
             restored.apply(&part(Restore::Begin { revision: begin.revision, clock: begin.clock }));
             let found = [restored.revision(), recovered.snapshot.machine.revision()];
             same!(found, [wanted; 2], "the revisions after {known} and {floor} at level {level}, at the tick {tick}");
@@ -289,10 +289,10 @@ fn compacted_revision() -> Check {
     store.apply(&txn([delete("a", ""), put("b", "333")]));
     let left = store.history_bytes();
     store.apply(&txn([put("b", "4444")]));
-    same!(store.compacted_revision_bytes(), 0, "the bytes before any compaction");
+    same!(store.unreadable_bytes_at_compacted_revision(), 0, "the bytes before any compaction");
     store.apply(&call(Request::Compact(3)));
-    same!(store.compacted_by_client(), 3, "the revision that the client has compacted to");
-    same!(store.compacted_revision_bytes(), left, "the bytes of the compacted revision");
+    same!(store.client_compacted_revision(), 3, "the revision that the client has compacted to");
+    same!(store.unreadable_bytes_at_compacted_revision(), left, "the bytes of the compacted revision");
     Ok(())
 }
 

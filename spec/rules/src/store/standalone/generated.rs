@@ -6,7 +6,7 @@ use super::{Case, Check, raised};
 use crate::scopes::sequences::lists;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    EtcdDirectory, LoginAgeEstimator, LoginLifetime, Mvcc, ReadBarrierTimes, Retention, RevisionJump,
+    EtcdDirectory, HistoryTrimScheduler, LoginAgeEstimator, LoginLifetime, Mvcc, ReadBarrierTimes, RevisionBumpOptions,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
@@ -40,8 +40,8 @@ fn logins() -> Check {
             for (now, slot) in (passed..passed + 3).flat_map(|now| (1..=now).map(move |slot| (now, slot))) {
                 let is_old = all.iter().any(|it| it.applied >= slot && now - it.passed >= TTL);
                 let is_young = all.iter().any(|it| it.applied < slot && now - it.began < TTL);
-                let counts =
-                    [0, now - slot, u64::MAX].map(|age| lifetime.is_token_valid(ages.age(now, slot, age), None));
+                let counts = [0, now - slot, u64::MAX]
+                    .map(|age| lifetime.is_token_valid(ages.token_age_ms(now, slot, age), None));
                 ensure!(
                     counts == [!is_old, now - slot < TTL, is_young],
                     "at {now}, after {all:?}, a login of {slot} counts {counts:?} by a slow, a right and a fast clock"
@@ -58,11 +58,18 @@ fn logins() -> Check {
 
 fn recoveries() -> Check {
     let now: i64 = 1_800_000_000_000_000;
-    let values =
-        [0, 1 << 40, RevisionJump::ticks_since_2025(now), RevisionJump::FIRST_15_DIGIT_REVISION, now - 1, now, 2 * now];
+    let values = [
+        0,
+        1 << 40,
+        RevisionBumpOptions::revision_from_time_since_2025(now),
+        RevisionBumpOptions::FIRST_15_DIGIT_REVISION,
+        now - 1,
+        now,
+        2 * now,
+    ];
     for (index, numbers) in lists(&values, 3).into_iter().enumerate() {
         for prefers_14_digits in [false, true] {
-            let jump = RevisionJump { prefers_14_digits, floor: numbers[0] };
+            let jump = RevisionBumpOptions { prefers_14_digits, floor: numbers[0] };
             let clock = numbers[1];
             let mut stored = Durable::default();
             stored.snapshot.machine = raised();
@@ -88,14 +95,16 @@ fn history_shares() -> Check {
     for key in (0..12).cycle().take(48) {
         store.apply(&txn([put(&key.to_string(), "x")]));
     }
-    for (has_retention, mut retention) in [(false, Retention::default()), (true, Retention::by_size_only())] {
+    for (has_retention, mut retention) in
+        [(false, HistoryTrimScheduler::default()), (true, HistoryTrimScheduler::by_size_only())]
+    {
         retention.observe(0, store.revision());
         for quota in (8..40).map(|kib| kib << 10) {
             let mut trimmed = store.clone();
             if let Some(trim) = retention.due(1000, &store, quota, false) {
                 trimmed.apply(&trim.into());
             }
-            let share = store.footprint().history_memory_max(quota, has_retention).min(store.history_bytes());
+            let share = store.memory_footprint().history_memory_max(quota, has_retention).min(store.history_bytes());
             let left = trimmed.history_bytes();
             // A record has less than 200 bytes.
             ensure!(
@@ -111,7 +120,7 @@ fn history_shares() -> Check {
 fn samples() -> Check {
     for pace_ms in [7_001, 60_000, 299_999] {
         let after = |first: u64| {
-            let mut retention = Retention::default();
+            let mut retention = HistoryTrimScheduler::default();
             (first..200).for_each(|tick| retention.observe(tick * pace_ms, tick as i64));
             retention
         };

@@ -29,8 +29,12 @@ fn ranges() -> Check {
     for (sort_order, wanted) in [(SortOrder::None, ["ab", "cd", "e"]), (SortOrder::Descend, ["ed", "cb", "a"])] {
         let read = Read::Range(Range { sort_order, ..Range::of(keys("a", "g")) });
         let mut listing = store.read_with_paged_listings(&Caller::Anonymous, &read).1.remove(0);
-        listing.sort();
-        same!((listing.left(), listing.sort_bytes()), (5, 0), "what is left, and the memory for another sort");
+        listing.load_and_sort_if_needed();
+        same!(
+            (listing.remaining_records(), listing.sort_memory_bytes()),
+            (5, 0),
+            "what is left, and the memory for another sort"
+        );
         let pages = std::iter::from_fn(|| listing.next_page(2)).take(PAGES_MAX);
         let pages = Vec::from_iter(pages.map(|page| String::from_iter(page.iter().map(|it| char::from(it.key[0])))));
         same!(pages, wanted, "the keys of each page, with the order {sort_order:?}");
@@ -67,7 +71,7 @@ fn replies() -> Check {
     };
     let Ok(Response::Txn(response)) = &reply.result else { return Err(format!("the write gets {reply:?}")) };
     let refusal = |store: &Mvcc, caller: &Caller, txn: &Txn| {
-        store.expand(caller, txn, reply.revision, &mut TxnResponse::clone(response)).err()
+        store.read_omitted_records(caller, txn, reply.revision, &mut TxnResponse::clone(response)).err()
     };
     store.apply(&call_by("r", Request::Txn(Txn::of(vec![put_leased("z", "v", 1)]))));
     same!(refusal(&store, &writer, &asked), None::<Error>, "the refusal once its lease has another's key");

@@ -6,8 +6,8 @@ use super::search::{Distances, Search};
 use super::{Case, Check, Found, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Alarm, AlarmKind, AutoCompaction, Command, Declaration, Error, HistoryRetention, Label, Maintenance,
-    MemberLabelKind, MemoryFootprint, Mvcc, Reply, Request, RequestLimits, Retention, Txn,
+    Alarm, AlarmKind, AutoCompaction, Command, DeclaredNodeLimits, Error, HistoryRetention, HistoryTrimScheduler,
+    Maintenance, MemberLabel, MemberLabelKind, MemoryFootprint, Mvcc, Reply, Request, RequestLimits, Txn,
 };
 use paxos_rules_core::same;
 
@@ -25,7 +25,7 @@ pub(super) fn explore() -> Found {
 }
 
 fn label(node: u64, kind: MemberLabelKind, text: &str) -> Command {
-    Maintenance::Label(vec![Label { node, kind, text: text.into() }]).into()
+    Maintenance::Label(vec![MemberLabel { node, kind, text: text.into() }]).into()
 }
 
 fn error_of(store: &mut Mvcc, command: &Command) -> Option<Error> {
@@ -100,7 +100,7 @@ fn auto_compaction() -> Check {
     same!(due, [false, true, false], "the trims of an idle store");
     let value = "v".repeat(8 << 20);
     (0..10).for_each(|_| drop(store.apply(&txn([put("a", &value)]))));
-    let trims = [Retention::default(), Retention::by_size_only()].map(|mut retention| {
+    let trims = [HistoryTrimScheduler::default(), HistoryTrimScheduler::by_size_only()].map(|mut retention| {
         retention.observe(0, store.revision());
         [(300_000, u64::MAX), (1000, 200 << 20)].map(|(ms, quota)| retention.due(ms, &store, quota, false).is_some())
     });
@@ -125,7 +125,7 @@ fn quotas() -> Check {
     store.apply(&txn([put(&key, "value")]));
     let mut footprint = MemoryFootprint::default();
     footprint.add_memory_of_record(&store.get(&key.as_str().into()));
-    let [counted, stored] = [footprint, store.footprint()].map(|it| (it.data, it.deletion));
+    let [counted, stored] = [footprint, store.memory_footprint()].map(|it| (it.data, it.deletion));
     same!(counted, stored, "the memory of the only record");
     // In MiB. The limit of the history is given without and with a retention.
     for (data, deletion, quota, wanted) in [
@@ -154,18 +154,18 @@ fn quotas() -> Check {
         same!([quota / 32, plain, retained, left].is_sorted(), true, "whether history fits beside {it:?} in {quota}");
     }
 
-    let widest = Declaration { memory_bytes: Some(u64::MAX), request_bytes: Some(usize::MAX) };
+    let widest = DeclaredNodeLimits { memory_bytes: Some(u64::MAX), request_bytes: Some(usize::MAX) };
     for behind in 0..=1024 {
         store.apply(&Maintenance::Declare(u64::MAX - behind, widest).into());
     }
-    let is_kept = [0, 1024].map(|behind| store.declaration(u64::MAX - behind) == widest);
+    let is_kept = [0, 1024].map(|behind| store.declared_node_limits(u64::MAX - behind) == widest);
     same!(is_kept, [true, false], "whether the highest number is kept, which came first, and the lowest");
     snapshot::check(&raised(), &store)?;
 
     let limits = RequestLimits { operations: 4000, bytes: 1 << 20 };
     let mut failure = vec![nest(vec![get(keys("a", ""), 0); 999]); 12];
     failure.push(put("a", ""));
-    let refusal = Request::Txn(Txn { failure, ..Txn::default() }).validate_within(Some(limits)).err();
+    let refusal = Request::Txn(Txn { failure, ..Txn::default() }).validate_with_limits(Some(limits)).err();
     same!(refusal, Some(Error::TooManyOperations), "the refusal of too many operations for a failed condition");
     Ok(())
 }

@@ -23,7 +23,7 @@ fn quotas(mut store: Mvcc) -> Check {
     store.apply(&txn([put("a", "x")]));
     store.raise_level(NEWEST_LEVEL);
     same!(store.current_keys_disk_bytes(), 2 + 56 + 128, "the bytes of the present keys");
-    let full = store.footprint().required_memory_quota();
+    let full = store.memory_footprint().required_memory_quota();
     let choices = [None, Some(1), Some(full), Some(full + 2), Some(1 << 40)];
     for voters in 1..=5 {
         let mut members = Configuration::of_voters(voters);
@@ -47,16 +47,21 @@ fn quotas(mut store: Mvcc) -> Check {
 /// The last of the `declared` quotas is the learner's.
 fn check_quotas(state: &Executor<Mvcc>, members: &Configuration, declared: &[Option<u64>]) -> Check {
     let learner = declared.len() - 1;
-    let full = state.machine.footprint().required_memory_quota();
+    let full = state.machine.memory_footprint().required_memory_quota();
     let own = |node: usize| declared[node].unwrap_or(u64::MAX);
     let above = |quota| (0..learner).filter(move |node| own(*node) > quota);
     let quorum_exceeds = |quota| members.is_quorum(&above(quota).map(Into::into).collect());
-    same!(Mvcc::lacks_memory(state), !quorum_exceeds(full), "whether values are refused");
+    same!(Mvcc::is_memory_quota_exhausted(state), !quorum_exceeds(full), "whether values are refused");
     let is_too_small = |node| own(node) <= full && quorum_exceeds(own(node));
     for node in 0..=learner {
-        same!(Mvcc::data_has_outgrown_node(state, node as u64), is_too_small(node), "whether node {node} is too small");
+        same!(
+            Mvcc::is_node_short_of_memory(state, node as u64),
+            is_too_small(node),
+            "whether node {node} is too small"
+        );
     }
-    let is_awaited = declared[learner].is_none() && !state.machine.is_upgraded() && !quorum_exceeds(u64::MAX - 1);
+    let is_awaited =
+        declared[learner].is_none() && !state.machine.has_pre_quota_data() && !quorum_exceeds(u64::MAX - 1);
     same!(
         Mvcc::has_memory_to_become_voter(state, learner as u64),
         !is_too_small(learner) && !is_awaited,
@@ -97,7 +102,7 @@ fn check_clock(login: u64, pace: u64, offset: i64, start: u64) -> Check {
             );
         }
         let Some(age) = now.checked_sub(login) else { continue };
-        let counts = lifetime.is_token_valid(ages.age(now, 1, age.saturating_add_signed(offset)), None);
+        let counts = lifetime.is_token_valid(ages.token_age_ms(now, 1, age.saturating_add_signed(offset)), None);
         ensure!(offset != 0 || counts == (age < TTL), "with right clocks, its validity is wrong at the age of {age}");
         ensure!(counts || age + pace >= TTL || start > login, "it has expired at the age of {age}");
         ensure!(!counts || now < login.max(start) + TTL + pace, "it still counts at the age of {age}");

@@ -9,8 +9,8 @@ use super::{Case, Check, Commands, Found, Questions, Step, raised, snapshot};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::LEASES_MAX;
 use paxos_model::mvcc::{
-    Age, Caller, Command, Error, Item, ItemKey, Lease, LeaseId, Maintenance, Mvcc, Record, Reply, Request, Restore,
-    TableItem, TokenChange, Txn, UserChange, WithLease, Write,
+    Caller, Command, Error, Item, ItemKey, Lease, LeaseAge, LeaseId, Maintenance, Mvcc, Record, Reply, Request,
+    Restore, TableItem, TokenChange, Txn, UserChange, WithLease, Write,
 };
 use paxos_rules_core::{ensure, same};
 
@@ -103,7 +103,7 @@ pub(super) fn as_specified(level: u32) -> Found {
         call_by("r", change(UserChange::Enforce(false))),
         call_by("r", attach("b")),
     ]);
-    let ages = |count: u64| Vec::from_iter((0..count).map(|it| Age { serial: (3 - it) << 32, ms: it << 32 }));
+    let ages = |count: u64| Vec::from_iter((0..count).map(|it| LeaseAge { serial: (3 - it) << 32, ms: it << 32 }));
     steps.extend([1, 3].map(|count| Command::from(Maintenance::Ages(ages(count)))));
     // The first lease that the store chooses after a jump to this serial number.
     let jump = Restore::Begin { revision: 0, clock: SERIAL };

@@ -12,9 +12,10 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::dispatcher::{EVENTS_PER_PAGE_MAX, Poll};
 use paxos_model::mvcc::limits::{HISTORY_BYTES, KEYS_MAX, REPLY_BYTES_MAX};
 use paxos_model::mvcc::{
-    Bytes, Call, Caller, Command, Compare, Declaration, Delete, Error, IdempotencyKey, KeyRange, LEVEL_3, Maintenance,
-    Mvcc, Operation, OperationResponse, Put, RETAIN_BY_AGE, Range, Read, Record, Relation, Reply, Request,
-    RequestLimits, Response, Restore, Retention, Returned, Revision, SortOrder, Target, Txn, TxnResponse,
+    Bytes, Call, Caller, Command, Compare, DeclaredNodeLimits, Delete, Error, FEATURE_LEVEL_3, HistoryTrimScheduler,
+    IdempotencyKey, KeyRange, Maintenance, Mvcc, Operation, OperationResponse, Put, RETAIN_BY_AGE, Range, Read, Record,
+    Relation, Reply, Request, RequestLimits, Response, Restore, Returned, Revision, SortOrder, Target, Txn,
+    TxnResponse,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
@@ -45,7 +46,7 @@ fn returned(store: &mut Mvcc, command: &Command) -> Result<Arc<Returned>, String
 
 fn requests() -> Check {
     let store = raised();
-    let ceiling = RequestLimits::CEILING;
+    let ceiling = RequestLimits::HARD_LIMITS;
     same!([ceiling.operations, ceiling.bytes], [65_536, 10 << 20], "the ceiling");
     let reads = |count| vec![get(keys("a", ""), 0); count];
     let compares = |count| vec![if_exists("a", vec![], vec![]).compares; count].concat();
@@ -64,22 +65,23 @@ fn requests() -> Check {
         let key = "a".into();
         let large = value(ceiling.bytes - 1 + (256 << 10) - 96 + beyond);
         let record = Record { key, value: large, create_revision: 1, mod_revision: 1, version: 1, lease: 0, ver: 1 };
-        let refusal = Request::Restore(Restore::Records(vec![record])).validate_within(Some(ceiling)).err();
+        let refusal = Request::Restore(Restore::Records(vec![record])).validate_with_limits(Some(ceiling)).err();
         same!(refusal, too_large.clone(), "a restore takes what a put with all free bytes can write");
         let limits = RequestLimits { operations: 4000, bytes: 100_000 };
         let within =
-            |txn: Txn| Request::Txn(txn).validate_within(Some(RequestLimits { bytes: 1 << 20, ..limits })).err();
+            |txn: Txn| Request::Txn(txn).validate_with_limits(Some(RequestLimits { bytes: 1 << 20, ..limits })).err();
         let nested = Txn { compares: compares(beyond), ..Txn::of(vec![nest(reads(999)); 12]) };
         same!(within(nested), too_many, "the refusal of three times as many operations in all");
         // Of the 96 + 89 * 3,000 bytes, only 256 KiB are free.
         let framed = Request::Txn(Txn::of(reads(3000)));
         let bytes = 96 + 89 * 3000 - (256 << 10) - beyond;
         same!(
-            framed.validate_within(Some(RequestLimits { bytes, ..limits })).err(),
+            framed.validate_with_limits(Some(RequestLimits { bytes, ..limits })).err(),
             too_large,
             "the refusal of much framing"
         );
-        let read = Read::Txn(Txn::of(reads(10))).validate_within(Some(RequestLimits { bytes: 10 - beyond, ..limits }));
+        let read =
+            Read::Txn(Txn::of(reads(10))).validate_with_limits(Some(RequestLimits { bytes: 10 - beyond, ..limits }));
         same!(read.err(), too_large, "the refusal of a read of ten bytes");
     }
     let RequestLimits { operations, bytes } = ceiling;
@@ -126,11 +128,11 @@ fn upgrades() -> Check {
     ] {
         same!(store.request_limits(), None, "the limits of requests below level 3");
         let before = store.clone();
-        store.raise_level(LEVEL_3);
+        store.raise_level(FEATURE_LEVEL_3);
         store.set_cluster_id(1);
         same!((store.level(), store.last_serial()), (3, before.last_serial()), "the level and the serial number");
         same!(
-            (store.is_upgraded(), store.history_bytes_max()),
+            (store.has_pre_quota_data(), store.history_bytes_max()),
             (is_upgraded, history),
             "whether it was in use, and its history"
         );
@@ -140,7 +142,7 @@ fn upgrades() -> Check {
 }
 
 pub(super) fn declare(node: u64, memory_bytes: Option<u64>, request_bytes: Option<usize>) -> Command {
-    Maintenance::Declare(node, Declaration { memory_bytes, request_bytes }).into()
+    Maintenance::Declare(node, DeclaredNodeLimits { memory_bytes, request_bytes }).into()
 }
 
 fn declarations() -> Check {
@@ -176,7 +178,11 @@ fn declarations() -> Check {
         pair.inspect(&before, &Default::default())?;
         let state =
             Executor { machine: pair.machine.clone(), settings: Some(settings.clone().into()), ..Executor::default() };
-        let found = (Mvcc::memory_quota(&state), Mvcc::lacks_memory(&state), state.machine.request_bytes_max());
+        let found = (
+            Mvcc::cluster_memory_quota(&state),
+            Mvcc::is_memory_quota_exhausted(&state),
+            state.machine.request_bytes_max(),
+        );
         same!(
             found,
             (quota, lacks_memory, request_bytes),
@@ -186,7 +192,7 @@ fn declarations() -> Check {
     let mut store = raised();
     for (node, oldest) in (0..1024).map(|node| (node, Some(9))).chain([(1024, None)]) {
         store.apply(&declare(node, Some(9), None));
-        same!(store.declaration(0).memory_bytes, oldest, "the oldest of {node} + 1 declarations");
+        same!(store.declared_node_limits(0).memory_bytes, oldest, "the oldest of {node} + 1 declarations");
     }
     Ok(())
 }
@@ -228,7 +234,7 @@ fn abridged_replies() -> Check {
     same!(returned(&mut store, &command)?.result, Ok(branch), "the reply to its repetition");
     let expand = |store: &Mvcc, txn: &Txn| {
         let mut response = response.clone();
-        let listings = store.expand(&Caller::Anonymous, txn, reply.revision, &mut response)?;
+        let listings = store.read_omitted_records(&Caller::Anonymous, txn, reply.revision, &mut response)?;
         Ok(Response::Txn(filled(response, &mut listings.into_iter(), 1)).size())
     };
     let wanted = 24 + 4 * 80 + records.iter().chain([&records[3]]).map(|it| it.size()).sum::<usize>();
@@ -247,7 +253,9 @@ fn abridged_replies() -> Check {
     let mut guarded = store.clone();
     guarded.apply(&first_token("one", true));
     let is_shown = |token: &str| {
-        guarded.expand(&Caller::Token(token.into()), &large, reply.revision, &mut response.clone()).is_ok()
+        guarded
+            .read_omitted_records(&Caller::Token(token.into()), &large, reply.revision, &mut response.clone())
+            .is_ok()
     };
     same!(["r", "stranger"].map(is_shown), [true, false], "who is shown the records once there are users");
     store.apply(&call(Request::Compact(reply.revision + 1)));
@@ -267,10 +275,14 @@ fn pages() -> Check {
     let sort_order = SortOrder::Descend;
     for (range, sort_bytes) in [(all(), 0), (Range { sort_order, ..all() }, 2 * 2000 * 72)] {
         let mut listing = listing(&store, range);
-        same!(listing.sort_bytes(), sort_bytes, "the memory for a sort");
-        listing.sort();
+        same!(listing.sort_memory_bytes(), sort_bytes, "the memory for a sort");
+        listing.load_and_sort_if_needed();
         let lengths = Vec::from_iter(std::iter::from_fn(|| listing.next_page(900)).map(|page| page.len()));
-        same!((lengths, listing.sort_bytes(), listing.left()), (vec![900, 900, 200], 0, 0), "the pages of 2,000 keys");
+        same!(
+            (lengths, listing.sort_memory_bytes(), listing.remaining_records()),
+            (vec![900, 900, 200], 0, 0),
+            "the pages of 2,000 keys"
+        );
     }
     let few = |visits| {
         store.read_with_visit_limit(&Caller::Anonymous, &Read::Range(Range { limit: 1, ..all() }), visits).is_some()
@@ -302,7 +314,7 @@ fn pages() -> Check {
 #[derive(Clone)]
 struct Timeline {
     store: Mvcc,
-    retention: Retention,
+    retention: HistoryTrimScheduler,
     now_ms: u64,
     made_ms: Vec<(Revision, u64)>,
 }
@@ -374,7 +386,8 @@ impl Timeline {
 fn retention() -> Check {
     let value = Bytes::from(vec![0; (8 << 20) - 185]);
     for (limit, writes) in [(RETAIN_BY_AGE, 1), (RETAIN_BY_AGE, 11), (16 << 20, 3), (1 << 40, 11)] {
-        let mut start = Timeline { store: raised(), retention: Retention::default(), now_ms: 5, made_ms: Vec::new() };
+        let mut start =
+            Timeline { store: raised(), retention: HistoryTrimScheduler::default(), now_ms: 5, made_ms: Vec::new() };
         start.store.apply(&call(Request::SetHistory(limit)));
         (0..writes).for_each(|_| start.write(&value));
         start.search(&value, 3)?;
@@ -382,7 +395,7 @@ fn retention() -> Check {
     // A deletion frees itself, too, and a key from before level 2 is history once it is replaced.
     let base = with_one_key();
     let mut store = Pair::raised(&base)?.machine;
-    let mut retention = Retention::default();
+    let mut retention = HistoryTrimScheduler::default();
     [delete("a", ""), put("a", "x"), put("a", "x"), put("a", "x")]
         .into_iter()
         .for_each(|it| drop(store.apply(&txn([it]))));
@@ -428,7 +441,7 @@ fn visits() -> Check {
         let found = match reply.result.clone() {
             Ok(Response::Txn(response)) => (false, counts(&response)),
             Ok(Response::Abridged(mut response)) => {
-                let expanded = store.expand(&Caller::Anonymous, &asked, reply.revision, &mut response);
+                let expanded = store.read_omitted_records(&Caller::Anonymous, &asked, reply.revision, &mut response);
                 expanded.map(|_| (true, counts(&response))).map_err(|error| error.to_string())?
             }
             other => return Err(format!("a write that reads many keys gets {other:?}")),
@@ -438,7 +451,7 @@ fn visits() -> Check {
     store.apply(&txn([put("l", "")]));
     store.apply(&txn([Operation::Delete(Delete { keys: KeyRange::all(), previous: true })]));
     same!(
-        (store.records(&KeyRange::all()).count(), store.data_bytes()),
+        (store.records(&KeyRange::all()).count(), store.data_memory_bytes()),
         (0, 2 * 448),
         "what a deletion of all keys leaves"
     );

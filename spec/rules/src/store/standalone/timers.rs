@@ -95,10 +95,10 @@ pub(super) fn silences() -> Check {
     for (allowance_ms, silence_ms, counted) in fast.into_iter().chain(slow) {
         let mut state = Executor { machine: raised(), ..Executor::default() };
         let mut timers = LeaseTimers::default();
-        timers.set_allowance(allowance_ms);
+        timers.set_latency_allowance_ms(allowance_ms);
         timers.observe(0, Contact::Quorum, &state);
         timers.observe(100, Contact::Leader, &state);
-        ensure!(!timers.needs_barrier(), "a node without leases sends barriers");
+        ensure!(!timers.needs_read_barrier(), "a node without leases sends barriers");
         state.machine.apply(&call(Request::Grant { id: 1, ttl: 5 }));
         state.applied += 1;
         for (ms, contact, waits) in
@@ -106,7 +106,7 @@ pub(super) fn silences() -> Check {
         {
             timers.observe(ms, contact, &state);
             timers.take_report();
-            same!(timers.needs_barrier(), waits, "whether a barrier is needed after {ms} ms with {contact:?}");
+            same!(timers.needs_read_barrier(), waits, "whether a barrier is needed after {ms} ms with {contact:?}");
         }
         let left = timers.lease(1).map(|lease| timers.remaining_ms(1, lease));
         same!(left, Some(5000 - counted), "what is left of 5 s after a silence of {silence_ms} ms");
@@ -119,14 +119,18 @@ fn slow_cluster() -> Check {
     for (report_ms, is_answered) in [(4249, false), (4250, true)] {
         let mut state = Executor { machine: raised(), ..Executor::default() };
         let mut timers = LeaseTimers::default();
-        timers.set_allowance(3000);
+        timers.set_latency_allowance_ms(3000);
         state.machine.apply(&call(Request::Grant { id: 1, ttl: 5 }));
         timers.observe(0, Contact::Quorum, &state);
         let report = timers.take_report();
-        timers.reported(true);
+        timers.record_report_outcome(true);
         for (ms, waits) in [(1999, true), (1, false)] {
             timers.observe(ms, Contact::Quorum, &state);
-            same!(timers.is_catching_up(0, NEWEST_LEVEL), waits, "whether questions wait in a slow cluster");
+            same!(
+                timers.may_overstate_remaining_ttl(0, NEWEST_LEVEL),
+                waits,
+                "whether questions wait in a slow cluster"
+            );
         }
         if let Some(report) = report {
             state.machine.apply(&report.into());
@@ -138,7 +142,7 @@ fn slow_cluster() -> Check {
             same!(timers.due(true).len(), due, "the expiries half an allowance after the TTL");
         }
         for (ms, answers) in [(3000, false), (2999, !is_answered), (0, false)] {
-            timers.set_allowance(ms);
+            timers.set_latency_allowance_ms(ms);
             same!(timers.take_report().is_some(), answers, "whether an allowance of {ms} ms causes a late answer");
         }
     }
@@ -170,7 +174,7 @@ pub(super) fn explore() -> Found {
             }
             Ticks::Allow(ms) => {
                 node.allowance_ms = ms.into();
-                node.timers.set_allowance(ms);
+                node.timers.set_latency_allowance_ms(ms);
             }
             Ticks::Pass { count, ms, has_quorum } => {
                 (0..count).for_each(|_| node.tick(ms, has_quorum, &stores[node.applied]));

@@ -89,7 +89,7 @@ impl By {
 
 /// Builds the binaries `programs` with the mutant, and returns their directory.
 fn build(build_directory: &Workshop, mutant: &Mutant, programs: &[&str]) -> Result<PathBuf, String> {
-    build_directory.mutate(&mutant.entry.changes(paxos_harness::programs::workspace())?)?;
+    build_directory.restore_and_apply_changes(&mutant.entry.changes(paxos_harness::programs::workspace())?)?;
     build_directory.build(programs, &[]).map_err(|why| format!("does not build: {why}"))
 }
 

@@ -1,6 +1,6 @@
 //! The mutants that each method must find, and the verdicts that must refute them.
 
-use mutant_patch::table::{Entry, read_all};
+use mutant_patch::table::{Entry, read_all_mutant_tables};
 use paxos_harness::checker::revisions;
 use std::path::Path;
 
@@ -85,9 +85,10 @@ impl Mutant {
 
 /// The mutants that must be found under fault injection.
 pub(crate) fn for_fault_injection(root: &Path) -> Result<Vec<Mutant>, String> {
-    let mut mutants = with_verdicts(&read_all(root, SPEC_MUTANTS)?, &SPEC_MUTANTS_FOR_FAULT_INJECTION)?;
-    for entry in
-        read_all(root, FAULT_MUTANTS)?.into_iter().filter(|entry| BY_COSTS.iter().all(|(name, _)| *name != entry.name))
+    let mut mutants = with_verdicts(&read_all_mutant_tables(root, SPEC_MUTANTS)?, &SPEC_MUTANTS_FOR_FAULT_INJECTION)?;
+    for entry in read_all_mutant_tables(root, FAULT_MUTANTS)?
+        .into_iter()
+        .filter(|entry| BY_COSTS.iter().all(|(name, _)| *name != entry.name))
     {
         let verdict = entry.verdict.clone().ok_or_else(|| entry.error("it has no `verdict`"))?;
         mutants.push(Mutant { entry, verdict });
@@ -98,18 +99,21 @@ pub(crate) fn for_fault_injection(root: &Path) -> Result<Vec<Mutant>, String> {
 
 /// Returns the mutants that the simulation must detect.
 pub(crate) fn for_simulation(root: &Path) -> Result<Vec<Mutant>, String> {
-    with_verdicts(&[read_all(root, FAULT_MUTANTS)?, read_all(root, SPEC_MUTANTS)?].concat(), &BY_SIMULATION)
+    with_verdicts(
+        &[read_all_mutant_tables(root, FAULT_MUTANTS)?, read_all_mutant_tables(root, SPEC_MUTANTS)?].concat(),
+        &BY_SIMULATION,
+    )
 }
 
 /// The mutants that the simulation with costs must find.
 pub(crate) fn for_costs(root: &Path) -> Result<Vec<Mutant>, String> {
-    with_verdicts(&read_all(root, FAULT_MUTANTS)?, &BY_COSTS)
+    with_verdicts(&read_all_mutant_tables(root, FAULT_MUTANTS)?, &BY_COSTS)
 }
 
 /// The mutants whose counterexamples are repeated. All mutants of `check` can be named.
 pub(crate) fn for_round_trip(root: &Path, names: &[String]) -> Result<Vec<Mutant>, String> {
     let names = if names.is_empty() { ROUND_TRIPS.map(str::to_owned).to_vec() } else { names.to_vec() };
-    let entries = read_all(root, SPEC_MUTANTS)?;
+    let entries = read_all_mutant_tables(root, SPEC_MUTANTS)?;
     let mutant = |name: &String| {
         let entry = named(&entries, name)?;
         let verdict = entry.property.clone().ok_or_else(|| entry.error("it has no `property`"))?;

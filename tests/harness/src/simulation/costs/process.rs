@@ -5,7 +5,7 @@ use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::room::Report;
 use paxos_runtime::config::Config;
-use paxos_runtime::node::{Envelope, Job, Links, NumberedRequest, OutputRouter, Peers, ReplicaDriver, Settings};
+use paxos_runtime::node::{DiskJob, Envelope, Links, NumberedRequest, OutputRouter, Peers, ReplicaDriver, Settings};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::memory::MemoryStore;
 use paxos_runtime::transport::codec;
@@ -65,7 +65,7 @@ pub(super) struct Process {
     pub(super) wake: Time,
     store: MemoryStore<Mvcc>,
     /// The commit that is under way, and when it ends.
-    job: Option<(Time, Job<Mvcc>)>,
+    job: Option<(Time, DiskJob<Mvcc>)>,
     /// The pause between heartbeats.
     keepalive_interval: Duration,
     /// When the keepalive thread runs next.
@@ -102,7 +102,7 @@ impl Process {
         let now = instant(time);
         if let Some((_, job)) = self.job.take_if(|(end, _)| *end <= time) {
             let report = job.run(&mut self.store, &self.router, &|| now);
-            self.driver.complete(report, now).expect("memory does not fail");
+            self.driver.handle_disk_completion(report, now).expect("memory does not fail");
         }
         while self.driver.take_own(now) {}
         while self.driver.admits()

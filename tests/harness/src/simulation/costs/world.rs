@@ -13,7 +13,7 @@ use paxos_model::replica::message::{Act, Message, Outcome, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::deadlines::DefaultTimeout;
-use paxos_runtime::node::{ClientAnswer, is_urgent};
+use paxos_runtime::node::{ClientAnswer, is_priority_request};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::memory::MemoryStore;
 use paxos_runtime::transport::{codec, udp};
@@ -146,7 +146,7 @@ impl<'a> World<'a> {
             }
             Event::Dial(src, dst) => match (&self.processes[src], &self.processes[dst]) {
                 (Some(process), Some(_)) if !self.links[&(src, dst)].tcp.is_out(now) => {
-                    process.wire.links.connected(dst.into(), true);
+                    process.wire.links.record_connection(dst.into(), true);
                     self.link(src, dst).is_connected = true;
                 }
                 _ => self.after(SECOND + 3 * plan.path(src, dst).round_trip, event),
@@ -223,15 +223,15 @@ impl<'a> World<'a> {
         let Some(process) = &mut self.processes[node] else { return };
         let timeout = self.timeout.for_request(process.driver.timeouts(), bytes);
         let now = instant(self.now);
-        let Ok((number, answer)) = process.router.clients().begin_with_waiter(
-            self.timeout.waiter(),
+        let Ok((number, answer)) = process.router.clients().begin_with_wait_mode(
+            self.timeout.deadline_kind(),
             &request,
             timeout.as_millis() as u32,
             now,
         ) else {
             return self.observed.calls.push(call);
         };
-        if is_urgent::<Mvcc>(&request) {
+        if is_priority_request::<Mvcc>(&request) {
             process.driver.take_request((number, request), now);
         } else {
             process.writes.push_back((number, request));
@@ -275,9 +275,15 @@ impl<'a> World<'a> {
 
     fn deliver(&mut self, src: usize, dst: usize, piece: FrameFragment<Frame>) {
         let (Some(process), now) = (&mut self.processes[dst], instant(self.now)) else { return };
-        process.wire.links.arrived(src.into(), piece.bytes, piece.length, Duration::from_micros(piece.waited), now);
+        process.wire.links.record_bytes_received(
+            src.into(),
+            piece.bytes,
+            piece.length,
+            Duration::from_micros(piece.waited),
+            now,
+        );
         match piece.frame {
-            Some(Frame::Probe(body)) => assert!(process.wire.links.take_probe(src.into(), &body, now)),
+            Some(Frame::Probe(body)) => assert!(process.wire.links.try_handle_probe_frame(src.into(), &body, now)),
             Some(Frame::Message(envelope)) => {
                 process.driver.take_with_report(src.into(), *envelope, now);
                 process.wake = self.now;

@@ -5,8 +5,8 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn sliding_until(limit: Instant) -> Waiter {
-    Waiter::Sliding(crate::node::SlidingDeadline { timeout: 5 * SECOND, limit, waited: Duration::ZERO })
+fn sliding_until(limit: Instant) -> WaitMode {
+    WaitMode::Sliding(crate::node::SlidingDeadline { timeout: 5 * SECOND, limit, waited: Duration::ZERO })
 }
 
 #[test]
@@ -14,16 +14,16 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     let clients = PendingRequests::<Kv>::default();
     let now = Instant::now();
     let (first, mut first_answer) =
-        clients.insert(Waiter::FixedDeadline, now + SECOND, Some(now + SECOND), 10).unwrap();
+        clients.insert(WaitMode::FixedDeadline, now + SECOND, Some(now + SECOND), 10).unwrap();
     let (second, mut second_answer) =
-        clients.insert(Waiter::FixedDeadline, now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
+        clients.insert(WaitMode::FixedDeadline, now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
     let (third, mut third_answer) =
-        clients.insert(Waiter::FixedDeadline, now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
-    assert_eq!(clients.admit(second, now), Some(2 * SECOND));
+        clients.insert(WaitMode::FixedDeadline, now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
+    assert_eq!(clients.try_admit(second, now), Some(2 * SECOND));
     assert_eq!(clients.next_timeout_at(), Some(now + SECOND));
     clients.time_out_overdue_requests(now + SECOND);
     assert_eq!(first_answer.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline))));
-    assert_eq!(clients.admit(first, now), None, "a request that was refused must not be executed");
+    assert_eq!(clients.try_admit(first, now), None, "a request that was refused must not be executed");
     clients.time_out_overdue_requests(now + 2 * SECOND);
     assert!(second_answer.try_recv().is_err(), "the replica has a little longer to answer");
     clients.time_out_overdue_requests(now + 2 * SECOND + REPLICA_ANSWER_GRACE_PERIOD);
@@ -33,9 +33,9 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     assert!(third_answer.try_recv().is_err(), "a request that is still queued is not interrupted");
     clients.close();
     assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
-    assert_eq!(clients.admit(third, now), None);
+    assert_eq!(clients.try_admit(third, now), None);
     assert_eq!(
-        (clients.insert(Waiter::FixedDeadline, now, Some(now), 1).err(), clients.waiting()),
+        (clients.insert(WaitMode::FixedDeadline, now, Some(now), 1).err(), clients.waiting()),
         (Some(Overloaded), 0)
     );
     let table = clients.table.lock();
@@ -47,9 +47,9 @@ fn a_write_waits_for_half_its_time_and_less_under_overload() {
     let clients = PendingRequests::<Kv>::default();
     let now = Instant::now();
     let is_admitted = |queued_at, seconds: u32, is_awaited: bool| {
-        let (number, answer) = clients.insert(Waiter::FixedDeadline, now + 8 * SECOND, queued_at, 1).unwrap();
+        let (number, answer) = clients.insert(WaitMode::FixedDeadline, now + 8 * SECOND, queued_at, 1).unwrap();
         let _answer = is_awaited.then_some(answer);
-        clients.admit(number, now + seconds * SECOND).is_some()
+        clients.try_admit(number, now + seconds * SECOND).is_some()
     };
     assert!(is_admitted(Some(now), 3, true) && is_admitted(Some(now), 0, false) && is_admitted(None, 7, true));
     assert!(!is_admitted(Some(now), 1, false));
@@ -66,13 +66,13 @@ fn a_growing_queue_is_refused_long_before_its_deadlines_and_a_burst_is_not() {
         let clients = PendingRequests::<Kv>::default();
         let start = Instant::now();
         let timeouts = Timeouts { round: round * SECOND, backlog: 60 * SECOND, ..Timeouts::default() };
-        clients.tick(timeouts, &WriteQueues::default(), false, start);
+        clients.update_progress_and_overload(timeouts, &WriteQueues::default(), false, start);
         (1..30).find(|second| {
             let now = start + *second * SECOND;
             for _ in 0..if *second == 1 { burst } else { per_second } {
-                clients.insert(Waiter::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
+                clients.insert(WaitMode::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
             }
-            clients.admit((*second).into(), now).is_none()
+            clients.try_admit((*second).into(), now).is_none()
         })
     };
     assert_eq!([(30, 0, 0), (20, 1, 0), (3, 3, 0), (3, 3, 1)].map(first_refusal), [None, None, Some(15), Some(18)]);
@@ -83,11 +83,11 @@ fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
     let clients = PendingRequests::<Kv>::default();
     let now = Instant::now();
     let begin = |waiter| clients.insert(waiter, now + 4 * SECOND, Some(now), 1).unwrap();
-    let detached = begin(Waiter::Detached).0;
-    assert!(clients.admit(detached, now + SECOND).is_some());
-    let [fixed, extendable] = [Waiter::FixedDeadline, Waiter::ExtendableDeadline].map(begin);
+    let detached = begin(WaitMode::Detached).0;
+    assert!(clients.try_admit(detached, now + SECOND).is_some());
+    let [fixed, extendable] = [WaitMode::FixedDeadline, WaitMode::ExtendableDeadline].map(begin);
     assert_eq!(
-        [fixed.0, extendable.0, extendable.0].map(|it| clients.extend(it, now, Some(9 * SECOND)).is_some()),
+        [fixed.0, extendable.0, extendable.0].map(|it| clients.extend_deadline(it, now, Some(9 * SECOND)).is_some()),
         [false, true, false]
     );
     clients.time_out_overdue_requests(now + 8 * SECOND);
@@ -102,7 +102,12 @@ fn a_sliding_deadline_moves_with_each_advance_up_to_its_limit() {
         let _write = clients.insert(sliding_until(start + 60 * SECOND), start + 5 * SECOND, Some(start), 1).unwrap();
         (1..100).find(|second| {
             let now = start + *second * SECOND;
-            clients.tick(Timeouts::default(), &WriteQueues::default(), *second <= last_advance, now);
+            clients.update_progress_and_overload(
+                Timeouts::default(),
+                &WriteQueues::default(),
+                *second <= last_advance,
+                now,
+            );
             clients.time_out_overdue_requests(now);
             clients.waiting() == 0
         })
@@ -116,7 +121,8 @@ fn a_write_with_a_sliding_deadline_is_admitted_as_long_as_it_can_finish() {
     let start = Instant::now();
     let end = start + 10 * SECOND;
     let writes = [7, 8, 9].map(|second| (second, clients.insert(sliding_until(end), end, Some(start), 1).unwrap()));
-    let admitted = writes.each_ref().map(|(second, write)| clients.admit(write.0, start + *second * SECOND).is_some());
+    let admitted =
+        writes.each_ref().map(|(second, write)| clients.try_admit(write.0, start + *second * SECOND).is_some());
     assert_eq!(admitted, [true, true, false]);
 }
 
@@ -125,21 +131,22 @@ fn waiting_requests_are_bounded_in_bytes() {
     let clients = PendingRequests::<Kv>::default();
     let at = Instant::now() + SECOND;
     let (large, _answer) = clients
-        .insert(Waiter::FixedDeadline, at, Some(at), 2 * QUEUED_BYTES_MAX)
+        .insert(WaitMode::FixedDeadline, at, Some(at), 2 * QUEUED_BYTES_MAX)
         .expect("a single request may be larger than the limit");
-    assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), 1).err(), Some(Overloaded));
-    assert!(clients.admits(|_| true));
-    clients.admit(large, Instant::now()).expect("the deadline has not passed");
-    assert!(!clients.admits(|_| true));
-    let (small, _answer) = clients.insert(Waiter::FixedDeadline, at, Some(at), 1).expect("there is space in the queue");
+    assert_eq!(clients.insert(WaitMode::FixedDeadline, at, Some(at), 1).err(), Some(Overloaded));
+    assert!(clients.can_admit_write(|_| true));
+    clients.try_admit(large, Instant::now()).expect("the deadline has not passed");
+    assert!(!clients.can_admit_write(|_| true));
+    let (small, _answer) =
+        clients.insert(WaitMode::FixedDeadline, at, Some(at), 1).expect("there is space in the queue");
     // `small` times out while admission is paused. So it stays in the loop's queue, and its
     // bytes still count towards the queue's limit.
     clients.time_out_overdue_requests(at);
-    assert_eq!(clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).err(), Some(Overloaded));
-    assert_eq!(clients.admit(small, Instant::now()), None);
-    clients.insert(Waiter::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).expect("there is space again");
+    assert_eq!(clients.insert(WaitMode::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).err(), Some(Overloaded));
+    assert_eq!(clients.try_admit(small, Instant::now()), None);
+    clients.insert(WaitMode::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).expect("there is space again");
     clients.answer(large, ClientAnswer::Full);
-    assert!(clients.admits(|_| true));
+    assert!(clients.can_admit_write(|_| true));
 }
 
 #[test]
@@ -149,8 +156,8 @@ fn a_burst_in_two_waves_is_no_overload() {
     for second in 1..=50 {
         let now = start + second * SECOND;
         for _ in 0..[(1, 10), (5, 40)].iter().find(|(at, _)| *at == second).map_or(0, |(_, count)| *count) {
-            clients.insert(Waiter::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
+            clients.insert(WaitMode::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
         }
-        assert!(clients.admit(second.into(), now).is_some(), "{second}");
+        assert!(clients.try_admit(second.into(), now).is_some(), "{second}");
     }
 }

@@ -6,7 +6,7 @@ use super::schedule::Schedule;
 use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
 use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::inputs::{Flow, Measurements, Proposals, Window};
+use paxos_model::replica::inputs::{ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
 use paxos_model::replica::{Role, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::Id;
@@ -19,11 +19,11 @@ pub(super) struct FairFlow {
 }
 
 impl FairFlow {
-    pub(super) fn measured(self, chunk_bytes: usize) -> Measurements {
-        let proposals = self.voter.map(|voter| Proposals { voter, from: 0, below: Slot::MAX });
-        let flow = Flow { route: self.route, requests_below: u64::MAX, proposals, ..Flow::default() };
+    pub(super) fn measured(self, chunk_bytes: usize) -> RuntimeMeasurements {
+        let proposals = self.voter.map(|voter| ProposalsToResend { voter, from: 0, below: Slot::MAX });
+        let flow = SendLimits { route: self.route, requests_below: u64::MAX, proposals, ..SendLimits::default() };
         let window = Window { chunks: 2, chunk_bytes, ..Window::default() };
-        Measurements { flow: Some(flow), window: Some(window), ..Measurements::default() }
+        RuntimeMeasurements { flow: Some(flow), window: Some(window), ..RuntimeMeasurements::default() }
     }
 }
 

@@ -139,7 +139,7 @@ impl<M: Specified> Memo<M> {
         }
         let mut replica = Cow::Borrowed(&self.replicas[usize::from(node)]);
         if let Some(measured) = flow.map(|flow| flow.measured(replica.options.bytes_max)) {
-            replica.to_mut().measure(measured);
+            replica.to_mut().set_measurements(measured);
         }
         let taken = trace::step(&*replica, node, Some(self.state(state)), &None, self.input(input));
         let next = taken.state.map_or(state, |state| self.number_of(state));

@@ -1,10 +1,10 @@
 //! The extra state of a schedule with slow links: the messages in flight, and each node's election
-//! [`Backoff`], which the schedule drives as the runtime does.
+//! [`ElectionBackoff`], which the schedule drives as the runtime does.
 
 use super::schedule::ELECTION_ROUNDS;
 use crate::collections::VecMap;
 use paxos_model::machine::StateMachine;
-use paxos_model::replica::backoff::Backoff;
+use paxos_model::replica::backoff::ElectionBackoff;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::{Role, State};
 use stateright::actor::Id;
@@ -29,7 +29,7 @@ pub(super) struct SlowLinks {
 
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
 pub(super) struct ElectionTimer {
-    pub(super) backoff: Backoff,
+    pub(super) backoff: ElectionBackoff,
     leader: Option<Ballot>,
     quiet_rounds: u64,
 }

@@ -109,7 +109,7 @@ impl Clients {
     /// Lets one random client take a step.
     pub(super) fn act<M: Workload>(&mut self, cluster: &mut Cluster<M>) -> Checked {
         let successor = FIRST - self.all.len() - self.unknown;
-        let client = &mut self.all[cluster.random.below(2)];
+        let client = &mut self.all[cluster.random.next_below(2)];
         client.advance(cluster)?;
         if client.is_overdue(cluster) && self.unknown < UNKNOWN_MAX {
             // The write may take effect at any later time, so its client can begin nothing else.
@@ -122,7 +122,7 @@ impl Clients {
         self.operations += 1;
         let tag = self.operations;
         let query = M::read(&mut cluster.random);
-        let (want, attempts) = match cluster.random.below(8) {
+        let (want, attempts) = match cluster.random.next_below(8) {
             0..3 => (WantOf::Read(query), 2),
             3 => (WantOf::LocalRead(query), 1),
             4..6 if client.session.is_none() => (WantOf::Session, 1),

@@ -15,7 +15,7 @@ use crate::scopes::prefix::{Beginning, Broken, Played, Seat};
 use crate::scopes::referee::Referee;
 use crate::scopes::{ScopeInMode, SystemOf, cluster, explanation};
 use paxos_model::machine::StateMachine;
-use paxos_model::replica::inputs::Measurements;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{State, Timer};
 use paxos_model::trace::Input;
@@ -48,7 +48,7 @@ pub(super) struct Cluster<M: Workload> {
     /// Whether measurements are random. Otherwise a node only knows which peers are running.
     pub(super) varies: bool,
     /// The measurements that were drawn, each with the index of its step.
-    pub(super) measured: Vec<(usize, Measurements)>,
+    pub(super) measured: Vec<(usize, RuntimeMeasurements)>,
     /// Events other than steps, each with the index of the next step.
     pub(super) notes: Vec<(usize, String)>,
     pub(super) witnessed: BTreeSet<&'static str>,
@@ -90,7 +90,7 @@ impl<M: Workload> Cluster<M> {
         let rounds = match timer {
             Timer::Flush => 0,
             Timer::Resend => 1,
-            Timer::Election => 4 + self.random.below(6) as u64,
+            Timer::Election => 4 + self.random.next_below(6) as u64,
             Timer::Deadline(_) => DEADLINE,
         };
         self.due.insert((node, timer), self.round + rounds);
@@ -145,22 +145,23 @@ impl<M: Workload> Cluster<M> {
         else {
             return;
         };
-        let mut measured = Measurements::default();
+        let mut measured = RuntimeMeasurements::default();
         let is_drawn = self.varies && self.random.one_in(3);
         if is_drawn {
             let peers = Vec::from_iter(self.up.iter().filter(|peer| **peer != node).map(|peer| Id::from(*peer)));
             measured =
                 measurements::draw(&mut self.random, &peers, state.durable.decided, state.durable.snapshot.applied);
         } else if matches!(input, Input::Timeout(_)) {
-            measured.flow =
-                Some(replica.flow_among_reachable(node.into(), state, &|peer| self.up.contains(&peer.into())));
+            measured.flow = Some(
+                replica.send_limits_for_reachable_peers(node.into(), state, &|peer| self.up.contains(&peer.into())),
+            );
         }
         if !replica.mode().controls_flow {
             measured.flow = None;
             measured.window = None;
         }
         self.measured.extend(is_drawn.then_some((self.now.steps.len(), measured)));
-        replica.measure(measured);
+        replica.set_measurements(measured);
     }
 
     fn check_step(&mut self, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {

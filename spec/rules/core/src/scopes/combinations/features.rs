@@ -97,7 +97,7 @@ fn options(random: &mut Random, is_shipped: bool) -> Options {
         return Options { snapshot_every, tail, ..shipped };
     }
     let horizon = random.pick(&[1, 2, 2, 3, 4, 6]);
-    let window = 1 + random.below(horizon as usize) as u64;
+    let window = 1 + random.next_below(horizon as usize) as u64;
     Options {
         horizon,
         window,

@@ -50,13 +50,13 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
     // Some bugs take several accidents in a row.
     let is_unlucky = random.one_in(2);
     while actions.len() < ACTIONS {
-        let host = random.below(known);
-        let other = random.below(known);
+        let host = random.next_below(known);
+        let other = random.next_below(known);
         let leaves_out = random.pick(&[2, 4, 100]);
         let others = (0..known).filter(|other| *other != host && !random.one_in(leaves_out));
         let group: Vec<usize> = [host].into_iter().chain(others).collect();
         let wiped = Action::Empty(other, random.pick(&[Founding::Implicit, Founding::RequireInit]));
-        let drawn = if is_unlucky && random.one_in(3) { random.pick(&ACCIDENTS) } else { random.below(40) };
+        let drawn = if is_unlucky && random.one_in(3) { random.pick(&ACCIDENTS) } else { random.next_below(40) };
         let action = match drawn {
             0..10 if known < hosts => {
                 let all: Vec<usize> = (0..=known).collect();

@@ -173,10 +173,10 @@ trait Draw {
 
 impl Draw for Random {
     fn one_in(&mut self, count: usize) -> bool {
-        self.below(count) == 0
+        self.next_below(count) == 0
     }
 
     fn pick<T: Copy>(&mut self, among: &[T]) -> T {
-        among[self.below(among.len())]
+        among[self.next_below(among.len())]
     }
 }

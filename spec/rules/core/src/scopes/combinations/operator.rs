@@ -158,20 +158,20 @@ impl<M: Workload> Operator<M> {
             return Some(act);
         }
         let is_complete = settings.complete_at() <= self.known.applied;
-        match random.below(12) {
+        match random.next_below(12) {
             0..4 if features.changes_members && (is_complete || random.one_in(6)) => self.members(random, &settings),
             4 if features.changes_settings => {
                 let changes = [
-                    Change::Window(1 + random.below(settings.horizon as usize + 1) as u64),
-                    Change::SnapshotEvery(random.below(3 * settings.horizon as usize) as u64),
-                    Change::SessionsMax((NODES + 1 + random.below(3)) as u64),
-                    Change::RepliesMax(1 + random.below(4) as u64),
+                    Change::Window(1 + random.next_below(settings.horizon as usize + 1) as u64),
+                    Change::SnapshotEvery(random.next_below(3 * settings.horizon as usize) as u64),
+                    Change::SessionsMax((NODES + 1 + random.next_below(3)) as u64),
+                    Change::RepliesMax(1 + random.next_below(4) as u64),
                 ];
-                Some(Act::ChangeSettings((0..1 + random.below(2)).map(|_| random.pick(&changes)).collect()))
+                Some(Act::ChangeSettings((0..1 + random.next_below(2)).map(|_| random.pick(&changes)).collect()))
             }
             5 if features.changes_settings => {
                 let registration = Registration { rpc: format!("a:{}", settings.since).into(), ..Default::default() };
-                let node = random.below(settings.next_number).into();
+                let node = random.next_below(settings.next_number).into();
                 Some(Act::Register { based_on: settings.since, node, registration: registration.into() })
             }
             6..9 => self.write(random),
@@ -185,7 +185,7 @@ impl<M: Workload> Operator<M> {
         self.tag = self.tag.checked_add(1)?;
         Some(Act::Apply(Tagged {
             tag: self.tag,
-            command: M::filler_write(&format!("l{}", random.below(6)), &"v".repeat(random.pick(&[1, 60]))),
+            command: M::filler_write(&format!("l{}", random.next_below(6)), &"v".repeat(random.pick(&[1, 60]))),
         }))
     }
 
@@ -197,7 +197,8 @@ impl<M: Workload> Operator<M> {
             let role = if random.one_in(stays) { random.pick(&[None, Some(Role::Learner)]) } else { Some(Role::Voter) };
             members.extend(role.map(|role| (*node, role)));
         }
-        members.extend((settings.next_number..NODES).take(random.below(3)).map(|node| (node.into(), Role::Learner)));
+        members
+            .extend((settings.next_number..NODES).take(random.next_below(3)).map(|node| (node.into(), Role::Learner)));
         let voters: Vec<Id> = members.iter().filter(|(_, role)| *role == Role::Voter).map(|(node, _)| *node).collect();
         if voters.is_empty() {
             return None;

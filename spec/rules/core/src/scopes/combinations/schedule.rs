@@ -60,9 +60,9 @@ impl<'a, M: Workload> Schedule<'a, M> {
                 self.round(HOPS_MAX, 0)?;
             }
         }
-        for _ in 0..1 + self.cluster.random.below(2) {
+        for _ in 0..1 + self.cluster.random.next_below(2) {
             self.cluster.varies = self.features.varies;
-            for _ in 0..10 + self.cluster.random.below(120) {
+            for _ in 0..10 + self.cluster.random.next_below(120) {
                 if self.cluster.now.record.chosen.len() < SLOTS_MAX {
                     self.round_of_faults()?;
                 }
@@ -81,7 +81,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
         }
         self.operator.act(&mut self.cluster, self.features)?;
         if !self.late.is_empty() && self.cluster.random.one_in(3) {
-            let (src, dst, msg) = self.late.swap_remove(self.cluster.random.below(self.late.len()));
+            let (src, dst, msg) = self.late.swap_remove(self.cluster.random.next_below(self.late.len()));
             self.cluster.deliver(src, dst, msg)?;
         }
         // With few hops the next fault finds work half done; with many the log advances.
@@ -99,7 +99,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
             }
             flying.reverse();
             while !flying.is_empty() {
-                let next = if loss > 0 { self.cluster.random.below(flying.len()) } else { flying.len() - 1 };
+                let next = if loss > 0 { self.cluster.random.next_below(flying.len()) } else { flying.len() - 1 };
                 self.carry(flying.swap_remove(next), loss)?;
             }
         }
@@ -113,11 +113,12 @@ impl<'a, M: Workload> Schedule<'a, M> {
         let dst = usize::from(envelope.1);
         let random = &mut self.cluster.random;
         let filters = |(kind, nodes): &(_, BTreeSet<usize>)| *kind == discriminant(&envelope.2) && nodes.contains(&dst);
-        let is_lost =
-            self.cut.contains(&(src, dst)) || self.filtered.as_ref().is_some_and(filters) || random.below(100) < loss;
+        let is_lost = self.cut.contains(&(src, dst))
+            || self.filtered.as_ref().is_some_and(filters)
+            || random.next_below(100) < loss;
         if random.one_in(if is_lost { 4 } else { 40 }) {
             if self.late.len() == LATE_MAX {
-                self.late.swap_remove(random.below(LATE_MAX));
+                self.late.swap_remove(random.next_below(LATE_MAX));
             }
             self.late.push(envelope.clone());
         }
@@ -138,7 +139,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
         let node = leader.filter(|_| cluster.random.one_in(3)).unwrap_or(any);
         let some: BTreeSet<usize> = (0..NODES).filter(|_| cluster.random.one_in(2)).collect();
         let links = || (0..NODES).flat_map(|src| (0..NODES).map(move |dst| (src, dst))).filter(|(src, dst)| src != dst);
-        match cluster.random.below(20) {
+        match cluster.random.next_below(20) {
             0..3 => self.heal(),
             3..6 => {
                 self.cut(links().filter(|(src, dst)| *src == node || *dst == node), format!("node {node} is cut off"))
@@ -149,7 +150,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
                 self.cut(across, format!("nodes {some:?} are cut off"));
             }
             9 if !self.late.is_empty() => {
-                let kind = discriminant(&self.late[cluster.random.below(self.late.len())].2);
+                let kind = discriminant(&self.late[cluster.random.next_below(self.late.len())].2);
                 cluster.note(format!("a kind of message does not reach nodes {some:?}"));
                 self.filtered = Some((kind, some));
             }
@@ -198,7 +199,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
         let cluster = &mut self.cluster;
         let has_never_promised = cluster.state(node).durable.promised == Ballot::default();
         if has_never_promised && !cluster.checker.configuration.is_voter(node.into()) {
-            let store = Durable::of_new_store(cluster.random.below(1 << 30) as u64 * 1024);
+            let store = Durable::of_new_store(cluster.random.next_below(1 << 30) as u64 * 1024);
             cluster.now.seats[node].stored = Some(Stored::new(store));
             cluster.note(format!("node {node} has a new disk"));
             cluster.witnessed.insert(WIPED);
@@ -220,7 +221,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
         self.cluster.varies = false;
         let mut nodes = self.startable();
         for _ in 0..self.cluster.random.pick(&[0, 4, 30]) {
-            let fewer = &nodes - &BTreeSet::from([self.cluster.random.below(NODES)]);
+            let fewer = &nodes - &BTreeSet::from([self.cluster.random.next_below(NODES)]);
             if self.operator.suffice(&fewer) {
                 nodes = fewer;
             }

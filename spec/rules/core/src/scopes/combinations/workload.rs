@@ -39,7 +39,7 @@ impl Workload for Kv {
 impl Workload for RaisedStore {
     fn write(random: &mut Random, value: &str) -> mvcc::Command {
         let key = random.pick(&["a", "b", "c"]);
-        match random.below(10) {
+        match random.next_below(10) {
             0 | 1 => call(Request::Txn(if_exists(key, vec![delete(key, "")], vec![put(key, value)]))),
             2 => call(Request::Grant { id: 1, ttl: random.pick(&[5, 9]) }),
             3 => txn([put_leased(key, value, 1)]),
@@ -52,7 +52,7 @@ impl Workload for RaisedStore {
     }
 
     fn read(random: &mut Random) -> Question {
-        match random.below(4) {
+        match random.next_below(4) {
             0 => Question::Watch(random.pick(&[1, 3])),
             1 => Question::Read(Caller::Anonymous, Read::Lease { id: 1, keys: true }),
             _ => Question::Read(Caller::Anonymous, Read::Range(Range::of(KeyRange::all()))),

@@ -5,7 +5,7 @@ use super::actions::{Command, Fault};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::planner::{
-    EtcdFilesState, HostState, NewStoreContents, Outcome, Request, Source, Step, Survivor,
+    DataDirectoryState, EtcdFilesState, NewStoreContents, Outcome, Request, Source, Step, SurvivingStore,
 };
 
 /// A set of writes, one bit for each.
@@ -74,8 +74,8 @@ pub(super) struct Host {
 }
 
 impl Host {
-    pub(super) fn facts(&self, command: Command, request: Request, fault: Fault) -> HostState {
-        let survivor = self.store.filter(|_| request.needs_to_read_store(self.has_marker)).map(|disk| Survivor {
+    pub(super) fn facts(&self, command: Command, request: Request, fault: Fault) -> DataDirectoryState {
+        let survivor = self.store.filter(|_| request.needs_to_read_store(self.has_marker)).map(|disk| SurvivingStore {
             source: disk.source(),
             ancestors: (0..8).filter(|id| disk.ancestors >> id & 1 == 1).collect(),
             has_data: disk.data != 0,
@@ -94,7 +94,7 @@ impl Host {
             },
         };
         let without_data = if self.is_blocked { EtcdFilesState::Blocked } else { EtcdFilesState::Absent };
-        HostState {
+        DataDirectoryState {
             has_store: self.store.is_some(),
             is_in_use: fault == Fault::StillRuns,
             is_retired: self.store.is_some_and(|disk| disk.retired_for.is_some()),

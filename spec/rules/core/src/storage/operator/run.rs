@@ -2,7 +2,7 @@
 
 use super::actions::{Command, Fault};
 use super::host::{Disk, Host};
-use paxos_model::storage::planner::{Outcome, Plan, Precondition, Refusal, Request, Step, plan};
+use paxos_model::storage::planner::{DataDirectoryPlan, Outcome, Precondition, Refusal, Request, Step, plan};
 
 /// How a command has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,14 +17,16 @@ pub(super) enum Ending {
 }
 
 impl Host {
-    pub(super) fn plan(&self, command: Command, fault: Fault) -> Result<Plan, Refusal> {
+    pub(super) fn plan(&self, command: Command, fault: Fault) -> Result<DataDirectoryPlan, Refusal> {
         let request = match command {
             Command::Start { force_new_cluster } => Request::Start { force_new_cluster },
             Command::Recover { accepts_loss, .. } => Request::Recover { accepts_loss },
             Command::StartRecovered(into) if self.attempts[into].is_some_and(|attempt| attempt.names_survivor) => {
                 Request::StartRecovered
             }
-            Command::StartRecovered(_) => return Ok(Plan { result: Outcome::Unchanged, steps: Vec::new() }),
+            Command::StartRecovered(_) => {
+                return Ok(DataDirectoryPlan { result: Outcome::Unchanged, steps: Vec::new() });
+            }
         };
         plan(request, &self.facts(command, request, fault))
     }

@@ -6,7 +6,7 @@ use super::checker::{ANSWERED_BEHIND, OUTCOME_IGNORED, RENEWED_TWICE, SERIALIZAB
 use super::serial::ClientResult;
 use super::world::World;
 use crate::collections::VecMap;
-use paxos_model::mvcc::delegation::{Delegations, Ticket, is_safe_to_submit_twice};
+use paxos_model::mvcc::delegation::{ForwardedLeaseRenewals, Ticket, is_safe_to_submit_twice};
 
 /// The host that delegates.
 pub(super) const ORIGIN: usize = 2;
@@ -17,7 +17,7 @@ pub(super) const ORIGIN: usize = 2;
 pub(super) struct Delegated {
     restarts: u64,
     /// The delegations that wait for an outcome, each with the sequence number of its copy.
-    waiting: Delegations<u64>,
+    waiting: ForwardedLeaseRenewals<u64>,
     copies: VecMap<u64, Ticket>,
     /// The outcomes in flight. They stay in the network, so each may arrive late, and more than
     /// once.
@@ -26,13 +26,18 @@ pub(super) struct Delegated {
 
 impl Delegated {
     pub(super) fn new() -> Delegated {
-        Delegated { restarts: 0, waiting: Delegations::new(0), copies: VecMap::default(), outcomes: Vec::new() }
+        Delegated {
+            restarts: 0,
+            waiting: ForwardedLeaseRenewals::new(0),
+            copies: VecMap::default(),
+            outcomes: Vec::new(),
+        }
     }
 
     pub(super) fn restart(&mut self, host: usize) {
         if host == ORIGIN && !self.copies.is_empty() {
             self.restarts += 1;
-            self.waiting = Delegations::new(self.restarts);
+            self.waiting = ForwardedLeaseRenewals::new(self.restarts);
         }
     }
 

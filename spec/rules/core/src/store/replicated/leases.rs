@@ -37,7 +37,7 @@ impl World {
         let state = self.state(host).executor.clone();
         let Clock { timers, unread_ms, .. } = &mut self.hosts[host].clock;
         timers.observe(std::mem::take(unread_ms), contact, &state);
-        if timers.needs_barrier() && passes {
+        if timers.needs_read_barrier() && passes {
             timers.observe(0, Contact::Quorum, &state);
         }
     }
@@ -80,7 +80,7 @@ impl World {
                 }
                 if let Some(report) = self.hosts[host].clock.timers.take_report() {
                     self.witness(REPORTED, true);
-                    self.hosts[host].clock.timers.reported(true);
+                    self.hosts[host].clock.timers.record_report_outcome(true);
                     self.submit(host, report.into());
                 }
             }

@@ -112,7 +112,9 @@ impl LockWorld {
         let (lease, stage) = self.calls[number].clone();
         match (action, stage) {
             (LockAction::Enter, CallStage::New) => {
-                let own = self.transact(lock::join_queue_txn(NAME, lease, "v".into())).and_then(lock::last_read_record);
+                let own = self
+                    .transact(lock::join_lock_queue_txn(NAME, lease, "v".into()))
+                    .and_then(lock::first_record_of_last_range);
                 // etcd's clients name their keys in this way.
                 let key = Bytes::from(format!("l/{lease}").replace("26", "1a").as_str());
                 let wanted = self.store.lease(lease).map(|_| (key, Bytes::from("v"), lease));
@@ -125,20 +127,20 @@ impl LockWorld {
             }
             (LockAction::Look, CallStage::Contending(own)) => self.calls[number].1 = self.look(lease, own)?,
             (LockAction::GiveUp, CallStage::Contending(own)) => {
-                self.transact(lock::stop_waiting_txn(NAME, &own));
+                self.transact(lock::leave_lock_queue_txn(NAME, &own));
                 self.calls[number].1 = CallStage::Failed;
                 let may_be_held = own.version > 1 && self.queue().first() == Some(&own);
                 ensure!(may_be_held || self.store.get(&own.key) != own, "the key of a failed call blocks the queue");
             }
             (LockAction::Proclaim, CallStage::Won(own)) => {
-                let done = self.transact(lock::proclaim(&own.key, own.create_revision, lease, "new".into()));
+                let done = self.transact(lock::proclaim_txn(&own.key, own.create_revision, lease, "new".into()));
                 let found =
                     [done.is_some_and(|response| response.succeeded), *self.store.get(&own.key).value == *b"new"];
                 let holds = self.holders.contains(&(lease, own.create_revision));
                 same!(found, [holds; 2], "whether a write with its token succeeds, and takes effect");
             }
             (LockAction::Resign, CallStage::Won(own)) => {
-                self.transact(lock::resign(&own.key, own.create_revision));
+                self.transact(lock::resign_txn(&own.key, own.create_revision));
                 self.holders.remove(&(lease, own.create_revision));
                 ensure!(self.store.get(&own.key).create_revision != own.create_revision, "the lock is not released");
             }
@@ -156,7 +158,7 @@ impl LockWorld {
     fn has_one_holder(&self) -> Check {
         ensure!(self.holders.len() <= 1, "these leases hold the lock, with their tokens: {:?}", self.holders);
         let Some(holder) = self.holders.first() else { return Ok(()) };
-        let shown = match self.store.read(&Caller::Anonymous, &Read::Range(lock::read_lock_holder_range(NAME))).result {
+        let shown = match self.store.read(&Caller::Anonymous, &Read::Range(lock::lock_holder_query(NAME))).result {
             Ok(Response::Range(found)) => {
                 Vec::from_iter(found.records.iter().map(|record| (record.lease, record.create_revision)))
             }

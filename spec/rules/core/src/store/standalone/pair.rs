@@ -120,7 +120,7 @@ impl Pair {
         ensure!(rewritten.is_none(), "the raise rewrites `{}`", brief(&rewritten));
         ensure!(machine.permissions().0 > before.permissions().0, "the raise keeps the version of the users");
         same!([machine.level(), Mvcc::highest_level()], [level, 4], "the level, and the highest one");
-        same!(Mvcc::draft(), mvcc::DRAFT, "the draft of the highest level");
+        same!(Mvcc::draft(), mvcc::FEATURE_LEVEL_DRAFT_VERSION, "the draft of the highest level");
         let mut raised_twice = machine.clone();
         raised_twice.raise_level(mvcc::LEVEL);
         ensure!(raised_twice == machine, "a second raise changes the machine");
@@ -130,8 +130,8 @@ impl Pair {
             if level < 4 { 0 } else { (1 << 46) - 1 },
             "the serial number after the seed"
         );
-        let mut at_level_3 = (level > mvcc::LEVEL_3).then_some(before);
-        at_level_3.iter_mut().for_each(|older| older.raise_level(mvcc::LEVEL_3));
+        let mut at_level_3 = (level > mvcc::FEATURE_LEVEL_3).then_some(before);
+        at_level_3.iter_mut().for_each(|older| older.raise_level(mvcc::FEATURE_LEVEL_3));
         Ok(Pair { machine, reference, at_level_3: Shadow(at_level_3) })
     }
 
@@ -143,7 +143,7 @@ impl Pair {
         if let Some(older) = &mut self.at_level_3.0 {
             ensure!(older.apply(command) == reply, "level 3 gives another reply than the newest level");
             // Comparing a large store after each command would take too long.
-            if older.data_bytes() + older.history_bytes() < 1 << 14 {
+            if older.data_memory_bytes() + older.history_bytes() < 1 << 14 {
                 let mut raised = older.clone();
                 raised.raise_level(mvcc::NEWEST_LEVEL);
                 ensure!(raised == self.machine, "a raise from level 3 would now give another state");
@@ -218,12 +218,12 @@ impl Pair {
         let mut found = without_records(response.clone());
         for other in other_callers().iter().filter(|_| self.machine.users().are_enforced()) {
             let is_shown = matches!(
-                self.machine.expand(other, done.0, done.1, &mut found.clone()),
+                self.machine.read_omitted_records(other, done.0, done.1, &mut found.clone()),
                 Ok(_) | Err(Error::Compacted(_))
             );
             same!(is_shown, self.reference.may_expand(other, done.0), "whether {other:?} is shown the reply's records");
         }
-        match self.machine.expand(caller, done.0, done.1, &mut found) {
+        match self.machine.read_omitted_records(caller, done.0, done.1, &mut found) {
             Ok(listings) => same!(filled(found, &mut listings.into_iter(), 1), *response, "the reply from the history"),
             // The write itself may have compacted a revision that it has read.
             Err(error) => {
@@ -280,7 +280,7 @@ impl Pair {
             "the limits of requests"
         );
         for (node, declaration) in &reference.declared {
-            same!(machine.declaration(*node), *declaration, "the declaration of node {node}");
+            same!(machine.declared_node_limits(*node), *declaration, "the declaration of node {node}");
         }
         for ((node, kind), text) in &reference.labels {
             same!(machine.label(*node, *kind), Some(text), "the label {kind:?} of node {node}");
@@ -467,8 +467,12 @@ impl Pair {
         let of_keys: usize = present.iter().map(|record| 6 * (record.key.len().max(32) - 32)).sum();
         let memory =
             present.iter().map(|record| weight(record)).sum::<u64>() * 5 / 4 + 448 * reference.leases.len() as u64;
-        same!(machine.data_bytes(), memory, "the memory of the data");
-        same!(machine.footprint().deletion, (of_keys + 448 * present.len()) as u64, "the memory of its deletion");
+        same!(machine.data_memory_bytes(), memory, "the memory of the data");
+        same!(
+            machine.memory_footprint().deletion,
+            (of_keys + 448 * present.len()) as u64,
+            "the memory of its deletion"
+        );
         if !machine.needs_sweep() {
             same!(bytes, reference.history_bytes(reference.compacted), "the size of the history after the sweep");
             let most = reference.history_bytes_max.max(reference.history_bytes(reference.revision));

@@ -6,7 +6,7 @@ use super::reference::has;
 use super::requests::{call_by, first_token, keys, put, set_user};
 use super::{Check, Commands, Found, Step, raised};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::dispatcher::{Dispatcher, Poll, State, stream_progress};
+use paxos_model::mvcc::dispatcher::{Dispatcher, Poll, State, common_progress_revision};
 use paxos_model::mvcc::{Batch, Caller, Cursor, Error, KeyRange, Request, Revision, TokenChange, Txn};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
@@ -160,7 +160,11 @@ impl Stream {
         let polled = of_each.len();
         let newest = REVISIONS[self.newest as usize];
         let is_due = (1..=count).contains(&polled) && reached == vec![newest; polled];
-        same!(stream_progress(of_each), is_due.then_some(newest), "the progress of watches at revisions {reached:?}");
+        same!(
+            common_progress_revision(of_each),
+            is_due.then_some(newest),
+            "the progress of watches at revisions {reached:?}"
+        );
         Ok(())
     }
 

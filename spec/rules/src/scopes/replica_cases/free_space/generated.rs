@@ -9,7 +9,7 @@ use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::{Flow, Measurements};
+use paxos_model::replica::inputs::{RuntimeMeasurements, SendLimits};
 use paxos_model::replica::message::{Entry, Message, ReadId, SessionId};
 use paxos_model::replica::retained::RetainedState;
 use paxos_model::replica::room::SpaceReports;
@@ -160,8 +160,8 @@ fn waits(c: &Cases<'_>) -> Result<(), Broken> {
         leader.flush(&["v"], u64::MAX);
     }
     for waits in lists(&[None, Some(1), Some(2)].map(|ms| ms.map(Duration::from_millis)), 2) {
-        let flow = Some(Flow { next_batch: waits[0], next_round: waits[1], ..Flow::default() });
-        leader.replica.measure(Measurements { flow, ..Measurements::default() });
+        let flow = Some(SendLimits { next_batch: waits[0], next_round: waits[1], ..SendLimits::default() });
+        leader.replica.set_measurements(RuntimeMeasurements { flow, ..RuntimeMeasurements::default() });
         let taken = step(&leader.replica, 0.into(), Some(&leader.state), &None, &Input::Timeout(Timer::Flush));
         let set = taken
             .outputs

@@ -254,7 +254,7 @@ impl<'a> Generator<'a> {
     }
 
     fn grant(&mut self) -> Grant {
-        Grant { keys: self.keys(), access: self.near(&Access::ALL) }
+        Grant { keys: self.keys(), access: self.near(&KeyAccessKind::ALL) }
     }
 
     fn user_change(&mut self) -> UserChange {
@@ -395,17 +395,17 @@ impl<'a> Generator<'a> {
                 let enforce = self.choose.sometimes();
                 Maintenance::FirstToken(FirstToken { node, number, name, hash, secret, enforce })
             }
-            "Ages" => {
-                Maintenance::Ages(self.list(|this| Age { serial: this.unsigned(&[newest, 1]), ms: this.high_bit() }))
-            }
+            "Ages" => Maintenance::Ages(
+                self.list(|this| LeaseAge { serial: this.unsigned(&[newest, 1]), ms: this.high_bit() }),
+            ),
             "Declare" => {
                 let memory_bytes = self.near(&[Some(9), Some(5), None]);
                 let request_bytes = self.near(&[Some(9), None]);
-                Maintenance::Declare(self.unsigned(&[1, 2]), Declaration { memory_bytes, request_bytes })
+                Maintenance::Declare(self.unsigned(&[1, 2]), DeclaredNodeLimits { memory_bytes, request_bytes })
             }
             "Label" => Maintenance::Label(self.list(|this| {
                 let kind = this.near(&[MemberLabelKind::Name, MemberLabelKind::PeerUrls, MemberLabelKind::ClientUrls]);
-                Label { node: this.unsigned(&[1, 2]), kind, text: this.near(&["a", "b", ""]).into() }
+                MemberLabel { node: this.unsigned(&[1, 2]), kind, text: this.near(&["a", "b", ""]).into() }
             })),
             other => missing(other),
         }

@@ -22,8 +22,8 @@ impl Reference {
             same!(users, **machine.users(), "the users that the node reads");
             ensure!(self.users.has_roles() || !record.contains('\n'), "no release reads these users without roles");
             for (found, own) in users.roles().holders.iter().zip(self.users.holders.values()) {
-                let found = found.password.as_ref().map(|hash| hash.reveal());
-                let wanted = own.password.as_ref().map(|hash| hash.reveal());
+                let found = found.password.as_ref().map(|hash| hash.expose_secret());
+                let wanted = own.password.as_ref().map(|hash| hash.expose_secret());
                 same!(found, wanted, "the password of {} that the node reads", own.name);
             }
             let shown = format!("{:?} {}", users.roles(), serde_json::to_string(users.roles()).unwrap_or_default());
@@ -52,11 +52,11 @@ impl Reference {
             same!(users.authorize(caller, &required).is_ok(), may(required.clone()), "{required:?} for {caller:?}");
         }
         let may_hash = if table.has_only_roles(caller) { administers } else { may(Required::User) };
-        same!(users.authorize_hash(caller).is_ok(), may_hash, "whether {caller:?} may ask for a hash");
+        same!(users.authorize_data_hash_request(caller).is_ok(), may_hash, "whether {caller:?} may ask for a hash");
         for is_open in [false, true] {
             let wanted = table.is_empty() || is_open && !table.enforced || self.demand_administrator(caller).is_ok();
             same!(
-                users.authorize_password_hashes(caller, is_open).is_ok(),
+                users.authorize_reading_password_hashes(caller, is_open).is_ok(),
                 wanted,
                 "whether {caller:?} sees the hashes"
             );

@@ -23,9 +23,9 @@ use paxos_model::kv::{FLOOR_MAX, Kv, StoreKey, VERSION_MAX};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN};
 use paxos_model::mvcc::{
-    Alarm, AlarmKind, Bytes, Call, Caller, Command, Declaration, Error, IdempotencyKey, KeyRange, Lease, LeaseId,
-    Maintenance, MemberLabelKind, Mvcc, Operation, Read, Record, Reply, Request, RequestLimits, Response, Restore,
-    Returned, Revision, TxnResponse, Versions, WithLease, Write,
+    Alarm, AlarmKind, Bytes, Call, Caller, Command, DeclaredNodeLimits, Error, IdempotencyKey, KeyRange, Lease,
+    LeaseId, Maintenance, MemberLabelKind, Mvcc, Operation, Read, Record, Reply, Request, RequestLimits, Response,
+    Restore, Returned, Revision, TxnResponse, Versions, WithLease, Write,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -82,7 +82,7 @@ pub struct Reference {
     /// not count towards the limit.
     spared: Option<Revision>,
     pub(super) request_limits: RequestLimits,
-    pub(super) declared: VecMap<u64, Declaration>,
+    pub(super) declared: VecMap<u64, DeclaredNodeLimits>,
     pub(super) alarms: Vec<Alarm>,
     pub(super) labels: VecMap<(u64, MemberLabelKind), Arc<str>>,
 }

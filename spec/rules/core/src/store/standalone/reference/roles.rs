@@ -5,7 +5,7 @@ use super::users::Table;
 use super::{has, refuse_if};
 use crate::collections::VecMap;
 use paxos_model::mvcc::{
-    Access, Account, Bytes, Error, Grant, KeyRange, Role, RoleChange, RoleError, Roles, UserRolesAndPassword,
+    Account, Bytes, Error, Grant, KeyAccessKind, KeyRange, Role, RoleChange, RoleError, Roles, UserRolesAndPassword,
 };
 use std::sync::Arc;
 
@@ -21,10 +21,11 @@ impl Table {
     /// Whether the holder's roles allow `access` to all of `range`. If a key is not allowed, then
     /// the first such key starts the range or directly follows a grant, so only those keys are
     /// tested.
-    pub(super) fn roles_allow(&self, holder: &UserRolesAndPassword, access: Access, range: &KeyRange) -> bool {
+    pub(super) fn roles_allow(&self, holder: &UserRolesAndPassword, access: KeyAccessKind, range: &KeyRange) -> bool {
         let grants = || holder.roles.iter().filter_map(|role| self.roles.get(role)).flatten();
-        let is_granted =
-            |key: &Bytes| grants().any(|(keys, own)| has(keys, key) && [access, Access::ReadWrite].contains(own));
+        let is_granted = |key: &Bytes| {
+            grants().any(|(keys, own)| has(keys, key) && [access, KeyAccessKind::ReadWrite].contains(own))
+        };
         let mut ends = grants().flat_map(|(keys, _)| [keys.end.clone(), [&keys.key[..], &[0]].concat().into()]);
         is_granted(&range.key) && (range.end.is_empty() || ends.all(|key| !has(range, &key) || is_granted(&key)))
     }
@@ -37,7 +38,7 @@ impl Table {
         }))
     }
 
-    fn role(&mut self, name: &str) -> Result<&mut VecMap<KeyRange, Access>, Error> {
+    fn role(&mut self, name: &str) -> Result<&mut VecMap<KeyRange, KeyAccessKind>, Error> {
         self.roles.get_mut(name).ok_or(Error::Roles(RoleError::NoSuchRole))
     }
 

@@ -5,8 +5,8 @@ use super::{Reference, keys, refuse_if, unknown};
 use crate::collections::{VecMap, VecSet};
 use paxos_model::mvcc::limits::PERMISSIONS_MAX;
 use paxos_model::mvcc::{
-    Access, Account, Caller, Error, FirstToken, KeyRange, Operation, Permission, Read, Request, Required, Response,
-    Restore, TokenChange, Txn, UserChange, UserRolesAndPassword, Users, WithLease,
+    Account, Caller, Error, FirstToken, KeyAccessKind, KeyRange, Operation, Permission, Read, Request, Required,
+    Response, Restore, TokenChange, Txn, UserChange, UserRolesAndPassword, Users, WithLease,
 };
 use serde_json::Value;
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub(in super::super) struct Table {
     pub(super) enforced: bool,
     secret: Arc<str>,
     first_tokens: VecMap<u64, Arc<str>>,
-    pub(super) roles: VecMap<Arc<str>, VecMap<KeyRange, Access>>,
+    pub(super) roles: VecMap<Arc<str>, VecMap<KeyRange, KeyAccessKind>>,
     pub(super) holders: VecMap<Arc<str>, UserRolesAndPassword>,
     /// Each serial number that a password has ever had, with its user.
     pub(super) logins: VecSet<(Arc<str>, u64)>,
@@ -260,8 +260,8 @@ impl Reference {
         let by_roles = |access, keys| holder.is_some_and(|holder| self.users.roles_allow(holder, access, keys));
         match required {
             _ if holder.is_some_and(|holder| self.users.holds(&holder.name, "root")) => true,
-            Required::Read(keys) if by_roles(Access::Read, keys) => true,
-            Required::Write(keys) if by_roles(Access::Write, keys) => true,
+            Required::Read(keys) if by_roles(KeyAccessKind::Read, keys) => true,
+            Required::Write(keys) if by_roles(KeyAccessKind::Write, keys) => true,
             Required::WriteAny if holder.is_some() => true,
             Required::User => true,
             Required::Lease(id) => {

@@ -8,8 +8,8 @@ use paxos_model::kv::{Kv, StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
-    Access, Account, Call, Caller, Command, Error, EtcdDirectory, EtcdWal, LoginLifetime, Mvcc, PasswordHash, Record,
-    Reply, Request, Restore, RoleChange, RoleError, Roles,
+    Account, Call, Caller, Command, Error, EtcdDirectory, EtcdWal, KeyAccessKind, LoginLifetime, Mvcc, PasswordHash,
+    Record, Reply, Request, Restore, RoleChange, RoleError, Roles,
 };
 use std::sync::Arc;
 
@@ -55,7 +55,7 @@ fn limits() -> Check {
     same!(hashes.each_ref().map(Option::is_some), [true, false], "whether hashes of 96 and 97 bytes are taken");
     let message = postcard::to_stdvec(&hashes[0]).unwrap_or_default();
     let back = |bytes: &[u8]| {
-        postcard::from_bytes::<Option<PasswordHash>>(bytes).ok().flatten().map(|hash| hash.reveal().len())
+        postcard::from_bytes::<Option<PasswordHash>>(bytes).ok().flatten().map(|hash| hash.expose_secret().len())
     };
     let damaged = [&message[..message.len() - 1], b"g"].concat();
     same!([back(&message), back(&damaged)], [Some(96), None], "the length of a hash from a message, and a damaged one");
@@ -77,13 +77,14 @@ fn limits() -> Check {
     let parts = [Restore::Begin { revision: 1, clock: 0 }, many].map(|part| call(Request::Restore(part)));
     all_done(&mut machine, parts.into_iter().chain([by_root(RoleChange::AddRole("r".into()))]))?;
     for (beyond, wanted) in [(0, RoleError::NoSuchRole), (1, RoleError::Invalid)] {
-        let found = refusal(grant("r", Access::Read, &"k".repeat(KEY_BYTES_MAX + beyond), ""))?;
+        let found = refusal(grant("r", KeyAccessKind::Read, &"k".repeat(KEY_BYTES_MAX + beyond), ""))?;
         same!(found, Some(Error::Roles(wanted)), "the refusal of {beyond} bytes beyond a key");
     }
     let by_login = Call::new(Caller::Login("u".repeat(512).into(), u64::MAX), Request::Compact(1));
     same!(Mvcc::size(&by_login.into()), 96 + 512 + 10, "the size of a call after a login");
-    let long =
-        |key: u8| by_root(grant("r", Access::Read, &char::from(key).to_string().repeat(USERS_BYTES_MAX / 8), ""));
+    let long = |key: u8| {
+        by_root(grant("r", KeyAccessKind::Read, &char::from(key).to_string().repeat(USERS_BYTES_MAX / 8), ""))
+    };
     let taken = Vec::from_iter((b'a'..=b'h').map(|key| result_of(&mut machine, &long(key)) == Ok(Ok(()))));
     same!(taken, [true, true, true, true, true, true, true, false], "which grants of an eighth of the limit fit");
     Ok(())
@@ -151,7 +152,11 @@ fn concurrent_restores() -> Check {
             if is_open {
                 machine.apply(&txn([put("k", "v")]));
             }
-            same!(machine.is_seeded(), has_ended, "whether the store is seeded after the parts {next:?}");
+            same!(
+                machine.has_finished_initial_load(),
+                has_ended,
+                "whether the store is seeded after the parts {next:?}"
+            );
             let refusal = result_of(&mut machine, &parts[next[turn]])?.err();
             same!(refusal, has_ended.then_some(Error::Seeded), "the refusal of a part after the parts {next:?}");
             next[turn] += 1;

@@ -5,11 +5,11 @@ mod cases;
 use super::requests::{call, keys, password, put_leased, txn};
 use super::search::{Distances, Search};
 use super::{Found, Questions};
-use Access::{Read, ReadWrite, Write};
+use KeyAccessKind::{Read, ReadWrite, Write};
 use RoleChange::{AddRole, AddUser, Enforce, RemoveRole, RemoveUser, Revoke, SetPassword, TakeRole};
-use paxos_model::mvcc::{self, Access, Call, Caller, Command, Grant, Request, Restore, RoleChange};
+use paxos_model::mvcc::{self, Call, Caller, Command, Grant, KeyAccessKind, Request, Restore, RoleChange};
 
-fn grant(role: &str, access: Access, key: &str, end: &str) -> RoleChange {
+fn grant(role: &str, access: KeyAccessKind, key: &str, end: &str) -> RoleChange {
     RoleChange::Grant(role.into(), Grant { keys: keys(key, end), access })
 }
 
