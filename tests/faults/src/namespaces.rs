@@ -1,6 +1,7 @@
 //! Connects test nodes through a virtual network in the kernel, where faults can be injected. Each
-//! node has a network namespace of its own, and a bridge joins them. Only a privileged user can
-//! make namespaces.
+//! node has a network namespace of its own, and a bridge joins them. The bridge has a namespace,
+//! too, so that the host's firewall does not filter its traffic: Docker's rules would drop all of
+//! it. Only a privileged user can make namespaces.
 //!
 //! A link is cut by adding a blackhole route to the peer. Connections stay open but carry no data.
 //! The sender's kernel sees that sending failed, so TCP keeps retrying at short intervals. When the
@@ -44,15 +45,22 @@ impl Namespaces {
         let (cut, netem) = Default::default();
         let mut spaces = Namespaces { name: format!("fire{}", process % 1_000_000), network, count, cut, netem };
         let bridge = spaces.bridge();
-        run(&["ip", "link", "add", &bridge, "type", "bridge"])?;
+        run(&["ip", "netns", "add", &bridge])?;
+        run(&["ip", "-n", &bridge, "link", "add", &bridge, "type", "bridge"])?;
+        run(&["ip", "-n", &bridge, "link", "set", &bridge, "up"])?;
+        // The clients run in the host's namespace.
+        run(&["ip", "link", "add", &bridge, "type", "veth", "peer", "name", "clients", "netns", &bridge])?;
+        run(&["ip", "-n", &bridge, "link", "set", "clients", "master", &bridge, "up"])?;
         run(&["ip", "address", "add", &format!("{}/24", spaces.at(1)), "dev", &bridge])?;
         run(&["ip", "link", "set", &bridge, "up"])?;
         for node in 0..count {
             let space = spaces.space(node);
             let outside = spaces.outside(node);
             run(&["ip", "netns", "add", &space])?;
-            run(&["ip", "link", "add", &outside, "type", "veth", "peer", "name", "eth0", "netns", &space])?;
-            run(&["ip", "link", "set", &outside, "master", &bridge, "up"])?;
+            run(&[
+                "ip", "-n", &bridge, "link", "add", &outside, "type", "veth", "peer", "name", "eth0", "netns", &space,
+            ])?;
+            run(&["ip", "-n", &bridge, "link", "set", &outside, "master", &bridge, "up"])?;
             let address = format!("{}/24", spaces.address(node));
             run(&["ip", "-n", &space, "address", "add", &address, "dev", "eth0"])?;
             run(&["ip", "-n", &space, "link", "set", "eth0", "up"])?;
@@ -65,6 +73,7 @@ impl Namespaces {
         Ok(spaces)
     }
 
+    /// The name of the bridge, of its namespace, and of the host's interface to it.
     fn bridge(&self) -> String {
         format!("{}b", self.name)
     }
@@ -119,7 +128,7 @@ impl Namespaces {
         let bridge = self.bridge();
         for node in 0..self.count {
             let port = if works { &["master", &bridge][..] } else { &["nomaster"] };
-            run(&[&["ip", "link", "set", &self.outside(node)], port].concat())?;
+            run(&[&["ip", "-n", &bridge, "link", "set", &self.outside(node)], port].concat())?;
         }
         Ok(())
     }
@@ -149,5 +158,6 @@ impl Drop for Namespaces {
             let _ = run(&["ip", "netns", "del", &self.space(node)]);
         }
         let _ = run(&["ip", "link", "del", &self.bridge()]);
+        let _ = run(&["ip", "netns", "del", &self.bridge()]);
     }
 }
