@@ -51,10 +51,10 @@ async fn wait_until_serving(node: &Arc<Node>) {
             .state_after_shared_barrier(node.deadline_after(INTERNAL_OPERATION_TIMEOUT), Consistency::Linearizable)
             .await
             && state.machine.check_no_unfinished_restore().is_ok()
-            && (state.machine.is_seeded() || node.deployment.serving.seed.is_none())
+            && (state.machine.has_finished_initial_load() || node.deployment.serving.seed.is_none())
             && (own_labels.iter().all(|it| state.machine.label(it.node, it.kind).is_some_and(|text| *text == it.text))
                 || first_read.get_or_insert_with(Instant::now).elapsed()
-                    > node.timeouts().extend(MEMBER_ATTRIBUTES_PUBLISH_TIMEOUT))
+                    > node.timeouts().add_request_latency(MEMBER_ATTRIBUTES_PUBLISH_TIMEOUT))
         {
             return;
         }
@@ -67,8 +67,8 @@ impl Service {
     /// the addresses of some voters, and the remaining voters do not form a quorum.
     fn is_displaced_by_other_cluster(&self) -> bool {
         let displaced = self.node.deployment.refused_stores.peers_with_other_cluster_at_address();
-        let settings = self.node.common().borrow().settings.clone();
-        let membership = self.gate.membership(settings);
+        let settings = self.node.cluster_settings().borrow().settings.clone();
+        let membership = self.gate.membership_settings(settings);
         let remaining_voters =
             membership.latest().voters().filter(|voter| !displaced.contains(&(usize::from(*voter) as u64)));
         !displaced.is_empty() && !membership.latest().is_quorum(&remaining_voters.collect())
@@ -76,7 +76,7 @@ impl Service {
 
     /// Logs a warning if this node's disk ID or cluster ID is not the one that its peers expect.
     /// Returns whether it logged one.
-    fn log_id_mismatch(&self) -> bool {
+    fn warn_if_id_mismatch(&self) -> bool {
         let fence = self.node.deployment.transport.as_ref().and_then(|(_, pins)| pins.fence());
         if matches!(fence, Some(Fence::OtherStore { .. } | Fence::Copy { .. })) {
             tracing::warn!("ignored streaming request; ID mismatch: the member has another data directory");
@@ -89,7 +89,7 @@ impl Service {
     }
 
     /// Updates `phase` and logs each transition. Returns when the member is removed.
-    pub(crate) async fn follow_lifecycle(self, phase: watch::Sender<LifecyclePhase>) {
+    pub(crate) async fn publish_lifecycle_phases(self, phase: watch::Sender<LifecyclePhase>) {
         let node = &self.node;
         let start = async {
             wait_until_serving(node).await;
@@ -116,10 +116,15 @@ impl Service {
         loop {
             let is_removed = node.is_removed();
             if is_removed && !was_removed {
-                let steps =
-                    node.deployment.refused_stores.setup.get().map(NodeSetup::add_member_steps).unwrap_or_default();
+                let steps = node
+                    .deployment
+                    .refused_stores
+                    .setup
+                    .get()
+                    .map(NodeSetup::add_member_instructions)
+                    .unwrap_or_default();
                 tracing::warn!(
-                    "the member has been permanently removed from the cluster. If you want it back, {steps}"
+                    "the member has been permanently removed from the cluster. If you want to add this node again, {steps}"
                 );
                 // A node with an empty log cannot tell whether the removal notice came from its own
                 // cluster or from an unrelated one. If it has configured members, it keeps running,
@@ -130,7 +135,7 @@ impl Service {
             }
             was_removed = is_removed;
             if !has_logged_mismatch && !is_removed {
-                has_logged_mismatch = self.log_id_mismatch();
+                has_logged_mismatch = self.warn_if_id_mismatch();
             }
             sleep(REMOVAL_POLL_INTERVAL).await;
         }
