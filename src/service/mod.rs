@@ -57,13 +57,13 @@ pub(crate) use admin::{
 pub use admin::{first_token, join_command};
 pub use assembly::Service;
 #[doc(hidden)]
-pub use backup::backup_from_data_directory as backup_of_directory;
-#[doc(hidden)]
 pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
 pub(crate) use backup::{
     BackupFormat, BackupSource, RestoreBatchResult, permissions_required_for_restore, revision_jump,
 };
+#[doc(hidden)]
+pub use backup::{DirectoryBackup, backup_from_data_directory as backup_of_directory};
 pub(crate) use lifecycle::LifecyclePhase;
 pub(crate) use monitor::{EtcdMetrics, NodeStatus};
 pub use monitor::{checked_build, diagnosis};

@@ -246,6 +246,13 @@ impl Kv {
     }
 }
 
+/// A deleted key, and the version at which it was deleted.
+#[doc(hidden)]
+pub struct Tombstone {
+    pub ver: u64,
+    pub key: Arc<str>,
+}
+
 /// These methods exist for the crate `paxos-store`, which keeps its data in a `Kv` while the
 /// cluster is at feature level 0 or 1.
 #[doc(hidden)]
@@ -255,9 +262,9 @@ impl Kv {
         &self.entries
     }
 
-    /// Returns the version and the key of the deleted key with the lowest version.
-    pub fn lowest_tombstone(&self) -> Option<(u64, Arc<str>)> {
-        self.tombstones.get_min().map(|(lowest, ())| lowest.clone())
+    /// Returns the deleted key with the lowest version.
+    pub fn lowest_tombstone(&self) -> Option<Tombstone> {
+        self.tombstones.get_min().map(|((ver, key), ())| Tombstone { ver: *ver, key: key.clone() })
     }
 
     /// Removes `key` entirely, without keeping a tombstone that records the deletion.

@@ -17,6 +17,15 @@ pub struct ReadBarrierQueue<R> {
     next: Vec<R>,
 }
 
+/// A read barrier that has just begun.
+#[doc(hidden)]
+pub struct BegunBarrier<'a, R> {
+    /// The number to pass to [`ReadBarrierQueue::end`].
+    pub number: u64,
+    /// The reads that the barrier serves.
+    pub reads: &'a [R],
+}
+
 impl<R> Default for ReadBarrierQueue<R> {
     fn default() -> Self {
         ReadBarrierQueue { in_progress: BTreeMap::new(), next: Vec::new() }
@@ -38,9 +47,9 @@ impl<R> ReadBarrierQueue<R> {
     /// Assigns the queued reads to a new read barrier, and returns the barrier's number and those
     /// reads. The caller must send the barrier request only after this call, so that the barrier is
     /// later than every read that it serves.
-    pub fn begin(&mut self) -> (u64, &[R]) {
+    pub fn begin(&mut self) -> BegunBarrier<'_, R> {
         let number = self.in_progress.last_key_value().map_or(0, |(last, _)| last + 1);
-        (number, self.in_progress.entry(number).or_insert(std::mem::take(&mut self.next)))
+        BegunBarrier { number, reads: self.in_progress.entry(number).or_insert(std::mem::take(&mut self.next)) }
     }
 
     /// Removes the read barrier `number`, and returns the reads that were waiting for it. Call this

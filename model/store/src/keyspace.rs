@@ -465,7 +465,7 @@ impl Keyspace {
     /// `keep` remain. See [`paxos_consensus::kv::Command::Collect`].
     pub(super) fn garbage_collect_tombstones(&mut self, keep: u64) {
         while self.tombstone_count() as u64 > keep {
-            let legacy_record = self.base.lowest_tombstone().map(|(ver, key)| (ver, key.into()));
+            let legacy_record = self.base.lowest_tombstone().map(|lowest| (lowest.ver, lowest.key.into()));
             let lowest = legacy_record.into_iter().chain(self.tombstones_by_ver.get_min().cloned()).min();
             let Some((ver, key)) = lowest.filter(|(ver, _)| *ver <= FLOOR_MAX) else { return };
             self.set_or_clear_tombstone(&key, None);

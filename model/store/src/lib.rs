@@ -69,6 +69,8 @@ pub use alarms::{Alarm, AlarmKind};
 #[doc(hidden)]
 pub use auto_compaction::{AutoCompaction, HistoryRetention};
 #[doc(hidden)]
+#[doc(hidden)]
+pub use barriers::BegunBarrier;
 pub use barriers::ReadBarrierQueue;
 pub use bytes::Bytes;
 pub use command::{Answer, Command, Maintenance, Query, Reply};

@@ -178,6 +178,13 @@ impl Compare {
     }
 }
 
+/// A transaction, and how deeply it is nested.
+struct NestedTxn<'a> {
+    txn: &'a Txn,
+    /// 1 for the outermost transaction.
+    depth: usize,
+}
+
 impl Txn {
     /// Creates a transaction without conditions.
     pub fn of(success: Vec<Operation>) -> Txn {
@@ -186,7 +193,7 @@ impl Txn {
 
     /// Returns this transaction and all transactions nested in either branch, each with its depth.
     /// The traversal is iterative, so it is safe before the depth has been checked.
-    fn self_and_nested_txns(&self) -> impl Iterator<Item = (&Txn, usize)> {
+    fn self_and_nested_txns(&self) -> impl Iterator<Item = NestedTxn<'_>> {
         // The outermost transaction is kept out of the traversal stack, so that a transaction
         // without nested ones needs no allocation.
         let mut root = Some((self, 1));
@@ -198,17 +205,17 @@ impl Txn {
                     stack.push((nested, depth + 1));
                 }
             }
-            Some((txn, depth))
+            Some(NestedTxn { txn, depth })
         })
     }
 
     fn all_compares(&self) -> impl Iterator<Item = &Compare> {
-        self.self_and_nested_txns().flat_map(|(txn, _)| &txn.compares)
+        self.self_and_nested_txns().flat_map(|NestedTxn { txn, .. }| &txn.compares)
     }
 
     /// Returns the operations of all branches, including nested ones.
     pub fn all_operations(&self) -> impl Iterator<Item = &Operation> {
-        self.self_and_nested_txns().flat_map(|(txn, _)| txn.success.iter().chain(&txn.failure))
+        self.self_and_nested_txns().flat_map(|NestedTxn { txn, .. }| txn.success.iter().chain(&txn.failure))
     }
 
     /// Whether no branch writes. Such a transaction need not go through the log.
@@ -217,7 +224,7 @@ impl Txn {
     }
 
     pub(super) fn encoded_size(&self) -> usize {
-        self.self_and_nested_txns().map(|(txn, _)| txn.encoded_size_without_nested()).sum()
+        self.self_and_nested_txns().map(|NestedTxn { txn, .. }| txn.encoded_size_without_nested()).sum()
     }
 
     /// Returns the encoded size without the contents of nested transactions.
@@ -266,7 +273,7 @@ impl Txn {
     /// encoded size are overhead, that is, neither keys nor values.
     pub(super) fn validate_and_measure_overhead(&self, limits: RequestLimits) -> Result<usize, Error> {
         let mut steps = 0;
-        for (txn, depth) in self.self_and_nested_txns() {
+        for NestedTxn { txn, depth } in self.self_and_nested_txns() {
             if depth > DEPTH_MAX {
                 return Err(Error::TooDeep);
             }

@@ -71,6 +71,12 @@ impl Layout {
     }
 }
 
+/// A scope as the gallery's index lists it.
+struct ListedScope {
+    name: String,
+    description: String,
+}
+
 impl<'a> Gallery<'a> {
     /// The gallery of `catalogue`. The stories are about the key-value store, so the catalogue of
     /// another machine gets only the index of its scopes.
@@ -87,9 +93,18 @@ impl<'a> Gallery<'a> {
     }
 
     /// The name and the description of each scope.
-    fn scopes(&self) -> Vec<(String, String)> {
-        let exhibits = self.catalogue.exhibits().into_iter().map(|exhibit| (exhibit.scope, exhibit.claim));
-        self.catalogue.scopes().into_iter().map(|scope| (scope.name, scope.description)).chain(exhibits).collect()
+    fn scopes(&self) -> Vec<ListedScope> {
+        let exhibits = self
+            .catalogue
+            .exhibits()
+            .into_iter()
+            .map(|exhibit| ListedScope { name: exhibit.scope, description: exhibit.claim });
+        self.catalogue
+            .scopes()
+            .into_iter()
+            .map(|scope| ListedScope { name: scope.name, description: scope.description })
+            .chain(exhibits)
+            .collect()
     }
 
     /// The story with this index. The error is one line.
@@ -141,7 +156,7 @@ impl<'a> Gallery<'a> {
     }
 
     pub(crate) fn first_scope(&self) -> Option<String> {
-        self.scopes().into_iter().next().map(|(name, _)| name)
+        self.scopes().into_iter().next().map(|scope| scope.name)
     }
 
     /// Returns the index page. Scopes need a server, so the index that is written as a file lists
@@ -153,11 +168,12 @@ impl<'a> Gallery<'a> {
             let steps = cached.get().and_then(|cached| cached.as_ref().ok()).map(StoryWalk::length);
             json!({"name": name, "title": title, "summary": summary, "steps": steps, "href": layout.story(name)})
         });
-        let scopes = self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|(name, description)| {
-            let ui = method_of(&name, &self.catalogue.bounds(&name)).is_exhaustive().then(|| scope_path(&name));
-            let href = has_walk(&name).then(|| scope_path(&name) + "walk").or(ui.clone());
-            json!({"name": name, "description": description, "href": href, "stateright": ui})
-        });
+        let scopes =
+            self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|ListedScope { name, description }| {
+                let ui = method_of(&name, &self.catalogue.bounds(&name)).is_exhaustive().then(|| scope_path(&name));
+                let href = has_walk(&name).then(|| scope_path(&name) + "walk").or(ui.clone());
+                json!({"name": name, "description": description, "href": href, "stateright": ui})
+            });
         let stories = Value::from_iter(stories);
         let scopes = Value::from_iter(scopes);
         embed(INDEX, &json!({"stories": stories, "scopes": scopes, "static": layout == Layout::Files}))

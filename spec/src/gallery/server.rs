@@ -48,7 +48,7 @@ impl Gallery<'_> {
     }
 
     fn in_scope(&self, method: &Method, name: &str, rest: &str, query: &str) -> Result<Option<Answer>, String> {
-        if !self.scopes().iter().any(|(known, _)| known == name) {
+        if !self.scopes().iter().any(|known| known.name == name) {
             return Ok(None);
         }
         Ok(Some(match self.scope(name) {

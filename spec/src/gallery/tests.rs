@@ -223,7 +223,7 @@ fn the_scope_of_the_bug_makes_progress_without_it() {
 #[test]
 fn scopes_are_built_on_demand_and_only_a_few_are_kept() {
     let gallery = Gallery::of(&Scopes);
-    for (name, _) in gallery.scopes().iter().take(OPEN_MAX + 1) {
+    for name in gallery.scopes().iter().map(|scope| &scope.name).take(OPEN_MAX + 1) {
         let answer = gallery.answer(&Method::Get, &format!("/scope/{name}/walk/data?steps="));
         assert!(matches!(answer, Answer::Data(data) if data["about"]["gallery"] == "../../"));
     }

@@ -52,7 +52,7 @@ async fn wait_for_key_change(call: &Call, keys: KeyRange, revision: Revision) ->
     let mut group = call.service().watches.new_watch_group();
     let confirmed = call.service().watches.read_barrier(&call.context()).await?;
     group.add(&call.context(), confirmed, keys, revision + 1, false).await?;
-    match group.next_events().await.1 {
+    match group.next_events().await.events {
         Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
         Err(error) => Err(error.into()),
     }
@@ -183,23 +183,26 @@ pub(super) async fn resign(call: &Call, request: ProclaimRequest) -> Result<Head
     Ok(HeaderResponse { header: call.response_header(done.revision) })
 }
 
+/// The leader of an election, if it has one.
+struct ElectionLeader {
+    leader: Option<Record>,
+    /// The store's current revision.
+    revision: Revision,
+}
+
 /// Returns the record of the leader of the election `name` at `revision` (0 means the latest), and
 /// the store's current revision.
-async fn election_leader_at_revision(
-    call: &Call,
-    name: &[u8],
-    revision: Revision,
-) -> Result<(Option<Record>, Revision), Status> {
+async fn election_leader_at_revision(call: &Call, name: &[u8], revision: Revision) -> Result<ElectionLeader, Status> {
     let first = Range { revision, ..lock::lock_holder_query(name) };
     // A local read suffices for a past revision, whose content never changes.
     let consistency = if revision > 0 { Consistency::Local } else { Consistency::Linearizable };
     let found = call.service().store.range(&call.context(), first, consistency).await?;
     let (range, mut deferred_records) = found.value;
-    Ok((collect_records(&mut deferred_records, range.records).pop(), found.revision))
+    Ok(ElectionLeader { leader: collect_records(&mut deferred_records, range.records).pop(), revision: found.revision })
 }
 
 pub(super) async fn leader(call: &Call, request: LeaderRequest) -> Result<LeaderResponse, Status> {
-    let (leader, revision) = election_leader_at_revision(call, &request.name, 0).await?;
+    let ElectionLeader { leader, revision } = election_leader_at_revision(call, &request.name, 0).await?;
     let leader = leader.ok_or(Code::Unknown.with_static_message("election: no leader"))?;
     Ok(LeaderResponse { header: call.response_header(revision), kv: Some(leader.into()) })
 }
@@ -229,7 +232,7 @@ async fn stream_election_leaders(
     let confirmed = wait_for_read_barrier(call).await?;
     let mut revision = group.add(&call.context(), confirmed, lock::contender_keys(name), 0, false).await?.revision;
     let mut leader =
-        call.retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision)).await?.0;
+        call.retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision)).await?.leader;
     call.mark_authorized();
     let _long_lived = call.mark_long_lived()?;
     outbox.send_headers()?;
@@ -245,14 +248,16 @@ async fn stream_election_leaders(
         let Some(mvcc::Event { record, .. }) = events.next() else {
             match pages.as_mut().and_then(PageIterator::next_page) {
                 Some(page) => events = page.into_iter(),
-                None => pages = Some(group.next_events().await.1?),
+                None => pages = Some(group.next_events().await.events?),
             }
             continue;
         };
         if leader.as_ref().is_none_or(|leader| leader.key == record.key) && record.mod_revision > revision {
             revision = record.mod_revision;
-            leader =
-                call.retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision)).await?.0;
+            leader = call
+                .retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision))
+                .await?
+                .leader;
         }
     }
 }

@@ -179,7 +179,9 @@ async fn send_snapshot_part(
 }
 
 async fn send_etcd_snapshot(call: &Call, outbox: &ResponseSender) -> Result<(), Status> {
-    let (mut remaining_bytes, mut parts) = call.service().backups.stream_etcd_snapshot(&call.context()).await?;
+    let snapshot = call.service().backups.stream_etcd_snapshot(&call.context()).await?;
+    let mut remaining_bytes = snapshot.length;
+    let mut parts = snapshot.parts;
     let mut sum = Sha256::new();
     while remaining_bytes > 0 {
         let part = parts.recv().await.ok_or(SERVER_STOPPED)?;

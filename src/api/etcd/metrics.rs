@@ -8,6 +8,7 @@ use super::methods::{METHODS, RpcMethod};
 use super::status::{CLIENT_GONE, Status};
 use crate::service::EtcdMetrics;
 use metrics::{Counter, Histogram, counter, histogram};
+use paxos_runtime::machine::OperationTotals;
 use std::fmt::Write;
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -46,7 +47,7 @@ const METRIC_ALIASES: [MetricAlias; 17] = [
     metric_alias("etcd_debugging_mvcc_watcher_total", "gauge", "paxos_watches"),
 ];
 
-/// The name and help text of each operation counter, in the order of [`EtcdMetrics::operations`].
+/// The name and help text of each operation counter: puts, deletes, ranges and transactions.
 const OPERATION_COUNTERS: [(&str, &str); 4] = [
     ("etcd_mvcc_put_total", "the puts that this node has applied"),
     ("etcd_mvcc_delete_total", "the deletes that this node has applied"),
@@ -102,7 +103,8 @@ pub(in crate::api) fn append_etcd_metrics(text: &mut String, figures: &EtcdMetri
     {
         let _ = writeln!(added, "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{labels} {value}");
     }
-    for ((name, help), value) in OPERATION_COUNTERS.into_iter().zip(figures.operations) {
+    let OperationTotals { puts, deletes, ranges, transactions } = figures.operations;
+    for ((name, help), value) in OPERATION_COUNTERS.into_iter().zip([puts, deletes, ranges, transactions]) {
         let _ = writeln!(added, "# HELP {name} {help}\n# TYPE {name} counter\n{name} {value}");
     }
     text.push_str(&added);

@@ -193,7 +193,7 @@ pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &Res
                 Some(ReadyWatchRequest::Progress) => stream.answer_progress_request().await?,
                 None => has_requests = false,
             },
-            (numbers, batch) = stream.group.next_events() => stream.deliver_to_watches(numbers, batch).await?,
+            polled = stream.group.next_events() => stream.deliver_to_watches(polled.numbers, polled.events).await?,
             _ = ticks.tick(), if needs_ticks => stream.send_progress_notifications(|watch| replace(&mut watch.is_quiet, true)).await?,
             Some(revision) = next_changed_revision(&mut expiring) => stream.send_progress_notifications(|watch| watch.reported_revision < revision).await?,
             Some(()) = OptionFuture::from(idle_eviction.as_mut()) => return Err(CLIENT_STALLED),
@@ -341,8 +341,8 @@ impl WatchStream<'_> {
         let whole = match events {
             Ok(events) if numbers.iter().all(wants_all) && is_whole(&events) => events,
             events => {
-                for polled in numbers.iter().copied().zip(std::iter::repeat_n(events, numbers.len())) {
-                    self.send_polled_events(polled).await?;
+                for (number, events) in numbers.iter().copied().zip(std::iter::repeat_n(events, numbers.len())) {
+                    self.send_polled_events(WatchPollResult { number, events }).await?;
                 }
                 return Ok(());
             }
@@ -370,7 +370,7 @@ impl WatchStream<'_> {
     /// which may exceed the client's size limit. `paxos-etcd` imitates that. The `node` binary
     /// sends such large responses only to watches that accept fragments.
     async fn send_polled_events(&mut self, polled: WatchPollResult) -> Result<(), Status> {
-        let (number, events) = polled;
+        let WatchPollResult { number, events } = polled;
         if !self.watches.contains_key(&number) {
             return Ok(());
         }
@@ -514,7 +514,7 @@ impl WatchStream<'_> {
                     self.watches.entry(number).and_modify(|watch| watch.reported_revision = revision);
                     self.outbox.send(self.empty_response(id, revision)).await?;
                 }
-                None => self.send_polled_events((number, batch)).await?,
+                None => self.send_polled_events(WatchPollResult { number, events: batch }).await?,
             }
         }
         Ok(())

@@ -4,7 +4,7 @@ use super::conditions;
 use super::encoding::KeyValueEncoding;
 use super::errors::{ErrorCode, HttpError};
 use super::records::{check_data_is_encodable, saturating_i64, write_field, write_keys_as_json_array};
-use super::request::HttpRequest;
+use super::request::{DecodedPutBody, HttpRequest};
 use super::response::{self, HandlerResult, HttpResponse};
 use crate::api::body::ResponseBody;
 use crate::service::{Error, IdempotencyKey, Key, KeyReadResult, Service, WriteRequest, WriteResult};
@@ -86,7 +86,7 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
 pub(super) async fn put(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let key = request.requested_key(rest)?;
     request.reject_unknown_parameters(&["encoding", "ttl", "lease"])?;
-    let (val, ver) = request.parse_put_body(key.bytes())?;
+    let DecodedPutBody { val, ver } = request.parse_put_body(key.bytes())?;
     execute_write(service, request, key, val, parse_lease_parameters(request)?, ver).await
 }
 

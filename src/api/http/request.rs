@@ -349,6 +349,13 @@ fn is_dot_segment(segment: &str) -> bool {
         && matches!(segment.to_ascii_lowercase().replace("%2e", ".").as_str(), "." | "..")
 }
 
+/// The decoded body of a `PUT` to a key.
+pub(super) struct DecodedPutBody {
+    pub(super) val: Bytes,
+    /// The version to write, if the client gave one.
+    pub(super) ver: Option<u64>,
+}
+
 impl HttpRequest {
     /// Returns each value of a repeatable parameter, without percent-decoding.
     pub(super) fn raw_parameter_values<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a str> {
@@ -514,7 +521,7 @@ impl HttpRequest {
     }
 
     /// Returns the value and the version from the body of a `PUT` to `key`.
-    pub(super) fn parse_put_body(&self, key: &[u8]) -> Result<(Bytes, Option<u64>), HttpError> {
+    pub(super) fn parse_put_body(&self, key: &[u8]) -> Result<DecodedPutBody, HttpError> {
         let Object::<PutBody>(body) = self
             .parse_json(format_args!("{{\"val\": text, \"ver\": optional whole number of at most {VERSION_MAX}}}"))?;
         let encoding = KeyValueEncoding::from_request(self)?;
@@ -522,7 +529,8 @@ impl HttpRequest {
         if body.key.as_deref().map(|other| decode("key", other)).transpose()?.is_some_and(|other| *other != *key) {
             return Err(HttpError::new(ErrorCode::BadBody, "the key in the body differs from the key in the path"));
         }
-        Ok((if encoding == KeyValueEncoding::Text { body.val.into() } else { decode("val", &body.val)? }, body.ver))
+        let val = if encoding == KeyValueEncoding::Text { body.val.into() } else { decode("val", &body.val)? };
+        Ok(DecodedPutBody { val, ver: body.ver })
     }
 }
 

@@ -51,8 +51,9 @@ impl BackupSource<'_> {
                 Ok(Box::new(stream))
             }
             BackupSource::Directory(data) => {
-                let (parts, votes) = paxos::backup_of_directory(&paxos_runtime::storage::resolve_data_directory(data))
-                    .map_err(Failure::Refused)?;
+                let paxos::DirectoryBackup { parts, undecided_entries: votes } =
+                    paxos::backup_of_directory(&paxos_runtime::storage::resolve_data_directory(data))
+                        .map_err(Failure::Refused)?;
                 let entries = if votes == 1 { "entry" } else { "entries" };
                 output::print_to_stderr(&format!(
                     "warning: this is a backup of one node's disk. {staleness_warning}. It includes {votes} {entries} that the \

@@ -4,7 +4,7 @@
 
 use super::import_options::{EtcdCredentials, EtcdEndpoint, ImportArgs};
 use super::output::ErrorExit;
-use paxos::backup::format2::role_from_etcd;
+use paxos::backup::format2::{EtcdPermission, role_from_etcd};
 use paxos::model::mvcc::{KeyRange, LeaseId, Record, Revision, Roles, UserRolesAndPassword};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials, from_base64, to_base64};
@@ -317,11 +317,12 @@ fn parse_json_array<T>(field: &Value, element: impl Fn(&Value) -> Option<T>) -> 
 }
 
 /// Parses a role's permission into its key range and etcd's number for the kind of access.
-fn parse_permission(fields: &Value) -> Option<(KeyRange, i32)> {
+fn parse_permission(fields: &Value) -> Option<EtcdPermission> {
     let bytes = |name: &str| if fields[name].is_null() { Some(Vec::new()) } else { from_base64(&fields[name]) };
     let kind =
         ["READ", "WRITE", "READWRITE"].iter().position(|kind| *kind == fields["permType"].as_str().unwrap_or("READ"));
-    Some((KeyRange { key: bytes("key")?.into(), end: bytes("range_end")?.into() }, kind? as i32))
+    let keys = KeyRange { key: bytes("key")?.into(), end: bytes("range_end")?.into() };
+    Some(EtcdPermission { keys, kind: kind? as i32 })
 }
 
 fn parse_record(fields: &Value) -> Option<Record> {

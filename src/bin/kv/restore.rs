@@ -46,20 +46,28 @@ enum RestoreStage {
     Tombstones,
 }
 
+/// When a line of a backup is restored, and how large it is.
+struct StageAndSize {
+    stage: RestoreStage,
+    /// The line's approximate size.
+    bytes: usize,
+}
+
 /// Returns the stage in which a line is restored, and its approximate size in bytes. Returns `None`
 /// for users and roles.
-fn restore_stage_and_size(line: &Line) -> Option<(RestoreStage, usize)> {
+fn restore_stage_and_size(line: &Line) -> Option<StageAndSize> {
     let (exists, lease, bytes) = match line {
         Line::Entry(entry) => (!entry.val.is_empty(), 0, entry.key.len() + entry.val.len()),
         Line::Key(key) => (key.record().exists(), key.record().lease, key.record().size()),
-        Line::Lease(_) => return Some((RestoreStage::Leases, 0)),
+        Line::Lease(_) => return Some(StageAndSize { stage: RestoreStage::Leases, bytes: 0 }),
         _ => return None,
     };
-    match (exists, lease) {
-        (true, 0) => Some((RestoreStage::Values, bytes)),
-        (true, _) => Some((RestoreStage::LeasedValues, bytes)),
-        (false, _) => Some((RestoreStage::Tombstones, bytes)),
-    }
+    let stage = match (exists, lease) {
+        (true, 0) => RestoreStage::Values,
+        (true, _) => RestoreStage::LeasedValues,
+        (false, _) => RestoreStage::Tombstones,
+    };
+    Some(StageAndSize { stage, bytes })
 }
 
 /// What the first pass over a backup file has found.
@@ -112,7 +120,7 @@ pub(super) fn restore_from_input(
     let (head, state) = for_each_line(&mut input, &bad_file, |line| {
         requirements.add_backup_line(&line);
         match restore_stage_and_size(&line) {
-            Some((stage, _)) => drop(stages.insert(stage)),
+            Some(StageAndSize { stage, .. }) => drop(stages.insert(stage)),
             None => users.push(line),
         }
         Ok(())
@@ -278,7 +286,8 @@ fn for_each_batch_of_stage(
     let mut batch = Vec::new();
     let mut bytes = 0;
     for_each_line(input, changed, |line| {
-        let Some((_, size)) = restore_stage_and_size(&line).filter(|(line_stage, _)| *line_stage == stage) else {
+        let Some(StageAndSize { bytes: size, .. }) = restore_stage_and_size(&line).filter(|it| it.stage == stage)
+        else {
             return Ok(());
         };
         if batch.len() >= count_max || !batch.is_empty() && bytes + size > RESTORE_BATCH_TARGET_BYTES {

@@ -13,7 +13,9 @@ use paxos::model::mvcc::{
 };
 use paxos::typed::{MILLISECONDS, SECONDS, parse_go_duration};
 use paxos_runtime::memory::Gauge;
-use paxos_runtime::options::{Listen, NodeConfig, Options, PasswordLogin, RequestLimitOverrides, ServingOptions};
+use paxos_runtime::options::{
+    Listen, NamedPeer, NodeConfig, Options, PasswordLogin, RequestLimitOverrides, ServingOptions,
+};
 use paxos_runtime::storage::ETCD_SUBDIRECTORY;
 use std::path::Path;
 use std::time::Duration;
@@ -326,7 +328,7 @@ impl<'a> ConfigFromFlags<'a> {
         // As in etcd, an invalid `--initial-cluster` does not prevent the start of a member that
         // has already joined.
         let named = urls::parse_initial_cluster_flag(flags).unwrap_or_default().into_iter();
-        serving.named_peers = named.map(|(name, urls)| (name, urls[0].address.clone())).collect();
+        serving.named_peers = named.map(|(name, urls)| NamedPeer { name, address: urls[0].address.clone() }).collect();
         let is_listed =
             |url: &Url| flags.comma_separated_values("initial-cluster").iter().any(|it| it.ends_with(&url.address));
         // Detect a new peer address. After `etcdctl member update`, the flags have the new address,
@@ -340,7 +342,7 @@ impl<'a> ConfigFromFlags<'a> {
         // If this member's peer address has changed, the member may be part of a copy of a cluster
         // that runs at new addresses. Initial members that `--initial-cluster` no longer lists then
         // belong to the original cluster, so mark them as outdated.
-        let is_outdated = |name: &String| has_moved && serving.named_peers.iter().all(|(listed, _)| listed != name);
+        let is_outdated = |name: &String| has_moved && serving.named_peers.iter().all(|peer| peer.name != *name);
         serving.outdated_peers = (0..)
             .zip(&bootstrap.initial_members)
             .filter(|(_, (name, _))| is_outdated(name))

@@ -94,6 +94,13 @@ pub(crate) struct BackupService {
     pub(in crate::service) local: LocalBackups,
 }
 
+/// A snapshot in etcd's format that is being streamed.
+pub(crate) struct EtcdSnapshotStream {
+    /// The snapshot's length in bytes.
+    pub(crate) length: u64,
+    pub(crate) parts: mpsc::Receiver<Vec<u8>>,
+}
+
 impl BackupService {
     pub(crate) fn new(
         node: Arc<Node>,
@@ -127,10 +134,7 @@ impl BackupService {
     ///
     /// Without a quorum, the snapshot has this node's local state. Runbooks rely on that to rebuild
     /// a lost cluster.
-    pub(crate) async fn stream_etcd_snapshot(
-        &self,
-        context: &Context<'_>,
-    ) -> Result<(u64, mpsc::Receiver<Vec<u8>>), Error> {
+    pub(crate) async fn stream_etcd_snapshot(&self, context: &Context<'_>) -> Result<EtcdSnapshotStream, Error> {
         let consistency = self.node.strongest_available_consistency(context).await;
         self.gate.authorize(context, &Required::Admin, consistency).await?;
         let permit = self.acquire_permit()?;
@@ -173,7 +177,7 @@ impl BackupService {
         let length = length.await.map_err(|_| {
             Error::Internal("the snapshot could not be created: exporting the store in etcd's format failed".into())
         });
-        audited.finish_with_result(length).map(|length| (length, parts))
+        audited.finish_with_result(length).map(|length| EtcdSnapshotStream { length, parts })
     }
 
     /// Starts a backup. It contains every write that was decided before the call, unless
@@ -240,11 +244,18 @@ fn node_has_no_data(state: &Executor<Mvcc>) -> bool {
     state.applied == 0 && fits_backup_format_1(&state.machine)
 }
 
+/// A backup that was created from a data directory.
+#[doc(hidden)]
+pub struct DirectoryBackup {
+    pub parts: Parts,
+    /// The number of included log entries that the node does not know to be decided.
+    pub undecided_entries: usize,
+}
+
 /// Creates a backup from the data directory `data`, in the newest format that its store supports.
 /// The backup includes the log entries that the node has accepted but does not know to be decided.
-/// The second return value is the number of those entries.
 #[doc(hidden)]
-pub fn backup_from_data_directory(data: &Path) -> Result<(Parts, usize), String> {
+pub fn backup_from_data_directory(data: &Path) -> Result<DirectoryBackup, String> {
     let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
     let stored = stored.filter(|stored| History::of_stored(stored) != History::Blank);
     let stored = stored.ok_or_else(|| format!("the data directory {} has no data", data.display()))?;
@@ -253,7 +264,8 @@ pub fn backup_from_data_directory(data: &Path) -> Result<(Parts, usize), String>
     let state = replica.state_with_votes_applied((identity.node as usize).into(), stored);
     state.machine.check_no_unfinished_restore().map_err(|error| error.to_string())?;
     let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
-    Ok((start_backup_of_state(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?, votes))
+    let parts = start_backup_of_state(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?;
+    Ok(DirectoryBackup { parts, undecided_entries: votes })
 }
 
 /// Starts a backup of `state`. `caller` is `None` if the backup is read directly from a data

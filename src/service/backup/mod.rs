@@ -8,6 +8,6 @@ mod local;
 mod restore;
 pub(crate) mod revision_jump;
 
-pub use backups::backup_from_data_directory;
 pub(crate) use backups::{BackupFormat, BackupService, BackupSource};
+pub use backups::{DirectoryBackup, backup_from_data_directory};
 pub(crate) use restore::{RestoreBatchResult, permissions_required_for_restore};

@@ -15,6 +15,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::mvcc::{self, Mvcc, Required, Revision};
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_runtime::cluster::Member;
+use paxos_runtime::machine::OperationTotals;
 use paxos_runtime::memory;
 use paxos_runtime::node::{Consistency, Status, gauges};
 use paxos_runtime::telemetry::metrics;
@@ -106,9 +107,8 @@ pub(crate) struct EtcdMetrics {
     /// The number of keys. `None` if the store has no revisions, or if the node loop did not
     /// respond in time.
     pub(crate) keys: Option<u64>,
-    /// The number of operations of each kind. For the order, see
-    /// [`OperationCounts::get`](paxos_runtime::machine::OperationCounts::get).
-    pub(crate) operations: [u64; 4],
+    /// The number of operations of each kind.
+    pub(crate) operations: OperationTotals,
 }
 
 /// The latest diagnosis, which concurrent callers share.
@@ -415,7 +415,7 @@ impl Monitor {
             size: self.database_size(status.revisions),
             quota_bytes: self.quota_bytes(status.revisions),
             keys,
-            operations: self.node.health_samples().operations.totals_in_metric_order(),
+            operations: self.node.health_samples().operations.totals(),
         }
     }
 

@@ -5,7 +5,7 @@
 
 use super::link::AppliedState;
 use super::local::Node;
-use super::reads::{ReadQueue, WaitingRead};
+use super::reads::{BarrierToSubmit, ReadQueue, WaitingRead};
 use super::submit::{DEADLINE_GRACE_PERIOD, TIMED_OUT_MESSAGE};
 use crate::service::request::{Context, Error};
 use paxos_model::replica::message::Refusal;
@@ -46,7 +46,7 @@ impl ReadBarrierTask {
         if self.node.lock_read_queue(self.consistency).has_concurrent_reads {
             yield_now().await;
         }
-        let (number, deadline) = self.node.lock_read_queue(self.consistency).begin_barrier();
+        let BarrierToSubmit { number, deadline } = self.node.lock_read_queue(self.consistency).begin_barrier();
         self.number = Some(number);
         self.result = Some(self.node.state_after_barrier(deadline, self.consistency).await);
     }
@@ -69,7 +69,7 @@ impl ReadBarrierTask {
 
 impl Drop for ReadBarrierTask {
     fn drop(&mut self) {
-        let number = self.number.unwrap_or_else(|| self.node.lock_read_queue(self.consistency).begin_barrier().0);
+        let number = self.number.unwrap_or_else(|| self.node.lock_read_queue(self.consistency).begin_barrier().number);
         let served = self.node.lock_read_queue(self.consistency).finish_barrier(number);
         if let Some(result) = &self.result {
             served.into_iter().for_each(|read| drop(read.reply.send(result.clone())));

@@ -4,7 +4,7 @@
 
 use super::link::AppliedState;
 use crate::service::request::Error;
-use paxos_model::mvcc::ReadBarrierQueue;
+use paxos_model::mvcc::{BegunBarrier, ReadBarrierQueue};
 use std::collections::BTreeMap;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
@@ -44,11 +44,18 @@ pub(super) struct ReadQueue {
     pub(super) next_barrier_reads: usize,
 }
 
+/// A read barrier that has begun, and must be submitted to the node loop.
+pub(super) struct BarrierToSubmit {
+    pub(super) number: u64,
+    /// The latest deadline of the barrier's reads.
+    pub(super) deadline: Instant,
+}
+
 impl ReadQueue {
     /// Assigns the waiting reads to a new barrier, and returns the barrier's number and deadline.
     /// The caller must then submit the barrier to the node loop.
-    pub(super) fn begin_barrier(&mut self) -> (u64, Instant) {
-        let (number, begun) = self.barriers.begin();
+    pub(super) fn begin_barrier(&mut self) -> BarrierToSubmit {
+        let BegunBarrier { number, reads: begun } = self.barriers.begin();
         let now = Instant::now();
         let deadline = begun.iter().map(|read| read.deadline).max().unwrap_or(now);
         let barrier = RunningBarrier { deadline, read_count: begun.len() };
@@ -56,7 +63,7 @@ impl ReadQueue {
         self.has_pending_task = false;
         self.last_begun = Some(now);
         self.next_barrier_reads = 0;
-        (number, deadline)
+        BarrierToSubmit { number, deadline }
     }
 
     /// Ends barrier `number`, and returns the reads that it serves.

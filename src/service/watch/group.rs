@@ -19,7 +19,17 @@ const EVENTS_PER_GROUP_POLL_MAX: usize = 4096;
 const WATCHES_PER_SHARED_POLL_MAX: usize = 128;
 
 /// A watch's number, with its next events or the error that ended it.
-pub(crate) type WatchPollResult = (u64, Result<PolledEvents, Error>);
+pub(crate) struct WatchPollResult {
+    pub(crate) number: u64,
+    pub(crate) events: Result<PolledEvents, Error>,
+}
+
+/// The result of one poll that identical watches share.
+pub(crate) struct SharedPollResult {
+    /// The numbers of the watches that the result is for.
+    pub(crate) numbers: Vec<u64>,
+    pub(crate) events: Result<PolledEvents, Error>,
+}
 
 /// The watches of one client stream. Dropping the group ends them. The API layer limits their
 /// number.
@@ -116,7 +126,7 @@ impl WatchGroup {
     /// Waits until any watch has events or an error, and returns that result. Also returns the
     /// numbers of the watches that the result is for, since identical watches share one poll.
     /// Cancel safe: dropping the future loses no events.
-    pub(crate) async fn next_events(&mut self) -> (Vec<u64>, Result<PolledEvents, Error>) {
+    pub(crate) async fn next_events(&mut self) -> SharedPollResult {
         loop {
             consume_budget().await;
             self.last_polled = self.notifier.next_notified_watcher_after(self.last_polled).await;
@@ -125,7 +135,7 @@ impl WatchGroup {
             {
                 Ok((events, _)) if events.batch.events.is_empty() => continue,
                 Ok(polled) => polled,
-                Err(error) => return (vec![self.last_polled], Err(error)),
+                Err(error) => return SharedPollResult { numbers: vec![self.last_polled], events: Err(error) },
             };
             let mut numbers = vec![self.last_polled];
             // Do not share a batch that has further pages (`rest`). Those pages are read from an
@@ -141,7 +151,7 @@ impl WatchGroup {
                 self.last_polled = number;
                 numbers.push(number);
             }
-            return (numbers, Ok(events));
+            return SharedPollResult { numbers, events: Ok(events) };
         }
     }
 
@@ -169,7 +179,7 @@ impl WatchGroup {
             let polled = poll.and_then(|poll| watcher.execute_poll(&poll));
             events += polled.as_ref().map_or(0, |it| it.batch.events.len());
             progress.push(polled.as_ref().ok().and_then(|it| it.batch.progress));
-            results.extend(has_events_or_error(&polled).then_some((*number, polled)));
+            results.extend(has_events_or_error(&polled).then_some(WatchPollResult { number: *number, events: polled }));
         }
         (results, common_progress_revision(progress))
     }

@@ -40,8 +40,8 @@ impl PeerClient {
 /// Sends a GET request, and returns the body if the status is 200. Otherwise returns the reason.
 pub fn ask(address: &str, path: &str, client: &PeerClient) -> Result<Value, String> {
     match get(address, path, client)? {
-        (200, body) => Ok(body),
-        (status, body) => Err(error_message(status, &body)),
+        PeerResponse { status: 200, body } => Ok(body),
+        PeerResponse { status, body } => Err(error_message(status, &body)),
     }
 }
 
@@ -50,8 +50,14 @@ pub(super) fn error_message(status: u16, body: &Value) -> String {
     body["error"].as_str().map_or_else(|| format!("the node answers with HTTP status {status}"), str::to_owned)
 }
 
+/// A node's answer to an HTTP request.
+pub(super) struct PeerResponse {
+    pub(super) status: u16,
+    pub(super) body: Value,
+}
+
 /// Sends a GET request to the node at `address`. Returns the status and the body of the answer.
-pub(super) fn get(address: &str, path: &str, client: &PeerClient) -> Result<(u16, Value), String> {
+pub(super) fn get(address: &str, path: &str, client: &PeerClient) -> Result<PeerResponse, String> {
     // Disable proxies and redirects, so that the request cannot go to another host.
     let config = || {
         let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);
@@ -72,12 +78,13 @@ pub(super) fn get(address: &str, path: &str, client: &PeerClient) -> Result<(u16
     }
 }
 
-fn get_url(agent: &Agent, url: &str, client: &PeerClient) -> Result<(u16, Value), String> {
+fn get_url(agent: &Agent, url: &str, client: &PeerClient) -> Result<PeerResponse, String> {
     let mut request = agent.get(url);
     if let Some(token) = &client.token {
         request = request.header("authorization", format!("Bearer {token}"));
     }
     let mut answer = request.call().map_err(|error| no_answer::in_words(&error, client.timeout()))?;
     let body = answer.body_mut().read_json();
-    Ok((answer.status().as_u16(), body.map_err(|error| format!("the node's answer cannot be read as JSON: {error}"))?))
+    let body = body.map_err(|error| format!("the node's answer cannot be read as JSON: {error}"))?;
+    Ok(PeerResponse { status: answer.status().as_u16(), body })
 }

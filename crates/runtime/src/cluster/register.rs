@@ -17,20 +17,27 @@ use tokio::time::timeout;
 /// the registration again.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A registration to submit to the log.
+struct RegistrationUpdate {
+    /// The slot since which the cluster's current settings apply.
+    based_on: u64,
+    registration: Registration,
+}
+
 /// Compares `own`, the actual addresses and disk ID of node `id`, with its registration in the log.
-/// If they differ, returns the slot since which the cluster's current settings apply, and the
-/// registration to submit. Returns `None` if they agree, or if the node is not a member.
+/// If they differ, returns the registration to submit. Returns `None` if they agree, or if the node
+/// is not a member.
 fn registration_update_if_outdated(
     settings: Option<&Settings>,
     id: Id,
     own: &Registration,
     keeps_rpc: bool,
-) -> Option<(u64, Registration)> {
+) -> Option<RegistrationUpdate> {
     let settings = settings.filter(|settings| settings.latest().members.contains_key(&id))?;
     let present = settings.registration(id).cloned().unwrap_or_default();
     let rpc = if keeps_rpc && !present.rpc.is_empty() { present.rpc.clone() } else { own.rpc.clone() };
     let wanted = Registration { rpc, promotion: present.promotion, ..own.clone() };
-    (present != wanted).then_some((settings.since, wanted))
+    (present != wanted).then_some(RegistrationUpdate { based_on: settings.since, registration: wanted })
 }
 
 /// Submits `own`, the addresses and disk ID of node `id`, to the log, and returns once the log has
@@ -50,7 +57,7 @@ pub(crate) async fn register_own_node<M: Hosted>(node: NodeHandle<M>, id: Id, ow
                 identity.may_register(view),
             )
         });
-        let Some((based_on, registration)) = needed else {
+        let Some(RegistrationUpdate { based_on, registration }) = needed else {
             is_registering.send_replace(false);
             return pins.roster.mark_own_address_registered();
         };

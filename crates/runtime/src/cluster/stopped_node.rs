@@ -3,7 +3,7 @@
 
 use crate::StoredOf;
 use crate::cluster::Member;
-use crate::cluster::peer_client::{PeerClient, ask, error_message, get, reported_extra_timeout};
+use crate::cluster::peer_client::{PeerClient, PeerResponse, ask, error_message, get, reported_extra_timeout};
 use crate::machine::Hosted;
 use crate::options::{NodeConfig, Options};
 use crate::storage::identity::StoreId;
@@ -35,9 +35,9 @@ fn check_node_is_up_to_date(address: &str, client: &PeerClient) -> Result<(), St
     let allowance = ask(address, "/status", client).map(|status| reported_extra_timeout(&status)).unwrap_or_default();
     let path = format!("/readyz?timeout_ms={}", (READYZ_TIMEOUT_MIN + allowance).as_millis());
     match get(address, &path, &PeerClient { allowance, ..client.clone() })? {
-        (200, _) => Ok(()),
-        (_, body) if body["code"] == STORE_REFUSED_ERROR_CODE => Ok(()),
-        (status, body) => Err(error_message(status, &body)),
+        PeerResponse { status: 200, .. } => Ok(()),
+        PeerResponse { body, .. } if body["code"] == STORE_REFUSED_ERROR_CODE => Ok(()),
+        PeerResponse { status, body } => Err(error_message(status, &body)),
     }
 }
 
@@ -52,6 +52,12 @@ pub struct StoppedNode<'a, M: Hosted = Kv> {
     decided: Slot,
     replica: Replica<M>,
     state: State<M>,
+}
+
+/// A node's `/status`, and the client address at which it answered.
+struct FetchedStatus {
+    address: String,
+    status: Value,
 }
 
 impl<'a, M: Hosted> StoppedNode<'a, M> {
@@ -101,11 +107,11 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     /// Returns the first client address at which `node` answers, and the node's `/status`. Several
     /// addresses are tried, because the configuration file may have the old address of a node that
     /// has moved.
-    fn fetch_node_status(&self, node: usize, client: &PeerClient) -> Result<(String, Value), String> {
+    fn fetch_node_status(&self, node: usize, client: &PeerClient) -> Result<FetchedStatus, String> {
         let mut tried = Vec::new();
         for Member { store: address, .. } in self.known_addresses_of_node(node) {
             match ask(&address, "/status", client) {
-                Ok(status) => return Ok((address, status)),
+                Ok(status) => return Ok(FetchedStatus { address, status }),
                 Err(why) => tried.push(format!("{address} ({why})")),
             }
         }
@@ -122,7 +128,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
 
     /// Returns the status of `peer`, if it is running with the disk ID `known`.
     pub fn fetch_peer_status_if_disk_matches(&self, peer: usize, known: StoreId) -> Result<Option<Value>, String> {
-        let status = self.fetch_node_status(peer, &self.new_peer_client()?).ok().map(|(_, status)| status);
+        let status = self.fetch_node_status(peer, &self.new_peer_client()?).ok().map(|fetched| fetched.status);
         Ok(status.filter(|status| status["store"] == known.to_string()))
     }
 
@@ -153,7 +159,7 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
         let others: Vec<usize> =
             members.voters().map(usize::from).filter(|other| ![index, peer].contains(other)).collect();
         for other in &others {
-            let (address, status) = self.fetch_node_status(*other, client).map_err(|tried| {
+            let FetchedStatus { address, status } = self.fetch_node_status(*other, client).map_err(|tried| {
                 let why = "and that node may hold the only remaining copy of some writes";
                 format!("node {other} does not answer at {tried}, {why}. Start it first")
             })?;

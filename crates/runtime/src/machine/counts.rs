@@ -14,10 +14,25 @@ pub struct OperationCounts {
     transactions: AtomicU64,
 }
 
+/// The values of [`OperationCounts`] at one moment.
+#[derive(Clone, Copy, Debug, Default)]
+#[doc(hidden)]
+pub struct OperationTotals {
+    pub puts: u64,
+    pub deletes: u64,
+    pub ranges: u64,
+    pub transactions: u64,
+}
+
 impl OperationCounts {
-    /// Returns the numbers of puts, deletes, ranges and transactions, in this order.
-    pub fn totals_in_metric_order(&self) -> [u64; 4] {
-        [&self.puts, &self.deletes, &self.ranges, &self.transactions].map(|count| count.load(Relaxed))
+    /// Returns the numbers of puts, deletes, ranges and transactions.
+    pub fn totals(&self) -> OperationTotals {
+        OperationTotals {
+            puts: self.puts.load(Relaxed),
+            deletes: self.deletes.load(Relaxed),
+            ranges: self.ranges.load(Relaxed),
+            transactions: self.transactions.load(Relaxed),
+        }
     }
 
     /// Counts a read request that this node has accepted.

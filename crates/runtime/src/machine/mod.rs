@@ -48,6 +48,8 @@ pub use paxos_model::encoding::{COMMAND_MAX, ITEM_MAX};
 
 #[doc(hidden)]
 pub use counts::OperationCounts;
+#[doc(hidden)]
+pub use counts::OperationTotals;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::RequestLimits;
 use paxos_model::replica::executor::Executor;

@@ -1,6 +1,7 @@
 //! A stand-in for the node loop, for tests of the layers above it.
 
 use super::channels::PeerMessage;
+use super::handle::NodeChannels;
 use super::requests::applied_state::StatePublisher;
 use super::{ClientAnswer, NodeHandle, NumberedRequest};
 use super::{OutputRouter, Peers};
@@ -31,7 +32,8 @@ pub struct FakeLoop {
 impl Default for FakeLoop {
     fn default() -> FakeLoop {
         let router = OutputRouter::new(0.into(), Arc::new(NoPeers), None);
-        let (mut handle, inbox, publish) = NodeHandle::new(&router, 10, watch::channel(Default::default()).1);
+        let NodeChannels { mut handle, inbox, publish } =
+            NodeHandle::with_channels(&router, 10, watch::channel(Default::default()).1);
         publish.permissions.send_replace(Some(PermissionsRecord::default()));
         handle.urgent = handle.requests.clone();
         FakeLoop { handle, inbox: inbox.peers, asked: inbox.requests, publisher: Mutex::new(publish.state) }

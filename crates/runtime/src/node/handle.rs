@@ -63,15 +63,22 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) delegator: Arc<LeaseRenewalForwarder<M>>,
 }
 
+/// A new handle, and the node loop's ends of its channels.
+pub(super) struct NodeChannels<M: Hosted> {
+    pub(super) handle: NodeHandle<M>,
+    pub(super) inbox: NodeLoopInbox<M>,
+    pub(super) publish: NodeStatePublishers<M>,
+}
+
 impl<M: Hosted> NodeHandle<M> {
     /// Creates the handle, together with the channel ends on which the node loop receives inputs
     /// and publishes its state. Each queue of messages or client requests holds up to `capacity`
     /// inputs.
-    pub(super) fn new(
+    pub(super) fn with_channels(
         router: &OutputRouter<M>,
         capacity: usize,
         admission: watch::Receiver<ParticipationStatus>,
-    ) -> (Self, NodeLoopInbox<M>, NodeStatePublishers<M>) {
+    ) -> NodeChannels<M> {
         let (peer_sender, peers) = bounded(capacity);
         let (request_sender, requests) = bounded(capacity);
         let (urgent_sender, urgent) = bounded(capacity);
@@ -104,7 +111,8 @@ impl<M: Hosted> NodeHandle<M> {
             links: router.peers.links().unwrap_or_default(),
             delegator: Arc::new(LeaseRenewalForwarder::new(Arc::downgrade(&router.peers))),
         };
-        (handle, NodeLoopInbox { peers, requests, urgent, handover_requests, stop, admission }, publish)
+        let inbox = NodeLoopInbox { peers, requests, urgent, handover_requests, stop, admission };
+        NodeChannels { handle, inbox, publish }
     }
 
     /// Queues a message from node `src`. Returns true if it was queued, and false if it was

@@ -9,7 +9,7 @@ use super::driver::disk::{DiskJob, DiskJobCompletion, Outcome};
 use super::driver::output_router::{OutputRouter, Peers};
 use super::driver::{ReplicaDriver, Settings, timers::now};
 use super::event_loop::{EventLoop, LoopChannels};
-use super::handle::NodeHandle;
+use super::handle::{NodeChannels, NodeHandle};
 use super::shared_loop::SharedLoop;
 use crate::StoredOf;
 use crate::errors::Failure;
@@ -60,7 +60,7 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
     let usage = store.usage();
     let router = Arc::new(OutputRouter::with_memory_gauge(settings.id, peers, trace, memory));
     router.start_granting(&mut *store, stored.as_ref());
-    let (handle, inbox, publish) = NodeHandle::new(&router, settings.inputs_max, admission);
+    let NodeChannels { handle, inbox, publish } = NodeHandle::with_channels(&router, settings.inputs_max, admission);
     let [store_router, disk_router, keepalive_router] = [(); 3].map(|()| router.clone());
     store.on_long_commit(Box::new(move || store_router.keepalive.set_is_writing_snapshot(true)));
     let (jobs, job_receiver) = bounded(1);

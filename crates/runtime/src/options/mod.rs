@@ -18,6 +18,8 @@ mod transport;
 
 pub use address::{check as check_address, check_advertised_address, split_host_port};
 pub use node::{Listen, NodeConfig};
+#[doc(hidden)]
+pub use serving::NamedPeer;
 pub use serving::{
     BootstrapSnapshot, CertificateFiles, CertificateLogin, EndpointTraffic, ListenEndpoint, PasswordLogin,
     RequestLimitOverrides, ServingOptions, TlsRules,

@@ -8,6 +8,15 @@ use paxos_model::mvcc::{
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+/// A member as `--initial-cluster` lists it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub struct NamedPeer {
+    pub name: String,
+    /// The member's peer address.
+    pub address: String,
+}
+
 /// The options of a node that come from flags, not from its configuration file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServingOptions {
@@ -52,7 +61,7 @@ pub struct ServingOptions {
     pub initial_members_digest: u64,
     /// The name and the peer address of each member, as given by the flags with which this process
     /// was started.
-    pub named_peers: Vec<(String, String)>,
+    pub named_peers: Vec<NamedPeer>,
     /// The node numbers of initial members that this node must not connect to at their configured
     /// addresses. This applies when the node has moved to a new address and its flags no longer
     /// list them: they may belong to the cluster from which its data was copied.

@@ -161,7 +161,7 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
 
 /// Reads the identity of the store in the directory `path`. Changes no file.
 pub fn identity_in(path: &Path) -> Result<Identity, OpenError> {
-    lmdb::open_check::verify_store(path).map(|(identity, _)| identity)
+    lmdb::open_check::verify_store(path).map(|store| store.identity)
 }
 
 /// How full a store is, in bytes.

@@ -16,6 +16,7 @@
 //! 5. The message is queued for the peer's node loop, by
 //!    [`NodeHandle::deliver`](crate::node::NodeHandle::deliver).
 
+mod drop_reason;
 #[doc(hidden)]
 pub mod joining;
 mod network;

@@ -6,6 +6,7 @@
 //! A connection begins with a handshake ([`Hello`]). The peer answers with its own, or with the
 //! reason why it rejects the node. After that come frames, each with one message.
 
+use super::drop_reason::DropReason;
 use super::joining;
 use super::peers::dial::{DialFailure, DialTarget, PeerConnection, adjust_stall_timeout, dial};
 use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
@@ -350,10 +351,10 @@ pub async fn listen<M: Hosted>(
             let task = tokio::spawn(async move {
                 let fault = serve_incoming_connection(stream, from, number, &weak).await;
                 if let Some(listening) = weak.upgrade() {
-                    if let Some((reason, why)) = fault {
+                    if let Some(DropReason { label, why }) = fault {
                         listening
                             .pins
-                            .report_dropped_peer_traffic(reason, format_args!("a connection from {from}: {why}"));
+                            .report_dropped_peer_traffic(label, format_args!("a connection from {from}: {why}"));
                     }
                     listening.connections.lock().remove(number);
                 }
@@ -376,9 +377,6 @@ pub async fn listen<M: Hosted>(
     }
 }
 
-/// Why a connection was closed: a label for metrics, and a sentence for the log.
-type ConnectionDropReason = (&'static str, String);
-
 /// Receives the messages of one connection until it ends. Returns the reason if the handshake
 /// fails, or if this node rejects the peer or one of its frames. Returns `None` if the connection
 /// ends otherwise, for example because the peer closes it.
@@ -387,7 +385,7 @@ async fn serve_incoming_connection<M: Hosted>(
     from: SocketAddr,
     number: u64,
     to: &Weak<ListenerState<M>>,
-) -> Option<ConnectionDropReason> {
+) -> Option<DropReason> {
     let (peer, stream) = {
         let listening = to.upgrade()?;
         match timeout(HANDSHAKE_TIMEOUT, accept_handshake(stream, &listening.book, &listening.pins)).await {
@@ -404,10 +402,10 @@ async fn serve_incoming_connection<M: Hosted>(
             }
             Ok(Err(fault)) => return Some(fault),
             Err(_) => {
-                return Some((
-                    "introduction",
-                    format!("the remote host sent no handshake within {HANDSHAKE_TIMEOUT:?}"),
-                ));
+                return Some(DropReason {
+                    label: "introduction",
+                    why: format!("the remote host sent no handshake within {HANDSHAKE_TIMEOUT:?}"),
+                });
             }
         }
     };
@@ -424,7 +422,10 @@ async fn serve_incoming_connection<M: Hosted>(
         },
         refused = book.wait_until_peer_refused(&peer, &pins) => refused,
     };
-    Some((refused.to_rejection(&peer.hello).name(), book.explain_refusal(&refused, &peer.hello, &pins)))
+    Some(DropReason {
+        label: refused.to_rejection(&peer.hello).name(),
+        why: book.explain_refusal(&refused, &peer.hello, &pins),
+    })
 }
 
 /// Passes the messages of an accepted peer to the node's event loop, until the connection ends.
@@ -437,7 +438,7 @@ async fn receive_frames<M: Hosted>(
     stream: MaybeTlsStream<TcpStream>,
     handshake: &Handshake,
     to: &Weak<ListenerState<M>>,
-) -> Option<Result<ConnectionDropReason, HandshakeRefusal>> {
+) -> Option<Result<DropReason, HandshakeRefusal>> {
     let peer = handshake.hello.from;
     let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
@@ -452,7 +453,9 @@ async fn receive_frames<M: Hosted>(
         };
         body = match read_frame_with_progress(&mut stream, seal, MESSAGE_MAX, body, observe).await {
             Ok(body) => body,
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => return Some(Ok(("frame", error.to_string()))),
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                return Some(Ok(DropReason { label: "frame", why: error.to_string() }));
+            }
             Err(_) => return None,
         };
         // If the cluster settings have changed, check that the peer is still admitted before
@@ -467,7 +470,10 @@ async fn receive_frames<M: Hosted>(
         if let Some(Err(why)) =
             presented.as_ref().map(|presented| presented.verify_cached(Credentials::verify_incoming_peer_chain))
         {
-            return Some(Ok(("certificate", format!("the certificate of node {peer} is no longer accepted: {why}"))));
+            return Some(Ok(DropReason {
+                label: "certificate",
+                why: format!("the certificate of node {peer} is no longer accepted: {why}"),
+            }));
         }
         if body.is_empty() {
             continue;
@@ -487,10 +493,10 @@ async fn receive_frames<M: Hosted>(
         // Any other frame must be a protocol message. A damaged or unknown side frame (such as a
         // link probe) also gets here, and fails to decode.
         let Some(envelope) = codec::decode_envelope::<M>(&body) else {
-            return Some(Ok((
-                "undecodable",
-                format!("a frame of {} bytes is not a valid message of the peer protocol", body.len()),
-            )));
+            return Some(Ok(DropReason {
+                label: "undecodable",
+                why: format!("a frame of {} bytes is not a valid message of the peer protocol", body.len()),
+            }));
         };
         if has_incomparable_digests::<M>(&envelope.0, || handshake.digests) {
             continue;
@@ -507,12 +513,12 @@ async fn accept_handshake(
     stream: TcpStream,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<Option<(Handshake, MaybeTlsStream<TcpStream>)>, ConnectionDropReason> {
-    let fault = |error: io::Error| ("introduction", tls::describe_io_error(&error));
+) -> Result<Option<(Handshake, MaybeTlsStream<TcpStream>)>, DropReason> {
+    let fault = |error: io::Error| DropReason { label: "introduction", why: tls::describe_io_error(&error) };
     stream.set_nodelay(true).map_err(fault)?;
     let caller = stream.peer_addr().map_err(fault)?.ip();
     let mut stream = match &pins.tls {
-        Some(tls) => tls.accept_peer(stream).await.map_err(|why| ("certificate", why))?,
+        Some(tls) => tls.accept_peer(stream).await.map_err(|why| DropReason { label: "certificate", why })?,
         None => MaybeTlsStream::plain(stream),
     };
     let mut start = [0; 8];
@@ -521,7 +527,10 @@ async fn accept_handshake(
         pins.refused.has_refused_client_on_peer_port.store(true, Ordering::Relaxed);
         let why = "the request has had no effect: point the client at one of the client URLs instead";
         log_throttle::warn("a client has called the peer port", "client", why);
-        return Err(("introduction", "the connection comes from a client, not from a peer".into()));
+        return Err(DropReason {
+            label: "introduction",
+            why: "the connection comes from a client, not from a peer".into(),
+        });
     }
     let hello =
         read_frame(&mut start.as_slice().chain(&mut stream), Seal::NONE, HANDSHAKE_BYTES_MAX).await.map_err(fault)?;
@@ -546,18 +555,20 @@ async fn accept_handshake(
         let asks_about_this_node = *address == pins.roster.own_address();
         let host = split_host_port(address).map(|(host, _)| host);
         if !asks_about_this_node && !certifies_host(&stream, address) && !certifies_source_address(host).await {
-            return Err((
-                "certificate",
-                format!("the remote node asks to join at {address:?}, which its certificate does not name"),
-            ));
+            return Err(DropReason {
+                label: "certificate",
+                why: format!("the remote node asks to join at {address:?}, which its certificate does not name"),
+            });
         }
         return write_frame(&mut stream, &joining::encode_join_response(&question, book, pins))
             .await
             .map(|()| None)
             .map_err(fault);
     }
-    let peer = Handshake::decode(&hello)
-        .ok_or_else(|| ("introduction", "the first frame received is not a handshake".to_owned()))?;
+    let peer = Handshake::decode(&hello).ok_or_else(|| DropReason {
+        label: "introduction",
+        why: "the first frame received is not a handshake".to_owned(),
+    })?;
     let hello = &peer.hello;
     // Check the certificate before anything is recorded about the peer.
     let is_certified = match (&pins.tls, &chain) {
@@ -654,7 +665,10 @@ async fn accept_handshake(
         Err(_) => None,
     };
     let answered = write_frame(&mut stream, &Handshake::encode_verdict_and_handshake(&verdict, own.as_ref())).await;
-    checked.map_err(|refused| (refused.to_rejection(hello).name(), book.explain_refusal(&refused, hello, pins)))?;
+    checked.map_err(|refused| DropReason {
+        label: refused.to_rejection(hello).name(),
+        why: book.explain_refusal(&refused, hello, pins),
+    })?;
     answered.map_err(fault)?;
     Ok((!peer.is_probe()).then_some((peer, stream)))
 }

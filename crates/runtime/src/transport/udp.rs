@@ -1,6 +1,7 @@
 //! Sends and receives messages between peers over UDP. Each datagram holds a [`Hello`], which
 //! identifies the sender and the recipient, followed by one message.
 
+use super::drop_reason::DropReason;
 use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::HostName;
 pub use crate::compat::start::connect_udp as connect;
@@ -122,17 +123,14 @@ pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, p
                 continue;
             }
         };
-        if let Err((reason, why)) = deliver_datagram(&buffer[..length], &book, &pins, &node, &received) {
-            pins.report_dropped_peer_traffic(reason, format_args!("dropped a datagram from {from}: {why}"));
+        if let Err(DropReason { label, why }) = deliver_datagram(&buffer[..length], &book, &pins, &node, &received) {
+            pins.report_dropped_peer_traffic(label, format_args!("dropped a datagram from {from}: {why}"));
         }
     }
 }
 
-/// Why a datagram was dropped: a label for metrics, and a sentence for the log.
-type DropReason = (&'static str, String);
-
-fn lazy_drop_reason(reason: &'static str, why: &str) -> impl FnOnce() -> DropReason {
-    move || (reason, why.to_owned())
+fn lazy_drop_reason(label: &'static str, why: &str) -> impl FnOnce() -> DropReason {
+    move || DropReason { label, why: why.to_owned() }
 }
 
 /// Checks a datagram, and passes its message to the node loop.
@@ -159,8 +157,9 @@ fn deliver_datagram<M: Hosted>(
         lazy_drop_reason("introduction", "the datagram does not begin with a handshake that identifies its sender")()
     })?;
     let src = book.check(&hello, pins).and_then(|src| pins.versions.check_datagram_sender(hello.from).map(|()| src));
-    let src = src.map_err(|rejection| {
-        (rejection.name(), book.explain_refusal(&HandshakeRefusal::Outright(rejection), &hello, pins))
+    let src = src.map_err(|rejection| DropReason {
+        label: rejection.name(),
+        why: book.explain_refusal(&HandshakeRefusal::Outright(rejection), &hello, pins),
     })?;
     received.increment(message.len() as u64);
     let envelope = codec::decode_envelope::<M>(message)

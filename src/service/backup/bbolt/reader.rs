@@ -78,6 +78,13 @@ fn read_little_endian_number(bytes: &[u8], at: usize, length: usize) -> Result<u
     Ok(checked_subslice(bytes, at, length)?.iter().rev().fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
+/// A page with its overflow pages, or the inline page of a small bucket.
+struct LoadedPage {
+    /// The page's offset in the file.
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
 impl<S: ReadAt> Reader<S> {
     /// Opens the bbolt file that occupies the first `length` bytes of `source`.
     pub(crate) fn open(source: S, length: u64) -> Result<Self, String> {
@@ -158,8 +165,8 @@ impl<S: ReadAt> Reader<S> {
         self.walk_subtree(root, 0, &mut TreeWalk { pages_left: self.pages, last_key: None, visit })
     }
 
-    /// Reads a page with its overflow pages. Returns its offset in the file and its bytes.
-    fn read_page(&self, page: u64, walk: &mut TreeWalk<'_, '_>) -> Result<(u64, Vec<u8>), String> {
+    /// Reads a page with its overflow pages.
+    fn read_page(&self, page: u64, walk: &mut TreeWalk<'_, '_>) -> Result<LoadedPage, String> {
         if !(2..self.pages).contains(&page) {
             return Err(damage_error("a B+tree in the bbolt file refers to a page that does not exist"));
         }
@@ -170,13 +177,16 @@ impl<S: ReadAt> Reader<S> {
             return Err(damage_error(&format!("the header of page {page} has a wrong page number or length")));
         }
         walk.pages_left -= count;
-        Ok((page * self.page_bytes, self.read_bytes(page * self.page_bytes, (count * self.page_bytes) as usize)?))
+        let offset = page * self.page_bytes;
+        Ok(LoadedPage { offset, bytes: self.read_bytes(offset, (count * self.page_bytes) as usize)? })
     }
 
     fn walk_subtree(&self, root: TreeRootLocation, depth: usize, walk: &mut TreeWalk<'_, '_>) -> Result<(), String> {
-        let (start, page) = match root {
+        let LoadedPage { offset: start, bytes: page } = match root {
             TreeRootLocation::Page(page) => self.read_page(page, walk)?,
-            TreeRootLocation::Inline { offset: at, length } => (at, self.read_bytes(at, length)?),
+            TreeRootLocation::Inline { offset, length } => {
+                LoadedPage { offset, bytes: self.read_bytes(offset, length)? }
+            }
         };
         let kind = read_little_endian_number(&page, 8, 2)? as u16;
         let count = read_little_endian_number(&page, 10, 2)? as usize;

@@ -8,7 +8,7 @@
 
 use super::messages::{self, decode};
 use crate::service::backup::bbolt::Reader;
-use crate::service::backup::format::format2::{BackupPreamble, role_from_etcd};
+use crate::service::backup::format::format2::{BackupPreamble, EtcdPermission, role_from_etcd};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
 use paxos_model::mvcc::{
@@ -61,7 +61,9 @@ pub(super) fn read_users_and_roles(file: &Reader<File>) -> Result<(Vec<Account>,
         |kind, name| String::from_utf8(name).map_err(|it| not_text.push(quote_name(kind, it.as_bytes()))).ok();
     file.for_each_entry("authRoles", &mut |_, value, _| {
         let messages::Role { name, permissions } = count(value).and_then(|()| decode(value, "a role"))?;
-        let grants = permissions.into_iter().map(|it| (KeyRange { key: it.key.into(), end: it.end.into() }, it.kind));
+        let grants = permissions
+            .into_iter()
+            .map(|it| EtcdPermission { keys: KeyRange { key: it.key.into(), end: it.end.into() }, kind: it.kind });
         roles.roles.extend(text("role", name).map(|name| role_from_etcd(&name, grants)));
         Ok(())
     })?;

@@ -144,15 +144,22 @@ impl TryFrom<RolesLine> for Roles {
     }
 }
 
-/// Builds the role `name` from the permissions of an etcd role. `permissions` pairs each key range
-/// with etcd's number for the kind of access.
+/// A permission of an etcd role.
+#[doc(hidden)]
+pub struct EtcdPermission {
+    pub keys: KeyRange,
+    /// etcd's number for the kind of access.
+    pub kind: i32,
+}
+
+/// Builds the role `name` from the permissions of an etcd role.
 ///
 /// etcd allows several permissions for the same range; these are merged. Old versions of etcd also
 /// allowed permissions that cover no key; these are dropped.
 #[doc(hidden)]
-pub fn role_from_etcd(name: &str, permissions: impl Iterator<Item = (KeyRange, i32)>) -> Role {
+pub fn role_from_etcd(name: &str, permissions: impl Iterator<Item = EtcdPermission>) -> Role {
     let mut all = BTreeMap::new();
-    for (KeyRange { key, end }, kind) in permissions {
+    for EtcdPermission { keys: KeyRange { key, end }, kind } in permissions {
         let keys = KeyRange { key: if key.is_empty() && !end.is_empty() { "\0".into() } else { key }, end };
         if let Some(access) =
             KeyAccessKind::ALL.get(kind as usize).filter(|_| !keys.key.is_empty() && keys.contains(&keys.key))

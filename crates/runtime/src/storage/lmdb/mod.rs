@@ -38,7 +38,9 @@ use create::create;
 use file_names::DATA_FILE;
 use heed::{Env, MdbError, WithoutTls};
 use map::{allocate_reader_table, open_environment};
-use open_check::{complete_unnumbered_commit, find_unnumbered_commit, sync_data_file_at_open, verify_store};
+use open_check::{
+    VerifiedStore, complete_unnumbered_commit, find_unnumbered_commit, sync_data_file_at_open, verify_store,
+};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::Fault;
@@ -540,7 +542,7 @@ fn verify_and_open_environment<M: Hosted>(
 ) -> Result<(Identity, Env<WithoutTls>), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
     free_reserve_and_retry_if_full(path, || sync_data_file_at_open(path))?;
-    let (mut identity, newest) = verify_and_repair_last_commit(path, cluster, node)?;
+    let VerifiedStore { mut identity, last_transaction: newest } = verify_and_repair_last_commit(path, cluster, node)?;
     identity.check(path, cluster, node)?;
     identity.check_format_supported::<M>(path)?;
     allocate_reader_table(path).map_err(unusable)?;
@@ -558,7 +560,7 @@ fn verify_and_open_environment<M: Hosted>(
 /// A failed write of a meta page can leave the last commit complete except for its transaction
 /// number. This function then writes the number, provided that the store belongs to node `node` of
 /// `cluster`.
-fn verify_and_repair_last_commit(path: &Path, cluster: &str, node: u64) -> Result<(Identity, u64), OpenError> {
+fn verify_and_repair_last_commit(path: &Path, cluster: &str, node: u64) -> Result<VerifiedStore, OpenError> {
     verify_store(path).or_else(|error| {
         let (commit, owner) = find_unnumbered_commit(path).ok_or(error)?;
         owner.check(path, cluster, node)?;

@@ -17,18 +17,25 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
+/// A data directory whose pages have all been verified.
+pub(crate) struct VerifiedStore {
+    pub(crate) identity: Identity,
+    /// The number of the last transaction.
+    pub(crate) last_transaction: u64,
+}
+
 /// Verifies every page of the store in `path`. Returns its identity, and the number of its last
 /// transaction. The file is only read, and is not memory-mapped.
-pub(crate) fn verify_store(path: &Path) -> Result<(Identity, u64), OpenError> {
+pub(crate) fn verify_store(path: &Path) -> Result<VerifiedStore, OpenError> {
     let file =
         fs::File::open(path.join(DATA_FILE)).map_err(|error| OpenError::Directory(path.into(), error.to_string()))?;
     verify_file(path, &file)
 }
 
 /// Like [`verify`], for a data file that is already open.
-pub(crate) fn verify_file(path: &Path, file: &dyn FileReader) -> Result<(Identity, u64), OpenError> {
+pub(crate) fn verify_file(path: &Path, file: &dyn FileReader) -> Result<VerifiedStore, OpenError> {
     validate_last_commits(path, verify::verify_newest_commit(file))
-        .map(|(identity, newest)| (identity, newest.transaction))
+        .map(|(identity, newest)| VerifiedStore { identity, last_transaction: newest.transaction })
 }
 
 /// Verifies only the few pages that describe the last two commits. Returns the store's identity and
@@ -65,7 +72,7 @@ fn validate_last_commits(
 ///
 /// If the meta pages did not change, the damage is real, because LMDB never overwrites the pages of
 /// the two commits that they point to.
-pub(crate) fn verify_despite_concurrent_writer(path: &Path) -> Result<Option<(Identity, u64)>, OpenError> {
+pub(crate) fn verify_despite_concurrent_writer(path: &Path) -> Result<Option<VerifiedStore>, OpenError> {
     let read_meta_pages = || read_meta_pages(&fs::File::open(path.join(DATA_FILE)).ok()?).ok();
     let before = read_meta_pages();
     match verify_store(path) {
@@ -139,21 +146,29 @@ pub(crate) fn sync_data_file_at_open(path: &Path) -> Result<(), OpenError> {
     let unreadable =
         |error| OpenError::Damaged(path.into(), format!("{DATA_FILE}: a meta page cannot be read: {error}"));
     let file = fs::File::options().read(true).write(true).open(path.join(DATA_FILE)).map_err(unusable)?;
-    for (offset, meta) in read_meta_pages(&file).map_err(unreadable)? {
+    for RawMetaPage { offset, bytes: meta } in read_meta_pages(&file).map_err(unreadable)? {
         file.write_all_at(&meta, offset).map_err(unusable)?;
     }
     file.sync_all().map_err(unusable)
 }
 
+/// The raw bytes of a meta page.
+#[derive(PartialEq)]
+struct RawMetaPage {
+    /// The page's offset in the file.
+    offset: u64,
+    bytes: Vec<u8>,
+}
+
 /// Reads the raw bytes of the two meta pages in `file`, each with its file offset. Returns an empty
 /// list if the pages cannot be located, in which case [`verify`] refuses the file.
-fn read_meta_pages(file: &fs::File) -> std::io::Result<Vec<(u64, Vec<u8>)>> {
+fn read_meta_pages(file: &fs::File) -> std::io::Result<Vec<RawMetaPage>> {
     let Ok(MetaPageLocations { offsets, bytes }) = layout::locate_meta_pages(file) else { return Ok(Vec::new()) };
     let read = |offset| {
         let mut meta = vec![0; bytes];
         let read = file.read_at(&mut meta, offset)?;
         meta.truncate(read);
-        Ok((offset, meta))
+        Ok(RawMetaPage { offset, bytes: meta })
     };
     offsets.into_iter().map(read).collect()
 }

@@ -40,7 +40,7 @@ pub(crate) fn peek_store<M: Hosted, T>(
         return Err(OpenError::Directory(path.into(), "the directory contains no database file".into()));
     }
     match verify_despite_concurrent_writer(path) {
-        Ok(verified) => verified.map_or(Ok(()), |(identity, _)| identity.check_format_supported::<M>(path))?,
+        Ok(verified) => verified.map_or(Ok(()), |store| store.identity.check_format_supported::<M>(path))?,
         // Verification also fails if the last commit was written except for its transaction number.
         // That is not damage: LMDB ignores such a commit, and reads the previous one.
         Err(error) => {

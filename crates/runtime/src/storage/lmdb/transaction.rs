@@ -91,19 +91,27 @@ impl TransactionFailure {
     }
 }
 
+/// The result of writing a transaction, whether it was then committed or aborted.
+struct WrittenTransaction<M: Hosted> {
+    state: CommittedState<M>,
+    written_bytes: u64,
+}
+
 impl<M: Hosted> Transaction<M> {
     pub(crate) fn commit(self) -> Result<CommittedState<M>, TransactionFailure> {
-        self.write_and_commit_or_abort(true).map(|(committed, _)| committed)
+        self.write_and_commit_or_abort(true).map(|written| written.state)
     }
 
     /// Writes the changes and aborts the transaction, to measure how much space a commit would
     /// need.
     pub(crate) fn dry_run(self) -> Result<CommitSpaceEstimate, TransactionFailure> {
-        self.write_and_commit_or_abort(false)
-            .map(|(committed, written_bytes)| CommitSpaceEstimate { used_bytes: committed.used.all, written_bytes })
+        self.write_and_commit_or_abort(false).map(|WrittenTransaction { state, written_bytes }| CommitSpaceEstimate {
+            used_bytes: state.used.all,
+            written_bytes,
+        })
     }
 
-    fn write_and_commit_or_abort(self, should_commit: bool) -> Result<(CommittedState<M>, u64), TransactionFailure> {
+    fn write_and_commit_or_abort(self, should_commit: bool) -> Result<WrittenTransaction<M>, TransactionFailure> {
         let Transaction {
             path,
             env,
@@ -161,6 +169,7 @@ impl<M: Hosted> Transaction<M> {
             commit_durably(&env, txn).map_err(|error| TransactionFailure::from_lmdb(&path, error, bytes))?;
             *last_number = Some(number);
         }
-        Ok((CommittedState { value, uses_second_pair, format, journal, used }, bytes))
+        let state = CommittedState { value, uses_second_pair, format, journal, used };
+        Ok(WrittenTransaction { state, written_bytes: bytes })
     }
 }

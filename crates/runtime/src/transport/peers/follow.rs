@@ -7,6 +7,7 @@ use crate::identity::pins::{Pins, RECORD_FILE};
 use crate::identity::verification::warn_if_peer_records_unsaved;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
+use crate::options::NamedPeer;
 use crate::telemetry::log_throttle;
 use paxos_model::identity::{Addresses, Calling};
 use std::sync::Arc;
@@ -34,7 +35,7 @@ pub(crate) async fn follow_cluster_settings<M: Hosted>(
     pins: Arc<Pins>,
     queues: [PeerQueues; 2],
     node: NodeHandle<M>,
-    named_peers: Vec<(String, String)>,
+    named_peers: Vec<NamedPeer>,
 ) {
     let mut log = node.common();
     let Ok(stored) = log.wait_for(|log| *log != Common::default()).await.map(|log| log.clone()) else { return };
@@ -73,12 +74,12 @@ pub(crate) async fn follow_cluster_settings<M: Hosted>(
 }
 
 /// Converts `named`, which holds addresses by member name, to addresses by node number.
-async fn addresses_by_node_number<M: Hosted>(node: NodeHandle<M>, named: &[(String, String)]) -> Option<Addresses> {
+async fn addresses_by_node_number<M: Hosted>(node: NodeHandle<M>, named: &[NamedPeer]) -> Option<Addresses> {
     named.first()?;
     let state = node.applied().await.ok()?;
     let address = |node| {
-        let (_, address) = named.iter().find(|(name, _)| state.machine.member_name(node) == Some(name))?;
-        Some((node, address.clone()))
+        let peer = named.iter().find(|peer| state.machine.member_name(node) == Some(&peer.name))?;
+        Some((node, peer.address.clone()))
     };
     let members = state.settings.as_ref()?.latest().members.keys();
     Some(members.filter_map(|node| address(usize::from(*node) as u64)).collect())

@@ -260,7 +260,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// incarnation cannot replace that session. The node's number can be the lower one after its
     /// disk was replaced, because a new disk starts counting at an arbitrary number.
     pub(crate) fn blocking_session_incarnation(&self) -> Option<u64> {
-        let (_, opened_by) = self.state.executor.session_of_node(self.id)?;
+        let opened_by = self.state.executor.session_of_node(self.id)?.opened_by;
         (opened_by > self.state.durable.incarnation).then_some(opened_by)
     }
 

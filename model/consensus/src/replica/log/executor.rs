@@ -35,6 +35,13 @@ pub struct Session<S: StateMachine> {
     pub done: OrdMap<u64, Done<S::Reply>>,
 }
 
+/// The session that a node has opened for its own writes.
+pub(crate) struct OwnedSession {
+    pub(crate) id: SessionId,
+    /// The incarnation of the node that opened the session.
+    pub(crate) opened_by: u64,
+}
+
 /// The result of executing an operation from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict<S: StateMachine> {
@@ -108,7 +115,7 @@ impl<S: StateMachine> Executor<S> {
                 let position_in_log = SessionId { slot, position };
                 let verdict = match operation {
                     Operation::Open { node, incarnation } => {
-                        self.open_node_session(position_in_log, (*node, *incarnation), configuration)
+                        self.open_node_session(position_in_log, *node, *incarnation, configuration)
                     }
                     Operation::InSession { id, by_node, acknowledged_below, act } => {
                         if self.sessions.get(&id.session).is_some_and(|session| session.owner.is_some() == *by_node) {
@@ -136,46 +143,45 @@ impl<S: StateMachine> Executor<S> {
     pub fn has_answer(&self, key: &OperationKey) -> bool {
         match key {
             OperationKey::Open { node, incarnation } => {
-                self.session_of_node(*node).is_some_and(|(_, opened_by)| opened_by >= *incarnation)
+                self.session_of_node(*node).is_some_and(|session| session.opened_by >= *incarnation)
             }
             OperationKey::InSession(id, by_node) => self.answer(id, *by_node).is_some(),
         }
     }
 
-    /// Returns the session that `node` has opened for its own writes, and the number of the node's
-    /// run (incarnation) that opened it.
-    pub(crate) fn session_of_node(&self, node: stateright::actor::Id) -> Option<(SessionId, u64)> {
+    /// Returns the session that `node` has opened for its own writes.
+    pub(crate) fn session_of_node(&self, node: stateright::actor::Id) -> Option<OwnedSession> {
         self.sessions.iter().find_map(|(id, session)| match session.owner {
-            Some((owner, opened_by)) if owner == node => Some((*id, opened_by)),
+            Some((owner, opened_by)) if owner == node => Some(OwnedSession { id: *id, opened_by }),
             _ => None,
         })
     }
 
-    /// Opens a session for a node's own writes. `owner` is the node's ID and the number of its
-    /// current run (incarnation). A session from an earlier run of that node ends. Nothing is
-    /// opened if this run or a later one already has a session.
+    /// Opens a session for the own writes of `node`. A session from an earlier incarnation of that
+    /// node ends. Nothing is opened if this incarnation or a later one already has a session.
     fn open_node_session(
         &mut self,
         position_in_log: SessionId,
-        owner: (stateright::actor::Id, u64),
+        node: stateright::actor::Id,
+        incarnation: u64,
         configuration: &Configuration,
     ) -> Verdict<S> {
-        match self.session_of_node(owner.0) {
-            Some((id, opened_by)) if opened_by == owner.1 => {
+        match self.session_of_node(node) {
+            Some(OwnedSession { id, opened_by }) if opened_by == incarnation => {
                 CoveragePoint::SessionOpenedAgain.hit();
                 return Verdict::Done(Done::Opened(id));
             }
-            Some((_, opened_by)) if opened_by > owner.1 => {
+            Some(OwnedSession { opened_by, .. }) if opened_by > incarnation => {
                 CoveragePoint::SessionOpenStale.hit();
                 return Verdict::Expired;
             }
-            Some((earlier, _)) => {
+            Some(OwnedSession { id: earlier, .. }) => {
                 CoveragePoint::SessionReplaced.hit();
                 self.sessions.remove(&earlier);
             }
             None => {}
         }
-        Verdict::Done(self.open_session(position_in_log, Some(owner), configuration))
+        Verdict::Done(self.open_session(position_in_log, Some((node, incarnation)), configuration))
     }
 
     /// Opens a session. If `sessions_max` sessions are already open, the least recently used one

@@ -21,7 +21,7 @@
 
 pub use crate::released_names::snapshot::Serving;
 
-use super::executor::{Executor, Verdict};
+use super::executor::{Executor, OwnedSession, Verdict};
 use super::operation::{Done, Entry, OperationId, OperationKey, entry_bytes};
 use super::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
 use crate::coverage::{AddedCoveragePoint, CoveragePoint};
@@ -539,7 +539,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let executor = &self.state.executor;
         let gateway = &self.state.gateway;
         let mut results = Vec::new();
-        if let (Some((session, incarnation)), NodeSession::Opening) =
+        if let (Some(OwnedSession { id: session, opened_by: incarnation }), NodeSession::Opening) =
             (executor.session_of_node(self.id), gateway.session)
             && gateway.incarnation == Some(incarnation)
         {

@@ -3,6 +3,7 @@
 
 use super::{Check, Commands, Found, Step};
 use crate::collections::VecMap;
+use paxos_model::mvcc::BegunBarrier;
 use paxos_model::mvcc::ReadBarrierQueue;
 use paxos_rules_core::ensure;
 
@@ -65,7 +66,7 @@ impl ReadingNode {
                 self.barriers.retain(|read| self.waiting.contains_key(read));
             }
             Event::Begin if self.is_due => {
-                let (number, reads) = self.barriers.begin();
+                let BegunBarrier { number, reads } = self.barriers.begin();
                 ensure!(reads.iter().all(|read| self.waiting.contains_key(read)), "it keeps an abandoned read");
                 ensure!(
                     self.under_way.iter().all(|other| other.number != number),
