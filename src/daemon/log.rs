@@ -94,7 +94,7 @@ pub fn start(level: &str, json: bool) -> Result<(), String> {
 /// Translates the module paths of earlier releases in the filter `directives` to the current paths.
 fn with_current_module_names(directives: &str) -> String {
     let translate = |directive: &str| {
-        // In earlier releases, the modules of `daemon` were part of each binary.
+        // The module paths under which earlier releases logged what is now in `paxos::daemon`.
         let binaries = ["paxos_node::node", "paxos_node", "paxos_etcd", "node"];
         if let Some(rest) = binaries.iter().find_map(|binary| directive.trim_start().strip_prefix(binary)) {
             return Some(format!("{directive},paxos::daemon{}", rest.replace("::token", "::commands::token")));

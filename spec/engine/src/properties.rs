@@ -193,9 +193,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         true_predicates
     }
 
-    /// Evaluates the predicates that read only data extracted from a state ([`Depends::Facts`]),
-    /// for the extracts of one `topic`. `numbers` are the indexes of those extracts in
-    /// `Universe::facts`. Returns a bit mask of the predicates that hold.
+    /// Returns a bit mask of the [`Depends::Facts`] predicates that hold for `topic`. A fact is a
+    /// value derived from a state, and a topic is a group of facts that one predicate reads.
+    /// `numbers` are the indexes of the topic's facts in `Universe::facts`.
     #[cold]
     #[inline]
     fn evaluate_topic_predicates(&self, topic: G::Topic, numbers: &[u32]) -> u64 {

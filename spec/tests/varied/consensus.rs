@@ -167,7 +167,7 @@ fn every_field_of_messages_and_of_the_durable_state_is_varied() {
 fn every_constant_has_a_mutant() {
     let exempt = [
         ("FORMAT", "labels traces; no replica reads it"),
-        ("CLUSTER_NAME_BYTES_MAX", "only `STEM_MAX` and `KEPT_MAX` are computed from it"),
+        ("CLUSTER_NAME_BYTES_MAX", "only the lengths of the prefixes are computed from it"),
         ("UNLIMITED", "is no number, but the report of no limit"),
         ("CURRENT", "is no number, but a mode"),
         ("V0_3", "is no number, but a mode"),

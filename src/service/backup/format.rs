@@ -251,7 +251,8 @@ impl<R: BufRead> BackupLineReader<R> {
                 end.entries, end.checksum, counted.entries, counted.checksum
             ));
         }
-        read_line(&mut self.input)?.map_or(Ok(()), |_| Err("is damaged: data follows its last line".into()))
+        read_line(&mut self.input)?
+            .map_or(Ok(()), |_| Err("is damaged: more data follows the checksum that should end it".into()))
     }
 
     /// Counts the key that was just read, or fails if it is invalid.

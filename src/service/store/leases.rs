@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 /// How long a request waits for this node's lease timers to catch up with those of its peers.
 const LEASE_TIMER_CATCH_UP_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long lease renewals are collected into one batch, for each member of the cluster. The total
-/// is capped at [`RENEWAL_BATCH_TIME_MAX`]. It grows with the cluster's size, because each member
-/// proposes its own batches, and each batch causes a disk sync on every member.
+/// Lease renewals are batched for this time multiplied by the number of members, up to
+/// [`RENEWAL_BATCH_TIME_MAX`]. A larger cluster waits longer, because each member proposes its own
+/// batches, and each batch costs every member a disk sync.
 const RENEWAL_BATCH_TIME_PER_MEMBER: Duration = Duration::from_millis(100);
 /// The longest time for which lease renewals are collected into one batch. etcd's Go client resends
 /// a renewal if it gets no response within this time.

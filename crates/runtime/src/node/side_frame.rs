@@ -1,7 +1,7 @@
 //! Side frames: the messages between peers that are not variants of the replica's `Message`.
 //!
 //! `Message` is part of the stable public API and cannot gain variants, so every new kind of
-//! message is a variant of [`RuntimeFrame`]. This file lists the tags, and is the only one that
+//! message is a variant of [`SideFrame`]. This file lists the tags, and is the only one that
 //! encodes and decodes them. `docs/internals/recipes.md` has the steps for adding a variant.
 //!
 //! A side frame travels over TCP only. Its body is one tag byte, followed by the payload in
@@ -26,7 +26,7 @@ use serde::{Deserialize, Serialize};
 const LINK_PROBE_FRAME_TAG: u8 = 0x7f;
 const DELEGATION_FRAME_TAG: u8 = 0x7e;
 
-/// The size limit of a frame with lease renewals for the leader ([`RuntimeFrame::Delegation`]), in
+/// The size limit of a frame with lease renewals for the leader ([`SideFrame::Delegation`]), in
 /// bytes, including its tag. The largest batch of renewals takes less than half of this limit.
 pub(crate) const DELEGATION_MESSAGE_BYTES_MAX: usize = 64 << 10;
 
@@ -35,7 +35,7 @@ pub(crate) const DELEGATION_MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// Only the variant `Delegation` depends on the state machine `M`. Code that uses other variants
 /// can leave `M` at its default.
 #[derive(Debug, PartialEq)]
-pub(crate) enum RuntimeFrame<M: Hosted = Kv> {
+pub(crate) enum SideFrame<M: Hosted = Kv> {
     /// Measures the round trip time and the bandwidth of the link. Sent only to peers whose
     /// handshake has `reads_probes`.
     Probe(Probe),
@@ -66,12 +66,12 @@ pub(crate) enum DelegationMessage<C, R> {
     },
 }
 
-impl<M: Hosted> RuntimeFrame<M> {
+impl<M: Hosted> SideFrame<M> {
     /// Returns the body of the frame: the tag, then the payload.
     pub(crate) fn encode(&self) -> Vec<u8> {
         match self {
-            RuntimeFrame::Probe(probe) => append_encoded(probe, vec![LINK_PROBE_FRAME_TAG]),
-            RuntimeFrame::Delegation(delegation) => append_encoded(delegation, vec![DELEGATION_FRAME_TAG]),
+            SideFrame::Probe(probe) => append_encoded(probe, vec![LINK_PROBE_FRAME_TAG]),
+            SideFrame::Delegation(delegation) => append_encoded(delegation, vec![DELEGATION_FRAME_TAG]),
         }
     }
 
@@ -81,9 +81,9 @@ impl<M: Hosted> RuntimeFrame<M> {
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let (&tag, payload) = body.split_first()?;
         match tag {
-            LINK_PROBE_FRAME_TAG => postcard::from_bytes(payload).ok().map(RuntimeFrame::Probe),
+            LINK_PROBE_FRAME_TAG => postcard::from_bytes(payload).ok().map(SideFrame::Probe),
             DELEGATION_FRAME_TAG if body.len() <= DELEGATION_MESSAGE_BYTES_MAX => {
-                decode_delegation_message::<M>(payload).map(RuntimeFrame::Delegation)
+                decode_delegation_message::<M>(payload).map(SideFrame::Delegation)
             }
             _ => None,
         }
@@ -118,9 +118,9 @@ mod tests {
     use paxos_model::replica::message::{Message, SessionId};
     use std::time::Duration;
 
-    fn probe() -> RuntimeFrame<Mvcc> {
+    fn probe() -> SideFrame<Mvcc> {
         let micros = |count| Micros::from_duration_saturating(Duration::from_micros(count));
-        RuntimeFrame::Probe(Probe {
+        SideFrame::Probe(Probe {
             stamp: 300,
             echo: 2,
             echo_age: micros(3),
@@ -150,19 +150,15 @@ mod tests {
         ForwardedLeaseRenewals::new(5).begin(())
     }
 
-    fn delegated_request(request: Request) -> RuntimeFrame<Mvcc> {
+    fn delegated_request(request: Request) -> SideFrame<Mvcc> {
         let operation = OperationId { session: SessionId { slot: 6, position: 7 }, sequence: 8 };
         let command = Call::new(Caller::Anonymous, request).into();
-        RuntimeFrame::Delegation(DelegationMessage::Request {
-            ticket: ticket(),
-            session: Some((operation, 9)),
-            command,
-        })
+        SideFrame::Delegation(DelegationMessage::Request { ticket: ticket(), session: Some((operation, 9)), command })
     }
 
     /// A frame with its bytes on the wire.
     struct Sample {
-        frame: RuntimeFrame<Mvcc>,
+        frame: SideFrame<Mvcc>,
         bytes: Vec<u8>,
     }
 
@@ -179,7 +175,7 @@ mod tests {
                 frame: delegated_request(Request::Renew(vec![10])),
                 bytes: vec![0x7e, 0, 5, 1, 1, 6, 7, 8, 9, 3, 0, 0, 0, 4, 1, 20],
             },
-            Sample { frame: RuntimeFrame::Delegation(outcome), bytes: vec![0x7e, 1, 5, 1, 1, 1, 6, 0xac, 0x02] },
+            Sample { frame: SideFrame::Delegation(outcome), bytes: vec![0x7e, 1, 5, 1, 1, 1, 6, 0xac, 0x02] },
         ]
     }
 
@@ -187,7 +183,7 @@ mod tests {
     fn the_bytes_of_side_frames_never_change() {
         for Sample { frame, bytes } in samples() {
             assert_eq!(frame.encode(), bytes);
-            assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes), Some(frame));
+            assert_eq!(SideFrame::<Mvcc>::decode(&bytes), Some(frame));
         }
     }
 
@@ -195,10 +191,10 @@ mod tests {
     fn appended_bytes_are_ignored_and_a_truncated_frame_is_rejected() {
         for Sample { frame, mut bytes } in samples() {
             for length in 0..bytes.len() {
-                assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes[..length]), None, "{length} bytes of {frame:?}");
+                assert_eq!(SideFrame::<Mvcc>::decode(&bytes[..length]), None, "{length} bytes of {frame:?}");
             }
             bytes.push(1);
-            assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes), Some(frame));
+            assert_eq!(SideFrame::<Mvcc>::decode(&bytes), Some(frame));
         }
     }
 
@@ -206,22 +202,22 @@ mod tests {
     fn messages_and_unknown_tags_are_not_side_frames() {
         let message =
             codec::encode_for::<Mvcc>(&Message::Prepare { ballot: Ballot::default() }).expect("the message fits");
-        assert_eq!(RuntimeFrame::<Mvcc>::decode(&message), None);
+        assert_eq!(SideFrame::<Mvcc>::decode(&message), None);
         for Sample { mut bytes, .. } in samples() {
             assert_eq!(codec::decode_for::<Mvcc>(&bytes), None);
             bytes[0] = 0x40;
-            assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes), None);
+            assert_eq!(SideFrame::<Mvcc>::decode(&bytes), None);
         }
     }
 
     #[test]
     fn a_delegation_must_be_a_renewal_within_the_size_limit() {
-        assert_eq!(RuntimeFrame::<Mvcc>::decode(&delegated_request(Request::Revoke(10)).encode()), None);
+        assert_eq!(SideFrame::<Mvcc>::decode(&delegated_request(Request::Revoke(10)).encode()), None);
 
         let mut bytes = delegated_request(Request::Renew(vec![10])).encode();
         bytes.resize(DELEGATION_MESSAGE_BYTES_MAX, 0);
-        assert!(RuntimeFrame::<Mvcc>::decode(&bytes).is_some());
+        assert!(SideFrame::<Mvcc>::decode(&bytes).is_some());
         bytes.push(0);
-        assert_eq!(RuntimeFrame::<Mvcc>::decode(&bytes), None);
+        assert_eq!(SideFrame::<Mvcc>::decode(&bytes), None);
     }
 }

@@ -19,7 +19,7 @@ use crate::identity::verification::HandshakeRefusal;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::NodeHandle;
-use crate::node::side_frame::RuntimeFrame;
+use crate::node::side_frame::SideFrame;
 use crate::options::split_host_port;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, DisconnectReasons, count_and_log_dropped};
@@ -479,12 +479,12 @@ async fn receive_frames<M: Hosted>(
             continue;
         }
         received_bytes.increment(body.len() as u64);
-        if let Some(frame) = RuntimeFrame::<M>::decode(&body) {
+        if let Some(frame) = SideFrame::<M>::decode(&body) {
             match frame {
-                RuntimeFrame::Probe(probe) => {
+                SideFrame::Probe(probe) => {
                     links.record_probe(node_id_from_number(peer), probe, Instant::now().into_std())
                 }
-                RuntimeFrame::Delegation(delegation) => {
+                SideFrame::Delegation(delegation) => {
                     to.upgrade()?.node.handle_delegation_message(node_id_from_number(peer), delegation)
                 }
             }

@@ -68,9 +68,10 @@ impl Identity {
 }
 
 impl JoinAnswer {
-    /// Combines the `answers` of several members into one. An answer that a voter's disk was never
-    /// seen ([`JoinAnswer::Unmet`]) counts as permission to use the number ([`JoinAnswer::Open`])
-    /// if all members have given it. Otherwise that answer is ignored, so it is never the result.
+    /// Combines the members' `answers` to a node that asks under which node number it may join.
+    ///
+    /// [`JoinAnswer::Unmet`] means "that number is a voter's, but I have never seen its disk". If
+    /// all members say so, the result is [`JoinAnswer::Open`]. Otherwise those answers are ignored.
     pub fn combine_member_answers(answers: &[JoinAnswer]) -> JoinAnswer {
         let has_confirmed = |member: &Id, wanted: &(Id, u64)| {
             answers

@@ -55,10 +55,11 @@ pub fn is_pair<S: StateMachine>(replica: &Replica<S>, state: &State<S>, id: Id, 
 }
 
 impl Record {
-    /// Whether this disk holds everything that was ever stored under its node number. That requires
-    /// that the node is not barred from voting (fenced) and, if the disk replaced a lost one, that
-    /// it has caught up. `stored` is the first undecided slot on the disk. Only such a disk can
-    /// restore a two-node cluster by itself: see [`is_pair`].
+    /// Whether this disk holds everything that was ever stored under its node number. Only such a
+    /// disk can restore a two-node cluster by itself: see [`is_pair`].
+    ///
+    /// This is false if the node is fenced, or if the disk replaced a lost one and has not caught
+    /// up. `stored`, the first undecided slot on the disk, shows how far it has caught up.
     pub fn is_whole(&self, stored: Slot) -> bool {
         self.fence.is_none() && self.origin != Origin::Awaiting && self.floor <= stored
     }

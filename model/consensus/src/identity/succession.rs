@@ -91,9 +91,9 @@ impl Identity {
     }
 }
 
-/// Returns whether the old data directory from which a node was recovered must be retired, so that
-/// it is not used again. That is the case if the recovered node's `address` is one of the addresses
-/// in `before`, at which the old directory last ran.
+/// Returns whether a recovery must retire its source directory, so that it is never started again.
+/// It must if the recovered node takes over an address of that directory. `address` is the
+/// recovered node's address, and `before` lists the old ones.
 pub fn must_retire_survivor_directory(address: &str, before: &[String]) -> bool {
     before.iter().any(|old| old == address)
 }

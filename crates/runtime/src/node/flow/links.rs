@@ -4,7 +4,7 @@
 use super::probe::{Micros, NodeLoad, PeerRole, Probe};
 use crate::node::health::health_samples::{LinkMeasurements, duration_as_ms};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
-use crate::node::side_frame::RuntimeFrame;
+use crate::node::side_frame::SideFrame;
 use crate::util::mutex::Mutex;
 use paxos_model::kv::Kv;
 use stateright::actor::Id;
@@ -292,7 +292,7 @@ impl Links {
     /// If the frame `body` from `peer` is a probe (a periodic measurement frame), updates the
     /// link's measurements with it and returns true. Returns false for any other frame.
     pub fn try_handle_probe_frame(&self, peer: Id, body: &[u8], now: Instant) -> bool {
-        let Some(RuntimeFrame::Probe(probe)) = RuntimeFrame::<Kv>::decode(body) else { return false };
+        let Some(SideFrame::Probe(probe)) = SideFrame::<Kv>::decode(body) else { return false };
         self.record_probe(peer, probe, now);
         true
     }
@@ -328,9 +328,7 @@ impl Links {
         let mut all = self.lock_all();
         let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
         readers
-            .map(|(peer, link)| {
-                (*peer, RuntimeFrame::<Kv>::Probe(link.build_outgoing_probe(stamp, load, now)).encode())
-            })
+            .map(|(peer, link)| (*peer, SideFrame::<Kv>::Probe(link.build_outgoing_probe(stamp, load, now)).encode()))
             .collect()
     }
 }

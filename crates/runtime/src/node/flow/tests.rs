@@ -1,6 +1,6 @@
 use super::*;
 use crate::node::driver::timers::now;
-use crate::node::side_frame::RuntimeFrame;
+use crate::node::side_frame::SideFrame;
 use paxos_model::kv::Kv;
 use probe::Probe;
 use retry::ResendTimer;
@@ -84,7 +84,7 @@ fn extreme_values_in_a_probe_cause_no_overflow() {
     let load = NodeLoad { sync: longest, round: longest, backlog: longest, budget: u32::MAX, ..NodeLoad::default() };
     for (stamp, echo, bandwidth) in [(0, u64::MAX, 0), (u64::MAX, 0, u32::MAX), (u64::MAX, pair.stamp, 0)] {
         let probe = Probe { stamp, echo, echo_age: longest, bandwidth, load, ..Probe::default() };
-        let probe = RuntimeFrame::<Kv>::Probe(probe).encode();
+        let probe = SideFrame::<Kv>::Probe(probe).encode();
         assert!(!pair.links.try_handle_probe_frame(1.into(), &probe[..probe.len() - 1], pair.conditions.now));
         assert!(pair.links.try_handle_probe_frame(1.into(), &probe, pair.conditions.now));
         pair.tick(false, false);

@@ -8,7 +8,7 @@
 
 use super::pending_requests::ClientAnswer;
 use crate::machine::Hosted;
-use crate::node::side_frame::{DELEGATION_MESSAGE_BYTES_MAX, DelegationMessage, RuntimeFrame};
+use crate::node::side_frame::{DELEGATION_MESSAGE_BYTES_MAX, DelegationMessage, SideFrame};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
 use crate::util::mutex::Mutex;
@@ -61,7 +61,7 @@ impl<M: Hosted> LeaseRenewalForwarder<M> {
     }
 
     fn send(&self, dst: Id, delegation: DelegationMessage<M::Command, M::Reply>) -> bool {
-        let body = RuntimeFrame::<M>::Delegation(delegation).encode();
+        let body = SideFrame::<M>::Delegation(delegation).encode();
         let peers = self.peers.upgrade();
         body.len() <= DELEGATION_MESSAGE_BYTES_MAX && peers.is_some_and(|peers| peers.send_delegation(dst, body))
     }

@@ -1,7 +1,7 @@
-//! Classifies commits by how much space they need.
+//! Classifies commits by what they write: metadata, entries without client data, a snapshot, or
+//! client data.
 //!
-//! While a store is full, [`super::budget`] and the node still accept the less demanding
-//! classes, and refuse the others.
+//! As a store fills up, [`super::budget`] and the node refuse the later of these classes first.
 
 use crate::machine::Hosted;
 use imbl::ordmap::DiffItem;
