@@ -18,6 +18,7 @@ pub use paxos_runtime::addresses::sockets::Sockets;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::config::Config;
 use paxos_runtime::errors::Failure;
+use paxos_runtime::host;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{Ended, NodeHandle, Status, Timeouts};
 use paxos_runtime::options::{EndpointTraffic, NodeConfig, Options, TlsMode};
@@ -28,7 +29,7 @@ use paxos_runtime::telemetry::trace::Trace;
 use paxos_runtime::transport::pins::Pins;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle as Task;
 use tokio::time::timeout;
@@ -216,7 +217,7 @@ impl Server {
             store: store.identity().store.to_string(),
             members: identity.file.clone(),
             data: config.nodes[index].data.clone(),
-            started: start_time(),
+            started: host::now(),
         };
         let is_on_loopback = sockets.are_on_loopback();
         let NodeSockets { peers, datagrams, clients } = sockets;
@@ -245,7 +246,7 @@ impl Server {
             running.spawn(service.clone().publish_lifecycle_phases(sender));
             phase
         });
-        let http = tokio::spawn(http::serve_with_connection_limit(service, clients, config.connection_limit()));
+        let http = host::spawn(http::serve_with_connection_limit(service, clients, config.connection_limit()));
         Ok(Server { address, url, running: Box::new(running), stop, http, phase })
     }
 
@@ -300,9 +301,4 @@ async fn warn_until_peer_connects(pins: Arc<Pins>, number: u64) {
         );
         tokio::time::sleep(NO_PEER_WARNING_INTERVAL).await;
     }
-}
-
-#[allow(clippy::disallowed_methods, reason = "the uptime is shown; nothing depends on it")]
-fn start_time() -> Instant {
-    Instant::now()
 }

@@ -18,7 +18,6 @@
 //! `target/`, except the matrix in `spec/tables/mutants.md` when asked to.
 
 mod build_directory;
-mod joined;
 mod matrix;
 mod mutant;
 mod patch;

@@ -5,6 +5,7 @@ use super::http;
 use crate::service::checked_build;
 use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
+use paxos_runtime::host;
 use paxos_runtime::transport::codec::PROTOCOL;
 use std::time::Duration;
 
@@ -264,6 +265,10 @@ const HISTOGRAM_MERGE_INTERVAL: Duration = Duration::from_secs(5);
 pub fn install() -> Result<PrometheusHandle, String> {
     let failed = |error| format!("cannot install the Prometheus metrics recorder: {error}");
     let builder = PrometheusBuilder::new().set_buckets(&HISTOGRAM_BUCKETS_SECONDS).map_err(failed)?;
+    if host::is_simulated() {
+        // A recorder belongs to the whole process, which simulated nodes share.
+        return Ok(builder.build_recorder().handle());
+    }
     let handle = builder.install_recorder().map_err(failed)?;
     for Metric { name, kind, help, .. } in METRICS {
         match kind {
@@ -274,7 +279,7 @@ pub fn install() -> Result<PrometheusHandle, String> {
     }
     register_series();
     let upkeep_handle = handle.clone();
-    tokio::spawn(async move {
+    host::spawn(async move {
         let mut ticks = tokio::time::interval(HISTOGRAM_MERGE_INTERVAL);
         loop {
             ticks.tick().await;

@@ -1,6 +1,7 @@
 //! Sets up the node's memory allocator (jemalloc), returns freed memory to the operating system,
 //! and measures how much memory is in use.
 
+use paxos_runtime::host;
 use paxos_runtime::memory::Gauge;
 use std::ffi::{CStr, c_char, c_int, c_void};
 use std::ptr::null_mut;
@@ -93,7 +94,7 @@ pub(crate) async fn release_free_memory_periodically() {
             mallctl(c"arena.4096.decay")
         };
         // Use a blocking thread, because unmapping many pages can take a long time.
-        if let Ok(error @ 1..) = tokio::task::spawn_blocking(decay).await {
+        if let Ok(error @ 1..) = host::spawn_blocking(decay).await {
             return tracing::warn!(
                 error,
                 "jemalloc failed to release free pages, so the node will keep them while it is idle"

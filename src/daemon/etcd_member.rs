@@ -5,6 +5,7 @@ use super::{placeholders, service_manager};
 use crate::node::Status;
 use crate::server::Server;
 use crate::service::LifecyclePhase;
+use paxos_runtime::host;
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -18,7 +19,7 @@ const REMOVED_MEMBER_EXIT_DELAY: Duration = Duration::from_secs(1);
 /// and the next start tries again.
 async fn create_etcd_placeholder_files(data: &Path) {
     let member = data.parent().unwrap_or(data).to_owned();
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(move || placeholders::create(&member)).await {
+    if let Ok(Err(error)) = host::spawn_blocking(move || placeholders::create(&member)).await {
         tracing::warn!(%error, "cannot create member/snap/db and member/wal, the placeholders by which \
          etcd's tools recognise a member's data directory");
     }

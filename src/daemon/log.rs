@@ -97,7 +97,10 @@ fn with_current_module_names(directives: &str) -> String {
         // The module paths under which earlier releases logged what is now in `paxos::daemon`.
         let binaries = ["paxos_node::node", "paxos_node", "paxos_etcd", "node"];
         if let Some(rest) = binaries.iter().find_map(|binary| directive.trim_start().strip_prefix(binary)) {
-            return Some(format!("{directive},paxos::daemon{}", rest.replace("::token", "::commands::token")));
+            let in_daemon = rest.replace("::token", "::commands::token");
+            let in_etcd =
+                directive.trim_start().strip_prefix("paxos_etcd::").map(|it| format!(",paxos::daemon::etcd::{it}"));
+            return Some(format!("{directive},paxos::daemon{in_daemon}{}", in_etcd.unwrap_or_default()));
         }
         let module = directive.trim_start().strip_prefix("paxos::")?;
         let (rest, names) = RENAMED_MODULES.iter().find_map(|(old, names)| Some((module.strip_prefix(old)?, names)))?;

@@ -8,6 +8,7 @@ pub mod commands;
 pub mod config_file;
 pub mod dev;
 pub mod directory;
+pub mod etcd;
 mod etcd_member;
 pub mod files;
 pub mod log;

@@ -22,6 +22,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::repair::Repair;
 use paxos_runtime::errors::Failure;
+use paxos_runtime::host;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use paxos_runtime::memory::connections::CONNECTIONS_MIN;
@@ -200,7 +201,7 @@ pub async fn run_node_with_signals(
             }
             let server = start_server(&config, local_node, store, pins, sockets, metrics.clone(), opened_trace)?;
             if service_manager::expects_notifications() {
-                tokio::spawn(report_leader_to_service_manager(local_node.number(), server.status()));
+                host::spawn(report_leader_to_service_manager(local_node.number(), server.status()));
             }
             Ok(vec![(local_node.number(), server)])
         };

@@ -3,6 +3,7 @@
 
 use super::{output, service_manager};
 use crate::tls;
+use paxos_runtime::host;
 use std::process;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -27,7 +28,7 @@ const NON_FATAL_SIGNALS: [(SignalKind, &str); 3] = [
 /// Handles the signals that this process receives. Handling begins when this value is created.
 pub struct SignalHandler {
     serving: Arc<AtomicBool>,
-    wait_for_stop_signal: oneshot::Receiver<()>,
+    stop_requested: oneshot::Receiver<()>,
 }
 
 impl SignalHandler {
@@ -37,7 +38,7 @@ impl SignalHandler {
         let listen = |kind| signal(kind).map_err(|error| format!("cannot install signal handlers: {error}"));
         for (kind, name) in NON_FATAL_SIGNALS {
             let mut ignored = listen(kind)?;
-            tokio::spawn(async move {
+            host::spawn(async move {
                 while ignored.recv().await.is_some() {
                     if kind == SignalKind::hangup() && tls::read_again() {
                         continue;
@@ -48,10 +49,10 @@ impl SignalHandler {
         }
         let mut terminate = listen(SignalKind::terminate())?;
         let mut interrupt = listen(SignalKind::interrupt())?;
-        let (stop_sender, wait_for_stop_signal) = oneshot::channel();
+        let (stop_sender, stop_requested) = oneshot::channel();
         let serving = Arc::new(AtomicBool::new(false));
         let is_serving = serving.clone();
-        tokio::spawn(async move {
+        host::spawn(async move {
             let mut stop_sender = Some(stop_sender);
             let mut first = None;
             loop {
@@ -79,7 +80,12 @@ impl SignalHandler {
                 }
             }
         });
-        Ok(SignalHandler { serving, wait_for_stop_signal })
+        Ok(SignalHandler { serving, stop_requested })
+    }
+
+    /// Creates a handler for a simulated process, for which `stop_requested` stands for SIGTERM.
+    pub fn simulated(stop_requested: oneshot::Receiver<()>) -> SignalHandler {
+        SignalHandler { serving: Arc::default(), stop_requested }
     }
 
     /// Makes the first SIGTERM or SIGINT resolve [`SignalHandler::wait_for_stop_signal`]. Until
@@ -91,7 +97,7 @@ impl SignalHandler {
     /// Waits until the process is asked to stop.
     pub async fn wait_for_stop_signal(&mut self) {
         // Receiving cannot fail, since the sending task never ends.
-        let _ = (&mut self.wait_for_stop_signal).await;
+        let _ = (&mut self.stop_requested).await;
     }
 }
 

@@ -14,6 +14,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::kv::Kv;
 use paxos_model::mvcc::{RequestLimits, Revision};
 use paxos_runtime::cluster::leases::Timers;
+use paxos_runtime::host;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::node::deadlines::DefaultTimeout;
@@ -159,9 +160,9 @@ impl Service {
         // Dropping this future drops the `JoinSet`, which aborts the tasks.
         let mut tasks = JoinSet::new();
         self.watches.spawn_background_tasks(&mut tasks);
-        tasks.spawn(self.leader.clone().run());
-        tasks.spawn(self.auth.clone().track_login_token_ages());
-        tasks.spawn(seed::restore_bootstrap_snapshot(self.cluster.clone(), self.backups.clone()));
+        host::spawn_in(&mut tasks, self.leader.clone().run());
+        host::spawn_in(&mut tasks, self.auth.clone().track_login_token_ages());
+        host::spawn_in(&mut tasks, seed::restore_bootstrap_snapshot(self.cluster.clone(), self.backups.clone()));
         self.node.wake_node_loop_on_requests().await;
     }
 

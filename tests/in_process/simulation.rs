@@ -1,5 +1,5 @@
 //! Runs short simulations of clusters, and checks that every guarantee holds.
-//! `cargo simulate` runs more of them.
+//! `cargo simulate --replicas` and `--costs` run more of them.
 
 use paxos_harness::simulation::{
     JOURNAL_COUNTERS, LEVEL_2_SEED_DIVISOR, ON_DISK, REQUIRED_COUNTERS, costs, plan_digest, simulate,
@@ -66,7 +66,8 @@ fn assert_every_guarantee(below_level_2: u64) {
 #[test]
 fn clusters_on_slow_links_and_disks_stay_up() {
     // The later seeds need small batches, TCP in place of datagrams, and several large values at
-    // once.
+    // once. In 214 a resend timer expires with no chunk in flight. In 240 the datagram of a read is
+    // lost while large values are in flight.
     for seed in (1..=8).chain([128, 20, 35, 605]) {
         costs::run(seed).verdict.unwrap_or_else(|why| panic!("{why}"));
     }

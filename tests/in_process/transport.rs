@@ -1,6 +1,7 @@
 //! Tests the TCP and UDP transports over real sockets. They must accept only genuine peers and
 //! intact messages, and one peer must not delay another.
 
+#![allow(clippy::disallowed_methods, reason = "this code runs on real sockets only")]
 #![allow(clippy::disallowed_types, reason = "sockets are what is tested")]
 
 use paxos::model::replica::Options;

@@ -4,6 +4,8 @@
 //! `embedded NUMBER CLIENT-ADDRESS PEER-ADDRESS...` takes the lines `ID put KEY SIZE`, `ID has KEY`
 //! and `ID status`. It answers each with `ID ok ...` or `ID error ...`, in any order.
 
+#![allow(clippy::disallowed_methods, reason = "this code runs on real sockets only")]
+
 use paxos::embed::{Config, Node, Session};
 use paxos::machine::Hosted;
 use paxos::model::machine::StateMachine;

@@ -7,6 +7,7 @@ use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, retirement_marker_checksum};
+use paxos_runtime::host;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
 use paxos_runtime::options::{Options, TlsMode};
@@ -150,7 +151,7 @@ impl<M: Hosted> Node<M> {
         let health = watch::Sender::default();
         let handle = Handle::new(&running, &options, health.subscribe());
         let monitor = Arc::new(HealthMonitor::new(running, handle.clone(), health, name));
-        let task = tokio::spawn(monitor.clone().run().in_current_span());
+        let task = host::spawn(monitor.clone().run().in_current_span());
         Ok(Node { handle, monitor, task })
     }
 

@@ -5,6 +5,7 @@ use crate::shared::SharedMachine;
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
 use paxos_runtime::cluster::maintenance::submit_in_shared_session;
+use paxos_runtime::host;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::ClientAnswer;
 use paxos_runtime::{OutcomeOf, RequestOf};
@@ -193,8 +194,8 @@ impl<M: Hosted> Session<M> {
     fn expire_in_background(&self) {
         let node = self.handle.node.clone();
         let id = self.id;
-        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { submit_in_shared_session(&node, Act::ExpireSession(id)).await });
+        if tokio::runtime::Handle::try_current().is_ok() {
+            host::spawn(async move { submit_in_shared_session(&node, Act::ExpireSession(id)).await });
         }
     }
 }

@@ -28,6 +28,8 @@ mod build_directory;
 mod diff;
 mod hunk;
 mod imports;
+#[doc(hidden)]
+pub mod joined;
 mod mirror;
 mod names;
 mod process;

@@ -14,6 +14,8 @@ pub mod cluster;
 mod compat;
 #[doc(hidden)]
 pub mod errors;
+#[doc(hidden)]
+pub mod host;
 mod identity;
 #[doc(hidden)]
 pub mod image_paths;

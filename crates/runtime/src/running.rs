@@ -13,10 +13,12 @@ use crate::cluster::scrubbing::ScrubThread;
 use crate::cluster::{Members, promote, register, removal, repair, slow_disk};
 pub use crate::compat::start::{cluster_of, limit_store, open_store};
 use crate::errors::Failure;
+use crate::host::{self, DatagramSocket};
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::health::differing_state;
 use crate::node::health_samples::HealthMeasurements;
+use crate::node::thread::Thread;
 use crate::node::{self, Ended, NodeHandle, ParticipationStatus, Peers, Settings, Status};
 use crate::options::{Options, TlsMode};
 use crate::storage::disk::DiskStore;
@@ -34,7 +36,6 @@ use paxos_model::replica::settings::Settings as CommonSettings;
 use stateright::actor::Id;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::net::UdpSocket;
 use tokio::sync::{oneshot, watch};
@@ -173,7 +174,8 @@ impl<M: Hosted> Running<M> {
     ) -> Result<Running<M>, Failure> {
         let NodeIdentity { number, file, cluster_id } = identity;
         let store_id = store.identity().store;
-        let scrub = store.scrub();
+        // A scrub blocks its thread for long, which a simulation cannot do.
+        let scrub = store.scrub().filter(|_| !host::is_simulated());
         let own = &config.nodes[index];
         let serving = config.serving.clone();
         if serving.tls.requires_client_certificate && config.tls.is_none() {
@@ -223,16 +225,20 @@ impl<M: Hosted> Running<M> {
         let pins = Arc::new(pins);
         let transport_kind = own.transport.unwrap_or(config.transport);
         let peer_thread = PeerThread::start()?;
-        let datagrams =
-            datagrams.into_iter().map(|socket| peer_thread.register_socket(&socket)).collect::<Result<Vec<_>, _>>();
+        let datagrams = match host::simulated() {
+            // `NodeSockets` is released, and can hold only real UDP sockets.
+            Some(host) => {
+                listeners.local_addr().and_then(|at| Ok(vec![DatagramSocket::Simulated(host.bind_udp(at.port())?)]))
+            }
+            None => datagrams.iter().map(|socket| peer_thread.register_socket(socket)).collect(),
+        };
         let datagrams = datagrams.map_err(|error| format!("cannot listen for UDP datagrams from peers: {error}"))?;
-        let peer_runtime = peer_thread.runtime.clone();
-        let entered = peer_runtime.enter();
-        let queues = [
-            tcp::start_peer_queues(&book, &pins, config.memory),
-            udp::start_peer_queues(&book, (&datagrams).into(), config.memory),
-        ];
-        drop(entered);
+        let queues = peer_thread.enter(|| {
+            [
+                tcp::start_peer_queues(&book, &pins, config.memory),
+                udp::start_peer_queues(&book, udp::UdpSockets(datagrams.clone()), config.memory),
+            ]
+        });
         let [tcp_queues, udp_queues] = queues.clone();
         let network = Network::of_machine(transport_kind, tcp_queues, udp_queues).with_handshake_results(&pins);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
@@ -297,8 +303,8 @@ impl<M: Hosted> Running<M> {
                 node.clone(),
                 serving.named_peers,
             );
-            background.push(peer_runtime.spawn(follow_cluster_settings));
-            background.push(peer_runtime.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
+            background.push(peer_thread.spawn(follow_cluster_settings));
+            background.push(peer_thread.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
         }
         background
             .extend(tls.iter().chain(&peer_tls).map(|tls| spawn_in_current_span(tls::reload_on_change(tls.clone()))));
@@ -314,9 +320,18 @@ impl<M: Hosted> Running<M> {
         }
         let accepts_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peer_tls_mode() != TlsMode::Required);
         for socket in datagrams.into_iter().filter(|_| accepts_datagrams && !stays_out) {
-            background.push(peer_runtime.spawn(udp::listen(socket, book.clone(), pins.clone(), node.clone())));
+            background.push(peer_thread.spawn(udp::receive_datagrams(
+                socket,
+                book.clone(),
+                pins.clone(),
+                node.clone(),
+            )));
         }
-        let ended = watch_node_thread_exit(thread, node.status(), own.data.clone());
+        let ended = watch_node_thread_exit(thread, node.status(), own.data.clone()).inspect_err(|_| {
+            // Otherwise the node would keep its store open after a failed start.
+            background.iter().for_each(|task| task.abort());
+            node.stop();
+        })?;
         Ok(Running {
             node,
             members,
@@ -437,13 +452,13 @@ impl<M: Hosted> Running<M> {
 /// the node's state was found to differ from that of the majority of nodes, this is first recorded
 /// in a marker file in the data directory `data`.
 fn watch_node_thread_exit(
-    thread: JoinHandle<Result<(), Failure>>,
+    thread: Thread<Result<(), Failure>>,
     status: watch::Receiver<Status>,
     data: PathBuf,
-) -> oneshot::Receiver<Result<(), Failure>> {
+) -> Result<oneshot::Receiver<Result<(), Failure>>, String> {
     let (sender, receiver) = oneshot::channel();
-    std::thread::spawn(move || {
-        let ended = thread.join().unwrap_or_else(|panic| {
+    let watch = async move {
+        let ended = thread.join().await.unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
             Err(format!("the node's thread panicked: {}", text.unwrap_or("see its log")).into())
         });
@@ -452,11 +467,12 @@ fn watch_node_thread_exit(
         let differs = status.borrow().differs;
         differs.into_iter().for_each(|slot| differing_state::write_state_differs_marker(&data, slot));
         let _ = sender.send(ended);
-    });
-    receiver
+    };
+    Thread::spawn("exit", watch).map_err(|error| node::thread_spawn_error(&error))?;
+    Ok(receiver)
 }
 
 /// Spawns `task` in the current tracing span.
 fn spawn_in_current_span(task: impl Future<Output = ()> + Send + 'static) -> Task<()> {
-    tokio::spawn(task.in_current_span())
+    host::spawn(task.in_current_span())
 }

@@ -1,6 +1,8 @@
 //! Serves clients on a Unix socket in the node's data directory. A real service would replace this
 //! module with its own API.
 
+#![allow(clippy::disallowed_methods, reason = "this code is the program around the node, and is not simulated")]
+
 use crate::{Result, USAGE};
 use paxos_embed::{COMMAND_MAX, Handle, Node};
 use std::path::Path;

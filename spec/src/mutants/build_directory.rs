@@ -1,7 +1,8 @@
 //! Builds the checker with mutants applied, in a copy of the workspace, and runs it.
 
-use super::{Mutant, joined::SWITCH};
+use super::Mutant;
 use crate::report::{RunReport, files};
+use mutant_patch::joined::SWITCH;
 use mutant_patch::{Change, run};
 use std::{
     collections::BTreeMap,

@@ -4,10 +4,10 @@
 use super::{
     Mutant,
     build_directory::{BuildDirectory, Program},
-    joined::{Bodies, join},
     now,
 };
 use crate::cli::console::Console;
+use mutant_patch::joined::{Bodies, join};
 use std::{cell::LazyCell, collections::BTreeMap};
 
 /// A mutant's program, or the reason why there is none, in one line.

@@ -10,6 +10,7 @@ use crate::api::body::{self, EventEncodingCache, ResponseBody};
 use crate::service::{DeferredRecords, InMemoryPages, PageIterator, PagedRecords};
 use bytes::Bytes;
 use paxos_model::mvcc::{self, Event, OperationResponse, Record, Revision};
+use paxos_runtime::host::PerProcess;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, int64};
 
 /// etcd's enum values for the two event types. The watch filters `NOPUT` and `NODELETE` have the
@@ -461,9 +462,10 @@ const WATCH_RESPONSE_OVERHEAD_BYTES: usize = 64;
 
 impl Events {
     pub(super) fn new(format: WireFormat, events: Vec<Event>) -> Events {
-        static CACHES: [EventEncodingCache; 2] = [EventEncodingCache::new(), EventEncodingCache::new()];
+        static CACHES: PerProcess<[EventEncodingCache; 2]> =
+            PerProcess::new(|| [EventEncodingCache::new(), EventEncodingCache::new()]);
         let write = |event: &Event, to: &mut ResponseBody| event.write_field(format, EVENTS_FIELD.tag, to);
-        CACHES[format as usize]
+        CACHES.get()[format as usize]
             .get_or_encode(&events, format.list_separator(), write)
             .map(Events::Shared)
             .unwrap_or_else(|| {

@@ -14,6 +14,7 @@ use crate::api::body::to_shared_bytes;
 use crate::service::{Consistency, DeferredRecords, Error, PageIterator, PolledEvents, WithRevision};
 use paxos_model::mvcc::lock::{self, LockStatus};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
+use paxos_runtime::host;
 use tokio::sync::oneshot;
 
 /// If a `Lock` or `Campaign` request names no lease, the node grants one with this TTL, in seconds.
@@ -143,7 +144,7 @@ async fn acquire_lock_or_leadership(call: &Call, request: CampaignRequest) -> Lo
     let _long_lived = call.mark_long_lived()?;
     // Use a separate task, so that the client's key is removed from the queue even if the client
     // cancels the call.
-    tokio::spawn(compete_for_lock(call.clone(), request, answer));
+    host::spawn(compete_for_lock(call.clone(), request, answer));
     answered.await.unwrap_or(Err(OUTCOME_UNKNOWN))
 }
 

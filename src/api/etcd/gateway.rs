@@ -24,6 +24,7 @@ use futures_util::stream::{iter, poll_fn, unfold};
 use futures_util::{Stream, StreamExt};
 use hyper::http::header::{CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE};
 use hyper::http::{self, HeaderValue, Request, StatusCode};
+use paxos_runtime::host;
 use serde_json::json;
 use std::sync::Arc;
 use std::time::Duration;
@@ -160,7 +161,7 @@ pub(in crate::api) async fn handle_request(
     };
     if is_stream {
         // The task ends when the response is dropped.
-        tokio::spawn(run);
+        host::spawn(run);
     } else {
         run.await;
     }

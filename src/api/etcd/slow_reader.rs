@@ -10,6 +10,7 @@ use crate::api::body::{CHUNK_BYTES, ChunkSource, ResponseBody, SourceChunk};
 use crate::api::shares::{ConnectionMemoryShare, MemoryReservation};
 use crate::service::{MemoryHeldByResponse, Service};
 use bytes::Bytes;
+use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -115,7 +116,7 @@ pub(super) fn guard_against_slow_reader(
             last_read_at: Instant::now(),
         };
         let response = Arc::new(SharedUnreadResponse(Mutex::new(unread)));
-        tokio::spawn(free_response_memory_if_needed(
+        host::spawn(free_response_memory_if_needed(
             Arc::downgrade(&response),
             pinned_resource,
             service.clone(),

@@ -12,6 +12,7 @@ use crate::api::shares::MemoryReservation;
 use crate::service::ReadBarrierPosition;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
+use paxos_runtime::host;
 use std::collections::VecDeque;
 use tokio::task::JoinSet;
 
@@ -146,7 +147,7 @@ impl<'a> RequestQueue<'a> {
         if let Some(index) = first_creation {
             let mut task = JoinSet::new();
             let call = self.call.clone();
-            task.spawn(async move { wait_for_read_barrier(&call).await });
+            host::spawn_in(&mut task, async move { wait_for_read_barrier(&call).await });
             self.waiting.insert(index, QueueEntry::Barrier(task));
         }
     }

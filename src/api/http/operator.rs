@@ -5,6 +5,7 @@ use super::response::{self, HandlerResult, json_response};
 use crate::api::etcd;
 use crate::service::{NodeStatus, Service, checked_build};
 use paxos_runtime::cluster::Member;
+use paxos_runtime::host;
 use serde_json::{Value, json};
 
 /// `GET /version`: returns the version of etcd whose API the node implements.
@@ -77,7 +78,7 @@ fn status_body(status: NodeStatus) -> Value {
         "refused_by": refused_by,
         "other_clusters": Value::from_iter(other_clusters),
         "allowance_ms": status.allowance_ms,
-        "uptime_seconds": about.started.elapsed().as_secs(),
+        "uptime_seconds": (host::now() - about.started).as_secs(),
         "removed": removed,
         "fenced": fenced.as_deref(),
         "full": replica.full,

@@ -13,6 +13,7 @@ use crate::api::body::{self, EventEncodingCache, ResponseBody};
 use crate::service::{PolledEvents, Service, Watcher};
 use futures_util::{StreamExt, stream};
 use paxos_model::mvcc::{Event, Record, Revision};
+use paxos_runtime::host::PerProcess;
 use std::time::Duration;
 use tokio::time::Instant;
 use warp::http::header::{CONNECTION, HeaderValue};
@@ -45,7 +46,8 @@ fn progress_line(next: Revision) -> ResponseBody {
 }
 
 fn encode_events_line(encoding: KeyValueEncoding, events: PolledEvents) -> ResponseBody {
-    static EVENT_ENCODING_CACHES: [EventEncodingCache; 2] = [EventEncodingCache::new(), EventEncodingCache::new()];
+    static EVENT_ENCODING_CACHES: PerProcess<[EventEncodingCache; 2]> =
+        PerProcess::new(|| [EventEncodingCache::new(), EventEncodingCache::new()]);
     let batch = &events.batch;
     let next = events.batch.cursor.next;
     if batch.events.is_empty() {
@@ -56,7 +58,7 @@ fn encode_events_line(encoding: KeyValueEncoding, events: PolledEvents) -> Respo
     match batch
         .rest
         .is_none()
-        .then(|| EVENT_ENCODING_CACHES[encoding as usize].get_or_encode(&batch.events, ",", write))
+        .then(|| EVENT_ENCODING_CACHES.get()[encoding as usize].get_or_encode(&batch.events, ",", write))
         .flatten()
     {
         Some(bytes) => body.tail.extend_from_slice(&bytes),

@@ -40,12 +40,13 @@ fn set_socket_options(socket: &TcpStream, memory: Gauge) {
     );
 }
 
-/// Evaluates `$call` with `$socket` bound to the stream, whether that is a TCP or a Unix socket.
+/// Evaluates `$call` with `$socket` bound to the stream, of whatever kind that is.
 macro_rules! on_stream {
     ($stream:expr, $socket:ident => $call:expr) => {
         match $stream {
             ClientStream::Tcp($socket) => $call,
             ClientStream::Unix($socket) => $call,
+            ClientStream::Simulated($socket) => $call,
         }
     };
 }
@@ -71,7 +72,7 @@ impl ClientSocket {
     fn check_host_responds(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         match &self.socket {
             ClientStream::Tcp(socket) => self.host_check.fail_if_unresponsive(cx, socket),
-            ClientStream::Unix(_) => Ok(()),
+            ClientStream::Unix(_) | ClientStream::Simulated(_) => Ok(()),
         }
     }
 
@@ -101,13 +102,20 @@ impl ClientSocket {
     /// wake the connection's task when data arrives or the client closes. If the client has closed
     /// only its sending side, that is recorded in `activity` and is not an error.
     fn check_for_disconnect(&self, cx: &mut Context<'_>) -> io::Result<()> {
-        if !self.activity.has_request_in_flight() || on_stream!(&self.socket, it => it.poll_read_ready(cx)).is_pending()
-        {
+        if !self.activity.has_request_in_flight() {
             return Ok(());
         }
-        let ready =
-            pin!(async { on_stream!(&self.socket, it => it.ready(Interest::READABLE | Interest::WRITABLE).await) });
-        if let Poll::Ready(ready) = ready.poll(&mut Context::from_waker(Waker::noop())) {
+        let interest = Interest::READABLE | Interest::WRITABLE;
+        let mut no_wakeup = Context::from_waker(Waker::noop());
+        let ready = match &self.socket {
+            ClientStream::Tcp(it) if it.poll_read_ready(cx).is_ready() => pin!(it.ready(interest)).poll(&mut no_wakeup),
+            ClientStream::Unix(it) if it.poll_read_ready(cx).is_ready() => {
+                pin!(it.ready(interest)).poll(&mut no_wakeup)
+            }
+            // A simulated connection reports no readiness, so its end shows at the next write.
+            ClientStream::Tcp(_) | ClientStream::Unix(_) | ClientStream::Simulated(_) => Poll::Pending,
+        };
+        if let Poll::Ready(ready) = ready {
             let ready = ready?;
             if ready.is_write_closed() {
                 return Err(io::ErrorKind::ConnectionReset.into());

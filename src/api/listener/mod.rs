@@ -20,6 +20,7 @@ use crate::api::shares::MemoryPools;
 use client_socket::{ClientSocket, WriteTimeoutStream};
 use eviction::{OpenConnections, TrackedConnection};
 use paxos_runtime::addresses::{ClientStream, Listeners};
+use paxos_runtime::host;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
@@ -97,7 +98,7 @@ pub(super) async fn accept_connections<F: Future<Output = ()> + Send + 'static>(
     let over_limit_permits = Arc::new(Semaphore::new(OVER_LIMIT_CONNECTIONS_MAX));
     let open = OpenConnections::new(MemoryPools::shared_for_memory_gauge(memory), Instant::now());
     let mut background = JoinSet::new();
-    background.spawn(evict_under_memory_pressure(open.clone()));
+    host::spawn_in(&mut background, evict_under_memory_pressure(open.clone()));
     let mut over_limit_tasks = VecDeque::<(Arc<ConnectionActivity>, JoinHandle<()>)>::new();
     loop {
         let stream = tokio::select! {
@@ -128,7 +129,7 @@ pub(super) async fn accept_connections<F: Future<Output = ()> + Send + 'static>(
         let connections_max = limit.current();
         let free = permits.resize_and_get_semaphore(connections_max);
         if let Ok(permit) = free.clone().try_acquire_owned() {
-            tokio::spawn(accepted.serve_within_connection_limit(permit, api));
+            host::spawn(accepted.serve_within_connection_limit(permit, api));
             continue;
         }
         over_limit_tasks.retain(|(_, task)| !task.is_finished());
@@ -145,14 +146,14 @@ pub(super) async fn accept_connections<F: Future<Output = ()> + Send + 'static>(
         if let Ok(over_limit) = over_limit_permits.clone().try_acquire_owned() {
             let is_evicting = open.evict_one_connection();
             let activity = accepted.registration.activity.clone();
-            let task = tokio::spawn(async move {
+            let task = host::spawn(async move {
                 let permit = if is_evicting {
                     timeout(EVICTED_CLOSE_WAIT_TIMEOUT, free.acquire_owned()).await.ok()
                 } else {
                     None
                 };
                 if let Some(Ok(permit)) = permit {
-                    return drop(tokio::spawn(accepted.serve_within_connection_limit(permit, api)));
+                    return drop(host::spawn(accepted.serve_within_connection_limit(permit, api)));
                 }
                 let _over_limit = over_limit;
                 accepted.registration.exclude_from_eviction();

@@ -11,6 +11,7 @@
 
 use super::users::UserAdmin;
 use paxos_model::mvcc::FirstToken;
+use paxos_runtime::host;
 use paxos_runtime::machine::users::{check_user_name, hash, new_token, random_hex};
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::transport::pins::fence_in;
@@ -23,7 +24,6 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// The name of the file, in a node's data directory, that holds the hash of a new token.
@@ -92,7 +92,7 @@ pub(crate) async fn watch_token_file(users: Arc<UserAdmin>) {
     loop {
         // Read on a blocking thread, because the disk may hang.
         let path = file.clone();
-        if let Some(new) = spawn_blocking(move || read_token_file_if_present(&path)).await.unwrap_or_default() {
+        if let Some(new) = host::spawn_blocking(move || read_token_file_if_present(&path)).await.unwrap_or_default() {
             match commit_token(&users, &new).await {
                 Ok(true) => delete_token_file(file.clone(), new).await,
                 Ok(false) => {}
@@ -126,7 +126,7 @@ async fn commit_token(users: &UserAdmin, new: &TokenFileContents) -> Result<bool
 async fn delete_token_file(file: PathBuf, new: TokenFileContents) {
     // Keep the file if `node token` has overwritten it with another token meanwhile.
     let remove = move || if read_token_file(&file)?.number == new.number { fs::remove_file(file) } else { Ok(()) };
-    match spawn_blocking(remove).await {
+    match host::spawn_blocking(remove).await {
         Ok(Ok(())) if new.prepare => tracing::info!(user = new.user, "the new token is in effect"),
         Ok(Ok(())) => tracing::info!(user = new.user, "the new token is in effect; clients must authenticate"),
         Ok(Err(error)) => log_throttle::warn(

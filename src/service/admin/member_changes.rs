@@ -18,6 +18,7 @@ use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
+use paxos_runtime::addresses::resolve_and_connect;
 use paxos_runtime::cluster::desired::{Desired, Step, voters_after_operation};
 use paxos_runtime::node::{Common, Consistency, WaitMode};
 use paxos_runtime::options::{check_advertised_address, split_host_port};
@@ -26,7 +27,6 @@ use stateright::actor::Id;
 use std::fmt::Debug;
 use std::pin::pin;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep_until, timeout};
 
 /// The connection timeout when probing whether something already listens at a new node's address.
@@ -497,7 +497,8 @@ impl ClusterAdmin {
             // The binary `paxos-etcd` skips this check. A proxy may legitimately listen at the new
             // member's address, and etcd's tools have no option to override a refusal.
             (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) if !self.node.deployment.serving.is_like_etcd => {
-                match timeout(ADDRESS_PROBE_TIMEOUT + self.node.timeouts().round, TcpStream::connect(rpc)).await {
+                match timeout(ADDRESS_PROBE_TIMEOUT + self.node.timeouts().round, resolve_and_connect(rpc, None)).await
+                {
                     Ok(Ok(_)) => refuse(format!(
                         "something listens at {rpc} already, although the new node has not been started yet"
                     )),

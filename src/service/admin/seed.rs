@@ -13,14 +13,13 @@ use crate::service::node::{AppliedState, Node};
 use crate::service::request::{Caller, Context, Credentials};
 use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, RESTORE_BATCH_MAX};
 use paxos_model::mvcc::{Mvcc, Record, Request, Response, Restore};
+use paxos_runtime::host;
 use paxos_runtime::node::WaitMode;
 use paxos_runtime::options::BootstrapSnapshot;
 use paxos_runtime::telemetry::log_throttle;
 use std::fs::{self, File};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The timeout for writing one part of the snapshot.
@@ -112,10 +111,10 @@ fn send_missing_records(
     snapshot: &EtcdSnapshot,
     store: &Mvcc,
     bytes_max: usize,
-    parts: &mpsc::Sender<Restore>,
+    parts: &host::BlockingSender<Restore>,
 ) -> Result<(), String> {
     let send = |records| {
-        parts.blocking_send(Restore::Records(records)).map_err(|_| {
+        parts.send(Restore::Records(records)).map_err(|_| {
             "stopped reading the snapshot, because an earlier batch of its keys could not be written".to_owned()
         })
     };
@@ -160,7 +159,7 @@ async fn restore_snapshot(
     };
     let (length, file) = file.and_then(|file| Ok((file.metadata()?.len(), file))).map_err(|error| error.to_string())?;
     let snapshot =
-        spawn_blocking(move || EtcdSnapshot::open(file, length)).await.map_err(|error| error.to_string())??;
+        host::spawn_blocking(move || EtcdSnapshot::open(file, length)).await.map_err(|error| error.to_string())??;
     let preamble = snapshot.preamble.clone();
     let leases = Vec::from_iter(snapshot.leases.clone());
     let write = async |part| match &cluster.store.execute_request(&context(), Request::Restore(part), None).await {
@@ -178,9 +177,9 @@ async fn restore_snapshot(
     for leases in leases.chunks(LEASE_BATCH_MAX) {
         write(Restore::Leases(leases.to_vec())).await?;
     }
-    let (sender, mut parts) = mpsc::channel(1);
+    let (sender, mut parts) = host::blocking_channel(1);
     let store = applied_state_with_timeout(node).await.map(|state| state.machine.clone()).unwrap_or_default();
-    let reading = spawn_blocking(move || send_missing_records(&snapshot, &store, bytes_max, &sender));
+    let reading = host::spawn_blocking(move || send_missing_records(&snapshot, &store, bytes_max, &sender));
     while let Some(part) = parts.recv().await {
         write(part).await?;
     }

@@ -13,6 +13,7 @@ use paxos_model::mvcc::{Command, Maintenance, MemberLabel, MemberLabelKind};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, voters_after_operation};
+use paxos_runtime::host;
 use paxos_runtime::node::Common;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -131,11 +132,11 @@ impl PendingMembershipChange {
 impl Drop for PendingMembershipChange {
     fn drop(&mut self) {
         if (self.0.settings_after_last_step.is_some() || self.0.unconfirmed_step.is_some())
-            && let Ok(runtime) = Handle::try_current()
+            && Handle::try_current().is_ok()
         {
             let deadline = self.0.cluster.node.deadline_after(BACKGROUND_COMPLETION_TIMEOUT);
             let change = self.0.clone();
-            runtime.spawn(async move { timeout_at(deadline, change.run_to_completion(deadline)).await });
+            host::spawn(async move { timeout_at(deadline, change.run_to_completion(deadline)).await });
         }
     }
 }

@@ -7,6 +7,7 @@
 use super::authorizer::Authorizer;
 use crate::service::node::Node;
 use crate::service::request::{Caller, Error};
+use paxos_runtime::host;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
@@ -172,7 +173,7 @@ impl AuditLog {
         if is_first {
             let window_guard = RateLimitWindowGuard { denials: self.denials.clone(), this_node };
             let mut stop = self.node.stop.clone();
-            tokio::spawn(async move {
+            host::spawn(async move {
                 let _ = tokio::time::timeout(RATE_LIMIT_WINDOW, stop.wait_for(|stop| *stop)).await;
                 drop(window_guard);
             });

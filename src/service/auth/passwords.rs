@@ -5,13 +5,13 @@
 
 use crate::service::request::{Context, Error, UnavailableReason};
 use paxos_model::mvcc::PasswordHash;
+use paxos_runtime::host;
 use paxos_runtime::machine::users::hash;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// The default bcrypt cost, which is the same as etcd's.
@@ -58,7 +58,7 @@ async fn run_blocking<T: Send + 'static>(
     permits: PasswordHashingPermits,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Error> {
-    let hashing = spawn_blocking(move || (work(), permits).0);
+    let hashing = host::spawn_blocking(move || (work(), permits).0);
     hashing.await.map_err(|_| UnavailableReason::Stopping.into_error("the node is shutting down; try another endpoint"))
 }
 
@@ -77,7 +77,7 @@ pub(crate) fn hash_new_password(password: &str, cost: Option<u32>) -> Result<Pas
 
 impl PasswordHasher {
     pub(crate) fn new(cost: Option<u32>) -> PasswordHasher {
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
+        let processors = host::cpus();
         PasswordHasher {
             cost: cost.unwrap_or(DEFAULT_BCRYPT_COST),
             processors,

@@ -14,6 +14,7 @@ use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::{Options, Replica};
+use paxos_runtime::host;
 use paxos_runtime::node::{Consistency, cluster_settings};
 use paxos_runtime::storage::disk::peek_of;
 use std::collections::BTreeMap;
@@ -22,7 +23,6 @@ use std::io::{self, BufWriter, Write};
 use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::timeout_at;
 
 /// The maximum number of backups that one node streams at a time. Each backup holds a copy of the
@@ -69,11 +69,11 @@ impl Iterator for Backup {
 }
 
 /// A writer that sends each written buffer to a channel, and blocks while the channel is full.
-struct ChannelWriter(mpsc::Sender<Vec<u8>>);
+struct ChannelWriter(host::BlockingSender<Vec<u8>>);
 
 impl Write for ChannelWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.blocking_send(bytes.to_vec()).map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
+        self.0.send(bytes.to_vec()).map(|()| bytes.len()).map_err(|_| io::ErrorKind::BrokenPipe.into())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -163,10 +163,10 @@ impl BackupService {
         let audited =
             self.audit.begin_record(context.caller, "take backup", format!("the state at slot {}", state.applied));
         let (length_sender, length) = oneshot::channel();
-        let (sender, parts) = mpsc::channel(2);
+        let (sender, parts) = host::blocking_channel(2);
         let store = state.machine.clone();
         let settings = runtime_changeable_settings(&state);
-        spawn_blocking(move || {
+        host::spawn_blocking(move || {
             let _permit = permit;
             let export = EtcdSnapshotExport::new(store, settings)?;
             let _ = length_sender.send(export.file_bytes());
@@ -219,7 +219,7 @@ impl BackupService {
         let slot = state.applied;
         // Use a blocking thread, because starting a backup can be slow: format 1 first scans every
         // key, and format 2 first scans every lease.
-        let begun = spawn_blocking(move || {
+        let begun = host::spawn_blocking(move || {
             Ok(Backup { parts: start_backup_of_state(format, &cluster, &state, Some(&caller))?, stop, _permit: permit })
         });
         match timeout_at(context.deadline, begun).await {

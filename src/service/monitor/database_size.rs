@@ -7,9 +7,9 @@
 
 use crate::service::node::Node;
 use paxos_model::mvcc::{Mvcc, Revision};
+use paxos_runtime::host;
 use std::sync::Arc;
 use tokio::sync::Mutex;
-use tokio::task::spawn_blocking;
 
 /// The size of a database page, in bytes. It is also the smallest database size that is reported,
 /// because scripts divide by that size and would fail on 0.
@@ -50,7 +50,7 @@ impl RecordSizeCache {
                 };
                 cached
             };
-            cached = spawn_blocking(count).await.ok()?;
+            cached = host::spawn_blocking(count).await.ok()?;
         }
         Some(store.current_keys_disk_bytes() + store.history_bytes().saturating_sub(cached.bytes))
     }

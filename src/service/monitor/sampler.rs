@@ -4,13 +4,13 @@ use super::diagnosis::status::{CertificateExpiry, MemberReplacement, ReportedHea
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use paxos_model::replica::registration::Promotion;
+use paxos_runtime::host;
 use paxos_runtime::options::CertificateLogin;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 /// How long a status request waits for the test syncs that measure the latency of an idle disk.
@@ -56,8 +56,11 @@ impl HealthSampler {
         let health_samples = self.node.health_samples().clone();
         let about = self.node.about.clone();
         // Ignore a timeout. If the disk probe hangs, the health samples report it as a slow sync.
-        let _ = timeout(LATENCY_PROBE_TIMEOUT, spawn_blocking(move || health_samples.probe_disk_if_idle(&about.data)))
-            .await;
+        let _ = timeout(
+            LATENCY_PROBE_TIMEOUT,
+            host::spawn_blocking(move || health_samples.probe_disk_if_idle(&about.data)),
+        )
+        .await;
     }
 
     pub(super) fn set_link_gauges(&self, members: impl Iterator<Item = u64>) {
@@ -119,7 +122,7 @@ impl HealthSampler {
             setup: deployment.refused_stores.setup.get().cloned(),
             can_unfence: deployment.transport.as_ref().map(|(_, pins)| pins.can_unfence()),
             traffic: RequestTotals {
-                uptime_ms: self.node.about.started.elapsed().as_millis() as u64,
+                uptime_ms: host::now().duration_since(self.node.about.started).as_millis() as u64,
                 requests: self.requests.load(Relaxed),
                 failed: self.failed.load(Relaxed),
                 microseconds: self.microseconds.load(Relaxed),

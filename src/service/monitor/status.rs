@@ -15,6 +15,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::mvcc::{self, Mvcc, Required, Revision};
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_runtime::cluster::Member;
+use paxos_runtime::host::{self, PerProcess};
 use paxos_runtime::machine::OperationTotals;
 use paxos_runtime::memory;
 use paxos_runtime::node::{Consistency, Status, gauges};
@@ -25,7 +26,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, Semaphore};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout, timeout_at};
 
 /// How long a request waits for the disk usage, since the disk may hang.
@@ -382,7 +382,7 @@ impl Monitor {
     async fn count_keys(&self) -> Option<u64> {
         let state = self.gate.state_with_revisions(Instant::now() + APPLIED_STATE_TIMEOUT).await.ok()??;
         let count = move || state.machine.count(&mvcc::KeyRange::all()) as u64;
-        spawn_blocking(count).await.ok()
+        host::spawn_blocking(count).await.ok()
     }
 
     fn database_size(&self, revisions: Option<StoreStats>) -> DatabaseSize {
@@ -458,11 +458,13 @@ impl Monitor {
 /// Returns the disk space that the files in `directory` occupy, in bytes, which for a sparse file
 /// is less than its length. Returns `None` if the disk does not respond in time.
 pub(super) async fn bytes_on_disk(directory: &Path) -> Option<u64> {
-    static DISK_USAGE_QUERY_SEMAPHORE: Semaphore = Semaphore::const_new(1);
+    static DISK_USAGE_QUERY_SEMAPHORE: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(1));
     let directory = directory.to_owned();
-    query_disk_with_timeout(&DISK_USAGE_QUERY_SEMAPHORE, DISK_QUERY_TIMEOUT, move || {
+    query_disk_with_timeout(DISK_USAGE_QUERY_SEMAPHORE.get(), DISK_QUERY_TIMEOUT, move || {
         let files = std::fs::read_dir(directory).ok()?;
-        Some(files.filter_map(|file| file.ok()?.metadata().ok()).map(|file| file.blocks() * 512).sum())
+        // The blocks depend on the real file system, which must not influence a simulation.
+        let bytes = |file: std::fs::Metadata| if host::is_simulated() { file.len() } else { file.blocks() * 512 };
+        Some(files.filter_map(|file| file.ok()?.metadata().ok()).map(bytes).sum())
     })
     .await
 }
@@ -477,9 +479,13 @@ pub(crate) struct FileSystemInfo {
 }
 
 async fn query_file_system_info(directory: &Path) -> Option<FileSystemInfo> {
-    static FILE_SYSTEM_QUERY_SEMAPHORE: Semaphore = Semaphore::const_new(1);
+    static FILE_SYSTEM_QUERY_SEMAPHORE: PerProcess<Semaphore> = PerProcess::new(|| Semaphore::new(1));
     let directory = directory.to_owned();
-    query_disk_with_timeout(&FILE_SYSTEM_QUERY_SEMAPHORE, DISK_QUERY_TIMEOUT, move || {
+    query_disk_with_timeout(FILE_SYSTEM_QUERY_SEMAPHORE.get(), DISK_QUERY_TIMEOUT, move || {
+        if let Some(machine) = host::simulated() {
+            let id = crc32fast::hash(machine.address().to_string().as_bytes());
+            return Some(FileSystemInfo { id, free_bytes: machine.free_disk_bytes(&directory) });
+        }
         let host = paxos_runtime::platform::boot_id()?;
         let device = directory.metadata().ok()?.dev();
         let status = rustix::fs::statvfs(&directory).ok()?;
@@ -503,7 +509,7 @@ async fn query_disk_with_timeout<T: Send + 'static>(
             let _permit = permit;
             query()
         };
-        spawn_blocking(with_permit).await.ok()?
+        host::spawn_blocking(with_permit).await.ok()?
     };
     timeout(time, answered).await.ok()?
 }

@@ -8,12 +8,12 @@ use super::status::{CachedDiagnosis, Monitor, NodeStatus};
 use crate::service::request::{Context, Error};
 use paxos_model::mvcc::Required;
 use paxos_runtime::cluster::peer_client::{self, PeerClient};
+use paxos_runtime::host;
 use paxos_runtime::machine::users::peer_token;
 use paxos_runtime::node::Consistency;
 use serde_json::Value;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 /// How long a diagnosis is reused for other callers.
@@ -36,7 +36,7 @@ impl Monitor {
         let monitor = self.clone();
         // The task keeps the lock if the caller gives up, so that only one round of queries to the
         // members runs at a time.
-        let round = tokio::spawn(async move {
+        let round = host::spawn(async move {
             if let Some(cached) = latest.as_ref().filter(|cached| cached.made_at.elapsed() < DIAGNOSIS_CACHE_TIME) {
                 return cached.diagnosis.clone();
             }
@@ -65,7 +65,7 @@ impl Monitor {
         for (node, member) in members.into_iter().filter(|_| !self.is_removed_or_fenced()) {
             let asker = asker.clone();
             let address = member.store.clone();
-            let status = spawn_blocking(move || diagnosis::ask(|path| peer_client::ask(&address, path, &asker)));
+            let status = host::spawn_blocking(move || diagnosis::ask(|path| peer_client::ask(&address, path, &asker)));
             asked.push((node, member.store, status));
         }
         let read_status = self.collect_local_status(true).await;

@@ -9,6 +9,7 @@ use super::reads::{BarrierToSubmit, ReadQueue, WaitingRead};
 use super::submit::{DEADLINE_GRACE_PERIOD, TIMED_OUT_MESSAGE};
 use crate::service::request::{Context, Error};
 use paxos_model::replica::message::Refusal;
+use paxos_runtime::host;
 use paxos_runtime::node::{Consistency, WaitMode};
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -188,7 +189,7 @@ impl Node {
             std::mem::replace(&mut reads.has_pending_task, true)
         };
         if !has_pending_task {
-            tokio::spawn(ReadBarrierTask { node: self.clone(), consistency, number: None, result: None }.run());
+            host::spawn(ReadBarrierTask { node: self.clone(), consistency, number: None, result: None }.run());
         }
         Ok(result)
     }

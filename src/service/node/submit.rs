@@ -14,6 +14,7 @@ use paxos_model::mvcc::delegation::is_safe_to_submit_twice;
 use paxos_model::mvcc::{Answer, Command, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
+use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, WaitMode};
 use paxos_runtime::{OutcomeOf, RequestOf};
@@ -296,7 +297,7 @@ impl Node {
         // Close the session in the background. If that fails, it expires like any idle session.
         let node = self.clone();
         let deadline = self.deadline_after(INTERNAL_OPERATION_TIMEOUT);
-        tokio::spawn(async move { node.submit_action(deadline, None, Act::ExpireSession(session)).await });
+        host::spawn(async move { node.submit_action(deadline, None, Act::ExpireSession(session)).await });
         done
     }
 

@@ -10,12 +10,12 @@ use crate::service::request::{Context, Error, IdempotencyKey, UnavailableReason}
 use paxos_model::mvcc::{self, Mvcc, Request, Returned};
 use paxos_model::replica::ballot::Slot;
 use paxos_runtime::cluster::leases::Timers;
+use paxos_runtime::host;
 use paxos_runtime::node::Consistency;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
 use tokio::sync::Semaphore;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 
 /// The maximum number of scans (reads of many keys) that one node runs concurrently.
@@ -91,7 +91,7 @@ impl Store {
         let permit = timeout_at(context.latest_deadline(), permits).await.map_err(timed_out)?;
         let state = self.node.applied_state(context.latest_deadline(), slot).await?;
         let caller = context.caller.to_store_caller();
-        let scan = spawn_blocking(move || {
+        let scan = host::spawn_blocking(move || {
             let _permit = permit;
             read(&state.machine, &caller)
         });

@@ -7,12 +7,12 @@
 use crate::service::node::{AppliedState, INTERNAL_OPERATION_TIMEOUT, Node};
 use paxos_model::mvcc::limits::HISTORY_BYTES;
 use paxos_model::mvcc::{HistoryRetention, Mvcc, RETAIN_BY_AGE, Revision};
+use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::options::WATCH_PROGRESS;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 /// The minimum time between two estimates of which revisions will soon be compacted. This is
@@ -94,7 +94,7 @@ pub(super) async fn publish_expiring_revision(node: Arc<Node>, expiring: watch::
                 let begun = Instant::now();
                 (estimate_expiring_revision(&node, &state, aging_revision), begun.elapsed())
             };
-            let Ok((revision, time)) = spawn_blocking(work).await else { return };
+            let Ok((revision, time)) = host::spawn_blocking(work).await else { return };
             expiring.send_if_modified(|known| std::mem::replace(known, revision) < revision);
             sleep((ESTIMATE_CPU_SHARE_DIVISOR * time).saturating_sub(EXPIRY_ESTIMATE_INTERVAL)).await;
         }

@@ -11,6 +11,7 @@ use crate::service::node::{AppliedState, Node};
 use crate::service::request::{Context, Error, Key, RejectionReason, UnavailableReason, WithRevision};
 use crate::service::store::{KeyReadResult, Store};
 use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
+use paxos_runtime::host;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
@@ -71,9 +72,9 @@ impl Watches {
     /// have separate tasks, so that they do not delay each other: comparing two states is slow
     /// after a snapshot is installed.
     pub(crate) fn spawn_background_tasks(&self, tasks: &mut JoinSet<()>) {
-        tasks.spawn(self.keys.clone().run(self.node.clone()));
-        tasks.spawn(dispatch_states_to_watchers(self.node.clone(), self.streams.clone()));
-        tasks.spawn(expiry::publish_expiring_revision(self.node.clone(), self.expiring.clone()));
+        host::spawn_in(tasks, self.keys.clone().run(self.node.clone()));
+        host::spawn_in(tasks, dispatch_states_to_watchers(self.node.clone(), self.streams.clone()));
+        host::spawn_in(tasks, expiry::publish_expiring_revision(self.node.clone(), self.expiring.clone()));
     }
 
     /// Returns the number of open range watches.

@@ -1,10 +1,11 @@
 //! The final checks, after all faults have ended: every node must make progress, all nodes must
 //! have the same state and the same log, and `check` must be able to replay their traces.
 
-use super::clients::{Load, fetch_backup};
 use super::nodes::Nodes;
-use super::request::{Attempt, HttpRequest};
+use super::request::{Attempt, HttpRequest, Sender};
 use paxos_harness::checker::history::{Backup, History};
+use paxos_harness::workload::keys::fetch_backup;
+use paxos_harness::workload::{Load, block_on};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;
@@ -33,7 +34,7 @@ fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Opti
 /// Sends a write to each node in turn, and fails if a node does not acknowledge one in time.
 /// Returns the total duration in microseconds.
 pub(crate) fn check_progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String> {
-    let sender = load.sender();
+    let sender = Sender::of(load);
     let begin = load.now();
     for node in 0..nodes.count() {
         let write = HttpRequest::new("PUT", "/kvstore/filling-progress", r#"{"val": "x"}"#);
@@ -48,11 +49,11 @@ pub(crate) fn check_progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, 
 /// be called after all clients have stopped writing. The backups are added to the history as the
 /// last reads.
 pub(crate) fn check_agreement(load: &Load, nodes: &mut Nodes<'_>, history: &mut History) -> Result<(), String> {
-    let sender = load.sender();
+    let sender = Sender::of(load);
     let count = nodes.count();
     let backups = until("the nodes show no common slot", nodes, || {
         let backups: Vec<Backup> =
-            (0..count).map(|node| fetch_backup(load, &sender, node, 5000)).collect::<Option<_>>()?;
+            (0..count).map(|node| block_on(fetch_backup(load, &sender.0, node, 5000))).collect::<Option<_>>()?;
         backups.iter().all(|backup| backup.slot == backups[0].slot).then_some(backups)
     })?;
     let checksums: Vec<&String> = backups.iter().map(|backup| &backup.checksum).collect();

@@ -1,12 +1,12 @@
 //! Injects a schedule of faults into the nodes and the links between them.
 
-use super::clients::Load;
 use super::network::Network;
 use super::nodes::Nodes;
 use super::proxy::{LinkFaults, LinkState};
 use super::request::{Attempt, HttpRequest, Sender};
 use super::schedule::{Fault, FaultStep, FaultTarget, PartitionShape};
 use paxos_harness::random::Random;
+use paxos_harness::workload::Load;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -65,7 +65,7 @@ impl<'a> FaultInjector<'a> {
             nodes,
             network,
             load,
-            sender: load.sender(),
+            sender: Sender::of(load),
             random,
             stats,
             in_transfer,

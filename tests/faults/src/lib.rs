@@ -22,7 +22,7 @@
 #![allow(clippy::disallowed_methods, reason = "real nodes take real time")]
 
 mod accidents;
-pub(crate) mod clients;
+mod auth;
 pub(crate) mod final_checks;
 pub(crate) mod inject;
 pub mod moving;
@@ -32,19 +32,18 @@ pub mod nodes;
 pub mod proxy;
 pub mod report;
 pub mod request;
-mod revisions;
 pub(crate) mod schedule;
 pub mod shim;
 
-use clients::Load;
 use inject::FaultInjector;
 use network::Network;
 use nodes::Nodes;
 use paxos_harness::checker::history::History;
 use paxos_harness::random::Random;
+use paxos_harness::workload::revisions::Workload;
+use paxos_harness::workload::{Load, block_on, keys};
 use report::Report;
 use request::Sender;
-use revisions::Workload;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -147,7 +146,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     let mut load = Load::new(network.http_addresses(), settings.seed);
     let sender = Sender::default();
     let end = Instant::now() + STARTUP_TIMEOUT;
-    while !clients::fill(&sender, load.http_addresses[0], FILLER_KEYS) {
+    while !block_on(keys::fill(&sender.0, load.http_addresses[0], FILLER_KEYS)) {
         nodes.reap_exited()?;
         if Instant::now() > end {
             return Err("the cluster does not accept the first writes".into());
@@ -157,7 +156,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     if settings.seed % 2 == 1 {
         let config = directory.join("config.json");
         let end = Instant::now() + STARTUP_TIMEOUT;
-        load.token = Some(revisions::enable_auth(&settings.node, &config, &load.http_addresses, end)?);
+        load.token = Some(auth::enable_auth(&settings.node, &config, &load.http_addresses, end)?);
     }
     let steps = schedule::schedule(
         settings.seed,
@@ -174,7 +173,8 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     let mut injector = FaultInjector::new(nodes, &network, &load);
     let (history, ballots, injected, lasted) = std::thread::scope(|scope| {
         let load = &load;
-        let clients: Vec<_> = (0..settings.clients).map(|number| scope.spawn(move || load.client(number))).collect();
+        let clients: Vec<_> =
+            (0..settings.clients).map(|number| scope.spawn(move || block_on(keys::run(load, number)))).collect();
         let observer = scope.spawn(|| observe_leaders(load, &watching));
         let mut lasted = load.now();
         let injected = workload.during(settings.clients.div_ceil(3), || {
@@ -233,7 +233,7 @@ fn inject_all(
 /// Asks all nodes again and again whether they lead, until `watching` is false. Returns each ballot
 /// in which some node led.
 fn observe_leaders(load: &Load, watching: &AtomicBool) -> BTreeSet<String> {
-    let sender = load.sender();
+    let sender = Sender::of(load);
     let mut ballots = BTreeSet::new();
     while watching.load(Ordering::Relaxed) {
         for store in &load.http_addresses {

@@ -7,17 +7,18 @@
 //! With [`Settings::accidents`], each round is an accident of `accidents.rs` in place of a move.
 
 use super::accidents::RECOVERS;
-use super::clients::{self, Load, fetch_backup};
 use super::final_checks::replay_in;
 use super::network::own_address;
 use super::request::{Attempt, HttpRequest, Sender};
-use super::revisions::{Workload, summary};
 use super::{SNAPSHOT_EVERY, TAIL, in_directory};
 use paxos_harness::checker::history::{Backup, History};
 use paxos_harness::checker::revisions::CaseCounts;
 use paxos_harness::checker::{self, Verdict, violations};
 use paxos_harness::launcher::Launcher;
 use paxos_harness::random::Random;
+use paxos_harness::workload::keys::{self, fetch_backup};
+use paxos_harness::workload::revisions::{Workload, summary};
+use paxos_harness::workload::{Load, block_on};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::fs;
@@ -297,8 +298,10 @@ impl Mover<'_> {
         let end = Instant::now() + STEP_TIMEOUT;
         let targets = self.launcher.running();
         while Instant::now() < end {
-            let backups: Vec<Backup> =
-                targets.iter().filter_map(|node| fetch_backup(self.load, &self.sender, *node, 5000)).collect();
+            let backups: Vec<Backup> = targets
+                .iter()
+                .filter_map(|node| block_on(fetch_backup(self.load, &self.sender.0, *node, 5000)))
+                .collect();
             if backups.len() == targets.len() && backups.iter().all(|backup| backup.slot == backups[0].slot) {
                 let is_same = backups.iter().all(|backup| backup.checksum == backups[0].checksum);
                 history.backups.extend(backups);
@@ -344,7 +347,7 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
         mover.start(number, vec!["config.json".into(), number.to_string()])?;
     }
     mover.ask(HttpRequest::new("GET", "/readyz", ""), 2000, |_| Some(()))?;
-    if !clients::fill(&mover.sender, load.http_addresses[0], 20) {
+    if !block_on(keys::fill(&mover.sender.0, load.http_addresses[0], 20)) {
         return Err("the cluster does not accept the first writes".into());
     }
     // The time that a new cluster spends listening before it bootstraps does not count as a gap.
@@ -353,7 +356,8 @@ fn run_in(settings: &Settings, directory: &Path) -> Result<Report, String> {
     let workload = Workload::new(&load);
     let (mut history, moved) = std::thread::scope(|scope| {
         let load = &load;
-        let clients: Vec<_> = (0..settings.clients).map(|number| scope.spawn(move || load.client(number))).collect();
+        let clients: Vec<_> =
+            (0..settings.clients).map(|number| scope.spawn(move || block_on(keys::run(load, number)))).collect();
         let moved = workload.during(settings.clients.div_ceil(3), || {
             let moved = mover.run();
             load.end();

@@ -1,7 +1,6 @@
 //! Collects the result of a fault injection run, and formats it for printing.
 
 use super::Settings;
-use super::clients::Load;
 use super::final_checks;
 use super::inject::FaultStats;
 use super::network::Network;
@@ -9,6 +8,7 @@ use super::nodes::{Nodes, ShimTotals};
 use paxos_harness::checker::history::{Act, History, Outcome, Time};
 use paxos_harness::checker::revisions::CaseCounts;
 use paxos_harness::checker::{self, Verdict, violations};
+use paxos_harness::workload::Load;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, Instant};
@@ -164,7 +164,7 @@ impl fmt::Display for Report {
             self.check_time.as_secs_f64(),
             self.outcomes()
         )?;
-        writeln!(f, "revisions   {}", super::revisions::summary(&self.exercised))?;
+        writeln!(f, "revisions   {}", paxos_harness::workload::revisions::summary(&self.exercised))?;
         writeln!(f, "packets     {}", self.packets)?;
         let ShimTotals { hits, undone } = self.disks;
         writeln!(

@@ -1,13 +1,14 @@
 //! The code that the tests of this workspace share.
 //!
 //! - [`Cluster`] runs real nodes as child processes, and sends them requests.
-//! - [`simulation`] runs the nodes' loop with simulated time, network and disks.
-//! - [`replay`] replays a model checker's counterexample on that loop.
-//! - [`checker`] checks that clients saw only what the store guarantees. [`simulation`] and the
-//!   fault injection in `tests/faults` record histories for it.
+//! - `simulator` runs whole nodes from a seed, with simulated time, network and disks (Linux only).
+//! - [`simulation`] runs only the replicas and their storage in that way, which is much faster.
+//! - [`workload`] has the clients of the simulator and of the fault injection in `tests/faults`.
+//! - [`checker`] checks that clients saw only what the store guarantees.
+//! - [`replay`] replays a model checker's counterexample on the nodes' loop.
 //!
-//! The binaries in `src/bin` run `simulation` and `replay` for longer than a test does. Their
-//! aliases in `.cargo/config.toml` are `cargo simulate` and `cargo roundtrip`.
+//! The binaries in `src/bin` run simulations and replays for longer than a test does. Their aliases
+//! in `.cargo/config.toml` are `cargo simulate` and `cargo roundtrip`.
 
 #![allow(missing_docs, reason = "only tests use this crate; comments stand where a name does not say it all")]
 
@@ -23,8 +24,11 @@ pub mod programs;
 pub mod random;
 pub mod replay;
 pub mod simulation;
+#[cfg(target_os = "linux")]
+pub mod simulator;
 #[allow(clippy::disallowed_methods, reason = "durations are what is measured")]
 pub mod throughput;
+pub mod workload;
 
 pub use client::{Answer, answer, raw, request};
 pub use cluster::Cluster;

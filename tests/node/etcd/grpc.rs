@@ -1,13 +1,15 @@
 //! A minimal gRPC client for the tests. It addresses protobuf fields by their tags, and shares no
 //! code with the node.
 
+#![allow(clippy::disallowed_methods, reason = "this code runs on real sockets only")]
+
 use bytes::{Buf, Bytes, BytesMut};
 use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use hyper::http::{HeaderMap, Request};
 use paxos_harness::WAIT_TIMEOUT;
+pub(super) use paxos_harness::workload::protobuf::{Message, message};
 use percent_encoding::percent_decode;
-use prost::encoding::{decode_varint, encode_varint};
 use std::sync::LazyLock;
 use tokio::net::TcpStream;
 use tokio::runtime::Runtime;
@@ -22,66 +24,6 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Runtime::new().expect("a ru
 
 fn wait<T>(future: impl Future<Output = T>) -> T {
     RUNTIME.block_on(async { tokio::time::timeout(WAIT_TIMEOUT, future).await }).expect("the node answers in time")
-}
-
-/// An encoded protobuf message.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Message(pub(super) Vec<u8>);
-
-pub(super) fn message() -> Message {
-    Message::default()
-}
-
-impl AsRef<[u8]> for Message {
-    fn as_ref(&self) -> &[u8] {
-        &self.0
-    }
-}
-
-impl Message {
-    pub(super) fn with(mut self, tag: u64, bytes: impl AsRef<[u8]>) -> Message {
-        [tag << 3 | 2, bytes.as_ref().len() as u64].into_iter().for_each(|number| encode_varint(number, &mut self.0));
-        self.0.extend(bytes.as_ref());
-        self
-    }
-
-    pub(super) fn with_number(mut self, tag: u64, number: i64) -> Message {
-        [tag << 3, number as u64].into_iter().for_each(|number| encode_varint(number, &mut self.0));
-        self
-    }
-
-    fn fields(&self, tag: u64) -> Vec<(i64, Message)> {
-        let mut rest = &self.0[..];
-        let mut found = Vec::new();
-        while !rest.is_empty() {
-            let key = decode_varint(&mut rest).unwrap();
-            let number = decode_varint(&mut rest).unwrap();
-            let bytes = rest.copy_to_bytes(if key & 7 == 2 { number as usize } else { 0 });
-            found.extend((key >> 3 == tag).then(|| (number as i64, Message(bytes.into()))));
-        }
-        found
-    }
-
-    pub(super) fn number(&self, tag: u64) -> i64 {
-        self.fields(tag).first().map_or(0, |(number, _)| *number)
-    }
-
-    pub(super) fn all(&self, tag: u64) -> Vec<Message> {
-        self.fields(tag).into_iter().map(|(_, message)| message).collect()
-    }
-
-    pub(super) fn at(&self, tag: u64) -> Message {
-        self.all(tag).pop().unwrap_or_default()
-    }
-
-    pub(super) fn text(&self, tag: u64) -> String {
-        String::from_utf8_lossy(&self.at(tag).0).into()
-    }
-
-    /// Returns the revision in the response header.
-    pub(super) fn revision(&self) -> i64 {
-        self.at(1).number(3)
-    }
 }
 
 /// The status code and message with which a call ended. The code is -1 if the stream was reset.

@@ -1,16 +1,18 @@
 //! Opens TCP connections to peers, optionally from a configured source address.
 
 use super::names::resolve_to_socket_addresses;
+use crate::host::{self, Stream};
 use crate::telemetry::log_throttle;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use tokio::net::{TcpSocket, TcpStream};
+use tokio::net::TcpSocket;
 
 /// Connects to `peer` from the address `source`. If this host does not have that address, or `peer`
 /// has another IP version, the routing table chooses the source.
-pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Result<TcpStream> {
-    let Some(source) = source.filter(|source| source.is_ipv4() == peer.is_ipv4()) else {
-        return TcpStream::connect(peer).await;
+pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Result<Stream> {
+    // A simulated host has only one address.
+    let Some(source) = source.filter(|source| source.is_ipv4() == peer.is_ipv4() && !host::is_simulated()) else {
+        return Stream::connect(peer).await;
     };
     let socket = if peer.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     match socket.bind(SocketAddr::new(source, 0)) {
@@ -32,12 +34,12 @@ pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Res
             ));
         }
     }
-    socket.connect(peer).await
+    socket.connect(peer).await.map(Stream::Real)
 }
 
 /// Resolves `peer`, given as `host:port`, and tries [`connect`] on each of its addresses until one
 /// accepts the connection.
-pub(crate) async fn resolve_and_connect(peer: &str, source: Option<IpAddr>) -> io::Result<TcpStream> {
+pub async fn resolve_and_connect(peer: &str, source: Option<IpAddr>) -> io::Result<Stream> {
     let mut last_error = io::ErrorKind::AddrNotAvailable.into();
     for address in resolve_to_socket_addresses(peer.to_owned()).await? {
         match connect(address, source).await {

@@ -1,10 +1,11 @@
 //! Binds all sockets of a node, and retries while its addresses are not available yet.
 
-use super::listeners::Listeners;
+use super::listeners::{Listener, Listeners};
 use super::names::{host_looks_like_ip_address, resolve_to_socket_addresses};
 use super::own_host::{self, PeerLocation};
 use super::sockets::Sockets;
 use super::unix::UnixSocket;
+use crate::host;
 use crate::options::{EndpointTraffic, ListenEndpoint, Options, split_host_port};
 use futures_util::future::BoxFuture;
 use rustix::io::Errno;
@@ -293,7 +294,7 @@ fn try_listen_on_addresses(listen: &ListenAddress, whom: &str, datagrams: bool) 
         return Err(ListenError::AddressMissing(missing.join("; ")));
     }
     missing.iter().for_each(|why| tracing::info!("{why}; the node listens on the other addresses of that host name"));
-    Ok((listeners.into(), sockets))
+    Ok((Listeners::new(listeners), sockets))
 }
 
 /// Whether `error` means that the host does not have the address, or does not support IPv6.
@@ -307,7 +308,10 @@ fn bind_tcp_and_optional_udp(
     at: SocketAddr,
     datagrams: bool,
     is_shared: bool,
-) -> io::Result<(TcpListener, Option<UdpSocket>)> {
+) -> io::Result<(Listener, Option<UdpSocket>)> {
+    if let Some(host) = host::simulated() {
+        return Ok((Listener::Simulated(host.listen(at.port())?), None));
+    }
     let socket = |at: SocketAddr, kind| {
         let socket = Socket::new(Domain::for_address(at), kind, None)?;
         if at.is_ipv6() {
@@ -326,7 +330,7 @@ fn bind_tcp_and_optional_udp(
     };
     let listener = socket(at, Type::STREAM)?;
     listener.listen(LISTEN_BACKLOG)?;
-    let listener = TcpListener::from_std(listener.into())?;
+    let listener = Listener::Real(TcpListener::from_std(listener.into())?);
     if !datagrams {
         return Ok((listener, None));
     }
@@ -336,6 +340,7 @@ fn bind_tcp_and_optional_udp(
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "these tests use real sockets")]
 mod tests {
     use super::*;
     use tokio::net::TcpStream;

@@ -1,6 +1,7 @@
 //! Accepts connections on several addresses as if they were one.
 
 use super::unix::UnixSocket;
+use crate::host::{SimulatedListener, Stream};
 use crate::options::ListenEndpoint;
 use std::future::poll_fn;
 use std::io;
@@ -16,6 +17,34 @@ pub enum ClientStream {
     Tcp(TcpStream),
     /// A connection over a Unix socket.
     Unix(UnixStream),
+    /// A connection between simulated hosts.
+    Simulated(Stream),
+}
+
+/// A socket that listens for TCP connections.
+#[derive(Debug)]
+pub(super) enum Listener {
+    Real(TcpListener),
+    Simulated(Box<dyn SimulatedListener>),
+}
+
+impl Listener {
+    pub(super) fn local_addr(&self) -> io::Result<SocketAddr> {
+        match self {
+            Listener::Real(socket) => socket.local_addr(),
+            Listener::Simulated(socket) => Ok(socket.local_addr()),
+        }
+    }
+
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>> {
+        match self {
+            Listener::Real(socket) => socket.poll_accept(cx).map_ok(|(stream, from)| (Stream::Real(stream), from)),
+            Listener::Simulated(socket) => socket.poll_accept(cx).map(|stream| {
+                let from = stream.peer_addr();
+                Ok((Stream::Simulated(stream), from))
+            }),
+        }
+    }
 }
 
 /// A client's connection that has just been accepted.
@@ -34,7 +63,7 @@ pub struct AcceptedClient<'a> {
 /// address of a host name.
 #[derive(Debug)]
 pub struct Listeners {
-    sockets: Vec<TcpListener>,
+    sockets: Vec<Listener>,
     /// The options of each socket in `sockets`, at the same index. Empty if the node has no
     /// `ServingOptions::ports`.
     ports: Vec<ListenEndpoint>,
@@ -45,6 +74,10 @@ pub struct Listeners {
 }
 
 impl Listeners {
+    pub(super) fn new(sockets: Vec<Listener>) -> Listeners {
+        Listeners { sockets, ports: Vec::new(), unix_sockets: Vec::new(), first: AtomicUsize::new(0) }
+    }
+
     /// Returns the address of the first socket.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.sockets.first().ok_or(io::ErrorKind::AddrNotAvailable)?.local_addr()
@@ -53,8 +86,7 @@ impl Listeners {
     /// Whether all TCP sockets can be reached only from this host.
     #[doc(hidden)]
     pub fn are_on_loopback(&self) -> bool {
-        let is_loopback =
-            |socket: &TcpListener| socket.local_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
+        let is_loopback = |socket: &Listener| socket.local_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
         self.sockets.iter().all(is_loopback)
     }
 
@@ -69,6 +101,14 @@ impl Listeners {
 
     /// Waits for the next connection over TCP. Only one task may wait at a time.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
+        match self.accept_stream().await? {
+            (Stream::Real(stream), from) => Ok((stream, from)),
+            (Stream::Simulated(_), _) => Err(io::ErrorKind::Unsupported.into()),
+        }
+    }
+
+    /// Like [`Listeners::accept`], also on a simulated host.
+    pub(crate) async fn accept_stream(&self) -> io::Result<(Stream, SocketAddr)> {
         let turn = self.first.fetch_add(1, Ordering::Relaxed);
         poll_fn(|cx| poll_round_robin(turn, self.sockets.len(), |at| self.sockets[at].poll_accept(cx))).await
     }
@@ -82,7 +122,10 @@ impl Listeners {
         let turn = self.first.fetch_add(1, Ordering::Relaxed);
         let poll = |at: usize, cx: &mut Context<'_>| match self.sockets.get(at) {
             Some(socket) => socket.poll_accept(cx).map_ok(|(stream, from)| AcceptedClient {
-                stream: ClientStream::Tcp(stream),
+                stream: match stream {
+                    Stream::Real(stream) => ClientStream::Tcp(stream),
+                    simulated @ Stream::Simulated(_) => ClientStream::Simulated(simulated),
+                },
                 address: from,
                 port: self.ports.get(at),
             }),
@@ -108,7 +151,7 @@ fn poll_round_robin<T>(turn: usize, count: usize, poll: impl FnMut(usize) -> Pol
 
 impl From<Vec<TcpListener>> for Listeners {
     fn from(sockets: Vec<TcpListener>) -> Self {
-        Listeners { sockets, ports: Vec::new(), unix_sockets: Vec::new(), first: AtomicUsize::new(0) }
+        Listeners::new(sockets.into_iter().map(Listener::Real).collect())
     }
 }
 

@@ -12,7 +12,9 @@ mod own_host;
 pub mod sockets;
 mod unix;
 
-pub(crate) use connect::{connect, resolve_and_connect};
+pub(crate) use connect::connect;
+#[doc(hidden)]
+pub use connect::resolve_and_connect;
 pub use listen::NodeSockets;
 pub use listeners::Listeners;
 #[doc(hidden)]

@@ -1,5 +1,6 @@
 //! Looks up the addresses of a peer.
 
+use crate::host;
 use crate::options::split_host_port;
 use std::io;
 use std::net::SocketAddr;
@@ -29,7 +30,7 @@ impl HostName {
     /// Creates a name whose next lookup returns `addresses`.
     #[cfg(test)]
     pub(crate) fn with_fixed_lookup_result(addresses: Vec<SocketAddr>) -> HostName {
-        HostName { look_up: Some(tokio::spawn(async { Ok(addresses) })), ..HostName::new("test".into()) }
+        HostName { look_up: Some(host::spawn(async { Ok(addresses) })), ..HostName::new("test".into()) }
     }
 
     /// Looks the name up again, and waits at most `time_limit` for the answer. If the lookup fails
@@ -41,7 +42,7 @@ impl HostName {
             return Ok(&self.known);
         }
         let text = &self.text;
-        let look_up = self.look_up.get_or_insert_with(|| tokio::spawn(resolve_to_socket_addresses(text.clone())));
+        let look_up = self.look_up.get_or_insert_with(|| host::spawn(resolve_to_socket_addresses(text.clone())));
         let why = match timeout(time_limit, look_up).await {
             Err(_) => "the name server does not answer the DNS lookup in time".into(),
             Ok(ended) => {
@@ -72,6 +73,9 @@ pub(super) fn host_looks_like_ip_address(address: &str) -> bool {
 /// An IPv4-mapped address such as `::ffff:10.0.0.1` is converted to IPv4, because an IPv6-only
 /// socket cannot bind it.
 pub(super) async fn resolve_to_socket_addresses(text: String) -> io::Result<Vec<SocketAddr>> {
+    if host::is_simulated() && text.parse::<SocketAddr>().is_err() {
+        return Err(io::Error::other("host names are not simulated: use IP addresses"));
+    }
     let mut found: Vec<SocketAddr> = Vec::new();
     for mut address in lookup_host(text).await? {
         address.set_ip(address.ip().to_canonical());
@@ -105,7 +109,7 @@ mod tests {
         let mut name = HostName::new("localhost:7".into());
         let found = name.resolve_or_use_cached(Duration::from_secs(20)).await.unwrap().to_vec();
         assert!(!found.is_empty() && found.iter().all(|address| address.ip().is_loopback() && address.port() == 7));
-        name.look_up = Some(tokio::spawn(std::future::pending()));
+        name.look_up = Some(host::spawn(std::future::pending()));
         assert_eq!(name.resolve_or_use_cached(Duration::ZERO).await.unwrap(), found);
         assert!(name.look_up.is_some(), "there is one look-up at a time");
         name.known.clear();

@@ -13,6 +13,7 @@
 //! old idempotency keys.
 
 use super::maintenance::{CounterSamples, Limits, submit_in_shared_session, wait_for_feature_level};
+use crate::host;
 use crate::memory::{MemoryHeadroom, MemoryPressure};
 use crate::node::NodeHandle;
 use crate::telemetry::log_throttle;
@@ -22,7 +23,6 @@ use paxos_model::mvcc::{
 use paxos_model::replica::{executor::Executor, message::Act};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 /// The interval at which the node checks whether a compaction is due.
@@ -175,7 +175,7 @@ impl CompactionPolicy {
         let mut due = (is_short && pressure == MemoryPressure::Exhausted && has_paused).then_some(Maintenance::Sweep);
         if (self.is_leader || is_short) && state.machine.history_bytes() > 0 {
             let ages = self.ages.clone();
-            due = spawn_blocking(move || ages.due(now_ms, &state.machine, quota, is_short)).await.ok()?.or(due);
+            due = host::spawn_blocking(move || ages.due(now_ms, &state.machine, quota, is_short)).await.ok()?.or(due);
         }
         due.inspect(|_| self.freed_memory_at = Some(Instant::now())).map(|due| (due, shortage))
     }
@@ -220,7 +220,8 @@ impl CompactionPolicy {
         }
         self.check_deleted_at.filter(|due| now >= *due && revision == state.machine.compacted())?;
         let threshold = DELETED_BYTES_TO_COMPACT_MIN.max(state.machine.current_keys_disk_bytes() / 4);
-        let bytes = spawn_blocking(move || state.machine.unreadable_bytes_at_compacted_revision()).await.unwrap_or(0);
+        let bytes =
+            host::spawn_blocking(move || state.machine.unreadable_bytes_at_compacted_revision()).await.unwrap_or(0);
         self.check_deleted_at.take_if(|_| bytes < threshold);
         (bytes >= threshold).then_some((Maintenance::Trim(revision), None))
     }

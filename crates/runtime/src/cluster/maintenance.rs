@@ -9,6 +9,7 @@
 //! all nodes apply it at the same slot. Only the decision that a session is too old needs a clock;
 //! it is made here, because the replica has none.
 
+use crate::host;
 use crate::machine::Hosted;
 use crate::node::{ClientAnswer, NodeHandle};
 pub use crate::options::Limits;
@@ -237,7 +238,7 @@ pub async fn submit_in_temporary_session<'a, M: Hosted, E>(
     };
     let done = perform(Some((OperationId { session, sequence: 1 }, 1)), act).await;
     let node = node.clone();
-    tokio::spawn(async move { submit_in_shared_session(&node, Act::ExpireSession(session)).await });
+    host::spawn(async move { submit_in_shared_session(&node, Act::ExpireSession(session)).await });
     done
 }
 

@@ -1,5 +1,6 @@
 //! A blocking HTTP client with which one node queries other nodes at their client addresses.
 
+use crate::host;
 use crate::options::TlsMode;
 use crate::tls::Tls;
 use paxos_client::no_answer;
@@ -58,6 +59,9 @@ pub(super) struct PeerResponse {
 
 /// Sends a GET request to the node at `address`. Returns the status and the body of the answer.
 pub(super) fn get(address: &str, path: &str, client: &PeerClient) -> Result<PeerResponse, String> {
+    if host::is_simulated() {
+        return Err("HTTP requests between nodes are not simulated".into());
+    }
     // Disable proxies and redirects, so that the request cannot go to another host.
     let config = || {
         let config = Agent::config_builder().proxy(None).max_redirects(0).http_status_as_error(false);

@@ -4,6 +4,7 @@
 //! of memory hands the leadership over to a voter with a larger quota.
 
 use super::maintenance::{submit_in_shared_session, wait_for_feature_level};
+use crate::host;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::memory::MemoryHeadroom;
@@ -14,7 +15,6 @@ use paxos_model::mvcc::{DeclaredNodeLimits, FEATURE_LEVEL_3, Maintenance, Mvcc};
 use paxos_model::replica::message::Act;
 use stateright::actor::Id;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// The pause between two attempts to hand over the leadership, or to record this node's limits in
@@ -92,7 +92,7 @@ async fn record_node_limits_in_log(node: &NodeHandle<Mvcc>, number: u64, limits:
         let is_declared = declaration == Some(state.machine.declared_node_limits(number));
         let count = Some(state)
             .filter(|it| Mvcc::request_constraints(it).lacks_headroom)
-            .map(|it| spawn_blocking(move || memory_to_delete_largest_lease(&it.machine, memory)));
+            .map(|it| host::spawn_blocking(move || memory_to_delete_largest_lease(&it.machine, memory)));
         memory.set_reserved_bytes(if let Some(count) = count { count.await.unwrap_or(0) } else { 0 });
         if let Some(declaration) = declaration.filter(|_| !is_declared) {
             submit_in_shared_session(node, Act::Apply(Maintenance::Declare(number, declaration).into())).await;

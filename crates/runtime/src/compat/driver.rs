@@ -6,11 +6,12 @@
 //! commit. And it asks a full store only whether any space is free, not whether a particular state
 //! fits.
 
+use crate::host::now;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::driver::batch::Batch;
 use crate::node::driver::disk::{DiskJob, DiskJobCompletion, Outcome};
-use crate::node::driver::timers::now;
+use crate::node::thread::Thread;
 use crate::node::{self, NodeHandle, OutputRouter, Peers, ReplicaDriver, Settings};
 use crate::options::Options;
 use crate::storage::{Store, Usage};
@@ -139,11 +140,15 @@ pub fn start<M: Hosted, S: Store<M>>(
 ) -> Result<(NodeHandle<M>, JoinHandle<Ended>), String> {
     let stored = store.load().map_err(|error| error.to_string())?;
     let admission = watch::channel(Default::default()).1;
-    node::spawn_node_threads(
+    let (handle, thread) = node::spawn_node_threads(
         settings,
         None,
         node::NodeIo { store: Box::new(store), stored, peers, trace },
         admission,
         &Options::default(),
-    )
+    )?;
+    match thread {
+        Thread::Real(thread) => Ok((handle, thread)),
+        Thread::Simulated(_) => Err("this function starts threads, which a simulated host does not have".into()),
+    }
 }

@@ -4,13 +4,13 @@
 
 use super::refused_stores::DISK_REFUSAL_RECORD_TTL;
 use crate::advice::NodeSetup;
+use crate::host;
 use crate::machine::{DataSummary, Hosted};
 use crate::node::NodeHandle;
 use crate::util::mutex::Mutex;
 use std::fmt;
 use std::sync::MutexGuard;
 use tokio::sync::Notify;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 
 /// The maximum number of nodes of other clusters that are remembered. The limit is needed because a
@@ -71,7 +71,7 @@ impl OtherClusters {
         loop {
             self.summary_wanted.notified().await;
             let Ok(state) = node.applied().await else { return };
-            let data_summary = spawn_blocking(move || state.machine.data_summary()).await.ok().flatten();
+            let data_summary = host::spawn_blocking(move || state.machine.data_summary()).await.ok().flatten();
             self.lock_unexpired_summaries().data_summary =
                 data_summary.map(|data_summary| (Instant::now(), data_summary));
             sleep(DISK_REFUSAL_RECORD_TTL / 2).await;

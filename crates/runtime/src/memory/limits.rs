@@ -4,13 +4,13 @@
 //! Changes are not broadcast. Code that depends on the quota must query the [`Gauge`] each time.
 
 use super::{Gauge, used};
+use crate::host;
 use crate::platform;
 use rlimit::Resource;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 /// The default quota leaves at least this many bytes of the machine's memory to other programs.
@@ -107,11 +107,14 @@ impl Gauge {
     /// Polls the cgroup's limit until the task is aborted. Every node in the process runs this
     /// task, but only one of them polls at a time.
     pub async fn poll_cgroup_limit(self) {
+        if host::is_simulated() {
+            return;
+        }
         let _poller_guard = self.0.poller.lock().await;
         loop {
             // Use a blocking thread: to report a cgroup's statistics, the kernel sums them over all
             // descendant cgroups, which may be slow.
-            let _ = spawn_blocking(move || self.update_limits()).await;
+            let _ = host::spawn_blocking(move || self.update_limits()).await;
             sleep(CGROUP_LIMIT_POLL_INTERVAL).await;
         }
     }

@@ -15,6 +15,7 @@ pub mod connections;
 mod limits;
 pub mod shares;
 
+use crate::host;
 use crate::platform;
 use crate::util::mutex::Mutex;
 use crossbeam_utils::atomic::AtomicCell;
@@ -106,7 +107,12 @@ fn safety_margin_bytes(limit: u64) -> u64 {
 
 /// Returns the bytes of anonymous memory that the process uses, if the system reports them.
 pub fn used() -> Option<u64> {
-    platform::process_memory().map(|memory| memory.anonymous)
+    measure_process().map(|memory| memory.anonymous)
+}
+
+/// Measures the memory of this process. Simulated nodes share one process, so they get `None`.
+fn measure_process() -> Option<platform::ProcessMemory> {
+    if host::is_simulated() { None } else { platform::process_memory() }
 }
 
 /// Tracks the memory use and the quota of a process. All nodes in the process hold copies of one
@@ -205,7 +211,7 @@ impl Gauge {
     /// Returns the system limit that is closest to being reached: the limit on resident memory, or
     /// the limit on the data segment.
     fn nearest_system_limit(self) -> SystemLimit {
-        let (used, mapped) = platform::process_memory().map_or((0, 0), |memory| (memory.anonymous, memory.data));
+        let (used, mapped) = measure_process().map_or((0, 0), |memory| (memory.anonymous, memory.data));
         let used_max = self.system_limit_bytes();
         let mapped_max = Resource::DATA.get().map_or(u64::MAX, |(soft, _)| soft);
         let resident = SystemLimit { free: used_max.saturating_sub(used), limit: used_max };

@@ -146,6 +146,8 @@ pub(super) struct NodeThreadSignals {
     pub(super) actor: Notifier,
     /// Wakes the disk thread.
     pub(super) disk: Notifier,
+    /// Tells the keepalive thread that the actor thread has ended.
+    pub(super) actor_ended: Notifier,
     /// Whether the node loop has messages or unsaved state that are waiting for the current commit
     /// to finish. If false, the disk thread need not wake the loop when that commit finishes.
     pub(super) awaits_completion: AtomicBool,

@@ -7,7 +7,6 @@ use super::channels::{
 };
 use super::driver::disk::{DiskJob, DiskJobCompletion, Outcome};
 use super::driver::output_router::OutputRouter;
-use super::driver::timers::now;
 use super::driver::{ReplicaDriver, Settings};
 use super::health::cluster_settings::SettingsMismatchLogger;
 use super::health::differing_state;
@@ -19,9 +18,11 @@ use super::kept_log::LogSizeSnapshotTrigger;
 use super::memory_guard::MemoryGuard;
 use super::stale_snapshot::StaleSnapshotDetector;
 use crate::errors::Failure;
+use crate::host::now;
 use crate::machine::Hosted;
 use crate::memory::MemoryPressure;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
+use crate::node::observer::observe;
+use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use paxos_model::identity::Participation;
 use paxos_model::replica::Options;
 use paxos_model::replica::ballot::Slot;
@@ -77,6 +78,15 @@ pub(super) struct EventLoop<M: Hosted> {
     options: Options,
     /// The options as configured, before the memory quota limits them. `None` if no quota applies.
     configured: Option<Options>,
+    /// Set once the node has been told to stop.
+    stop: Option<StopDeadline>,
+}
+
+/// How long a stopping node waits for its last commits.
+#[derive(Clone, Copy)]
+struct StopDeadline {
+    at: Instant,
+    timeout: Duration,
 }
 
 /// The node loop's ends of its channels to the other threads.
@@ -120,6 +130,7 @@ impl<M: Hosted> EventLoop<M> {
             disagreement: Default::default(),
             options: options.clone(),
             configured,
+            stop: None,
         };
         event_loop.refresh_admission_state();
         event_loop
@@ -131,6 +142,9 @@ impl<M: Hosted> EventLoop<M> {
         // the present first, so that no other thread runs the loop after this call has stopped the
         // node.
         self.wakes_at = now();
+        if let Some(stop) = self.stop {
+            return self.continue_stop(stop);
+        }
         loop {
             self.iterations += 1;
             self.router.keepalive.begin_iteration(self.iterations);
@@ -147,7 +161,7 @@ impl<M: Hosted> EventLoop<M> {
                 }
             }
             if self.inbox.stop.try_recv() != Err(TryRecvError::Empty) {
-                return self.commit_before_stop().map(|()| None);
+                return self.begin_stop();
             }
             while let Ok(to) = self.inbox.handover_requests.try_recv() {
                 self.driver.hand_over(to, now());
@@ -309,6 +323,7 @@ impl<M: Hosted> EventLoop<M> {
         // Publish the applied state before any answer is sent, because a thread that sees an answer
         // or a new status may read the state immediately.
         self.publish.state.publish_if_subscribed(self.driver.applied());
+        observe(|observer| observer.applied(self.driver.applied()));
         if self.driver.take_state_changed_flag() {
             self.publish_replica_state();
         }
@@ -348,41 +363,50 @@ impl<M: Hosted> EventLoop<M> {
         self.completions.is_empty() && !self.has_waiting_input()
     }
 
-    /// Commits the replica's unsaved state and sends the messages that waited for it. Call this
-    /// when the node stops.
-    fn commit_before_stop(&mut self) -> Result<(), Failure> {
-        let stop_timeout = STOP_TIMEOUT_MIN.max(self.driver.disk_hang_timeout());
-        let end = now() + stop_timeout;
+    /// Begins to stop the node: commits the replica's unsaved state, and sends the messages that
+    /// waited for it. Returns what [`Self::run`] does.
+    fn begin_stop(&mut self) -> Result<Option<Instant>, Failure> {
+        let timeout = STOP_TIMEOUT_MIN.max(self.driver.disk_hang_timeout());
+        let stop = *self.stop.insert(StopDeadline { at: now() + timeout, timeout });
         self.router.keepalive.begin_iteration(0);
         self.driver.save_decisions_before_stop(now());
+        self.continue_stop(stop)
+    }
+
+    /// Handles the last commits of a stopping node. Returns what [`Self::run`] does.
+    fn continue_stop(&mut self, stop: StopDeadline) -> Result<Option<Instant>, Failure> {
         loop {
             self.submit_disk_job();
             self.driver.drop_messages_to_self();
             if !self.driver.awaits_disk() {
-                self.router.dispatch_messages(&mut Default::default(), end);
-                return Ok(());
+                self.router.dispatch_messages(&mut Default::default(), stop.at);
+                return Ok(None);
             }
-            // Requests that arrive meanwhile do not wake this thread, but their deadlines must
-            // still be enforced.
-            let next = end.min(now() + LOOP_POLL_INTERVAL);
-            match self.completions.recv_deadline(next) {
+            // Set the flag before looking for the completion: see `prepare_to_sleep`.
+            self.signals.awaits_completion.swap(true, Ordering::SeqCst);
+            match self.completions.try_recv() {
                 // The last batch did not fit in the store, so its messages are never sent. A
                 // running node would now restart its replica, but this node is stopping anyway.
-                Ok(DiskJobCompletion { outcome: Outcome::Full { .. }, .. }) => return Ok(()),
+                Ok(DiskJobCompletion { outcome: Outcome::Full { .. }, .. }) => return Ok(None),
                 Ok(completion) => self.driver.handle_disk_completion(completion, now())?,
-                Err(RecvTimeoutError::Disconnected) => {
+                Err(TryRecvError::Disconnected) => {
                     return Err(Failure::Other(
                         "the disk thread ended during shutdown, before the last commit was done".into(),
                     ));
                 }
-                Err(RecvTimeoutError::Timeout) if now() >= end => {
+                Err(TryRecvError::Empty) if now() >= stop.at => {
                     return Err(format!(
-                        "the disk did not respond for {stop_timeout:.0?}, so the node stopped without its last commit; \
-                        no acknowledged write is lost"
+                        "the disk did not respond for {:.0?}, so the node stopped without its last commit; \
+                        no acknowledged write is lost",
+                        stop.timeout
                     )
                     .into());
                 }
-                Err(RecvTimeoutError::Timeout) => self.router.clients().time_out_overdue_requests(now()),
+                Err(TryRecvError::Empty) => {
+                    // No request is handled any more, but their deadlines must still be enforced.
+                    self.router.clients().time_out_overdue_requests(now());
+                    return Ok(Some(stop.at.min(now() + LOOP_POLL_INTERVAL)));
+                }
             }
         }
     }

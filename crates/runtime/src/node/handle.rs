@@ -10,13 +10,13 @@ use super::channels::{
 };
 use super::driver::output_router::OutputRouter;
 use super::driver::quick::{is_quick_message, is_quick_request};
-use super::driver::timers::now;
 use super::health::health_samples::HealthSamples;
 use super::requests::applied_state::{AppliedStates, StateChannel, StatePublisher};
 use super::requests::delegation::LeaseRenewalForwarder;
 use super::requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests, is_priority_request};
 use super::requests::waiter::WaitMode;
 use super::shared_loop::SharedLoop;
+use crate::host::now;
 use crate::machine::sizes;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::Gauge;

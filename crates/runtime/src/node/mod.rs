@@ -47,11 +47,14 @@ pub(crate) mod health;
 pub mod kept_log;
 mod memory_guard;
 mod notifier;
+#[doc(hidden)]
+pub mod observer;
 pub(crate) mod requests;
 mod run;
 mod shared_loop;
 pub(crate) mod side_frame;
 mod stale_snapshot;
+pub(crate) mod thread;
 
 pub use crate::compat::driver::{Ended, Order, Report, start};
 pub(crate) use channels::ParticipationStatus;

@@ -2,35 +2,37 @@
 //!
 //! The *actor* thread runs the [`EventLoop`] for queued inputs and for timers. The *disk* thread
 //! commits one batch while the loop fills the next. The *keepalive* thread repeats heartbeats while
-//! either of them is busy: see `keepalive.rs`.
+//! either of them is busy: see `keepalive.rs`. Their code is `async` so that a simulation can run it
+//! as tasks: see [`Thread`].
 
 use super::channels::{NodeLoopInput, ParticipationStatus};
 use super::driver::disk::{DiskJob, DiskJobCompletion, Outcome};
 use super::driver::output_router::{OutputRouter, Peers};
-use super::driver::{ReplicaDriver, Settings, timers::now};
+use super::driver::{ReplicaDriver, Settings};
 use super::event_loop::{EventLoop, LoopChannels};
 use super::handle::{NodeChannels, NodeHandle};
 use super::shared_loop::SharedLoop;
 use crate::StoredOf;
 use crate::errors::Failure;
+use crate::host::{self, Work, now};
 use crate::machine::Hosted;
+use crate::node::observer::observe;
+use crate::node::thread::Thread;
 use crate::options::Options;
 use crate::storage::Store;
-use crate::telemetry::group;
 use crate::telemetry::trace::Trace;
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError, bounded};
+use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded};
 use paxos_model::replica;
 use paxos_model::replica::configuration::Configurations;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::{Arc, PoisonError, Weak};
-use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// After this time without a job, the disk thread lets the store do its background work.
 const STORE_IDLE_DELAY: Duration = Duration::from_millis(500);
 
-type LaunchedNode<M, E> = (NodeHandle<M>, JoinHandle<Result<(), E>>);
+type LaunchedNode<M, E> = (NodeHandle<M>, Thread<Result<(), E>>);
 
 /// The components through which a node does its I/O: its store, its transport to the peers, and the
 /// optional recorder of its steps.
@@ -61,25 +63,25 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
     let router = Arc::new(OutputRouter::with_memory_gauge(settings.id, peers, trace, memory));
     router.start_granting(&mut *store, stored.as_ref());
     let NodeChannels { handle, inbox, publish } = NodeHandle::with_channels(&router, settings.inputs_max, admission);
+    observe(|observer| observer.started(settings.id, &handle, stored.as_ref()));
     let [store_router, disk_router, keepalive_router] = [(); 3].map(|()| router.clone());
     store.on_long_commit(Box::new(move || store_router.keepalive.set_is_writing_snapshot(true)));
     let (jobs, job_receiver) = bounded(1);
     let (completion_sender, completions) = bounded(1);
     let shared = handle.shared.clone();
-    let disk = spawn_thread("disk", move || {
-        run_disk_thread(&mut *store, &disk_router, &shared, &job_receiver, &completion_sender)
+    let disk = spawn_thread("disk", async move {
+        run_disk_thread(&mut *store, &disk_router, &shared, &job_receiver, &completion_sender).await;
     })?;
-    // The keepalive thread ends when the actor thread drops `keepalive_guard`.
-    let (keepalive_guard, actor_ended) = bounded::<()>(0);
     let pause = settings.options.resend;
     let shared = handle.shared.clone();
-    let keepalive = spawn_thread("keepalive", move || {
-        while actor_ended.recv_timeout(pause) == Err(RecvTimeoutError::Timeout) {
+    let signals = shared.signals.clone();
+    let keepalive = spawn_thread("keepalive", async move {
+        while !signals.actor_ended.wait(pause).await {
             keepalive_router.keep_alive(pause, now());
         }
     })?;
-    let actor = spawn_thread("actor", move || {
-        let closing = (NodeShutdownGuard { shared: &shared, router: router.clone() }, keepalive_guard);
+    let closing = NodeShutdownGuard { shared: shared.clone(), router: router.clone() };
+    let actor = spawn_thread("actor", async move {
         let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
         pipeline.into_iter().for_each(|_| driver.use_fixed_pipeline());
         let lock = || shared.event_loop.lock().expect("the node loop's mutex should not be poisoned");
@@ -88,15 +90,15 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
         let ended = loop {
             let next = lock().as_mut().map_or(Ok(None), EventLoop::run);
             let Ok(Some(at)) = next else { break next.map(drop) };
-            shared.signals.actor.wait(at.saturating_duration_since(now()));
+            shared.signals.actor.wait(at.saturating_duration_since(now())).await;
         };
         let may_disk_hang = ended.is_err() && lock().as_ref().is_some_and(EventLoop::is_waiting_for_disk);
         drop(closing);
         // Wait for the keepalive thread, because its reference to the router keeps the node's
         // sockets open.
-        let _ = keepalive.join();
+        let _ = keepalive.join().await;
         if !may_disk_hang {
-            let _ = disk.join();
+            let _ = disk.join().await;
         }
         Ok(ended?)
     })?;
@@ -104,7 +106,7 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
 }
 
 /// Runs the disk thread: carries out each job on `store`, until the node loop has ended.
-fn run_disk_thread<M: Hosted>(
+async fn run_disk_thread<M: Hosted>(
     store: &mut dyn Store<M>,
     router: &OutputRouter<M>,
     shared: &SharedLoop<M>,
@@ -122,7 +124,7 @@ fn run_disk_thread<M: Hosted>(
                     store.while_idle();
                     idle_at = now() + STORE_IDLE_DELAY;
                 }
-                shared.signals.disk.wait(idle_at.saturating_duration_since(now()));
+                shared.signals.disk.wait(idle_at.saturating_duration_since(now())).await;
                 continue;
             }
         };
@@ -132,8 +134,12 @@ fn run_disk_thread<M: Hosted>(
             let previous = std::mem::replace(&mut last_saved, Arc::downgrade(value));
             !previous.ptr_eq(&last_saved)
         });
-        let run = || job.run(store, router, &now);
-        let mut completion = if syncs { router.health_samples.run_and_time_commit(run) } else { run() };
+        let timed_commit = syncs.then(|| router.health_samples.time_commit());
+        if syncs {
+            host::simulate(Work::Commit).await;
+        }
+        let mut completion = job.run(store, router, &now);
+        drop(timed_commit);
         idle_at = now() + STORE_IDLE_DELAY;
         if let Outcome::Full { stored, .. } = &mut completion.outcome {
             stored.get_or_insert_with(|| store.identity().initial_durable_state());
@@ -153,9 +159,9 @@ fn run_disk_thread<M: Hosted>(
 
 fn spawn_thread<T: Send + 'static>(
     name: &str,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<JoinHandle<T>, String> {
-    group::spawn_thread_in_group(name, work).map_err(|error| thread_spawn_error(&error))
+    work: impl Future<Output = T> + Send + 'static,
+) -> Result<Thread<T>, String> {
+    Thread::spawn(name, work).map_err(|error| thread_spawn_error(&error))
 }
 
 /// Returns the error message for a failure to start a thread.
@@ -167,15 +173,16 @@ pub(crate) fn thread_spawn_error(error: &std::io::Error) -> String {
 }
 
 /// Ends the loop and answers all waiting clients when the actor thread ends, even if it panics.
-struct NodeShutdownGuard<'a, M: Hosted> {
-    shared: &'a SharedLoop<M>,
+struct NodeShutdownGuard<M: Hosted> {
+    shared: Arc<SharedLoop<M>>,
     router: Arc<OutputRouter<M>>,
 }
 
-impl<M: Hosted> Drop for NodeShutdownGuard<'_, M> {
+impl<M: Hosted> Drop for NodeShutdownGuard<M> {
     fn drop(&mut self) {
         *self.shared.event_loop.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.shared.signals.disk.notify();
         self.router.clients().close();
+        self.shared.signals.actor_ended.notify();
     }
 }

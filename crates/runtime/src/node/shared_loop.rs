@@ -6,8 +6,8 @@
 //! thread is running the loop, it queues the input.
 
 use super::channels::{NodeLoopInput, NodeThreadSignals};
-use super::driver::timers::now;
 use super::event_loop::EventLoop;
+use crate::host::now;
 use crate::machine::Hosted;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Instant;

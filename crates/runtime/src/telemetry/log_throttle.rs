@@ -5,6 +5,7 @@
 //! log must show the final state. `StateChangeLogLimiter` suppresses frequent changes, but the
 //! final state is always logged.
 
+use crate::host::{self, PerProcess};
 use crate::telemetry::group;
 use crate::util::mutex::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -167,10 +168,9 @@ pub(crate) fn count_and_log_dropped(reason: &'static str, why: impl Display) {
 
 /// Logs a warning with the message `what` and the details `why`. Warnings with the same `reason`
 /// are logged at most once in ten seconds.
-#[allow(clippy::disallowed_methods, reason = "only log output depends on the time")]
 pub fn warn(what: &'static str, reason: &'static str, why: impl Display) {
-    static THROTTLE: Mutex<WarningThrottle> = Mutex::new(WarningThrottle::new());
-    let suppressed = THROTTLE.lock().check_and_count_warning(reason, Instant::now());
+    static THROTTLE: PerProcess<Mutex<WarningThrottle>> = PerProcess::new(|| Mutex::new(WarningThrottle::new()));
+    let suppressed = THROTTLE.get().lock().check_and_count_warning(reason, host::now());
     if let Some(left_out) = suppressed {
         tracing::warn!(reason, %why, left_out, "{what}");
     }

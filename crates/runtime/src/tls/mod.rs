@@ -55,6 +55,7 @@ pub use {
     secured::MaybeTlsStream,
 };
 
+use crate::host::{self, Stream};
 use crate::memory::{Gauge, shares};
 use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split_host_port};
 use crate::telemetry::{group, log_throttle, metrics};
@@ -70,7 +71,6 @@ use std::net::IpAddr;
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::rustls::ServerConfig;
@@ -247,7 +247,7 @@ impl Tls {
         }
         let credentials = self.credentials();
         let revoked = self.options.revoked.clone();
-        let checked = tokio::task::spawn_blocking(move || {
+        let checked = host::spawn_blocking(move || {
             like_etcd::check_issuing_authorities(&credentials.roots, &chain)?;
             revoked.map_or(Ok(()), |file| like_etcd::check_not_revoked(&file, &chain))
         });
@@ -275,7 +275,7 @@ impl Tls {
     }
 
     /// Accepts a connection from a peer, and verifies the peer's certificate.
-    pub(crate) async fn accept_peer(&self, stream: TcpStream) -> Result<MaybeTlsStream<TcpStream>, String> {
+    pub(crate) async fn accept_peer(&self, stream: Stream) -> Result<MaybeTlsStream<Stream>, String> {
         let config = self.credentials().peer_server_config.clone();
         let from = stream.peer_addr().map_err(|error| describe_io_error(&error))?.ip();
         match accept_with_tls_mode(stream, self.peer_tls_mode(), config, self.send_buffer_bytes())
@@ -317,9 +317,9 @@ impl Tls {
     /// `names`.
     pub(crate) async fn connect(
         &self,
-        stream: TcpStream,
+        stream: Stream,
         names: &[ServerName<'static>],
-    ) -> io::Result<MaybeTlsStream<TcpStream>> {
+    ) -> io::Result<MaybeTlsStream<Stream>> {
         let config = self
             .credentials()
             .config_for_dialing(names)
@@ -533,7 +533,7 @@ pub(crate) async fn reload_on_change(tls: Arc<Tls>) {
         }
         let span = tracing::Span::current();
         // Read the files on a blocking thread, because the disk may hang.
-        let reload = tokio::task::spawn_blocking(move || {
+        let reload = host::spawn_blocking(move || {
             let _entered = span.enter();
             // Repeat the warning about unusable files once a day, like the expiry warnings.
             task_tls.reload_certificates(is_requested || should_warn && task_tls.has_validation_error());

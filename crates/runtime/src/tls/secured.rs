@@ -1,10 +1,10 @@
 //! A connection that is either plain or encrypted, behind one interface.
 
+use crate::host::Stream;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf, ReadHalf, WriteHalf, split};
-use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio_rustls::TlsStream;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -161,18 +161,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for MaybeTlsStream<S> {
 #[derive(Debug)]
 pub(crate) enum MaybeTlsReadHalf {
     Plain(OwnedReadHalf),
-    Encrypted(ReadHalf<TlsStream<PeekedStream<TcpStream>>>),
+    Simulated(Stream),
+    Encrypted(ReadHalf<TlsStream<PeekedStream<Stream>>>),
 }
 
 /// The write half of a connection.
 #[derive(Debug)]
 pub(crate) enum MaybeTlsWriteHalf {
     Plain(OwnedWriteHalf),
-    Encrypted(WriteHalf<TlsStream<PeekedStream<TcpStream>>>),
+    Simulated(Stream),
+    Encrypted(WriteHalf<TlsStream<PeekedStream<Stream>>>),
 }
 
-impl MaybeTlsStream<TcpStream> {
-    pub(crate) fn socket(&self) -> &TcpStream {
+impl MaybeTlsStream<Stream> {
+    pub(crate) fn socket(&self) -> &Stream {
         match self {
             MaybeTlsStream::Plain(peeked) => &peeked.stream,
             MaybeTlsStream::Encrypted(stream) => &stream.get_ref().0.stream,
@@ -183,9 +185,13 @@ impl MaybeTlsStream<TcpStream> {
     /// already have been consumed.
     pub(crate) fn into_halves(self) -> (MaybeTlsReadHalf, MaybeTlsWriteHalf) {
         match self {
-            MaybeTlsStream::Plain(peeked) => {
-                let (read, write) = peeked.stream.into_split();
+            MaybeTlsStream::Plain(PeekedStream { stream: Stream::Real(socket), .. }) => {
+                let (read, write) = socket.into_split();
                 (MaybeTlsReadHalf::Plain(read), MaybeTlsWriteHalf::Plain(write))
+            }
+            MaybeTlsStream::Plain(PeekedStream { stream: Stream::Simulated(stream), .. }) => {
+                let read = MaybeTlsReadHalf::Simulated(Stream::Simulated(stream.clone()));
+                (read, MaybeTlsWriteHalf::Simulated(Stream::Simulated(stream)))
             }
             MaybeTlsStream::Encrypted(stream) => {
                 let (read, write) = split(*stream);
@@ -200,6 +206,7 @@ impl MaybeTlsReadHalf {
     pub(crate) async fn read_byte(&mut self) -> io::Result<u8> {
         match self {
             MaybeTlsReadHalf::Plain(stream) => stream.read_u8().await,
+            MaybeTlsReadHalf::Simulated(stream) => stream.read_u8().await,
             MaybeTlsReadHalf::Encrypted(stream) => stream.read_u8().await,
         }
     }
@@ -217,10 +224,11 @@ impl MaybeTlsWriteHalf {
     /// Writes without blocking. To finish, call [`MaybeTlsWriteHalf::write_all`] with the bytes that were
     /// not accepted; it also flushes the accepted ones.
     pub(crate) fn try_write(&mut self, bytes: &[u8]) -> PartialWrite {
-        let stream = match self {
+        let stream: &mut (dyn AsyncWrite + Unpin) = match self {
             MaybeTlsWriteHalf::Plain(stream) => {
                 return PartialWrite { accepted_bytes: stream.try_write(bytes).unwrap_or(0), is_flushed: true };
             }
+            MaybeTlsWriteHalf::Simulated(stream) => stream,
             MaybeTlsWriteHalf::Encrypted(stream) => stream,
         };
         let mut cx = Context::from_waker(Waker::noop());
@@ -238,6 +246,7 @@ impl MaybeTlsWriteHalf {
     pub(crate) async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
         match self {
             MaybeTlsWriteHalf::Plain(stream) => stream.write_all(bytes).await,
+            MaybeTlsWriteHalf::Simulated(stream) => stream.write_all(bytes).await,
             MaybeTlsWriteHalf::Encrypted(stream) => {
                 stream.write_all(bytes).await?;
                 stream.flush().await

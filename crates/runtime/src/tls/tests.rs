@@ -2,6 +2,7 @@
 
 use super::authority::{Authority, Wanted};
 use super::*;
+use crate::host::Stream;
 use paxos_certificates::pem;
 use rcgen::{CertificateParams, ExtendedKeyUsagePurpose};
 use std::path::Path;
@@ -59,7 +60,7 @@ async fn try_connect(server: &Tls, client: &Tls, number: u64) -> ConnectionOutco
         }
     };
     let connect = async {
-        let stream = TcpStream::connect(address).await.expect("the server accepts the connection");
+        let stream = Stream::connect(address).await.expect("the server accepts the connection");
         let mut stream = client
             .connect(stream, &client.accepted_peer_certificate_names(number, None))
             .await
@@ -266,10 +267,12 @@ async fn an_open_connection_notices_that_its_certificate_expired() {
     let peer = open(&options(temp_dir.path(), "node1", "ca.pem"), 1).expect("the certificate is still valid");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
-    let serve = async { good.accept_peer(listener.accept().await.expect("a connection").0).await.expect("a peer") };
+    let serve = async {
+        good.accept_peer(Stream::Real(listener.accept().await.expect("a connection").0)).await.expect("a peer")
+    };
     let names = peer.accepted_peer_certificate_names(0, None);
     let connect = async {
-        peer.connect(TcpStream::connect(address).await.expect("the server accepts the connection"), &names).await
+        peer.connect(Stream::connect(address).await.expect("the server accepts the connection"), &names).await
     };
     let (stream, _connected) = tokio::join!(serve, connect);
     let shown = PresentedChain::from_stream(Some(&good), &stream).expect("a certificate");

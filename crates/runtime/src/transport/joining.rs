@@ -4,6 +4,7 @@
 //! contains a [`paxos_model::identity::JoinAnswer`].
 
 use crate::addresses::{Listeners, resolve_and_connect};
+use crate::host::Stream;
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
 use crate::options::{Options, split_host_port};
@@ -18,7 +19,6 @@ use paxos_model::identity::JoinAnswer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The first field of a join request. A handshake has its protocol version in the same position,
@@ -144,7 +144,7 @@ async fn send_join_request(
 }
 
 async fn send_join_request_on_stream(
-    stream: TcpStream,
+    stream: Stream,
     member: &str,
     request: JoinRequest,
     tls: Option<&Tls>,
@@ -303,7 +303,7 @@ async fn answer_join_requests_before_start(
     config: &Options,
     tls: Option<&Tls>,
 ) -> String {
-    let answer = async |stream: TcpStream| {
+    let answer = async |stream: Stream| {
         let mut stream = match tls {
             Some(tls) => tls.accept_peer(stream).await.ok()?,
             None => MaybeTlsStream::plain(stream),
@@ -313,7 +313,7 @@ async fn answer_join_requests_before_start(
             JoinResponse { join_answer: JoinAnswer::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
         write_frame(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
     };
-    let callers = stream::unfold((), async |()| Some((listeners.accept().await.ok()?.0, ())));
+    let callers = stream::unfold((), async |()| Some((listeners.accept_stream().await.ok()?.0, ())));
     // The timeout keeps a silent connection from counting against the limit on concurrent requests
     // for ever.
     callers

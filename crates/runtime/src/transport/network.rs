@@ -7,6 +7,7 @@ use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::machine::append_encoded;
 use crate::node::AddressedMessages;
+use crate::node::observer::observe;
 use crate::node::{Links, Peers};
 use crate::options::Kind;
 use crate::telemetry::log_throttle::count_and_log_dropped;
@@ -84,6 +85,7 @@ impl<M: Hosted> Network<M> {
     ) {
         let mut by_tcp = SmallVec::<[(Id, EncodedMessage); 8]>::new();
         for (to, message) in messages {
+            observe::<M>(|observer| observer.sent(&message));
             let Some(encoded) = codec::encode_for::<M>(&message) else {
                 count_and_log_dropped(
                     "too_large",

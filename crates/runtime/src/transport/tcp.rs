@@ -12,6 +12,7 @@ use super::peers::dial::{DialFailure, DialTarget, PeerConnection, adjust_stall_t
 use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::{HostName, Listeners};
 pub use crate::compat::start::connect_tcp as connect;
+use crate::host::{self, Stream};
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::Handshake;
 use crate::identity::pins::{Pins, node_id_from_number};
@@ -44,7 +45,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, BufReader};
-use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -77,7 +77,7 @@ pub(crate) fn start_peer_queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memor
     let task_book = book.clone();
     let pins = pins.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
-        tokio::spawn(run_peer_sender(node, address, end, task_book.clone(), pins.clone()));
+        host::spawn(run_peer_sender(node, address, end, task_book.clone(), pins.clone()));
     })
 }
 
@@ -199,7 +199,7 @@ async fn run_peer_sender(
 /// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
 /// queue is closed. Fails when the connection breaks.
 async fn write_queued_messages(
-    stream: MaybeTlsStream<TcpStream>,
+    stream: MaybeTlsStream<Stream>,
     seal: Seal,
     queue: &mut PeerQueueReceiver,
     reads_urgent: bool,
@@ -333,7 +333,7 @@ pub async fn listen<M: Hosted>(
     pins.roster.wait_until_log_applied().await;
     let listening = Arc::new(ListenerState { book, pins, node, connections: Mutex::default() });
     loop {
-        let (stream, from) = match listeners.accept().await {
+        let (stream, from) = match listeners.accept_stream().await {
             Ok(accepted) => accepted,
             Err(error) => {
                 count_and_log_dropped("receive", format_args!("cannot accept a connection on the peer port: {error}"));
@@ -348,7 +348,7 @@ pub async fn listen<M: Hosted>(
             let mut connections = listening.connections.lock();
             connections.next += 1;
             let number = connections.next;
-            let task = tokio::spawn(async move {
+            let task = host::spawn(async move {
                 let fault = serve_incoming_connection(stream, from, number, &weak).await;
                 if let Some(listening) = weak.upgrade() {
                     if let Some(DropReason { label, why }) = fault {
@@ -381,7 +381,7 @@ pub async fn listen<M: Hosted>(
 /// fails, or if this node rejects the peer or one of its frames. Returns `None` if the connection
 /// ends otherwise, for example because the peer closes it.
 async fn serve_incoming_connection<M: Hosted>(
-    stream: TcpStream,
+    stream: Stream,
     from: SocketAddr,
     number: u64,
     to: &Weak<ListenerState<M>>,
@@ -435,7 +435,7 @@ async fn serve_incoming_connection<M: Hosted>(
 /// - `Some(Err(refusal))` if this node no longer accepts the peer;
 /// - `None` if the connection has closed.
 async fn receive_frames<M: Hosted>(
-    stream: MaybeTlsStream<TcpStream>,
+    stream: MaybeTlsStream<Stream>,
     handshake: &Handshake,
     to: &Weak<ListenerState<M>>,
 ) -> Option<Result<DropReason, HandshakeRefusal>> {
@@ -510,12 +510,12 @@ async fn receive_frames<M: Hosted>(
 /// Performs the handshake on an incoming connection. Returns the peer's handshake and the
 /// connection, or `None` if no messages follow, as after a probe or a join request.
 async fn accept_handshake(
-    stream: TcpStream,
+    stream: Stream,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<Option<(Handshake, MaybeTlsStream<TcpStream>)>, DropReason> {
+) -> Result<Option<(Handshake, MaybeTlsStream<Stream>)>, DropReason> {
     let fault = |error: io::Error| DropReason { label: "introduction", why: tls::describe_io_error(&error) };
-    stream.set_nodelay(true).map_err(fault)?;
+    stream.disable_nagle().map_err(fault)?;
     let caller = stream.peer_addr().map_err(fault)?.ip();
     let mut stream = match &pins.tls {
         Some(tls) => tls.accept_peer(stream).await.map_err(|why| DropReason { label: "certificate", why })?,

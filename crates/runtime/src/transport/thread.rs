@@ -3,6 +3,7 @@
 //! It is separate from the threads that serve clients. Encoding a large answer can occupy a client
 //! thread for longer than an election timeout, and heartbeats would stay unread meanwhile.
 
+use crate::host::{self, DatagramSocket, Process};
 use crate::node::thread_spawn_error;
 use crate::telemetry::group;
 use std::io;
@@ -11,18 +12,27 @@ use std::sync::Arc;
 use tokio::net::UdpSocket;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 
 /// The handle of the thread that does the network I/O with other nodes. Dropping the handle ends
 /// the thread and all its tasks.
-pub(crate) struct PeerThread {
-    /// The handle of the peer thread's Tokio runtime, for spawning tasks on that thread.
-    pub(crate) runtime: Handle,
-    keep_alive: oneshot::Sender<()>,
-    closed: oneshot::Receiver<()>,
+pub(crate) enum PeerThread {
+    Real {
+        /// The handle of the thread's tokio runtime.
+        runtime: Handle,
+        /// The thread ends when this is dropped.
+        keep_alive: Option<oneshot::Sender<()>>,
+        closed: oneshot::Receiver<()>,
+    },
+    /// The tasks that the thread would run.
+    Simulated(Process),
 }
 
 impl PeerThread {
     pub(crate) fn start() -> Result<PeerThread, String> {
+        if let Some(process) = Process::current() {
+            return Ok(PeerThread::Simulated(process.new_task_group()));
+        }
         let (keep_alive, ended) = oneshot::channel();
         let (open, closed) = oneshot::channel();
         let (handle_sender, handle_receiver) = std::sync::mpsc::sync_channel(1);
@@ -39,18 +49,51 @@ impl PeerThread {
         group::spawn_thread_in_group("peers", work).map_err(|error| thread_spawn_error(&error))?;
         let runtime =
             handle_receiver.recv().map_err(|_| "the thread that handles the connections to peers has panicked")??;
-        Ok(PeerThread { runtime, keep_alive, closed })
+        Ok(PeerThread::Real { runtime, keep_alive: Some(keep_alive), closed })
+    }
+
+    /// Runs `work` on the calling thread. The tasks and sockets that it creates belong to the peer
+    /// thread.
+    pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
+        match self {
+            PeerThread::Real { runtime, .. } => {
+                let _entered = runtime.enter();
+                work()
+            }
+            PeerThread::Simulated(tasks) => tasks.enter(work),
+        }
+    }
+
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+        self.enter(|| host::spawn(task))
     }
 
     /// Ends the thread, and waits until the sockets of its tasks are closed.
-    pub(crate) async fn shut_down(self) {
-        drop(self.keep_alive);
-        let _ = self.closed.await;
+    pub(crate) async fn shut_down(mut self) {
+        self.begin_shutdown();
+        match &mut self {
+            PeerThread::Real { closed, .. } => drop(closed.await),
+            PeerThread::Simulated(tasks) => tasks.ended().await,
+        }
+    }
+
+    fn begin_shutdown(&mut self) {
+        match self {
+            PeerThread::Real { keep_alive, .. } => *keep_alive = None,
+            PeerThread::Simulated(tasks) => tasks.kill(),
+        }
     }
 
     /// Returns a duplicate of `socket` that is registered with this thread's runtime.
-    pub(crate) fn register_socket(&self, socket: &UdpSocket) -> io::Result<Arc<UdpSocket>> {
-        let _entered = self.runtime.enter();
-        UdpSocket::from_std(socket.as_fd().try_clone_to_owned()?.into()).map(Arc::new)
+    pub(crate) fn register_socket(&self, socket: &UdpSocket) -> io::Result<DatagramSocket> {
+        self.enter(|| {
+            UdpSocket::from_std(socket.as_fd().try_clone_to_owned()?.into()).map(Arc::new).map(DatagramSocket::Real)
+        })
+    }
+}
+
+impl Drop for PeerThread {
+    fn drop(&mut self) {
+        self.begin_shutdown();
     }
 }

@@ -5,6 +5,7 @@ use super::drop_reason::DropReason;
 use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::HostName;
 pub use crate::compat::start::connect_udp as connect;
+use crate::host::{self, DatagramSocket};
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
 use crate::identity::verification::HandshakeRefusal;
@@ -45,17 +46,17 @@ pub const DATAGRAM_BODY_BYTES_MAX: usize = SENT_DATAGRAM_BYTES_MAX - HEADER - HA
 
 /// The sockets from which datagrams are sent.
 #[derive(Clone, Debug)]
-pub struct UdpSockets(Vec<Arc<UdpSocket>>);
+pub struct UdpSockets(pub(crate) Vec<DatagramSocket>);
 
 impl From<&Arc<UdpSocket>> for UdpSockets {
     fn from(socket: &Arc<UdpSocket>) -> Self {
-        UdpSockets(vec![socket.clone()])
+        UdpSockets(vec![DatagramSocket::Real(socket.clone())])
     }
 }
 
 impl From<&Vec<Arc<UdpSocket>>> for UdpSockets {
     fn from(sockets: &Vec<Arc<UdpSocket>>) -> Self {
-        UdpSockets(sockets.clone())
+        UdpSockets(sockets.iter().cloned().map(DatagramSocket::Real).collect())
     }
 }
 
@@ -78,7 +79,7 @@ impl UdpSockets {
 pub(crate) fn start_peer_queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge) -> PeerQueues {
     let me = book.me.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
-        tokio::spawn(run_peer_sender(address, end, Hello { to: node, ..me.clone() }, sockets.clone()));
+        host::spawn(run_peer_sender(address, end, Hello { to: node, ..me.clone() }, sockets.clone()));
     })
 }
 
@@ -112,6 +113,16 @@ async fn run_peer_sender(address: String, mut queue: PeerQueueReceiver, hello: H
 
 /// Receives datagrams until the task is aborted.
 pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, pins: Arc<Pins>, node: NodeHandle<M>) {
+    receive_datagrams(DatagramSocket::Real(socket), book, pins, node).await;
+}
+
+/// Like [`listen`], also on a simulated host.
+pub(crate) async fn receive_datagrams<M: Hosted>(
+    socket: DatagramSocket,
+    book: Arc<AddressBook>,
+    pins: Arc<Pins>,
+    node: NodeHandle<M>,
+) {
     let mut buffer = vec![0; RECEIVED_DATAGRAM_BYTES_MAX];
     let received = metrics::counter!("paxos_peer_received_bytes_total", group::labels_with_group(&[]));
     loop {

@@ -199,10 +199,12 @@ impl fmt::Display for Failure {
         let seed = self.0.seed;
         // Repeat the run, this time keeping descriptions of its last events.
         let (again, events) = simulate_keeping_events(seed, EVENTS_PRINTED);
-        writeln!(f, "seed {seed}: {}", self.0.verdict.as_ref().err().map_or("", String::as_str))?;
+        let why = self.0.verdict.as_ref().err().map_or("", String::as_str);
+        // The checker's messages have this prefix already.
+        writeln!(f, "seed {seed}: violated: {}", why.trim_start_matches("violated: "))?;
         writeln!(f, "drawn: {:#018x}; {:#?}", plan_digest(seed), Plan::draw(seed, &mut Random::new(seed, 0)))?;
         writeln!(f, "the last of {} events:", again.events)?;
         events.iter().try_for_each(|event| writeln!(f, "{event:.400}"))?;
-        write!(f, "again: cargo simulate --seed {seed} --lives 1")
+        write!(f, "again: cargo simulate --replicas --seed {seed} --lives 1")
     }
 }

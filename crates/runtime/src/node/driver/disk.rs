@@ -8,6 +8,7 @@ use super::output_router::OutputRouter;
 use super::space_credit::DurableStateChange;
 use crate::errors::Failure;
 use crate::machine::Hosted;
+use crate::node::observer::observe;
 use crate::storage::{SaveError, Store, Usage};
 use crate::{MessageOf, StoredOf};
 use std::time::Instant;
@@ -97,6 +98,9 @@ fn commit_batch_and_send_messages<M: Hosted, S: Store<M> + ?Sized>(
     let begin = clock();
     let committed = store.commit_with_cause(&value);
     let end = clock();
+    if committed.is_ok() {
+        observe::<M>(|observer| observer.committed(&value));
+    }
     router.commit_seconds.record(end - begin);
     let outcome = match committed {
         Ok(()) => {

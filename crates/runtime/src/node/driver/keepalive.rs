@@ -66,7 +66,7 @@ impl KeepaliveState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::driver::timers::now;
+    use crate::host::now;
     use crate::node::flow::SharedOutboundFilter;
     use paxos_model::replica::{ballot::Ballot, message::Message};
     use smallvec::smallvec;

@@ -72,7 +72,8 @@ impl<M: Hosted> ReplicaDriver<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::{OutputRouter, Settings, driver::timers::now, fake::NoPeers};
+    use crate::host::now;
+    use crate::node::{OutputRouter, Settings, fake::NoPeers};
     use crate::storage::Usage;
     use paxos_model::mvcc::{self, Delete, KeyRange, Mvcc, Txn};
     use paxos_model::replica::message::{OperationId, SessionId};

@@ -1,4 +1,4 @@
-//! The replica's timers, and the only place where the node loop reads the clock.
+//! The replica's timers.
 
 use paxos_model::replica::Timer;
 use rand::rngs::StdRng;
@@ -6,11 +6,6 @@ use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::{Duration, Instant};
-
-#[allow(clippy::disallowed_methods, reason = "the node loop reads the clock only here")]
-pub(crate) fn now() -> Instant {
-    Instant::now()
-}
 
 /// The timers that are set, and when each expires.
 #[derive(Debug)]

@@ -125,7 +125,7 @@ mod tests {
     use super::super::outbound::Measurements;
     use super::super::probe::{NodeLoad, Probe};
     use super::*;
-    use crate::node::driver::timers::now;
+    use crate::host::now;
     use crate::node::health::health_samples::RoundTripKind;
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::{Entry, Message};

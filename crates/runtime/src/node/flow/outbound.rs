@@ -367,7 +367,7 @@ impl<M: Hosted> OutboundMessageFilter<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::driver::timers::now;
+    use crate::host::now;
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::Entry;
 

@@ -1,5 +1,5 @@
 use super::*;
-use crate::node::driver::timers::now;
+use crate::host::now;
 use crate::node::side_frame::SideFrame;
 use paxos_model::kv::Kv;
 use probe::Probe;

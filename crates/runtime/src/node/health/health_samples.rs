@@ -4,8 +4,8 @@
 pub use super::retention::EarlyCompaction;
 use super::retention::RetentionMonitor;
 use super::timeouts::Timeouts;
+use crate::host::now;
 use crate::machine::{OperationCounts, RequestConstraints};
-use crate::node::driver::timers::now;
 use crate::node::kept_log::SnapshotFailure;
 use crate::node::requests::waiter::WriteQueues;
 use crate::storage::Usage;
@@ -210,15 +210,25 @@ pub const fn duration_as_ms(time: Duration) -> f64 {
     time.as_micros() as f64 / 1000.0
 }
 
-impl HealthSamples {
-    /// Runs `commit`, and records its duration as a sync time.
-    pub(crate) fn run_and_time_commit<T>(&self, commit: impl FnOnce() -> T) -> T {
-        let begin = *self.measured.lock().committing_since.insert(now());
-        let result = commit();
-        let mut measured = self.measured.lock();
+/// A commit in progress. Dropping it records its duration as a sync time.
+pub(crate) struct TimedCommit<'a> {
+    samples: &'a HealthSamples,
+    begin: Instant,
+}
+
+impl Drop for TimedCommit<'_> {
+    fn drop(&mut self) {
+        let mut measured = self.samples.measured.lock();
         measured.committing_since = None;
-        measured.syncs.add(begin, now());
-        result
+        measured.syncs.add(self.begin, now());
+    }
+}
+
+impl HealthSamples {
+    /// Records that a commit begins.
+    pub(crate) fn time_commit(&self) -> TimedCommit<'_> {
+        let begin = *self.measured.lock().committing_since.insert(now());
+        TimedCommit { samples: self, begin }
     }
 
     /// Measures the sync time of an idle disk, by syncing an unnamed file in `directory`. This

@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn a_loss_is_reported_only_while_the_retention_covers_it() {
-        let now = crate::node::driver::timers::now();
+        let now = crate::host::now();
         let trim = EarlyCompaction { revision: 5, lacked_memory: true };
         for (oldest_at_trim, oldest_later, expected) in
             [(None, 5, None), (Some(6), 5, None), (Some(5), 5, Some(trim)), (Some(5), 6, None)]

@@ -98,7 +98,7 @@ impl RoundTripTracker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::driver::timers::now;
+    use crate::host::now;
     use paxos_model::kv::Kv;
     use paxos_model::replica::message::Entry;
 

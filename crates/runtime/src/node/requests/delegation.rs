@@ -7,6 +7,7 @@
 //! client request.
 
 use super::pending_requests::ClientAnswer;
+use crate::host;
 use crate::machine::Hosted;
 use crate::node::side_frame::{DELEGATION_MESSAGE_BYTES_MAX, DelegationMessage, SideFrame};
 use crate::node::{NodeHandle, Peers};
@@ -121,7 +122,7 @@ impl<M: Hosted> NodeHandle<M> {
         };
         let delegator = self.delegator.clone();
         let status = self.status();
-        tokio::spawn(async move {
+        host::spawn(async move {
             let reply = match answer.await {
                 Ok(ClientAnswer::Outcome(Outcome::Done(Done::Applied(reply)))) => Some(reply),
                 _ => None,

@@ -1,9 +1,11 @@
 //! Runs the LMDB transaction of a checkpoint in the background, while commits continue in the
 //! journal.
 
+use crate::host::{self, Work};
 use crate::telemetry::group;
 use std::io;
 use std::thread::JoinHandle;
+use std::time::Instant;
 
 /// A checkpoint in progress: an LMDB transaction that saves the changes in the journal.
 pub(crate) enum Checkpoint<T> {
@@ -11,14 +13,15 @@ pub(crate) enum Checkpoint<T> {
     /// cannot write after the data directory is unlocked.
     Thread(Option<JoinHandle<T>>),
     /// For simulations: the checkpoint runs only when `wait` is called. If this value is dropped
-    /// first, it never runs.
-    Deferred(Option<Box<dyn FnOnce() -> T + Send + Sync>>),
+    /// first, it never runs. It counts as finished from `ends_at` on, if that is set.
+    Deferred { write: Option<Box<dyn FnOnce() -> T + Send + Sync>>, ends_at: Option<Instant> },
 }
 
 impl<T: Send + 'static> Checkpoint<T> {
     pub(crate) fn begin(write: impl FnOnce() -> T + Send + Sync + 'static, is_deferred: bool) -> io::Result<Self> {
-        if is_deferred {
-            return Ok(Checkpoint::Deferred(Some(Box::new(write))));
+        let ends_at = host::simulated().map(|host| host::now() + host.duration_of(Work::Checkpoint));
+        if is_deferred || ends_at.is_some() {
+            return Ok(Checkpoint::Deferred { write: Some(Box::new(write)), ends_at });
         }
         let timed = move || {
             let begin = tokio::time::Instant::now();
@@ -30,13 +33,16 @@ impl<T: Send + 'static> Checkpoint<T> {
     }
 
     pub(crate) fn is_finished(&self) -> bool {
-        matches!(self, Checkpoint::Thread(Some(thread)) if thread.is_finished())
+        match self {
+            Checkpoint::Thread(thread) => thread.as_ref().is_some_and(JoinHandle::is_finished),
+            Checkpoint::Deferred { ends_at, .. } => ends_at.is_some_and(|at| at <= host::now()),
+        }
     }
 
     pub(crate) fn wait(mut self) -> T {
         let result = match &mut self {
             Checkpoint::Thread(thread) => thread.take().map(JoinHandle::join),
-            Checkpoint::Deferred(write) => write.take().map(|write| Ok(write())),
+            Checkpoint::Deferred { write, .. } => write.take().map(|write| Ok(write())),
         };
         result
             .expect("the checkpoint should still be pending, because it is awaited only once")

@@ -5,6 +5,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
+use crate::host;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 
@@ -58,6 +59,9 @@ pub(crate) fn probe_free_space(path: &Path, bytes: u64) -> io::Result<()> {
 /// The free bytes that the file system of `path` reports for this process, or `u64::MAX` if
 /// unknown. This ignores thin provisioning and some quotas.
 pub fn free_disk_bytes(path: &Path) -> u64 {
+    if let Some(host) = host::simulated() {
+        return host.free_disk_bytes(path);
+    }
     rustix::fs::statvfs(path).map_or(u64::MAX, |status| status.f_bavail.saturating_mul(status.f_frsize))
 }
 

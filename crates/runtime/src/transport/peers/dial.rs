@@ -1,6 +1,7 @@
 //! Dials a peer: finds an address at which it answers, and performs the handshake.
 
 use crate::addresses::{HostName, connect};
+use crate::host::Stream;
 use crate::identity::address_book::AddressBook;
 use crate::identity::explanation;
 use crate::identity::handshake::Handshake;
@@ -8,7 +9,6 @@ use crate::identity::pins::{Pins, node_id_from_number};
 use crate::identity::verification::HandshakeRefusal;
 use crate::node::Links;
 use crate::options::{TlsMode, split_host_port};
-use crate::platform;
 use crate::telemetry::log_throttle;
 use crate::tls::is_revoked_certificate_error;
 use crate::tls::{MaybeTlsStream, describe_io_error};
@@ -24,7 +24,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
 
@@ -44,16 +43,15 @@ const TCP_LOSS_RECOVERY_ROUND_TRIPS: u32 = 10;
 /// on `socket` may stay unacknowledged: see [`UNACKNOWLEDGED_DATA_TIMEOUT`]. The future never
 /// completes.
 pub(crate) fn adjust_stall_timeout(
-    socket: &TcpStream,
+    socket: &Stream,
     peer: Id,
     links: Arc<Links>,
 ) -> impl Future<Output = Infallible> + use<> {
-    let socket = socket2::SockRef::from(socket).try_clone();
+    let set_stall_timeout = socket.stall_timeout_setter();
     async move {
         let error = loop {
             let limit = UNACKNOWLEDGED_DATA_TIMEOUT + TCP_LOSS_RECOVERY_ROUND_TRIPS * links.round_trip(peer);
-            let set = |socket| platform::set_stall_timeout(socket, limit).map_err(|error| error.kind());
-            match socket.as_ref().map_err(io::Error::kind).and_then(set) {
+            match set_stall_timeout(limit) {
                 Ok(()) => sleep(UNACKNOWLEDGED_DATA_TIMEOUT / 3).await,
                 Err(error) => break error,
             }
@@ -76,7 +74,7 @@ pub(crate) struct DialTarget<'a> {
 
 /// A new connection to a peer.
 pub(crate) struct PeerConnection {
-    pub(crate) stream: MaybeTlsStream<TcpStream>,
+    pub(crate) stream: MaybeTlsStream<Stream>,
     pub(crate) peer: Handshake,
     pub(crate) at: SocketAddr,
     /// The addresses that were tried before, each with the reason why it does not work.
@@ -178,13 +176,13 @@ pub(crate) async fn dial(
 
 /// Sends this node's handshake, and checks the answer.
 async fn perform_handshake(
-    stream: TcpStream,
+    stream: Stream,
     encrypts: bool,
     DialTarget { node, address, is_probe }: DialTarget<'_>,
     book: &AddressBook,
     pins: &Pins,
-) -> Result<(MaybeTlsStream<TcpStream>, Handshake), DialError> {
-    stream.set_nodelay(true).map_err(|error| error.to_string())?;
+) -> Result<(MaybeTlsStream<Stream>, Handshake), DialError> {
+    stream.disable_nagle().map_err(|error| error.to_string())?;
     let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
         Some(tls) => {
             let mut names =
@@ -346,7 +344,7 @@ mod tests {
         let peer = listen().await;
         let addresses = [&closed, &silent, &peer].map(|listener| listener.local_addr().unwrap());
         drop(closed);
-        let answering = tokio::spawn(async move {
+        let answering = crate::host::spawn(async move {
             for _ in 0..2 {
                 let (mut stream, _) = peer.accept().await.unwrap();
                 read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();

@@ -89,6 +89,7 @@ impl StreamOwner {
 }
 
 #[cfg(test)]
+#[allow(clippy::disallowed_methods, reason = "these tests use real sockets")]
 mod tests {
     use super::*;
     use metrics::Counter;

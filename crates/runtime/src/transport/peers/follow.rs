@@ -2,6 +2,7 @@
 //! queues to the peers, and the record against which this node verifies each peer's identity.
 
 use super::peer_queue::PeerQueues;
+use crate::host;
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::{Pins, RECORD_FILE};
 use crate::identity::verification::warn_if_peer_records_unsaved;
@@ -12,7 +13,6 @@ use crate::telemetry::log_throttle;
 use paxos_model::identity::{Addresses, Calling};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 /// How long a node with an empty store waits for peers to connect, before it bootstraps a cluster
@@ -164,7 +164,7 @@ pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
         let task_pins = pins.clone();
         // Save on a blocking thread, since the disk may hang. If the disk is full, the save is
         // retried in the next interval.
-        let saved = spawn_blocking(move || {
+        let saved = host::spawn_blocking(move || {
             if task_pins.apply_identity_rule(|identity, view| identity.owes_vote(view)) {
                 task_pins.wake_replacement_task.notify_one();
             }

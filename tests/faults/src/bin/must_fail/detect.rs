@@ -2,16 +2,14 @@
 //! detected, or an error if it survived.
 
 use super::Cli;
-use super::mutants::Mutant;
+use super::mutants::{ANY, Mutant};
+use mutant_patch::joined::SWITCH;
 use mutant_patch::table::Run;
 use paxos_faults::{Settings, moving};
 use paxos_harness::replay;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
-
-/// A mutant with this verdict may be refuted by any verdict.
-const ANY: &str = "any";
 
 /// Moves a cluster with the mutant to other nodes, or lets it have `accidents`, until a verdict
 /// refutes it.
@@ -49,7 +47,7 @@ pub(crate) fn by_fault_injection(cli: &Cli, programs: &Path, mutant: &Mutant) ->
         let logcat = programs.join("logcat");
         let settings = Settings {
             seed,
-            seconds: cli.seconds,
+            seconds: cli.seconds(),
             nodes: 3,
             clients: 12,
             node,
@@ -75,24 +73,27 @@ pub(crate) fn by_fault_injection(cli: &Cli, programs: &Path, mutant: &Mutant) ->
             println!("    seed {seed}: found, but not by {:?}: {}", mutant.verdict, shorten(other));
         }
     }
-    Err(format!("SURVIVED {} runs of {} s", cli.runs, cli.seconds))
+    Err(format!("SURVIVED {} runs of {} s", cli.runs, cli.seconds()))
 }
 
-/// Runs the simulation with the mutant.
-pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant) -> Result<String, String> {
+/// Runs the simulation with the mutant, until a seed breaks the mutant's rule. `joined_as` selects
+/// the mutant in a program that has several.
+pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant, joined_as: usize) -> Result<String, String> {
+    let rule = if mutant.verdict == ANY { "" } else { &mutant.verdict };
     let mut simulate = Command::new(programs.join("simulate"));
-    simulate.args((cli.by == crate::By::Costs).then_some("--costs"));
-    // The mutant may first violate guarantees other than the one that must refute it.
-    simulate.args(["--seed", "1", "--failures", "20", "--seconds"]).arg(cli.seconds.to_string());
+    simulate.env(SWITCH, joined_as.to_string()).args(cli.by.simulate_flag());
+    simulate.args(["--seed", "1", "--rule", rule, "--seconds"]).arg(cli.seconds().to_string());
     let output = simulate.output().map_err(|error| format!("NOT CHECKED: {error}"))?;
     let printed = String::from_utf8_lossy(&output.stdout);
-    let failures: Vec<&str> = printed.lines().filter(|line| line.starts_with("seed ")).collect();
-    let summary = printed.lines().find(|line| line.contains(" runs in ")).unwrap_or("no runs");
-    let first = |why: &str| why.chars().take(300).collect::<String>();
-    match failures.iter().find(|why| why.contains(&mutant.verdict)) {
-        Some(why) => Ok(format!("found {} times in {summary}: {}", failures.len(), first(why))),
+    // An expected failure refutes no mutant.
+    let failures = Vec::from_iter(printed.lines().filter(|it| it.starts_with("seed ") && it.contains(": violated: ")));
+    let summary =
+        printed.lines().find_map(|line| Some(line.split_once(" in ").filter(|_| line.contains(" runs in "))?.0));
+    let summary = summary.unwrap_or("no runs");
+    match failures.iter().find(|why| why.contains(rule)) {
+        Some(why) => Ok(format!("found in {summary}: {why:.300}")),
         None if failures.is_empty() => Err(format!("SURVIVED {summary}")),
-        None => Err(format!("found, but not by {:?}, in {summary}: {}", mutant.verdict, first(failures[0]))),
+        None => Err(format!("found, but not by {rule:?}, in {summary}: {:.300}", failures[0])),
     }
 }
 

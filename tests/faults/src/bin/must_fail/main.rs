@@ -5,7 +5,7 @@
 //! ```bash
 //! cargo must-fail                        # all mutants, in about half an hour
 //! cargo must-fail reply-before-commit    # one mutant, by its name
-//! cargo must-fail --by simulation        # by simulation; takes as long
+//! cargo must-fail --by simulation        # by simulation, in one build
 //! cargo must-fail --by round-trip        # by replaying counterexamples of `check` in a node
 //! ```
 //!
@@ -21,8 +21,10 @@ mod detect;
 mod mutants;
 
 use clap::{Parser, ValueEnum};
-use mutant_patch::Workshop;
+use mutant_patch::joined::{Bodies, join};
+use mutant_patch::{Change, Workshop};
 use mutants::Mutant;
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
@@ -32,9 +34,10 @@ use std::time::Instant;
 struct Cli {
     /// The names of the mutants. By default all are tried that the chosen method must find.
     names: Vec<String>,
-    /// How long each run of fault injection, or each simulation, takes, in seconds.
-    #[arg(long, default_value_t = 45)]
-    seconds: u64,
+    /// How long each run of fault injection takes, in seconds: by default 45. The simulation
+    /// searches this long for each mutant: by default 600.
+    #[arg(long)]
+    seconds: Option<u64>,
     /// The maximum number of fault injection runs for one mutant.
     #[arg(long, default_value_t = 8)]
     runs: u64,
@@ -46,6 +49,12 @@ struct Cli {
     list: bool,
 }
 
+impl Cli {
+    fn seconds(&self) -> u64 {
+        self.seconds.unwrap_or(if self.by == By::Fire { 45 } else { 600 })
+    }
+}
+
 /// A method that finds mutants.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum By {
@@ -53,6 +62,8 @@ enum By {
     Fire,
     /// Simulated runs, as by `cargo simulate`.
     Simulation,
+    /// Simulated replicas, as by `cargo simulate --replicas`.
+    Replicas,
     /// Simulated slow links and disks, as by `cargo simulate --costs`.
     Costs,
     /// A counterexample of `check`, which the loop of the mutant repeats.
@@ -64,8 +75,18 @@ impl By {
         match self {
             By::Fire => mutants::for_fault_injection(root),
             By::Simulation => mutants::for_simulation(root),
+            By::Replicas => mutants::for_replicas(root),
             By::Costs => mutants::for_costs(root),
             By::RoundTrip => mutants::for_round_trip(root, names),
+        }
+    }
+
+    /// Returns the flag of `simulate` that selects this method, if it needs one.
+    fn simulate_flag(self) -> Option<&'static str> {
+        match self {
+            By::Replicas => Some("--replicas"),
+            By::Costs => Some("--costs"),
+            By::Fire | By::Simulation | By::RoundTrip => None,
         }
     }
 
@@ -73,7 +94,7 @@ impl By {
     fn programs(self) -> &'static [&'static str] {
         match self {
             By::Fire => &["node", "logcat"],
-            By::Simulation | By::Costs => &["simulate"],
+            By::Simulation | By::Replicas | By::Costs => &["simulate"],
             By::RoundTrip => &["roundtrip", "check"],
         }
     }
@@ -81,16 +102,44 @@ impl By {
     fn find(self, cli: &Cli, build_directory: &Workshop, programs: &Path, mutant: &Mutant) -> Result<String, String> {
         match self {
             By::Fire => detect::by_fault_injection(cli, programs, mutant),
-            By::Simulation | By::Costs => detect::by_simulation(cli, programs, mutant),
+            By::Simulation | By::Replicas | By::Costs => detect::by_simulation(cli, programs, mutant, 0),
             By::RoundTrip => detect::by_round_trip(build_directory.copy(), programs, mutant),
         }
     }
 }
 
-/// Builds the binaries `programs` with the mutant, and returns their directory.
-fn build(build_directory: &Workshop, mutant: &Mutant, programs: &[&str]) -> Result<PathBuf, String> {
-    build_directory.restore_and_apply_changes(&mutant.entry.changes(paxos_harness::programs::workspace())?)?;
-    build_directory.build(programs, &[]).map_err(|why| format!("does not build: {why}"))
+/// Builds the binaries `programs` with `changes`, and returns their directory.
+fn build(build_directory: &Workshop, changes: &[Change], programs: &[&str]) -> Result<PathBuf, String> {
+    let begin = Instant::now();
+    build_directory.restore_and_apply_changes(changes)?;
+    let built = build_directory.build(programs, &[]).map_err(|why| format!("does not build: {why}"))?;
+    println!("built in {:.0} s", begin.elapsed().as_secs_f64());
+    Ok(built)
+}
+
+/// Returns the function bodies that `mutant` replaces, or `None` if it changes anything else.
+fn replaced_bodies(mutant: &Mutant, root: &Path) -> Option<Vec<Bodies>> {
+    mutant.entry.changes(root).ok()?.into_iter().map(Bodies::of).collect()
+}
+
+/// Builds one simulator that has all `mutants`, which are numbered from 1.
+fn build_joined(build_directory: &Workshop, mutants: &[&Mutant], root: &Path) -> Result<PathBuf, String> {
+    let bodies = Vec::from_iter(mutants.iter().filter_map(|mutant| replaced_bodies(mutant, root)));
+    let numbered = Vec::from_iter((1..).zip(bodies.iter().map(Vec::as_slice)));
+    let read =
+        |file: &Path| fs::read_to_string(root.join(file)).map_err(|error| format!("{}: {error}", file.display()));
+    let change = |(file, after): (PathBuf, String)| Ok(Change { before: read(&file)?, file, after });
+    let changes: Result<Vec<Change>, String> = join(&numbered, read)?.into_iter().map(change).collect();
+    build(build_directory, &changes?, By::Simulation.programs())
+}
+
+/// Runs `find` for `mutant`, and prints the outcome. Returns whether the mutant was found.
+fn report(mutant: &Mutant, find: impl FnOnce() -> Result<String, String>) -> bool {
+    let begin = Instant::now();
+    let outcome = find();
+    let (Ok(text) | Err(text)) = &outcome;
+    println!("{}: {text} ({:.0} s)", mutant.entry.name, begin.elapsed().as_secs_f64());
+    outcome.is_ok()
 }
 
 fn main() -> ExitCode {
@@ -118,18 +167,24 @@ fn main() -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
+    let chosen = all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.entry.name));
+    // A build takes far longer than the simulation needs to find a mutant.
+    let is_simulated = matches!(cli.by, By::Simulation | By::Replicas | By::Costs);
+    let (joined, alone): (Vec<_>, Vec<_>) = chosen.partition(|it| is_simulated && replaced_bodies(it, root).is_some());
     let mut found = 0;
-    let mut survived = 0;
-    for mutant in all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.entry.name)) {
-        let begin = Instant::now();
-        let outcome = build(&build_directory, mutant, cli.by.programs()).and_then(|programs| {
-            println!("{}: built in {:.0} s", mutant.entry.name, begin.elapsed().as_secs_f64());
-            cli.by.find(&cli, &build_directory, &programs, mutant)
-        });
-        *(if outcome.is_ok() { &mut found } else { &mut survived }) += 1;
-        let outcome = outcome.unwrap_or_else(|why| why);
-        println!("{}: {outcome} ({:.0} s)", mutant.entry.name, begin.elapsed().as_secs_f64());
+    if !joined.is_empty() {
+        let programs = build_joined(&build_directory, &joined, root);
+        for (number, mutant) in (1..).zip(&joined) {
+            found += usize::from(report(mutant, || detect::by_simulation(&cli, &programs.clone()?, mutant, number)));
+        }
     }
+    for mutant in &alone {
+        found += usize::from(report(mutant, || {
+            let programs = build(&build_directory, &mutant.entry.changes(root)?, cli.by.programs())?;
+            cli.by.find(&cli, &build_directory, &programs, mutant)
+        }));
+    }
+    let survived = joined.len() + alone.len() - found;
     println!("{found} found, {survived} not");
     if survived == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

@@ -12,13 +12,48 @@ const SPEC_MUTANTS_FOR_FAULT_INJECTION: [(&str, &str); 3] = [
     ("local-read-after-restart", "local reads never go back"),
     ("conflict-answered-as-written", "every answer"),
 ];
-/// The mutants that the simulator must detect, each with a part of the expected failure message.
-/// Mutants of HTTP and of sockets are left out, since neither is simulated.
-const BY_SIMULATION: [(&str, &str); 25] = [
-    ("shortcut-before-own-sync", "synced before applied"),
+/// The mutants that the simulator must detect, each with a part of the rule that must be broken.
+const BY_SIMULATION: [(&str, &str); 29] = [
+    // Of the model.
+    ("shortcut-before-own-sync", SYNCED),
+    ("replies-not-kept", LINEARIZABLE),
+    ("vote-not-saved", DURABLE),
+    ("votes-saved-late", DURABLE),
+    ("promise-not-saved", DURABLE),
+    ("conflict-answered-as-written", "every answer"),
+    ("quorum-of-half", ANY),
+    ("read-served-before-applied", ANY),
+    ("resend-not-rearmed", ANY),
+    ("delete-drops-version", "equal states"),
+    ("read-checked-after-write", revisions::SERIAL),
+    ("watch-cuts-a-revision", revisions::WATCHES),
+    ("cursor-lowered-to-applied", revisions::WATCHES),
+    ("expiry-ignores-renewal", revisions::LEASES),
+    ("watch-outlives-permission", revisions::PERMISSIONS),
+    // Of the runtime.
     ("reply-before-commit", DURABLE),
-    ("full-taken-for-done", "what was committed is stored"),
-    ("votes-not-loaded", "what was committed is stored"),
+    ("votes-not-loaded", STORED),
+    ("journal-unsynced", ANY),
+    ("settings-not-loaded", ANY),
+    ("checksums-unchecked", ANY),
+    ("members-of-the-file-only", ANY),
+    ("told-address-ignored", ANY),
+    ("joining-node-rules-alone", ANY),
+    ("registration-forgets-promotion", ANY),
+    ("lease-time-counted-again", revisions::LEASES),
+    // Of the service.
+    ("range-is-local", revisions::SERIAL),
+    ("session-ignored", ANY),
+    ("interrupted-is-refused", ANY),
+    ("progress-of-the-node", revisions::WATCHES),
+];
+/// The mutants that the simulation of replicas must detect. It makes far more runs,
+/// which some bugs in the model need.
+const BY_REPLICAS: [(&str, &str); 25] = [
+    ("shortcut-before-own-sync", SYNCED),
+    ("reply-before-commit", DURABLE),
+    ("full-taken-for-done", STORED),
+    ("votes-not-loaded", STORED),
     ("replies-not-kept", LINEARIZABLE),
     ("read-without-round", LINEARIZABLE),
     ("vote-not-saved", DURABLE),
@@ -50,6 +85,10 @@ const BY_COSTS: [(&str, &str); 3] = [
 const LINEARIZABLE: &str = "each key is linearizable";
 const DURABLE: &str = "durable before visible";
 const AGREEMENT: &str = "agreement";
+const SYNCED: &str = "synced before applied";
+const STORED: &str = "what was committed is stored";
+/// A mutant with this verdict may be refuted by any verdict.
+pub(crate) const ANY: &str = "any";
 /// The mutants whose counterexamples are replayed by default. Some of these counterexamples begin
 /// with nodes that have no data, some begin with a setup script, and one restarts a node.
 const ROUND_TRIPS: [&str; 5] = [
@@ -97,12 +136,18 @@ pub(crate) fn for_fault_injection(root: &Path) -> Result<Vec<Mutant>, String> {
     Ok(mutants)
 }
 
-/// Returns the mutants that the simulation must detect.
+fn all_entries(root: &Path) -> Result<Vec<Entry>, String> {
+    Ok([read_all_mutant_tables(root, FAULT_MUTANTS)?, read_all_mutant_tables(root, SPEC_MUTANTS)?].concat())
+}
+
+/// Returns the mutants that the simulator of whole nodes must detect.
 pub(crate) fn for_simulation(root: &Path) -> Result<Vec<Mutant>, String> {
-    with_verdicts(
-        &[read_all_mutant_tables(root, FAULT_MUTANTS)?, read_all_mutant_tables(root, SPEC_MUTANTS)?].concat(),
-        &BY_SIMULATION,
-    )
+    with_verdicts(&all_entries(root)?, &BY_SIMULATION)
+}
+
+/// Returns the mutants that the simulation of replicas must detect.
+pub(crate) fn for_replicas(root: &Path) -> Result<Vec<Mutant>, String> {
+    with_verdicts(&all_entries(root)?, &BY_REPLICAS)
 }
 
 /// The mutants that the simulation with costs must find.

@@ -36,7 +36,9 @@ pub fn run(seed: u64) -> RunResult {
     let observed = World::new(&plan, random).run();
     let explain = |why| {
         let timeline = observed.timeline(&plan, ROWS).join("\n");
-        format!("seed {seed}: {why}\n{plan:?}\n{timeline}\nagain: cargo simulate --costs --seed {seed} --lives 1")
+        format!(
+            "seed {seed}: violated: {why}\n{plan:?}\n{timeline}\nagain: cargo simulate --costs --seed {seed} --lives 1"
+        )
     };
     RunResult {
         seed,

@@ -1,0 +1,29 @@
+//! Runs a cluster of [`paxos_embed`] nodes inside a test, without sockets, threads or real time.
+//!
+//! The nodes run the code that ships. Their links, their clock and the duration of their disk
+//! writes are simulated, and their files are in a temporary directory. Use [`Cluster`] in a test
+//! with `#[tokio::test(start_paused = true)]`: the clock then jumps ahead whenever all tasks wait.
+//!
+//! The guide, `docs/library.md` in the repository, has an example.
+
+#![forbid(unsafe_code)]
+
+mod cluster;
+mod congestion;
+mod connection;
+mod datagram;
+mod machine;
+mod network;
+
+pub use cluster::Cluster;
+#[doc(hidden)]
+pub use machine::{Disk, Machine};
+#[doc(hidden)]
+pub use network::{Link, Network};
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+/// Locks `mutex`, even after a panic. A failed test must still be able to drop its nodes.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

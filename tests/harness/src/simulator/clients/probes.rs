@@ -1,0 +1,82 @@
+//! Checks that a member with a healthy quorum answers each request in time.
+
+use super::Client;
+use crate::simulator::cluster::Member;
+use crate::simulator::health::{self, Speed};
+use crate::simulator::plan::LEVEL_OF_REVISIONS;
+use crate::simulator::rules::{self, KnownFault};
+use crate::simulator::{journal, system};
+use crate::workload::grpc::{DELETE_RANGE, Failure, LEASE_GRANT, PUT, RANGE};
+use crate::workload::http::{Attempt, HttpRequest};
+use crate::workload::keys::FILLER_PREFIX;
+use crate::workload::protobuf::{Message, message};
+
+/// Sends `member` a request now and then, whenever it must answer.
+pub(in crate::simulator) async fn run(mut client: Client, member: &'static Member) {
+    let key = format!("{FILLER_PREFIX}probe");
+    while !client.load.has_ended() {
+        client.pause(100..900).await;
+        if !client.cluster.must_answer_at(member) {
+            client.disconnect();
+        } else if client.cluster.level() < LEVEL_OF_REVISIONS {
+            probe_versioned_key(&mut client, member, &key).await;
+        } else {
+            let (path, request) = match client.random.below(4) {
+                0 => (PUT, message().with(1, &key).with(2, "x")),
+                1 => (DELETE_RANGE, message().with(1, &key)),
+                2 => (LEASE_GRANT, message().with_number(1, 2)),
+                _ => (RANGE, message().with(1, &key)),
+            };
+            let _ = call_in_time(&mut client, member, path, request).await;
+        }
+    }
+}
+
+/// Makes a call. If `member` must answer throughout, the call must be done, or be refused for lack
+/// of space.
+pub(super) async fn call_in_time(
+    client: &mut Client,
+    member: &Member,
+    path: &str,
+    request: Message,
+) -> Result<Message, Failure> {
+    let cluster = client.cluster;
+    let began = system::elapsed();
+    let was_due = cluster.must_answer_at(member);
+    let result = client.call(member, path, request, cluster.recovery_time(Speed::Normal)).await;
+    let took = system::elapsed() - began;
+    if !was_due || cluster.quiet_time() < took || !cluster.must_answer_at(member) {
+        return result;
+    }
+    journal::count("requests that had to be answered");
+    if let Err(failure) = &result
+        && !(failure.says("space exceeded") && cluster.plan.may_lack_space())
+    {
+        let is_store_full = cluster.plan.tuning.store_mib.is_some()
+            && cluster.members.iter().filter_map(Member::status).any(|it| it.full);
+        let expected = if health::has_lagging_candidate(cluster) {
+            Some(KnownFault::LaggingCandidate)
+        } else {
+            // Puts that wait for space time out, or fill the queue for the puts behind them.
+            let has_waited =
+                failure.is_outcome_unknown() || failure.says("timed out") || failure.says("too many requests");
+            (is_store_full && path == PUT && has_waited).then_some(KnownFault::FullStoreLeavesPutsOpen)
+        };
+        let why =
+            format!("{path} at m{} ends after {took:?} with {failure:?}: {}", member.index, health::describe(cluster));
+        journal::violate_as(expected, rules::ANSWERED, why);
+    }
+    result
+}
+
+async fn probe_versioned_key(client: &mut Client, member: &Member, key: &str) {
+    let cluster = client.cluster;
+    let path = format!("/kvstore/{key}");
+    let method = *client.random.pick(&["GET", "DELETE"]);
+    let began = system::elapsed();
+    let answer = client.send(member, HttpRequest::new(method, &path, ""), cluster.recovery_time(Speed::Normal)).await;
+    if cluster.quiet_time() >= system::elapsed() - began && !matches!(answer, Attempt::Answer(200, _)) {
+        let why = format!("{method} at m{} ends with {answer:?}: {}", member.index, health::describe(cluster));
+        journal::violate(rules::ANSWERED, why);
+    }
+}

@@ -1,0 +1,7 @@
+//! Tests of the library's simulated cluster, and fixed seeds of the simulator.
+//!
+//! This is a program of its own, because the simulator replaces functions of the C library.
+
+mod library;
+#[cfg(target_os = "linux")]
+mod seeds;

@@ -1,0 +1,75 @@
+//! Runs fixed seeds of the simulator. `cargo simulate` runs new ones.
+
+use paxos_harness::simulator::rules::KnownFault;
+use paxos_harness::simulator::{Launcher, Report, run_if_launched};
+
+paxos_harness::replace_c_library!();
+
+const LAUNCHER: Launcher = Launcher { arguments: &["--exact", "seeds::launched_run", "--ignored"], is_verbose: false };
+
+/// Short runs that together have most features and faults.
+const SEEDS: [u64; 3] = [3, 4, 6];
+/// What those runs must count between them. Otherwise they have become less varied than intended.
+const REQUIRED_COUNTS: &[&str] = &[
+    "sectors lost in a power cut",
+    "faults: Cut",
+    "faults: Pause",
+    "faults: SlowLink",
+    "faults: SlowDisk",
+    "changes: LoseDisk",
+    "writing transactions",
+    "watches resumed at another node",
+    "expiries with keys",
+    "increments under a lock",
+    "removals of a permission",
+    "compactions",
+    "large values refused for space",
+    "restores",
+    "requests that had to be answered",
+];
+const REPEATED_SEED: u64 = 3;
+const OTHER_SEED: u64 = 5;
+/// Each known fault must show in one of the seeds up to this one.
+const SEEDS_FOR_KNOWN_FAULTS: u64 = 500;
+
+#[test]
+#[ignore = "the other tests run this in a process of its own for each seed"]
+fn launched_run() {
+    run_if_launched();
+}
+
+fn run_passing(seed: u64) -> Report {
+    let report = LAUNCHER.run(seed);
+    assert!(report.failures().next().is_none(), "{report}");
+    report
+}
+
+#[test]
+fn runs_with_faults_keep_every_rule() {
+    let reports = SEEDS.map(run_passing);
+    let has_happened = |what: &&&str| reports.iter().any(|report| report.counts.contains_key(**what));
+    let missing = Vec::from_iter(REQUIRED_COUNTS.iter().filter(|what| !has_happened(what)));
+    assert!(missing.is_empty(), "{missing:?} never happen");
+}
+
+#[test]
+fn a_seed_repeats_in_another_process() {
+    let run = |seed| std::thread::spawn(move || run_passing(seed));
+    let [first, again, other] = [REPEATED_SEED, REPEATED_SEED, OTHER_SEED].map(run).map(|it| it.join().unwrap());
+    assert_eq!((first.digest, first.simulated, &first.counts), (again.digest, again.simulated, &again.counts));
+    assert_ne!(first.digest, other.digest);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn random_seeds_find_each_known_fault() {
+    let mut missing = Vec::from(KnownFault::ALL);
+    for seed in 1..=SEEDS_FOR_KNOWN_FAULTS {
+        let report = run_passing(seed);
+        missing.retain(|fault| report.violations.iter().all(|violation| violation.expected_as != Some(*fault)));
+        if missing.is_empty() {
+            return;
+        }
+    }
+    panic!("no run shows {missing:?}: if that is fixed, remove it from `KnownFault`");
+}
