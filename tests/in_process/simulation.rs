@@ -68,7 +68,7 @@ fn clusters_on_slow_links_and_disks_stay_up() {
     // The later seeds need small batches, TCP in place of datagrams, and several large values at
     // once. In 214 a resend timer expires with no chunk in flight. In 240 the datagram of a read is
     // lost while large values are in flight.
-    for seed in (1..=8).chain([128, 20, 35, 605]) {
+    for seed in (1..=8).chain([128, 20, 35, 605, 214, 240]) {
         costs::run(seed).verdict.unwrap_or_else(|why| panic!("{why}"));
     }
     assert_eq!(costs::run(8).digest, costs::run(8).digest);

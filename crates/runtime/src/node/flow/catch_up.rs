@@ -163,8 +163,13 @@ impl<M: Hosted> CatchUpTransfer<M> {
         let bytes = self.bytes_in_flight();
         if self.retry.as_mut().is_some_and(|retry| retry.poll_resend_due(conditions, bytes, conditions.options.resend))
         {
-            self.chunks_since_loss =
-                self.retry.as_ref().is_some_and(ResendTimer::has_resent_on_open_connection).then_some(0);
+            // The timer keeps running when nothing is in flight, to detect a member that no longer
+            // fetches. Its expiry is then no sign of a dropped chunk.
+            if !self.retry.as_ref().is_some_and(ResendTimer::has_resent_on_open_connection) {
+                self.chunks_since_loss = None;
+            } else if !self.in_flight.is_empty() {
+                self.chunks_since_loss = Some(0);
+            }
             self.in_flight.clear();
         }
     }

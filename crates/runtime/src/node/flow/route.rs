@@ -29,6 +29,8 @@ const DECISION_TIMEOUT_ROUNDS: u32 = 5;
 /// request. The extra wait is at most the time to transfer this many bytes, because a request
 /// rarely waits behind more.
 const RESEND_DELAY_BACKLOG_BYTES_MAX: usize = 32 << 20;
+/// Requests are cheap to resend if the writes among them have at most this many bytes.
+const CHEAP_RESEND_BYTES_MAX: usize = 4 << 10;
 
 /// One way to reach the leader: directly, or through a peer that relays.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -54,6 +56,8 @@ pub(super) struct Route {
     /// The requests whose answers are awaited, given as an exclusive upper bound on their numbers,
     /// and the timer that decides when to resend them.
     awaited: Option<(u64, ResendTimer)>,
+    /// Whether the awaited requests are cheap to resend, and have not been resent yet.
+    resends_early: bool,
     unanswered_repeats: usize,
     /// When this node last had no reason to use a relay: its best path to the leader was direct, or
     /// it had no path at all.
@@ -146,6 +150,7 @@ impl Route {
         };
         let Some((below, retry)) = self.awaited.as_mut().filter(|(below, _)| first < *below) else {
             self.awaited = Some((end, ResendTimer::new(peer, conditions)));
+            self.resends_early = bytes <= CHEAP_RESEND_BYTES_MAX;
             return std::mem::take(&mut self.resend_below);
         };
         // Cap `timeouts.backlog`, the transfer time of the values in flight, because it may have
@@ -154,13 +159,13 @@ impl Route {
             .link(peer)
             .reported_bandwidth_to_peer()
             .map_or(Duration::MAX, |rate| transfer_time(RESEND_DELAY_BACKLOG_BYTES_MAX, rate));
-        if !retry.poll_resend_due(
-            conditions,
-            bytes,
-            DECISION_TIMEOUT_ROUNDS * timeouts.round + timeouts.backlog.min(backlog_max),
-        ) {
+        // The first repeat of cheap requests does not wait for the values in flight. Under a steady
+        // load, that wait can postpone the repeat of a lost datagram beyond the request's deadline.
+        let backlog = if self.resends_early { Duration::ZERO } else { timeouts.backlog.min(backlog_max) };
+        if !retry.poll_resend_due(conditions, bytes, DECISION_TIMEOUT_ROUNDS * timeouts.round + backlog) {
             return 0;
         }
+        self.resends_early = false;
         self.unanswered_repeats += 1;
         if self.unanswered_repeats > RESENDS_PER_PATH_MAX {
             self.detour =
