@@ -3,5 +3,6 @@
 //! This is a program of its own, because the simulator replaces functions of the C library.
 
 mod library;
+mod scenarios;
 #[cfg(target_os = "linux")]
 mod seeds;

@@ -110,6 +110,11 @@ pub struct RuntimeMeasurements {
     /// Flow control for the entries and snapshot chunks that a lagging member is sent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub window: Option<Window>,
+    /// For a learner's report of its progress: the number of slots by which network and disk delays
+    /// alone make the learner appear to lag. The leader does not count these slots when it decides
+    /// whether the learner has caught up.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub slots_in_transit: Option<u64>,
 }
 
 /// Flow control: decides which large messages the replica sends when its flush timer or resend

@@ -152,7 +152,7 @@ impl Plan {
     /// The settings with which the level is raised. With a near horizon, a change of the members is
     /// complete soon, and there are several in a run.
     pub(crate) fn raised_to(&self) -> Settings {
-        Settings { horizon: self.options.horizon, ..Settings::of_file(&self.configuration, &self.options) }
+        Settings { horizon: 2 * self.options.window, ..Settings::of_file(&self.configuration, &self.options) }
     }
 
     /// Adapts the plan to nodes with identities. Such a run lasts for seconds, so it gets few

@@ -6,7 +6,7 @@ use crate::machine::Hosted;
 use crate::memory::MemoryPressure;
 use crate::node::Common;
 use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::message::Act;
+use paxos_model::replica::message::{Act, Message};
 use paxos_model::replica::{Role, State, Timer};
 use std::time::Instant;
 
@@ -75,6 +75,10 @@ impl<M: Hosted> ReplicaDriver<M> {
                 self.reports.record_report(self.id, self.space.space_credit.grant.report);
             }
             ReplicaInput::Message(src, message) => {
+                if matches!(message, Message::KnownLevel { decided: Some(_), .. }) {
+                    measured.slots_in_transit =
+                        self.flow.as_ref().and_then(|flow| flow.slots_in_transit(*src, state, now));
+                }
                 measured.window =
                     self.flow.as_mut().and_then(|flow| flow.record_received_message(*src, message, state, now))
             }

@@ -15,6 +15,7 @@ mod links;
 mod outbound;
 mod overlap;
 pub(crate) mod probe;
+mod proposal_history;
 mod proposals;
 mod retry;
 mod route;
@@ -41,6 +42,7 @@ use paxos_model::replica::operation::entry_bytes;
 use paxos_model::replica::settings::Change;
 use paxos_model::replica::{Options, Replica, Role, State};
 use probe::{Micros, NodeLoad, PeerRole};
+use proposal_history::ProposalHistory;
 use route::Route;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -71,6 +73,7 @@ pub(super) struct FlowControl<M: Hosted> {
     batches: RoundPacer,
     batches_in_flight_max: usize,
     read_rounds: RoundPacer,
+    proposal_history: ProposalHistory,
     /// If set, overrides [`Options::tail`], the number of old log entries to keep for lagging
     /// peers. It is set on high-latency links, where several batches are in flight and the log
     /// grows by more slots.
@@ -130,6 +133,7 @@ impl<M: Hosted> FlowControl<M> {
             batches: RoundPacer::default(),
             batches_in_flight_max: 0,
             read_rounds: RoundPacer::default(),
+            proposal_history: ProposalHistory::default(),
             tail: None,
             has_fixed_pipeline: conditions.options.pipeline != Options::default().pipeline,
             links,
@@ -269,6 +273,10 @@ impl<M: Hosted> FlowControl<M> {
         now: Instant,
     ) -> SendLimits {
         self.refresh_link_conditions(now);
+        match &state.role {
+            Role::Leading(leader) => self.proposal_history.record(leader.next, now),
+            _ => self.proposal_history = ProposalHistory::default(),
+        }
         self.idle_ticks = self.idle_ticks.wrapping_add(1);
         self.are_probes_due |= self.idle_ticks < LINK_PROBE_TICKS_AFTER_ACTIVITY
             || self.idle_ticks.is_multiple_of(IDLE_PROBE_INTERVAL_TICKS);
@@ -339,6 +347,15 @@ impl<M: Hosted> FlowControl<M> {
         self.read_rounds.spacing = read_spacing;
         self.tail = self.extended_log_tail_length();
         Timeouts { election: self.election.tick(state, members, conditions), round, backlog, bandwidth, read_spacing }
+    }
+
+    /// Returns the number of slots by which a report of `learner` lags even if the learner keeps
+    /// up. These are the slots of two round trips: the learner fetches entries once per round trip,
+    /// and the entries and the report take half a round trip each.
+    pub(super) fn slots_in_transit(&self, learner: Id, state: &State<M>, now: Instant) -> Option<u64> {
+        let Role::Leading(leader) = &state.role else { return None };
+        let delay = 2 * self.conditions.round_trip_plus_sync_time(learner);
+        Some(leader.next.saturating_sub(self.proposal_history.next_slot_before(delay, now)?))
     }
 
     /// Records `message` from `src`. If the replica may answer it with chunks of the log or of a

@@ -357,12 +357,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                     Verdict::Done(done) => Outcome::Done(done),
                     Verdict::Expired if by_node => {
                         CoveragePoint::NodeSessionExpired.hit();
-                        if matches!(self.state.gateway.session, NodeSession::Open(session, _) if session == id.session)
-                        {
-                            let gateway = &mut self.state.to_mut().gateway;
-                            gateway.session = NodeSession::None;
-                            gateway.incarnation = None;
-                        }
+                        self.forget_ended_session(id.session);
                         Outcome::Refused(Refusal::SessionExpired)
                     }
                     Verdict::Expired => Outcome::Unknown(Uncertainty::SessionExpired),
@@ -371,6 +366,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 };
                 self.finish_write(number, outcome);
             }
+        }
+    }
+
+    /// Stops using the session `ended`, if it is still this node's own session. The next write then
+    /// opens a new session, under a new incarnation number.
+    pub(crate) fn forget_ended_session(&mut self, ended: SessionId) {
+        if matches!(self.state.gateway.session, NodeSession::Open(session, _) if session == ended) {
+            let gateway = &mut self.state.to_mut().gateway;
+            gateway.session = NodeSession::None;
+            gateway.incarnation = None;
         }
     }
 

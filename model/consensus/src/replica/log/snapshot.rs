@@ -534,7 +534,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// If this node's own session was opened in those slots, the node begins to use it. If the
     /// session ended in those slots, the snapshot has none of its results. Writes of that session
     /// that the node has already sent to the leader may or may not have been applied, so the node
-    /// tells their clients that the outcome is unknown.
+    /// tells their clients that the outcome is unknown. It also stops using that session: a node
+    /// that receives only snapshots never applies an entry that would show the session's end.
     fn answer_writes_in_snapshot(&mut self) {
         let executor = &self.state.executor;
         let gateway = &self.state.gateway;
@@ -557,12 +558,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let named = gateway.named.iter();
         let lost =
             named.filter(|((id, by_node), number)| *by_node && has_ended(id) && gateway.writes[number].handed_on);
-        let lost: Vec<u64> = lost.map(|(_, number)| *number).collect();
+        let lost: Vec<_> = lost.map(|((id, _), number)| (id.session, *number)).collect();
         for (key, verdict) in results {
             self.complete_operation(key, verdict);
         }
-        for number in lost {
+        for (session, number) in lost {
             CoveragePoint::OperationLostSight.hit();
+            self.forget_ended_session(session);
             self.finish_write(number, Outcome::Unknown(Uncertainty::SessionExpired));
         }
     }

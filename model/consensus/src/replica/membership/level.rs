@@ -101,6 +101,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         match &self.state.role {
             Role::Leading(leader) if leader.ballot == ballot => {
                 let horizon = self.state.executor.horizon(&self.replica.options);
+                // The report is old when it arrives, and this leader has gone on proposing.
+                let in_transit = self.replica.measured.slots_in_transit.unwrap_or(0);
+                let decided = decided.map(|decided| decided.saturating_add(in_transit));
                 let is_within_horizon = decided.is_some_and(|decided| decided.saturating_add(horizon) >= leader.next);
                 // A learner whose release does not support the cluster's feature level cannot apply
                 // the log. So it never counts as caught up, however few slots it is behind.

@@ -62,6 +62,7 @@ pub struct Leader<C: Value> {
     /// The learners that have caught up enough to be promoted to voters. A learner qualifies if,
     /// since the election timer last fired, it has reported a first undecided slot that lags `next`
     /// by no more than the number of slots that a replica may vote ahead (the `horizon`).
+    /// Slots that were still in transit to the learner do not count as lag.
     #[serde(default)]
     pub caught_up: BTreeSet<Id>,
 }

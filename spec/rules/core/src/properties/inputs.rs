@@ -164,6 +164,7 @@ pub(crate) fn in_words(measured: &RuntimeMeasurements) -> String {
         tail_bytes,
         flow,
         window,
+        slots_in_transit,
     } = *measured;
     let mut parts = Vec::new();
     let mut add = |text: Option<String>| parts.extend(text);
@@ -174,6 +175,7 @@ pub(crate) fn in_words(measured: &RuntimeMeasurements) -> String {
     add(lacks_memory.then(|| "no memory".into()));
     add(tail.map(|slots| format!("a tail of {slots} slots")));
     add(tail_bytes.map(|bytes| format!("a tail of {bytes} bytes")));
+    add(slots_in_transit.map(|slots| format!("{slots} slots in transit")));
     if let Some(SendLimits {
         route,
         requests_below,

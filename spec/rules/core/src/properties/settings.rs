@@ -79,7 +79,13 @@ fn leader_of<S: Judged>(state: &State<S>) -> Option<&Leader<S::Command>> {
 
 /// Reports a step that helps to promote a learner that has not caught up.
 pub fn unready_voter<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
-    overstated(seen).or_else(|| noted_without_report(seen)).or_else(|| promoted_unnoted(seen))
+    unready_voter_with_transit(0, seen)
+}
+
+/// Like [`unready_voter`]. A lag of `in_transit` slots is due to the delay of the learner's report,
+/// and does not count.
+pub(crate) fn unready_voter_with_transit<S: Judged>(in_transit: u64, seen: &Seen<'_, S>) -> Option<String> {
+    overstated(seen).or_else(|| noted_without_report(in_transit, seen)).or_else(|| promoted_unnoted(seen))
 }
 
 /// Reports a replica that claims more decided slots than it has.
@@ -95,7 +101,7 @@ fn overstated<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
 
 /// Reports a leader that marks a node as caught up without a report from that node. A report is
 /// valid only in its own ballot, and only until the leader's election timer fires.
-fn noted_without_report<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+fn noted_without_report<S: Judged>(in_transit: u64, seen: &Seen<'_, S>) -> Option<String> {
     let leader = leader_of(seen.after)?;
     let settings = seen.after.executor.settings.as_ref()?;
     let is_recent =
@@ -103,7 +109,8 @@ fn noted_without_report<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     let before = leader_of(seen.before).filter(is_recent);
     let reports = |node: Id| match seen.delivered() {
         Some((src, Message::KnownLevel { ballot, decided: Some(decided), .. })) => {
-            (src, *ballot) == (node, leader.ballot) && leader.next.saturating_sub(*decided) <= settings.horizon
+            let lag = leader.next.saturating_sub(*decided).saturating_sub(in_transit);
+            (src, *ballot) == (node, leader.ballot) && lag <= settings.horizon
         }
         _ => false,
     };

@@ -73,7 +73,7 @@ pub fn broken_anyway<S: Judged>(
         ),
         (Rule::SentOnce, sent_once::sent_twice(replica, seen)),
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
-        (Rule::Members, settings::unready_voter(seen)),
+        (Rule::Members, settings::unready_voter_with_transit(measured.slots_in_transit.unwrap_or(0), seen)),
         (Rule::Members, ballots::outlives_change(seen)),
         (Rule::Snapshots, snapshots::broken_within(options, measured, seen, before, after, extent)),
         // Skip the last two rules if the step changed nothing and sent nothing. Such a step

@@ -45,5 +45,6 @@ pub(super) fn draw(random: &mut Random, peers: &[Id], decided: Slot, snapshot: S
         tail_bytes: random.pick(&[None, None, Some(100)]),
         flow: Some(flow),
         window: Some(window),
+        slots_in_transit: (from > decided).then_some(2),
     }
 }

@@ -1,0 +1,159 @@
+//! Regression tests for bugs that need a whole cluster, and a particular load or network.
+
+#![allow(clippy::disallowed_methods, reason = "the clients run on no simulated machine")]
+
+use paxos_embed::{Error, Handle, Hosted, Session, StateMachine};
+use paxos_simulation::Cluster;
+use std::time::Duration;
+use tokio::task::JoinSet;
+use tokio::time::{interval, sleep, timeout};
+
+/// The number of writes that were applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Counter(u64);
+
+impl StateMachine for Counter {
+    type Command = ();
+    type Reply = u64;
+    type Query = ();
+    type Answer = u64;
+    type Place = ();
+    type Item = u64;
+
+    fn apply(&mut self, (): &()) -> u64 {
+        self.0 += 1;
+        self.0
+    }
+
+    fn query(&self, (): &()) -> u64 {
+        self.0
+    }
+
+    fn items(&self, after: Option<&()>) -> impl Iterator<Item = ((), u64)> {
+        after.is_none().then_some(((), self.0)).into_iter()
+    }
+
+    fn put(&mut self, (): (), count: u64) {
+        self.0 = count;
+    }
+}
+
+impl Hosted for Counter {
+    const NAME: &'static str = "counter";
+
+    fn probe() {}
+}
+
+/// Writes once per `period`, until the task is aborted.
+async fn write_steadily(node: Handle<Counter>, period: Duration) {
+    let mut ticks = interval(period);
+    loop {
+        ticks.tick().await;
+        node.write(()).await.expect("a write of the steady load should succeed");
+    }
+}
+
+/// Waits until `node` has applied the change that makes `member` a voter.
+async fn wait_until_voter(node: &Handle<Counter>, member: usize) {
+    let mut states = node.states();
+    while !node.members().iter().any(|it| it.number == member as u64 && it.is_voter) {
+        states.changed().await.expect("the node should keep running");
+    }
+}
+
+/// A learner's report of its progress is at least a round trip old when it reaches the leader. The
+/// slots that the leader has proposed in that time must not count as the learner's lag.
+#[tokio::test(start_paused = true)]
+async fn a_distant_learner_is_promoted_under_steady_load() {
+    const LATENCY: Duration = Duration::from_millis(100);
+    // Each write takes a slot of its own, so the log grows by 100 slots per round trip. That is
+    // more than the horizon, which is 64 slots whatever the option `window` says.
+    const WRITERS: usize = 20;
+    const WRITE_PERIOD: Duration = Duration::from_millis(40);
+    const PROMOTION_TIMEOUT: Duration = Duration::from_secs(15);
+
+    // A single voter needs no network to decide, so the latency does not slow the load.
+    let mut cluster = Cluster::<Counter>::start_with(1, |config| config.options.batch_max = 1).await;
+    cluster.set_latency(LATENCY);
+    let leader = cluster.handle(0);
+    let mut writers = JoinSet::new();
+    for _ in 0..WRITERS {
+        writers.spawn(write_steadily(leader.clone(), WRITE_PERIOD));
+    }
+
+    let added = cluster.add_node().await;
+    let promoted = timeout(PROMOTION_TIMEOUT, wait_until_voter(&leader, added)).await;
+
+    assert!(writers.try_join_next().is_none(), "the load should have continued all the time");
+    promoted.expect("a learner that keeps up should be promoted while the load continues");
+}
+
+/// Opens as many sessions as a cluster keeps, which evicts those of all idle nodes. Keep the
+/// result: dropping a session submits a write.
+async fn fill_session_table(node: &Handle<Counter>) -> Vec<Session<Counter>> {
+    // The default of the setting `sessions_max`, which the library cannot change.
+    const SESSIONS_MAX: usize = 4096;
+    // Concurrent requests share a slot, which saves snapshots and disk commits.
+    const CONCURRENT_REQUESTS: usize = 256;
+
+    let mut sessions = Vec::new();
+    while sessions.len() < SESSIONS_MAX {
+        let mut requests = JoinSet::new();
+        for _ in 0..CONCURRENT_REQUESTS {
+            let node = node.clone();
+            requests.spawn(async move { node.session().await });
+        }
+        while let Some(opened) = requests.join_next().await {
+            sessions.push(opened.unwrap().expect("a session should open"));
+        }
+    }
+    sessions
+}
+
+/// Waits until `node` has applied all that is decided.
+async fn catch_up(node: &Handle<Counter>) {
+    let read = async {
+        while node.read(()).await.is_err() {
+            // A read can fail at once, and the simulated clock advances only while all tasks wait.
+            sleep(Duration::from_millis(10)).await;
+        }
+    };
+    timeout(Duration::from_secs(60), read).await.expect("the node should catch up");
+}
+
+/// A node usually learns that its session has ended when it applies the entry with its rejected
+/// write. A node that receives only snapshots must learn it from a snapshot.
+#[tokio::test(start_paused = true)]
+async fn a_node_that_receives_only_snapshots_replaces_its_evicted_session() {
+    const STARTUP_TIME: Duration = Duration::from_secs(5);
+
+    // Every entry is truncated as soon as it is applied, so no node can fetch one.
+    let cluster = Cluster::<Counter>::start_with(3, |config| {
+        config.options.snapshot_every = 1;
+        config.options.tail = 0;
+    })
+    .await;
+    // A new node submits writes of its own, and one of them could find the session's end before
+    // this test does. The library does not report when they are done.
+    sleep(STARTUP_TIME).await;
+    let leader = cluster.leader().await;
+    let lagging = (leader + 1) % 3;
+    let node = cluster.handle(lagging);
+    assert_eq!(node.write(()).await, Ok(1), "this write runs in the node's own session");
+
+    cluster.isolate(lagging);
+    let _sessions = fill_session_table(&cluster.handle(leader)).await;
+    // Without a link to the leader, the node receives no proposals. It forwards its writes through
+    // the other follower, and receives that follower's snapshots.
+    cluster.heal();
+    cluster.cut(leader, lagging);
+
+    // Catch up before each write. During a transfer the sender keeps its log, so the node could
+    // receive the write's entry after all.
+    catch_up(&node).await;
+    let first = node.write(()).await;
+    assert!(matches!(first, Err(Error::Unknown(_))), "a snapshot cannot show the outcome of this write: {first:?}");
+
+    catch_up(&node).await;
+    assert_eq!(node.write(()).await, Ok(2), "the node should have opened a new session");
+}
