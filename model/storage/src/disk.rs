@@ -152,16 +152,6 @@ impl Limits {
     };
 }
 
-/// The journal's records that are not yet in the database.
-#[derive(Clone, Copy)]
-#[doc(hidden)]
-pub struct JournalUsage {
-    /// The number of records.
-    pub records: u64,
-    /// Their total size.
-    pub bytes: usize,
-}
-
 /// The I/O interface to a journal file and a database. When an implementation opens these files,
 /// the implementation must sync the database's last transaction to disk.
 pub trait Disk<S: StateMachine> {
@@ -210,7 +200,7 @@ pub trait Disk<S: StateMachine> {
 
     /// Returns how much disk space would be left if the journal held the given number of records,
     /// with the given total size in bytes.
-    fn space(&self, journal: JournalUsage) -> Space;
+    fn space(&self, journal_records_and_bytes: (u64, usize)) -> Space;
     /// Returns the [`SpaceClass`] of a commit that changes the stored state from `before` to
     /// `value`.
     fn class(&self, before: &Durable<S>, value: &Durable<S>) -> SpaceClass;

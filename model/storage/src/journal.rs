@@ -16,7 +16,7 @@
 
 use crate::recovery::{JournalScan, SectorContent};
 use crate::sector::{ERASED_HEADER, SectorCodec, SectorHeader};
-use crate::{Disk, Event, Fault, JournalUsage};
+use crate::{Disk, Event, Fault};
 use paxos_consensus::machine::StateMachine;
 use std::ops::Range;
 
@@ -176,8 +176,8 @@ impl Journal {
     }
 
     /// Returns the number and the size of the records that are not yet in the database.
-    pub(crate) fn record_count_and_bytes(&self) -> JournalUsage {
-        JournalUsage { records: (self.next_record - self.start.record).into(), bytes: self.used_bytes() }
+    pub(crate) fn record_count_and_bytes(&self) -> (u64, usize) {
+        ((self.next_record - self.start.record).into(), self.used_bytes())
     }
 
     /// Returns the space that the records which are not yet in the database take, in bytes.

@@ -37,8 +37,6 @@ pub mod recovery;
 pub mod sector;
 mod storage;
 
-#[doc(hidden)]
-pub use disk::JournalUsage;
 pub use disk::{Disk, Event, Fault, Format, Limits, Space, SpaceClass};
 pub use journal::Start;
 pub use storage::Storage;

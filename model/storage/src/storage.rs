@@ -23,7 +23,7 @@ use crate::delta::{Delta, changes_snapshots};
 use crate::journal::{Journal, journal_damage_fault};
 use crate::recovery::replay;
 use crate::sector::SectorCodec;
-use crate::{Disk, Event, Fault, Format, JournalUsage, Limits, Space, SpaceClass, Stored};
+use crate::{Disk, Event, Fault, Format, Limits, Space, SpaceClass, Stored};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::configuration::Configurations;
 use paxos_consensus::replica::durable::Durable;
@@ -181,7 +181,7 @@ impl<S: StateMachine> Storage<S> {
     }
 
     /// Returns the number and the size of the journal's records that are not yet in the database.
-    pub fn journal_records_and_bytes(&self) -> JournalUsage {
+    pub fn journal_records_and_bytes(&self) -> (u64, usize) {
         self.journal.record_count_and_bytes()
     }
 
@@ -336,9 +336,9 @@ impl<S: StateMachine> Storage<S> {
     /// are later copied to the database, so `record` is refused if the database might lack the
     /// space for them.
     fn append_if_database_has_space(&mut self, disk: &mut dyn Disk<S>, record: &JournalRecord) -> Result<bool, Fault> {
-        let JournalUsage { records, bytes } = self.journal_records_and_bytes();
+        let (records, bytes) = self.journal_records_and_bytes();
         let bytes = bytes + self.journal.record_bytes_on_disk(&record.bytes);
-        let database_has_space = disk.space(JournalUsage { records: records + 1, bytes }) != Space::NearlyFull
+        let database_has_space = disk.space((records + 1, bytes)) != Space::NearlyFull
             && (bytes <= self.limits.linear || self.try_reserve_for_full_journal(disk, self.journal.capacity_bytes()));
         Ok(database_has_space && self.append_to_journal(disk, record)?)
     }

@@ -11,7 +11,7 @@ use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::storage::delta::Delta;
-use paxos_model::storage::{Disk, Event, Fault, Format, JournalUsage, Limits, Space, SpaceClass, Start, Storage};
+use paxos_model::storage::{Disk, Event, Fault, Format, Limits, Space, SpaceClass, Start, Storage};
 
 /// With small sectors, most records take several and can be torn.
 const LIMITS: Limits =
@@ -198,7 +198,7 @@ impl Disk<Mvcc> for Files {
         decode_record(record)
     }
 
-    fn space(&self, _: JournalUsage) -> Space {
+    fn space(&self, _: (u64, usize)) -> Space {
         Space::Ample
     }
 

@@ -15,7 +15,7 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::{Credit, Room};
 use paxos_model::storage::delta::Delta;
-use paxos_model::storage::{Disk, Event, Fault, Format, JournalUsage, Space, Start};
+use paxos_model::storage::{Disk, Event, Fault, Format, Space, Start};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -66,13 +66,13 @@ impl<M: Hosted> StoreFiles<M> {
     ///
     /// The space that they will take in LMDB is estimated: twice their size, because pages may be
     /// half empty, plus one page per record, because a long entry gets its own pages.
-    pub(crate) fn usage(&self, held: JournalUsage) -> Usage {
-        let JournalUsage { records, bytes } = held;
+    pub(crate) fn usage(&self, held: (u64, usize)) -> Usage {
+        let (records, bytes) = held;
         let Usage { used, limit } = self.lmdb.budget.usage();
         Usage { used: used + 2 * bytes as u64 + 4096 * records, limit }
     }
 
-    pub(crate) fn free_space(&self, held: JournalUsage) -> Room {
+    pub(crate) fn free_space(&self, held: (u64, usize)) -> Room {
         self.lmdb.budget.space_for_new_data(self.usage(held))
     }
 
@@ -189,7 +189,7 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         journal::decode(record)
     }
 
-    fn space(&self, held: JournalUsage) -> Space {
+    fn space(&self, held: (u64, usize)) -> Space {
         let usage = self.usage(held);
         if self.lmdb.budget.must_compact_on_commit(usage) {
             Space::NearlyFull

@@ -6,7 +6,7 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::delta::Delta;
-use paxos_model::storage::{Disk, Event, Fault, Format, JournalUsage, Space, SpaceClass, Start};
+use paxos_model::storage::{Disk, Event, Fault, Format, Space, SpaceClass, Start};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
@@ -351,7 +351,7 @@ impl Disk<Kv> for DiskRun<'_> {
         Ok(self.codec.deltas.get(record).expect("recovery takes bytes for a record that nobody has written").clone())
     }
 
-    fn space(&self, JournalUsage { records, .. }: JournalUsage) -> Space {
+    fn space(&self, (records, _): (u64, usize)) -> Space {
         match self.files.free_space {
             FreeSpace::TwoRecords if records > 2 => Space::NearlyFull,
             FreeSpace::Ample | FreeSpace::NoReserve | FreeSpace::TwoRecords => Space::Ample,
