@@ -84,7 +84,7 @@ const LEVEL_CODE: [&str; 20] = [
 /// Lines that have such code, and don't depend on the level: each with its file and its beginning.
 const NO_BRANCH: [(&str, &str); 3] = [
     ("service/mod.rs", "mod legacy;"),
-    ("service/request/error.rs", "mvcc::Error::LevelTooLow => Rejection::LevelTooLow"),
+    ("service/request/error.rs", "mvcc::Error::LevelTooLow => RejectionReason::LevelTooLow"),
     ("service/admin/member_changes.rs", "let settings = common.settings.as_ref().unwrap_or(&before)"),
 ];
 
