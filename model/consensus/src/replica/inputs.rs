@@ -112,7 +112,7 @@ pub struct RuntimeMeasurements {
     pub window: Option<Window>,
     /// For a learner's report of its progress: the number of slots by which network and disk delays
     /// alone make the learner appear to lag. The leader does not count these slots when it decides
-    /// whether the learner has caught up.
+    /// whether the learner has caught up. It excuses at most 16 horizons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub slots_in_transit: Option<u64>,
 }

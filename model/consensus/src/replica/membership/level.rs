@@ -19,6 +19,10 @@ use crate::replica::snapshot_items::SnapshotItem;
 use crate::replica::{Handler, Role};
 use stateright::actor::Id;
 
+/// A learner's lag is excused up to this many horizons, whatever delay the node has measured.
+/// Writes may have to wait until a new voter has made up for its lag.
+const HORIZONS_IN_TRANSIT_MAX: u64 = 16;
+
 /// Whether `entry` has an operation that raises the feature level above `supported`.
 pub(crate) fn raises_level_beyond_supported<C: Value>(supported: u32, entry: &Entry<C>) -> bool {
     let raises = |operation: &Operation<C>| match operation {
@@ -103,6 +107,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                 let horizon = self.state.executor.horizon(&self.replica.options);
                 // The report is old when it arrives, and this leader has gone on proposing.
                 let in_transit = self.replica.measured.slots_in_transit.unwrap_or(0);
+                let in_transit = in_transit.min(horizon.saturating_mul(HORIZONS_IN_TRANSIT_MAX));
                 let decided = decided.map(|decided| decided.saturating_add(in_transit));
                 let is_within_horizon = decided.is_some_and(|decided| decided.saturating_add(horizon) >= leader.next);
                 // A learner whose release does not support the cluster's feature level cannot apply

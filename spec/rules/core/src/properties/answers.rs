@@ -85,6 +85,25 @@ pub fn known<S: Judged>(node: Id, state: &State<S>) -> Option<String> {
     (open && gateway.session == NodeSession::Opening).then(|| "waits for its own session, which is open".into())
 }
 
+/// Reports a node that keeps its own session, although it tells a client that this session has
+/// ended. All its later writes would fail in the same way.
+pub(crate) fn keeps_ended_session<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+    let NodeSession::Open(session, _) = seen.after.gateway.session else { return None };
+    let gateway = &seen.before.gateway;
+    let is_in_session = |client: Id, number: u64| {
+        let named = gateway.named.iter().filter(|((id, by_node), _)| *by_node && id.session == session);
+        named.map(|(_, write)| gateway.writes[write].client).any(|it| (it.id, it.number) == (client, number))
+    };
+    let reports_end = seen.sends.iter().any(|(client, message)| match message {
+        Message::Reply {
+            number,
+            outcome: Outcome::Unknown(Uncertainty::SessionExpired) | Outcome::Refused(Refusal::SessionExpired),
+        } => is_in_session(*client, *number),
+        _ => false,
+    });
+    reports_end.then(|| "tells a client that the node's session has ended, but goes on using it".into())
+}
+
 /// Reports a request that is still pending after its deadline timer has fired.
 pub fn overdue<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
     let Input::Timeout(Timer::Deadline(number)) = seen.input else { return None };

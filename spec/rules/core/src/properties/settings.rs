@@ -13,8 +13,9 @@
 //!
 //! This file also checks the part of `members` that concerns promotions. A leader promotes only
 //! learners that it has marked as caught up. It marks a learner only after a recent report of a
-//! slot within the horizon. A learner reports only slots that it has decided. So a promotion
-//! depends on the learner's real state, although each step is checked by itself.
+//! slot within the horizon, not counting up to 16 horizons of slots in transit. A learner reports
+//! only slots that it has decided. So a promotion depends on the learner's real state, although
+//! each step is checked by itself.
 
 use super::founding;
 use super::judged::Judged;
@@ -77,6 +78,9 @@ fn leader_of<S: Judged>(state: &State<S>) -> Option<&Leader<S::Command>> {
     if let Role::Leading(leader) = &state.role { Some(leader) } else { None }
 }
 
+/// No measured delay excuses a longer lag of a learner than this many horizons.
+const HORIZONS_EXCUSED_MAX: u64 = 16;
+
 /// Reports a step that helps to promote a learner that has not caught up.
 pub fn unready_voter<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
     unready_voter_with_transit(0, seen)
@@ -109,7 +113,8 @@ fn noted_without_report<S: Judged>(in_transit: u64, seen: &Seen<'_, S>) -> Optio
     let before = leader_of(seen.before).filter(is_recent);
     let reports = |node: Id| match seen.delivered() {
         Some((src, Message::KnownLevel { ballot, decided: Some(decided), .. })) => {
-            let lag = leader.next.saturating_sub(*decided).saturating_sub(in_transit);
+            let excused = in_transit.min(HORIZONS_EXCUSED_MAX * settings.horizon);
+            let lag = leader.next.saturating_sub(*decided).saturating_sub(excused);
             (src, *ballot) == (node, leader.ballot) && lag <= settings.horizon
         }
         _ => false,

@@ -62,7 +62,9 @@ pub fn broken_anyway<S: Judged>(
         ),
         (
             Rule::AnswersFit,
-            answers::forgets_hand_on(seen, before, after).or_else(|| answers::imagines_hand_on(seen, before, after)),
+            answers::forgets_hand_on(seen, before, after)
+                .or_else(|| answers::imagines_hand_on(seen, before, after))
+                .or_else(|| answers::keeps_ended_session(seen)),
         ),
         (Rule::ExactlyOnce, answers::numbers_fall(seen, before, after)),
         (Rule::TimersAsLong, timers::otherwise_long(replica, seen)),

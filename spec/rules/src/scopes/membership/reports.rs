@@ -17,11 +17,11 @@ use paxos_model::replica::{Options, Replica, Timer};
 
 pub(super) const PROMOTIONS: Alone = Alone {
     name: "promotions",
-    description: "A leader promotes learners exactly if each has lately been within the horizon.",
-    bounds: "1 voter, 2 learners that lack 0 to 4 slots or all; window 2, horizon 3; fixed cases with reports lost, renewed or outdated",
+    description: "A leader promotes learners exactly if each has lately been within the horizon, apart from slots in transit.",
+    bounds: "1 voter, 2 learners that lack 0 to 4 slots or all; window 2, horizon 3; fixed cases with reports lost, renewed or outdated; 1 learner that lacks 0 to 54 slots, with 0 to 49 or any number in transit",
     default: true,
     property: "members",
-    explore: || Tally::run(promotions),
+    explore: || Tally::run(|tally| promotions(tally).and_then(|()| promotions_of_distant_learners(tally))),
 };
 
 pub(super) const UPGRADES: Alone = Alone {
@@ -136,6 +136,34 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
                     leader.expect("whether it proposes the change", proposes(&sends, &change), expected)?;
                 }
             }
+        }
+    }
+    Ok(())
+}
+
+/// Varies a learner's lag, and the number of slots that the leader measures as being in transit.
+fn promotions_of_distant_learners(tally: &Tally) -> Result<(), Broken> {
+    const EXCUSED_MAX: Slot = 16 * HORIZON;
+    const DECIDED: Slot = EXCUSED_MAX + 2 * HORIZON;
+    let file = configuration(&[0], &[1]);
+    let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options()) };
+    let replica = current_replica(file, options());
+    let joining = current_replica(Configuration::of_voters(0), options());
+    let change = operation(DECIDED + 1, change_members(1, &configuration(&[0, 1], &[])));
+    for lag in 0..=DECIDED {
+        let situation_text = format!("the voter, node 0, has decided {DECIDED} slots, and the learner {lag} fewer");
+        let learner = Probe::start(tally, &joining, 1, applied(&settings, None, DECIDED - lag), "");
+        let mut leader = elected(Probe::start(tally, &replica, 0, applied(&settings, None, DECIDED), &situation_text));
+        let questions = leader.forward(&change);
+        for in_transit in (0..=EXCUSED_MAX + 1).chain([Slot::MAX]) {
+            tally.situation();
+            let mut leader = leader.clone();
+            leader.measured.slots_in_transit = Some(in_transit);
+            let reporter = Reporter { number: 1, earlier: learner.clone(), present: learner.clone() };
+            ReportTiming::Reported.play(&mut leader, &questions, vec![reporter]);
+            let sends = leader.forward(&change);
+            let what = format!("whether it proposes the change with {in_transit} slots in transit");
+            leader.expect(&what, proposes(&sends, &change), lag <= HORIZON + in_transit.min(EXCUSED_MAX))?;
         }
     }
     Ok(())
