@@ -157,3 +157,36 @@ async fn a_node_that_receives_only_snapshots_replaces_its_evicted_session() {
     catch_up(&node).await;
     assert_eq!(node.write(()).await, Ok(2), "the node should have opened a new session");
 }
+
+/// When its disk works again, a leader sends the heartbeats that have waited for it, and then steps
+/// down. Its follower must not wait long for that leader, although the last sync was very slow.
+#[tokio::test(start_paused = true)]
+async fn two_nodes_elect_a_leader_soon_after_the_disk_of_the_old_one_has_hung() {
+    const HANG_TIME: Duration = Duration::from_secs(20);
+    const RECOVERY_TIME: Duration = Duration::from_secs(3);
+
+    let cluster = Cluster::<Counter>::start(2).await;
+    let mut clients = JoinSet::new();
+    for node in [0, 1] {
+        clients.spawn(keep_asking(cluster.handle(node)));
+    }
+    // Each lost leader makes the follower more patient.
+    for _ in 0..3 {
+        let leader = cluster.leader().await;
+        cluster.hang_disk(leader, HANG_TIME);
+        sleep(HANG_TIME + RECOVERY_TIME).await;
+
+        let read = timeout(Duration::from_millis(500), cluster.handle(1 - leader).read(())).await;
+        assert!(matches!(read, Ok(Ok(_))), "the cluster should have a leader again: {read:?}");
+    }
+}
+
+/// Writes and reads without waiting for the answers, until the task is aborted.
+async fn keep_asking(node: Handle<Counter>) {
+    let mut requests = JoinSet::new();
+    loop {
+        let node = node.clone();
+        requests.spawn(async move { drop(tokio::join!(node.write(()), node.read(()))) });
+        sleep(Duration::from_millis(30)).await;
+    }
+}

@@ -114,6 +114,12 @@ impl<M: Hosted> Cluster<M> {
         self.network.set_default_link(Link { latency, ..Link::default() });
     }
 
+    /// Lets no commit of `node` end for the time `lasts`. Returns at once.
+    pub fn hang_disk(&self, node: usize, lasts: Duration) {
+        let end = tokio::time::Instant::now() + lasts;
+        self.member(node).machine.change_disk(|disk| disk.hangs_until = Some(end));
+    }
+
     /// Kills `node`, as `kill -9` does: it finishes nothing, and keeps its files.
     pub async fn crash(&mut self, node: usize) {
         let machine = self.member(node).machine.clone();

@@ -115,6 +115,11 @@ impl ElectionTimer {
         let timeout_with_backoff =
             |expected| self.timeout_with_backoff(self.random_timeout + expected, state, members, conditions);
         let timeout = match (&state.role, state.following) {
+            // No further heartbeat will come, however slow the links and disks are. After a hung
+            // commit, the backoff would otherwise keep this node from an election for many seconds.
+            (Role::Following, Some(leader)) if conditions.link(leader.node).is_leaderless_since(self.started) => {
+                self.random_timeout
+            }
             // A leader keeps sending heartbeats while it syncs its disk, so the timeout is extended
             // only by the network delay, not by the sync time.
             (Role::Following, Some(leader)) => {

@@ -166,6 +166,11 @@ impl Link {
         self.last_received_probe().map(|probe| probe.load.role)
     }
 
+    /// Whether the peer's last probe arrived after `time`, and says that it has no leader.
+    pub(super) fn is_leaderless_since(&self, time: Instant) -> bool {
+        self.received.is_some_and(|(probe, at)| at > time && probe.load.role == PeerRole::Leaderless)
+    }
+
     /// Returns the minimum of the latest round-trip samples, so that one lost packet has no effect.
     pub(super) fn round_trip(&self) -> Duration {
         self.round_trips.into_iter().flatten().min().unwrap_or_default()

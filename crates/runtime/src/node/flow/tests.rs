@@ -1,9 +1,14 @@
 use super::*;
 use crate::host::now;
 use crate::node::side_frame::SideFrame;
+use catch_up::CatchUpTransfer;
 use paxos_model::kv::Kv;
+use paxos_model::replica::client_requests::{Client, PendingRead, ReadStage};
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::message::Entry;
 use probe::Probe;
 use retry::ResendTimer;
+use stateright::actor::{Actor, Out};
 
 const TICK: Duration = Duration::from_millis(50);
 
@@ -108,4 +113,60 @@ fn a_disk_with_a_high_latency_gets_many_bytes_and_one_with_a_low_bandwidth_few()
     let slow_syncs = target(1000, 200 << 20);
     let slow_writes = target(10, 4 << 20);
     assert!(slow_syncs >= 8 && slow_writes <= 2, "{slow_syncs} and {slow_writes} MiB");
+}
+
+/// Sends the peer a chunk, and lets `ticks` pass. Returns how many chunks may then be in flight.
+fn chunks_allowed_after(ticks: u32, is_chunk_lost: bool) -> usize {
+    let mut pair = LinkedNodes::new();
+    let mut transfer = CatchUpTransfer::<Kv>::default();
+    let chunk = Message::Decided { from: 0, entries: vec![Entry::Noop] };
+    transfer.record_sent(1.into(), &chunk, 100, &pair.conditions);
+    if !is_chunk_lost {
+        // A new connection is no fault of the peer. The chunk is sent again at its next fetch.
+        pair.links.record_connection(1.into(), true);
+    }
+    for _ in 0..ticks {
+        pair.tick(true, true);
+        transfer.expire_overdue_chunks(&pair.conditions);
+    }
+    transfer.next_send_window(1.into(), 0, None, &pair.conditions).chunks
+}
+
+/// After an outage, a distant follower used to get one chunk per round trip, and never caught up.
+#[test]
+fn only_a_chunk_that_the_peer_has_dropped_slows_its_catch_up() {
+    assert_eq!(chunks_allowed_after(100, true), 1);
+    assert_eq!(chunks_allowed_after(100, false), 2);
+}
+
+/// Over UDP, a lost read used to miss its deadline while large values were written.
+#[test]
+fn the_first_repeat_of_a_read_does_not_wait_for_large_values() {
+    let replica = Replica::<Kv>::new(Configuration::of_voters(2), Options::default());
+    let mut state = replica.on_start(0.into(), &None, &mut Out::new());
+    let read =
+        PendingRead { client: Client { id: 9.into(), number: 0 }, query: Kv::probe(), stage: ReadStage::Asked(0) };
+    state.gateway.reads.insert(0, read);
+    let timeouts = Timeouts { round: Duration::ZERO, backlog: 100 * TICK, ..Timeouts::default() };
+    let first_repeat = |bytes_of_writes| {
+        let mut pair = LinkedNodes::new();
+        let mut route = Route::default();
+        route.next_hop = Some(1.into());
+        (1..200).find(|_| {
+            pair.tick(true, true);
+            route.resend_cutoff(&state, &pair.conditions, &timeouts, bytes_of_writes) > 0
+        })
+    };
+    assert!(first_repeat(0).is_some_and(|tick| tick < 10), "{:?}", first_repeat(0));
+    assert!(first_repeat(1 << 20).is_some_and(|tick| tick > 100), "{:?}", first_repeat(1 << 20));
+}
+
+#[test]
+fn at_most_a_second_of_proposals_counts_as_in_transit() {
+    let mut history = ProposalHistory::default();
+    let start = now();
+    assert_eq!(history.next_slot_before(TICK, start), None);
+    (0..=100).for_each(|tick| history.record(tick.into(), start + tick * TICK));
+    let slot_before = |ticks| history.next_slot_before(ticks * TICK, start + 100 * TICK);
+    assert_eq!([0, 4, 20, 60].map(slot_before), [100, 96, 80, 80].map(Some));
 }

@@ -20,7 +20,7 @@ use crate::node::Timeouts;
 use crate::util::mutex::Mutex;
 use crate::{OutcomeOf, RequestOf};
 use paxos_model::kv::Kv;
-use paxos_model::replica::message::{Act, Outcome, Refusal, Request};
+use paxos_model::replica::message::{Act, Outcome, Refusal, Request, Uncertainty};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -196,6 +196,16 @@ impl<M: Hosted> RequestTable<M> {
         // and writes are passed on in bursts. The cap is high enough that a single burst does not
         // bring the counter below the overload threshold.
         self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS_MIN + self.admitted_writes));
+    }
+
+    /// Counts `request`, which has timed out, as a sign of overload if it is a write that has waited
+    /// in the queue. Otherwise each write would wait until it is too late: the links would stay
+    /// busy, and no client would get an answer.
+    fn record_missed_deadline(&mut self, request: &PendingRequest<M>) {
+        if request.has_waited_long {
+            // Its admission has lowered the count by its weight.
+            self.add_refusals_to_overload_count(2 * overload_weight(request.bytes));
+        }
     }
 
     /// Marks the node as overloaded if writes wait long in a queue that has doubled in size and is
@@ -475,6 +485,9 @@ impl<M: Hosted> PendingRequests<M> {
         let mut table = self.table.lock();
         let waiting = |(number, answer)| {
             let waiting = table.remove(number)?;
+            if matches!(answer, ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::Deadline))) {
+                table.record_missed_deadline(&waiting);
+            }
             table.has_written |=
                 waiting.queued_at.is_some() && matches!(answer, ClientAnswer::Outcome(Outcome::Done(_)));
             Some((waiting.client, answer))
@@ -503,6 +516,7 @@ impl<M: Hosted> PendingRequests<M> {
             if table.extend_deadline(number, now, None).is_none()
                 && let Some(waiting) = table.remove(number)
             {
+                table.record_missed_deadline(&waiting);
                 let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
                 let _ = waiting.client.send(if waiting.admitted_at.is_some() {
                     ClientAnswer::Interrupted

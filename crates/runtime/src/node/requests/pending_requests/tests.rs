@@ -161,3 +161,24 @@ fn a_burst_in_two_waves_is_no_overload() {
         assert!(clients.try_admit(second.into(), now).is_some(), "{second}");
     }
 }
+
+#[test]
+fn a_large_write_that_has_waited_and_then_timed_out_shortens_the_queue() {
+    let is_next_admitted = |is_first_answered: bool| {
+        let clients = PendingRequests::<Kv>::default();
+        let start = Instant::now();
+        let insert = |at: Instant| {
+            let end = at + 14 * SECOND;
+            clients.insert(sliding_until(end), end, Some(at), 1 << 20).unwrap()
+        };
+        let first = insert(start);
+        assert!(clients.try_admit(first.0, start + 6 * SECOND).is_some());
+        let next = insert(start + 10 * SECOND);
+        if is_first_answered {
+            clients.answer(first.0, ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)));
+        }
+        clients.time_out_overdue_requests(start + 15 * SECOND);
+        clients.try_admit(next.0, start + 15 * SECOND).is_some()
+    };
+    assert_eq!([true, false].map(is_next_admitted), [true, false]);
+}
