@@ -1,5 +1,5 @@
-//! Tests parts of a node inside the test process: the node's loop on stores that fail, its
-//! transport, and whole simulated clusters. Also tests the harness's checker of client histories.
+//! Tests parts of a node inside the test process: the node's loop on stores that fail, and
+//! its transport. Also tests the harness's checker of client histories.
 //!
 //! All modules form one test binary, because linking another binary takes longer than compiling a
 //! module. This binary is separate from `tests/node` because its tests read metrics, such as the
@@ -12,7 +12,6 @@ mod embed;
 mod faults;
 mod naive_checker;
 mod scale;
-mod simulation;
 mod transport;
 
 use metrics_exporter_prometheus::PrometheusHandle;

@@ -7,28 +7,36 @@ paxos_harness::replace_c_library!();
 
 const LAUNCHER: Launcher = Launcher { arguments: &["--exact", "seeds::launched_run", "--ignored"], is_verbose: false };
 
-/// Short runs that together have most features and faults.
-const SEEDS: [u64; 3] = [3, 4, 6];
+/// Short runs of every focus, which together have most features and faults.
+const SEEDS: [u64; 6] = [2, 5, 7, 9, 12, 16];
 /// What those runs must count between them. Otherwise they have become less varied than intended.
 const REQUIRED_COUNTS: &[&str] = &[
     "sectors lost in a power cut",
+    "faults: Crash",
     "faults: Cut",
-    "faults: Pause",
+    "faults: RotateLeaders",
     "faults: SlowLink",
-    "faults: SlowDisk",
-    "changes: LoseDisk",
+    "faults: DiskHangs",
+    "faults: WritesFail",
+    "changes: AddLearner",
+    "changes: Remove",
+    "accidents: DisksNotMounted",
+    "fresh reads",
+    "writes sent twice",
     "writing transactions",
+    "answers compared with the reference model",
     "watches resumed at another node",
+    "events on streams with several watches",
     "expiries with keys",
     "increments under a lock",
-    "removals of a permission",
+    "permissions tried",
     "compactions",
-    "large values refused for space",
     "restores",
+    "recoveries",
     "requests that had to be answered",
 ];
-const REPEATED_SEED: u64 = 3;
-const OTHER_SEED: u64 = 5;
+const REPEATED_SEED: u64 = 9;
+const OTHER_SEED: u64 = 6;
 /// Each known fault must show in one of the seeds up to this one.
 const SEEDS_FOR_KNOWN_FAULTS: u64 = 500;
 

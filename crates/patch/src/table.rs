@@ -69,6 +69,8 @@ pub enum Run {
     Moves,
     /// A test in which nodes lose their disks.
     Accidents,
+    /// Only the simulator.
+    Simulation,
 }
 
 /// One replacement in a source file.

@@ -174,6 +174,10 @@ impl End {
             timeouts += timeouts + RETRANSMISSION_TIMEOUT_MIN + round_trip;
             self.window.collapse();
         }
+        if timeouts >= self.stall_timeout {
+            // The connection gives up before this segment gets through.
+            self.stall.get_or_insert(Stall { since: now, retry_at: Some(now + timeouts) });
+        }
 
         let previous_arrival = self.in_transit.back().map_or(now, |(at, _)| *at);
         self.in_transit.push_back((previous_arrival.max(arrival + fast_retransmission + timeouts), segment));
@@ -233,6 +237,18 @@ impl Connection {
             close(&mut lock(&self.ends)[end], ErrorKind::ConnectionAborted);
             self.changed.notify_one();
         }
+    }
+
+    pub(crate) fn uses(&self, route: Route) -> bool {
+        (0..2).any(|end| self.route_from(end) == route)
+    }
+
+    pub(crate) fn reset(&self) {
+        for end in &mut *lock(&self.ends) {
+            end.abort(ErrorKind::ConnectionReset);
+            end.in_transit.clear();
+        }
+        self.changed.notify_one();
     }
 
     fn route_from(&self, end: usize) -> Route {

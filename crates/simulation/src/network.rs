@@ -198,6 +198,14 @@ impl Network {
         lock(&self.0).cut.clear();
     }
 
+    /// Breaks all connections between two machines, as a firewall does that has lost its state.
+    /// Both ends get an error, and the bytes on their way are lost.
+    pub fn reset_connections(&self, first: IpAddr, second: IpAddr) {
+        let connections = Vec::from_iter(lock(&self.0).connections.iter().filter_map(Weak::upgrade));
+        let route = Route { from: first, to: second };
+        connections.iter().filter(|connection| connection.uses(route)).for_each(|connection| connection.reset());
+    }
+
     /// Returns how many bytes `from` has written to its connections with `to`.
     pub fn sent_bytes(&self, from: IpAddr, to: IpAddr) -> u64 {
         lock(&self.0).sent_bytes.get(&Route { from, to }).copied().unwrap_or(0)

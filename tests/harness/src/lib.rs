@@ -2,7 +2,6 @@
 //!
 //! - [`Cluster`] runs real nodes as child processes, and sends them requests.
 //! - `simulator` runs whole nodes from a seed, with simulated time, network and disks (Linux only).
-//! - [`simulation`] runs only the replicas and their storage in that way, which is much faster.
 //! - [`workload`] has the clients of the simulator and of the fault injection in `tests/faults`.
 //! - [`checker`] checks that clients saw only what the store guarantees.
 //! - [`replay`] replays a model checker's counterexample on the nodes' loop.
@@ -23,7 +22,6 @@ pub mod outbox;
 pub mod programs;
 pub mod random;
 pub mod replay;
-pub mod simulation;
 #[cfg(target_os = "linux")]
 pub mod simulator;
 #[allow(clippy::disallowed_methods, reason = "durations are what is measured")]

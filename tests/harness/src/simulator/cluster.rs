@@ -1,7 +1,7 @@
 //! The machines of a run, and the supervisor that keeps a node running on each.
 
 use super::invariants::{Invariants, MemberObserver};
-use super::plan::{Binary, Plan};
+use super::plan::{Binary, LEVEL_OF_REVISIONS, Plan};
 use super::{disk, journal, rules, system};
 use crate::random::Random;
 use futures_util::future::LocalBoxFuture;
@@ -25,8 +25,8 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
 
-/// Enough for five initial members, four that are added, and a restored cluster.
-pub(super) const MACHINES: usize = 10;
+/// Enough for five initial members, four that are added, and a restored cluster of three.
+pub(super) const MACHINES: usize = 12;
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 /// Nodes report their absolute paths, which must be the same in each process.
@@ -59,6 +59,10 @@ pub(super) struct Member {
     pub(super) index: usize,
     pub(super) machine: Arc<Machine>,
     state: Mutex<MemberState>,
+    /// Notified whenever a client has seen the node's latest state.
+    pub(super) has_answered: Notify,
+    /// Notified whenever a node has loaded its store.
+    pub(super) has_started: Notify,
     /// Wakes the supervisor.
     may_start: Notify,
 }
@@ -72,16 +76,22 @@ pub(super) struct MemberState {
     pub(super) node: Option<NodeHandle<Mvcc>>,
     /// Sends SIGTERM to the running process.
     pub(super) terminate: Option<oneshot::Sender<()>>,
+    /// How many processes have ended. Their connections may never answer again.
+    pub(super) ended_processes: u32,
     /// When the process last started, or was last paused.
     pub(super) interrupted_at: Duration,
     // How many faults of each kind are in force.
     pub(super) outages: u32,
     pub(super) pauses: u32,
     pub(super) slow_links: u32,
+    pub(super) lossy_links: u32,
     pub(super) slow_disks: u32,
     pub(super) broken_disks: u32,
+    /// What the slow and lossy links among these faults are like, oldest first.
+    pub(super) degraded_links: Vec<Link>,
     /// Whether the operator has begun to remove the member.
     pub(super) is_leaving: bool,
+    /// Whether the machine lacks the disk that its peers know.
     pub(super) has_lost_disk: bool,
 }
 
@@ -101,6 +111,16 @@ impl Member {
     /// Returns the node's status, if it is running.
     pub(super) fn status(&self) -> Option<Status> {
         self.state().node.as_ref().map(|node| node.status().borrow().clone())
+    }
+
+    /// Whether the node runs, and has applied a feature level with revisions.
+    pub(super) fn has_revisions(&self) -> bool {
+        self.status().is_some_and(|status| status.level >= LEVEL_OF_REVISIONS)
+    }
+
+    /// Returns the node's first undecided slot, if it is running.
+    pub(super) fn decided(&self) -> Option<u64> {
+        self.state().node.as_ref().map(|node| node.status().borrow().decided)
     }
 
     /// Whether the machine is in use, by a member that is meant to stay.
@@ -123,6 +143,16 @@ impl Member {
     pub(super) fn set_arguments(&self, arguments: Option<Arguments>) {
         self.state().arguments = arguments;
         self.may_start.notify_one();
+    }
+
+    /// Kills the node, calls `work` once its files are closed, and lets it start again.
+    pub(super) async fn while_down<T>(&self, work: impl FnOnce() -> T) -> T {
+        self.begin_outage();
+        self.machine.kill();
+        self.until_down().await;
+        let result = work();
+        self.end_outage();
+        result
     }
 
     /// Waits until the supervisor has cleaned up after the node's process.
@@ -173,10 +203,17 @@ impl Cluster {
         let add_member = |index| {
             let machine = network.add_machine(address_of(index), format!("{WORKING_DIRECTORY}/m{index}").into());
             machine.change_disk(|disk| disk.commit_time = plan.commit_time.clone());
-            disk::attach(&machine, plan.has_fault(|kind| matches!(kind, super::plan::FaultKind::PowerCut { .. })));
+            disk::attach(&machine, plan.may_lose_power());
             network.set_link(client_machine.address(), machine.address(), Some(Link::default()));
             network.set_link(machine.address(), client_machine.address(), Some(Link::default()));
-            Member { index, machine, state: Mutex::default(), may_start: Notify::new() }
+            Member {
+                index,
+                machine,
+                state: Mutex::default(),
+                has_answered: Notify::new(),
+                has_started: Notify::new(),
+                may_start: Notify::new(),
+            }
         };
         let members = (0..MACHINES).map(add_member).collect();
         let invariants = Mutex::new(Invariants::new(plan.members));
@@ -281,6 +318,7 @@ impl Cluster {
         member.machine.kill();
         member.machine.ended().await;
         member.state().node = None;
+        member.state().ended_processes += 1;
         self.record_disturbance();
         ended
     }
@@ -330,7 +368,7 @@ impl Cluster {
         flags
     }
 
-    fn node_options(&self, member: &Member, arguments: Arguments) -> Result<(Options, LocalNodeId), String> {
+    pub(super) fn node_options(&self, member: &Member, arguments: Arguments) -> Result<(Options, LocalNodeId), String> {
         let config_of = |member: &Member| NodeConfig {
             data: member.machine.directory().into(),
             rpc: member.peer_address().to_string(),

@@ -1,7 +1,7 @@
 //! The faults of simulated disks, below the journal and LMDB.
 //!
-//! Nodes write real files, and [`system`](super::system) shows this module each positioned write
-//! and each sync. It keeps the previous contents of unsynced sectors, so that a power cut can put
+//! Nodes write real files, and [`system`](super::system) shows this module each write and each
+//! sync. It keeps the previous contents of unsynced sectors, so that a power cut can put
 //! some of them back. Changes of directories and of file lengths are always durable.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
@@ -37,6 +37,8 @@ struct Disk {
     may_lose_power: bool,
     has_lost_power: bool,
     next_sync: Option<SyncFault>,
+    /// How many faults are in force that let every write fail.
+    write_faults: u32,
     /// The files that have unsynced writes, by inode.
     unsynced: BTreeMap<u64, UnsyncedFile>,
 }
@@ -57,6 +59,7 @@ pub(super) fn attach(machine: &Arc<Machine>, may_lose_power: bool) {
         may_lose_power,
         has_lost_power: false,
         next_sync: None,
+        write_faults: 0,
         unsynced: BTreeMap::new(),
     };
     DISKS.with_borrow_mut(|disks| disks.insert(machine.address(), disk));
@@ -81,6 +84,11 @@ fn with_callers_disk(work: impl FnOnce(&mut Disk) -> Result<(), c_int>) -> Resul
 /// has happened.
 pub(super) fn set_next_sync(machine: &Machine, fault: Option<SyncFault>) -> Option<SyncFault> {
     with_disk(machine, |disk| std::mem::replace(&mut disk.next_sync, fault))
+}
+
+/// Begins or ends a fault that lets every write fail for lack of space.
+pub(super) fn count_write_faults(machine: &Machine, change: i32) {
+    with_disk(machine, |disk| disk.write_faults = disk.write_faults.strict_add_signed(change));
 }
 
 pub(super) fn cut_power(machine: &Machine) {
@@ -145,6 +153,10 @@ fn syncs_each_write(descriptor: c_int) -> bool {
 /// Prepares for a write of the bytes in the range `written`. The error is the write's `errno`.
 pub(super) fn before_write(descriptor: c_int, written: Range<u64>) -> Result<(), c_int> {
     with_callers_disk(|disk| {
+        if disk.write_faults > 0 {
+            journal::count("writes without space");
+            return Err(libc::ENOSPC);
+        }
         let free_bytes = disk.machine.free_bytes();
         if free_bytes.is_none() && !disk.may_lose_power {
             return Ok(());

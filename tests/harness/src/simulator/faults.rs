@@ -2,15 +2,18 @@
 
 use super::cluster::{Cluster, Member, MemberState, lock};
 use super::disk::{self, SyncFault};
-use super::plan::{Fault, FaultKind, Target};
+use super::plan::{Fault, FaultKind, Moment, Target};
 use super::{journal, system};
+use crate::random::Random;
 use futures_util::future::join_all;
 use paxos_simulation::Link;
 use std::time::Duration;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
-/// How long a fault waits for the sync at which it is to strike.
-const SYNC_WAIT_TIME: Duration = Duration::from_millis(300);
+/// How long a rotation waits for the next leader.
+const ELECTION_WAIT_TIME: Duration = Duration::from_secs(3);
+/// How long a fault waits for the sync or the answer at which it is to strike.
+const MOMENT_WAIT_TIME: Duration = Duration::from_millis(300);
 /// How long a node may take to exit after a failed sync.
 const EXIT_TIME: Duration = Duration::from_secs(10);
 
@@ -19,14 +22,40 @@ pub(super) async fn inject_all(cluster: &'static Cluster) {
     join_all(cluster.plan.faults.iter().map(|fault| inject(cluster, fault))).await;
 }
 
-async fn inject(cluster: &Cluster, fault: &Fault) {
+/// Waits until `fault` is due, injects it, and ends it.
+pub(super) async fn inject(cluster: &Cluster, fault: &Fault) {
     sleep(fault.at).await;
     let targets = resolve(cluster, fault.target);
     let names = Vec::from_iter(targets.iter().map(|member| format!("m{}", member.index))).join(" ");
     let kind = format!("{:?}", fault.kind);
     journal::note(format_args!("FAULT at {names} for {:?}: {kind}", fault.lasts));
-    journal::count(&format!("faults: {}", kind.split(' ').next().unwrap_or_default()));
+    journal::count(&format!("faults: {}", kind.split([' ', '(']).next().unwrap_or_default()));
     cluster.record_disturbance();
+    tokio::join!(hold_fault(cluster, fault, &targets), restart_during(cluster, fault, &targets));
+    journal::note(format_args!("END of the fault at {names}: {kind}"));
+    cluster.record_disturbance();
+}
+
+async fn restart_during(cluster: &Cluster, fault: &Fault, targets: &[&Member]) {
+    let mut random = Random::new(cluster.plan.seed, 300 + fault.at.as_millis() as u64);
+    for _ in 0..fault.restarts {
+        let pause_ms_max = *random.pick(&[200, 1500, fault.lasts.as_millis() as u64 + 500]);
+        sleep(Duration::from_millis(random.below(pause_ms_max))).await;
+        let loses_power = random.percent(50);
+        for member in targets.iter().filter(|member| member.machine.is_running()) {
+            journal::note(format_args!(
+                "FAULT: m{} restarts{}",
+                member.index,
+                if loses_power { " by a power cut" } else { "" }
+            ));
+            journal::count("faults: restarts during another fault");
+            if loses_power { disk::cut_power(&member.machine) } else { member.machine.kill() }
+        }
+    }
+}
+
+/// Keeps `fault` in force at `targets` for as long as it lasts.
+async fn hold_fault(cluster: &Cluster, fault: &Fault, targets: &[&Member]) {
     match fault.kind {
         FaultKind::Cut { outgoing, incoming, only_one_peer } => {
             let is_other = |other: &&Member| targets.len() > 2 || targets.iter().all(|it| it.index != other.index);
@@ -35,15 +64,14 @@ async fn inject(cluster: &Cluster, fault: &Fault) {
             let pairs = || targets.iter().flat_map(|target| others.iter().map(|other| (target.index, other.index)));
             let reversed = pairs().map(|(target, other)| (other, target));
             let links = Vec::from_iter(pairs().filter(|_| outgoing).chain(reversed.filter(|_| incoming)));
-            cut(cluster, &links, fault.lasts).await;
+            cut_during(cluster, &links, sleep(fault.lasts)).await;
         }
+        FaultKind::RotateLeaders => rotate_leaders(cluster, fault).await,
         _ => drop(join_all(targets.iter().map(|member| inject_at(cluster, member, fault))).await),
     }
-    journal::note(format_args!("END of the fault at {names}: {kind}"));
-    cluster.record_disturbance();
 }
 
-fn resolve(cluster: &Cluster, target: Target) -> Vec<&Member> {
+pub(super) fn resolve(cluster: &Cluster, target: Target) -> Vec<&Member> {
     let leader = cluster.leader().or(cluster.current_members().next());
     let is_follower = |member: &&Member| leader.is_none_or(|leader| leader.index != member.index);
     let followers = Vec::from_iter(cluster.current_members().filter(is_follower));
@@ -52,24 +80,57 @@ fn resolve(cluster: &Cluster, target: Target) -> Vec<&Member> {
         Target::Leader => Vec::from_iter(leader),
         Target::Follower(position) => Vec::from_iter(follower(position).or(leader)),
         Target::LeaderAndFollower(position) => leader.into_iter().chain(follower(position)).collect(),
+        Target::Machine(index) => vec![&cluster.members[index]],
         Target::All => cluster.current_members().collect(),
     }
 }
 
-/// Cuts `links`, each from one machine to another, for the time `lasts`.
-async fn cut(cluster: &Cluster, links: &[(usize, usize)], lasts: Duration) {
-    let change_counts = |change: i32| {
-        for &(from, to) in links {
-            let mut cuts = lock(&cluster.cuts);
-            let count = cuts.entry((from, to)).or_default();
-            *count = count.strict_add_signed(change);
-            let [from, to] = [from, to].map(|index| cluster.members[index].machine.address());
-            cluster.network.set_cut(from, to, *count > 0);
-        }
-    };
-    change_counts(1);
-    sleep(lasts).await;
-    change_counts(-1);
+/// Counts `links`, each from one machine to another, as cut or as restored.
+fn count_cuts(cluster: &Cluster, links: &[(usize, usize)], change: i32) {
+    for &(from, to) in links {
+        let mut cuts = lock(&cluster.cuts);
+        let count = cuts.entry((from, to)).or_default();
+        *count = count.strict_add_signed(change);
+        let [from, to] = [from, to].map(|index| cluster.members[index].machine.address());
+        cluster.network.set_cut(from, to, *count > 0);
+    }
+}
+
+async fn cut_during(cluster: &Cluster, links: &[(usize, usize)], outage: impl Future<Output = ()>) {
+    count_cuts(cluster, links, 1);
+    outage.await;
+    count_cuts(cluster, links, -1);
+}
+
+async fn rotate_leaders(cluster: &Cluster, fault: &Fault) {
+    let mut random = Random::new(cluster.plan.seed, 200 + fault.at.as_millis() as u64);
+    let Link { latency, jitter, .. } = cluster.plan.link;
+    let round_ms = (2 * (latency + jitter) + cluster.plan.commit_time.end).as_millis() as u64;
+    let end = Instant::now() + fault.lasts;
+    while Instant::now() < end {
+        let Some(leader) = cluster.leader() else {
+            sleep(Duration::from_millis(1)).await;
+            continue;
+        };
+        // Most successors are cut off while their first proposals are on their way.
+        let reign_ms_max = if random.percent(70) { 2 * round_ms } else { 1000 };
+        let reign = Duration::from_millis(random.below(reign_ms_max));
+        let has_successor = async {
+            while cluster.leader().is_none_or(|next| next.index == leader.index) {
+                sleep(Duration::from_millis(2)).await;
+            }
+        };
+        let others = 0..cluster.members.len();
+        let links = Vec::from_iter(others.flat_map(|other| [(leader.index, other), (other, leader.index)]));
+        journal::note(format_args!("FAULT: m{} is cut off until another member leads", leader.index));
+        cluster.record_disturbance();
+        cut_during(cluster, &links, async {
+            let _ = timeout(ELECTION_WAIT_TIME, has_successor).await;
+            sleep(reign).await;
+        })
+        .await;
+        cluster.record_disturbance();
+    }
 }
 
 /// Counts a fault in `counter` for the time `lasts`. Returns whether it was the last of its kind at
@@ -85,18 +146,22 @@ async fn hold(member: &Member, counter: fn(&mut MemberState) -> &mut u32, lasts:
 /// Lets `fault` strike at the next sync, if there is one soon.
 async fn strike_at_sync(member: &Member, fault: SyncFault) {
     disk::set_next_sync(&member.machine, Some(fault));
-    sleep(SYNC_WAIT_TIME).await;
+    sleep(MOMENT_WAIT_TIME).await;
     disk::set_next_sync(&member.machine, None);
 }
 
 async fn inject_at(cluster: &Cluster, member: &Member, &Fault { kind, lasts, .. }: &Fault) {
     let machine = &member.machine;
     match kind {
-        FaultKind::Crash { at_sync } | FaultKind::PowerCut { at_sync } => {
-            let loses_power = matches!(kind, FaultKind::PowerCut { .. });
+        FaultKind::Crash(moment) | FaultKind::PowerCut(moment) => {
+            let loses_power = matches!(kind, FaultKind::PowerCut(_));
             member.begin_outage();
-            if at_sync {
-                strike_at_sync(member, if loses_power { SyncFault::PowerCut } else { SyncFault::Kill }).await;
+            match moment {
+                Moment::Now => {}
+                Moment::AtSync => {
+                    strike_at_sync(member, if loses_power { SyncFault::PowerCut } else { SyncFault::Kill }).await;
+                }
+                Moment::AfterAnswer => drop(timeout(MOMENT_WAIT_TIME, member.has_answered.notified()).await),
             }
             match (machine.is_running(), loses_power) {
                 (true, true) => disk::cut_power(machine),
@@ -119,12 +184,19 @@ async fn inject_at(cluster: &Cluster, member: &Member, &Fault { kind, lasts, .. 
                 machine.resume();
             }
         }
+        FaultKind::ResetConnections => {
+            for other in &cluster.members {
+                cluster.network.reset_connections(machine.address(), other.machine.address());
+            }
+        }
+        FaultKind::LossyLink { lost_per_mille } => {
+            let link = Link { lost_per_mille, ..cluster.plan.link };
+            degrade_links(cluster, member, link, hold(member, |state| &mut state.lossy_links, lasts)).await;
+        }
         FaultKind::SlowLink { latency_ms, bytes_per_second, lost_per_mille } => {
             let latency = Duration::from_millis(latency_ms);
-            set_links(cluster, member, Some(Link { latency, bytes_per_second, lost_per_mille, ..cluster.plan.link }));
-            if hold(member, |state| &mut state.slow_links, lasts).await {
-                set_links(cluster, member, None);
-            }
+            let link = Link { latency, bytes_per_second, lost_per_mille, ..cluster.plan.link };
+            degrade_links(cluster, member, link, hold(member, |state| &mut state.slow_links, lasts)).await;
         }
         FaultKind::SlowDisk { commit_ms } => {
             let commit_time = Duration::from_millis(commit_ms);
@@ -143,17 +215,36 @@ async fn inject_at(cluster: &Cluster, member: &Member, &Fault { kind, lasts, .. 
             hold(member, |state| &mut state.broken_disks, lasts).await;
             machine.change_disk(|disk| disk.capacity_bytes = None);
         }
+        FaultKind::WritesFail => {
+            disk::count_write_faults(machine, 1);
+            hold(member, |state| &mut state.broken_disks, lasts).await;
+            disk::count_write_faults(machine, -1);
+        }
         FaultKind::SyncFails => {
             let exits = hold(member, |state| &mut state.broken_disks, EXIT_TIME);
             tokio::join!(exits, strike_at_sync(member, SyncFault::Error));
         }
-        FaultKind::Cut { .. } => unreachable!("a cut concerns several members at once"),
+        FaultKind::Cut { .. } | FaultKind::RotateLeaders => unreachable!("this fault concerns several members at once"),
     }
 }
 
-/// Sets both directions of the links between `member` and all others.
-fn set_links(cluster: &Cluster, member: &Member, link: Option<Link>) {
+/// Gives the links of `member` the properties `link`, until `fault` ends.
+async fn degrade_links(cluster: &Cluster, member: &Member, link: Link, fault: impl Future) {
+    member.state().degraded_links.push(link);
+    update_links(cluster, member);
+    fault.await;
+    let mut state = member.state();
+    let position = state.degraded_links.iter().position(|it| *it == link).expect("the fault was in force");
+    state.degraded_links.remove(position);
+    drop(state);
+    update_links(cluster, member);
+}
+
+/// Sets the links between `member` and each other member by the latest fault at either end.
+fn update_links(cluster: &Cluster, member: &Member) {
+    let latest_fault = |member: &Member| member.state().degraded_links.last().copied();
     for other in &cluster.members {
+        let link = latest_fault(member).or(latest_fault(other));
         cluster.network.set_link(member.machine.address(), other.machine.address(), link);
         cluster.network.set_link(other.machine.address(), member.machine.address(), link);
     }

@@ -16,6 +16,8 @@ const RECOVERY_TIME_MIN: Duration = Duration::from_secs(10);
 const RECOVERY_ROUNDS: u32 = 30;
 /// The election alone takes at most the recovery time divided by this.
 const ELECTIONS_PER_RECOVERY: u32 = 2;
+/// How long the slowest link needs to deliver what the buffers of its connection hold.
+const LINK_DRAIN_TIME: Duration = Duration::from_secs(10);
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Which members can count towards a quorum.
@@ -24,6 +26,15 @@ pub(super) enum Speed {
     /// Only those whose links and disks are not slowed.
     Normal,
     Any,
+}
+
+/// How a wait for a member's answer has ended.
+pub(super) enum Waited<T> {
+    Answered(T),
+    /// The member's process has ended, or the member is leaving.
+    MemberIsGone,
+    /// The member has had a healthy quorum for the whole recovery time.
+    Overdue,
 }
 
 impl Cluster {
@@ -51,8 +62,14 @@ impl Cluster {
         let is_current = member.is_current();
         let state = member.state();
         let is_slow = state.slow_links + state.slow_disks > 0;
-        let has_fault = state.outages + state.pauses + state.broken_disks > 0;
+        let has_fault = state.outages + state.pauses + state.lossy_links + state.broken_disks > 0;
         is_current && state.node.is_some() && !has_fault && (speed == Speed::Any || !is_slow)
+    }
+
+    /// Whether no fault is in force at `member`, or on a link from it.
+    pub(super) fn has_no_fault_at(&self, member: &Member) -> bool {
+        let is_cut = lock(&self.cuts).iter().any(|((from, _), count)| *from == member.index && *count > 0);
+        self.is_healthy(member, Speed::Normal) && !is_cut
     }
 
     /// Whether `member` and a majority of the voters are healthy, and all reach each other.
@@ -93,12 +110,36 @@ impl Cluster {
         let is_slow = |leader: &Member| !self.is_healthy(leader, Speed::Normal) && self.is_healthy(leader, Speed::Any);
         self.is_settled_at(member, Speed::Normal) && !self.leader().is_some_and(is_slow)
     }
+
+    /// Waits for `answer` from `member` through all faults, as a client without a deadline does.
+    /// The connection to `member` must be new.
+    pub(super) async fn wait_patiently<T>(&self, member: &Member, answer: impl Future<Output = T>) -> Waited<T> {
+        let ended_before = member.state().ended_processes;
+        let give_up = async {
+            let mut due_since = system::elapsed();
+            while member.is_current() && member.machine.is_running() && member.state().ended_processes == ended_before {
+                if !self.must_answer_at(member) || has_lagging_candidate(self) {
+                    due_since = system::elapsed();
+                }
+                if system::elapsed() - due_since >= self.recovery_time(Speed::Normal) {
+                    return Waited::Overdue;
+                }
+                sleep(CHECK_INTERVAL).await;
+            }
+            Waited::MemberIsGone
+        };
+        tokio::select! {
+            answer = answer => Waited::Answered(answer),
+            why = give_up => why,
+        }
+    }
 }
 
 /// Checks for the whole run that leaders are named in time, and that no healthy node is fenced.
 pub(super) async fn watch(cluster: &'static Cluster) {
     let mut leader_named_at = vec![Duration::ZERO; cluster.members.len()];
     let mut ballot = None;
+    let mut led_at = Duration::ZERO;
     let mut late_heartbeats_at = Duration::ZERO;
     loop {
         sleep(CHECK_INTERVAL).await;
@@ -113,7 +154,9 @@ pub(super) async fn watch(cluster: &'static Cluster) {
             let names_leader = member.status().is_some_and(|status| status.leader.is_some());
             names_leader && member.state().slow_links > 0
         };
-        if leading.is_none() && cluster.current_members().any(hears_old_leader) {
+        if leading.is_some() {
+            led_at = system::elapsed();
+        } else if system::elapsed() < led_at + LINK_DRAIN_TIME && cluster.current_members().any(hears_old_leader) {
             late_heartbeats_at = system::elapsed();
         }
         for member in cluster.current_members() {
@@ -141,15 +184,23 @@ pub(super) async fn watch(cluster: &'static Cluster) {
     }
 }
 
+/// Returns the known fault that keeps puts waiting now, if there is one.
+pub(super) fn known_cause_of_waiting_put(cluster: &Cluster) -> Option<KnownFault> {
+    let is_full =
+        cluster.plan.tuning.store_mib.is_some() && cluster.members.iter().filter_map(Member::status).any(|it| it.full);
+    is_full.then_some(KnownFault::FullStoreLeavesPutsOpen)
+}
+
 /// Whether a candidate is fetching what others have decided, over a slow link or to a slow disk.
 pub(super) fn has_lagging_candidate(cluster: &Cluster) -> bool {
-    let statuses = || cluster.current_members().filter_map(Member::status);
-    let decided = statuses().map(|status| status.decided).max().unwrap_or(0);
-    let has_slow_member = cluster.members.iter().any(|member| {
+    let members = || cluster.current_members().filter_map(|member| Some((member, member.status()?)));
+    let decided = members().map(|(_, status)| status.decided).max().unwrap_or(0);
+    let has_slow_source = members().any(|(member, status)| status.decided == decided && member.state().slow_links > 0);
+    members().any(|(member, status)| {
         let state = member.state();
-        state.slow_links + state.slow_disks > 0
-    });
-    has_slow_member && statuses().any(|status| status.role != "follower" && status.decided < decided)
+        let is_slowed = has_slow_source || state.slow_links + state.slow_disks > 0;
+        status.role == "candidate" && status.decided < decided && is_slowed
+    })
 }
 
 /// Describes the running members in one line.

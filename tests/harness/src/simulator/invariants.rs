@@ -16,8 +16,20 @@ use std::sync::Arc;
 
 type Stored = StoredOf<Mvcc>;
 
-/// States are compared at every so many slots, because a comparison reads both of them whole.
+/// States are compared at every so many slots, because a comparison reads both of them whole. They
+/// are also compared after each start, and whenever a snapshot is stored.
 const SLOTS_PER_COMPARISON: Slot = 32;
+/// Entries and states are forgotten after this many slots, which bounds the memory of a run.
+const SLOTS_REMEMBERED: Slot = 1024;
+
+/// The votes that were synced for one slot in one ballot.
+struct Votes {
+    entry: Entry<Command>,
+    voters: BTreeSet<Id>,
+}
+
+/// What the invariants know of one disk.
+pub(super) struct DiskRecord(Option<Stored>);
 
 /// All entries that were decided, and states that were applied, at any node.
 pub(super) struct Invariants {
@@ -27,12 +39,14 @@ pub(super) struct Invariants {
     stored: Vec<Option<Stored>>,
     /// The first slot that each machine's node has not applied.
     applied: Vec<Slot>,
+    /// Whether each machine's node has applied nothing since its start.
+    has_just_started: Vec<bool>,
     /// The number of voters at feature level 0.
     initial_voters: usize,
     /// The first slot that no node has applied.
     unapplied: Slot,
-    /// The nodes that have synced a vote in each ballot of each slot from `unapplied` on.
-    votes: BTreeMap<Slot, BTreeMap<Ballot, BTreeSet<Id>>>,
+    /// The synced votes in each ballot of each slot from `unapplied` on.
+    votes: BTreeMap<Slot, BTreeMap<Ballot, Votes>>,
     /// The settings of the latest state that any node has applied.
     pub(super) latest_settings: Option<Arc<Settings>>,
     /// Set when the run goes on with new clusters, to which these records do not apply.
@@ -46,6 +60,7 @@ impl Invariants {
             states: BTreeMap::new(),
             stored: vec![None; MACHINES],
             applied: vec![0; MACHINES],
+            has_just_started: vec![false; MACHINES],
             initial_voters,
             unapplied: 0,
             votes: BTreeMap::new(),
@@ -54,8 +69,13 @@ impl Invariants {
         }
     }
 
-    pub(super) fn forget_disk(&mut self, machine: usize) {
-        self.stored[machine] = None;
+    /// Notes that `machine` has another disk, of which nothing is known. Returns the old record.
+    pub(super) fn take_disk(&mut self, machine: usize) -> DiskRecord {
+        DiskRecord(self.stored[machine].take())
+    }
+
+    pub(super) fn put_disk_back(&mut self, machine: usize, record: DiskRecord) {
+        self.stored[machine] = record.0;
     }
 
     /// Checks that a store has come back with all that it had reported as durable.
@@ -66,6 +86,7 @@ impl Invariants {
             journal::violate(rules::STORED, format_args!("m{machine} has lost its vote {ballot} in slot {slot}"));
         }
         self.check_committed(machine, id, loaded);
+        self.has_just_started[machine] = true;
     }
 
     fn check_committed(&mut self, machine: usize, id: Id, value: &Stored) {
@@ -78,7 +99,17 @@ impl Invariants {
             return journal::violate(rules::STORED, why);
         }
         for (slot, ballot) in value.accepted.range(self.unapplied..).filter(|(_, it)| **it > Ballot::default()) {
-            self.votes.entry(*slot).or_default().entry(*ballot).or_default().insert(id);
+            let Some(entry) = value.log.get(slot) else { continue };
+            let new = || Votes { entry: entry.clone(), voters: BTreeSet::new() };
+            self.votes.entry(*slot).or_default().entry(*ballot).or_insert_with(new).voters.insert(id);
+        }
+        let is_new = |slot: &Slot, ballot: &Ballot| before.accepted.get(slot) != Some(ballot);
+        let below_promise = |(slot, ballot): &(&Slot, &Ballot)| {
+            (Ballot::default() < **ballot && **ballot < before.promised) && is_new(slot, ballot)
+        };
+        if let Some((slot, ballot)) = value.accepted.range(value.decided..).find(below_promise) {
+            let why = format!("m{machine} votes {ballot} in slot {slot}, although it has promised {}", before.promised);
+            journal::violate(rules::PROMISES, why);
         }
         for (slot, entry) in value.log.range(before.decided..value.decided) {
             let first = self.decided.entry(*slot).or_insert_with(|| entry.clone());
@@ -91,6 +122,7 @@ impl Invariants {
         }
         if value.snapshot.applied != before.snapshot.applied {
             journal::count("snapshots stored");
+            self.check_state(machine, &value.snapshot);
         }
     }
 
@@ -109,18 +141,32 @@ impl Invariants {
             self.unapplied += 1;
             self.latest_settings.clone_from(&state.settings);
         }
-        if state.applied.is_multiple_of(SLOTS_PER_COMPARISON) {
-            let first = self.states.entry(state.applied).or_insert_with(|| state.clone());
-            if first != state {
-                let parts = [("keys", first.machine != state.machine), ("sessions", first.sessions != state.sessions)];
-                let part = parts.into_iter().find(|(_, differs)| *differs).map_or("settings", |(part, _)| part);
-                let why = format!("at slot {}, m{machine} has other {part} than another node", state.applied);
-                journal::violate(rules::EQUAL_STATES, why);
-            }
+        if std::mem::take(&mut self.has_just_started[machine]) || state.applied.is_multiple_of(SLOTS_PER_COMPARISON) {
+            self.check_state(machine, state);
+        }
+        self.states.entry(state.applied).or_insert_with(|| state.clone());
+        let is_old = |slot: &Slot| slot + SLOTS_REMEMBERED < self.unapplied;
+        while self.states.first_key_value().is_some_and(|(slot, _)| is_old(slot)) {
+            self.states.pop_first();
+        }
+        while self.decided.first_key_value().is_some_and(|(slot, _)| is_old(slot)) {
+            self.decided.pop_first();
         }
     }
 
-    /// Checks that a quorum has synced its votes in the slot `self.unapplied`.
+    /// Compares `state` with the first state that any node had at the same slot.
+    fn check_state(&mut self, machine: usize, state: &Executor<Mvcc>) {
+        let first = self.states.entry(state.applied).or_insert_with(|| state.clone());
+        if first != state {
+            let parts = [("keys", first.machine != state.machine), ("sessions", first.sessions != state.sessions)];
+            let part = parts.into_iter().find(|(_, differs)| *differs).map_or("settings", |(part, _)| part);
+            let why = format!("at slot {}, m{machine} has other {part} than another node", state.applied);
+            journal::violate(rules::EQUAL_STATES, why);
+        }
+    }
+
+    /// Checks that a quorum has synced its votes in the slot `self.unapplied`, and that no later
+    /// ballot has another entry there.
     fn check_chosen(&mut self, machine: usize, state: &Executor<Mvcc>) {
         let slot = self.unapplied;
         let votes = self.votes.remove(&slot).unwrap_or_default();
@@ -128,8 +174,18 @@ impl Invariants {
             Some(settings) => settings.configurations.at(slot).voters().collect(),
             None => (0..self.initial_voters).map(Id::from).collect(),
         };
-        if !votes.values().any(|synced| 2 * synced.intersection(&voters).count() > voters.len()) {
-            journal::violate(rules::SYNCED, format_args!("m{machine} applies slot {slot} with the votes {votes:?}"));
+        let mut since_quorum =
+            votes.iter().skip_while(|(_, it)| 2 * it.voters.intersection(&voters).count() <= voters.len());
+        let Some((ballot, chosen)) = since_quorum.next() else {
+            let votes = Vec::from_iter(votes.iter().map(|(ballot, it)| (ballot, &it.voters)));
+            return journal::violate(
+                rules::SYNCED,
+                format_args!("m{machine} applies slot {slot} with the votes {votes:?}"),
+            );
+        };
+        if let Some((later, _)) = since_quorum.find(|(_, it)| it.entry != chosen.entry) {
+            let why = format!("slot {slot} was chosen in ballot {ballot}, but has another entry in ballot {later}");
+            journal::violate(rules::AGREEMENT, why);
         }
     }
 
@@ -171,6 +227,7 @@ impl Observer<Mvcc> for MemberObserver {
         state.id = Some(id);
         state.node = Some(node.clone());
         drop(state);
+        self.member.has_started.notify_waiters();
         self.check(|invariants, machine| invariants.check_loaded(machine, id, &stored.cloned().unwrap_or_default()));
     }
 

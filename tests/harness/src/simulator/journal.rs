@@ -41,7 +41,7 @@ pub(super) fn take() -> Journal {
 
 /// Adds a line to the history.
 pub(super) fn note(what: impl Display) {
-    let line = format!("{:9.3} s  {:.LINE_CHARS_MAX$}", system::elapsed().as_secs_f64(), what.to_string());
+    let line = format!("{:9.3} s  {:.LINE_CHARS_MAX$}", system::elapsed_in_run().as_secs_f64(), what.to_string());
     journal().lines.push(line);
 }
 
@@ -95,7 +95,7 @@ impl io::Write for NodeLog {
 
 /// Sends the nodes' logs to the history, and makes every panic a violation.
 pub(super) fn capture_logs_and_panics() {
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info,paxos::audit=warn"));
+    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info,paxos::audit=off"));
     let subscriber = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| NodeLog);
     subscriber.without_time().with_target(false).with_ansi(false).init();
     panic::set_hook(Box::new(|panic| violate(super::rules::STAYS_UP, panic.to_string().replace('\n', " "))));

@@ -5,20 +5,25 @@
 
 #![allow(clippy::disallowed_methods, reason = "a run's process is limited in real time")]
 
+use super::plan::{Capacity, Plan};
 use super::rules::{self, Violation};
-use super::{Report, run};
+use super::{Report, journal, run, system};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 use std::{env, fs, thread};
 
 /// Tells a process which seed to run.
 const SEED_VARIABLE: &str = "PAXOS_SIMULATED_SEED";
+/// Gives a process the parameters of a run that tests capacity, in place of those of its seed.
+const CAPACITY_VARIABLE: &str = "PAXOS_SIMULATED_CAPACITY";
 /// Tells a process to report the whole history.
 const VERBOSE_VARIABLE: &str = "PAXOS_SIMULATED_VERBOSE";
 /// The file in the run's directory to which its process writes the report.
 const REPORT_FILE: &str = "report.json";
-/// A run that takes this much real time has a task that spins, or a deadlock.
-const REAL_TIME_MAX: Duration = Duration::from_secs(120);
+/// A run that takes this much real time has a deadlock, or tasks that keep each other busy.
+const REAL_TIME_MAX: Duration = Duration::from_secs(300);
+/// A run that uses this much CPU time while its clock stands still has a task that never waits.
+const CPU_TIME_PER_INSTANT_MAX: Duration = Duration::from_secs(15);
 /// Unoptimised futures take much of it.
 const STACK_BYTES: usize = 64 << 20;
 
@@ -33,18 +38,27 @@ pub struct Launcher {
 
 impl Launcher {
     pub fn run(&self, seed: u64) -> Report {
-        self.try_run(seed).unwrap_or_else(|why| {
+        self.run_plan(&Plan::draw(seed))
+    }
+
+    /// Runs a fixed scenario. The seed only decides the delays and losses.
+    pub fn run_with_capacity(&self, seed: u64, capacity: Capacity) -> Report {
+        self.run_plan(&Plan::of_capacity(seed, capacity))
+    }
+
+    fn run_plan(&self, plan: &Plan) -> Report {
+        self.try_run(plan).unwrap_or_else(|why| {
             let violation = Violation { rule: rules::STAYS_UP.into(), why, expected_as: None };
-            let plan = super::plan::Plan::draw(seed).to_string();
-            Report { seed, plan, violations: vec![violation], ..Report::default() }
+            Report { seed: plan.seed, plan: plan.to_string(), violations: vec![violation], ..Report::default() }
         })
     }
 
-    fn try_run(&self, seed: u64) -> Result<Report, String> {
+    fn try_run(&self, plan: &Plan) -> Result<Report, String> {
         let cannot_start = |error| format!("the run's process cannot be started: {error}");
         let directory = tempfile::tempdir().map_err(cannot_start)?;
         let mut command = Command::new(env::current_exe().map_err(cannot_start)?);
-        command.args(self.arguments).env(SEED_VARIABLE, seed.to_string()).current_dir(&directory);
+        command.args(self.arguments).env(SEED_VARIABLE, plan.seed.to_string()).current_dir(&directory);
+        command.env(CAPACITY_VARIABLE, serde_json::to_string(&plan.capacity).expect("a plan can be serialised"));
         command.envs(self.is_verbose.then_some((VERBOSE_VARIABLE, "1"))).stdout(Stdio::null());
         let mut child = command.spawn().map_err(cannot_start)?;
         let end = Instant::now() + REAL_TIME_MAX;
@@ -68,13 +82,30 @@ impl Launcher {
 pub fn run_if_launched() {
     let Some(seed) = env::var(SEED_VARIABLE).ok().and_then(|seed| seed.parse().ok()) else { return };
     let is_verbose = env::var_os(VERBOSE_VARIABLE).is_some();
+    let capacity = env::var(CAPACITY_VARIABLE).ok().and_then(|text| serde_json::from_str(&text).ok());
+    let plan = capacity.map_or_else(|| Plan::draw(seed), |capacity| Plan::of_capacity(seed, capacity));
+    let description = plan.to_string();
     // A new thread has not seeded any generator of random numbers yet.
-    let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(move || {
-        let report = serde_json::to_vec(&run::run_seed(seed, is_verbose)).expect("a report can be serialised");
-        fs::write(REPORT_FILE, report).expect("the run's directory is writable");
-        // The nodes are still running, and need not be dropped.
-        std::process::exit(0);
-    });
-    let _ = thread.expect("a thread can be started").join();
+    let thread =
+        thread::Builder::new().stack_size(STACK_BYTES).spawn(move || exit_with(&run::run_plan(plan, is_verbose)));
+    let thread = thread.expect("a thread can be started");
+    while !thread.is_finished() {
+        let instant = system::elapsed_in_run();
+        let cpu_time = system::cpu_time();
+        while system::elapsed_in_run() == instant && !thread.is_finished() {
+            thread::sleep(Duration::from_millis(100));
+            if system::cpu_time() - cpu_time > CPU_TIME_PER_INSTANT_MAX {
+                journal::violate(rules::STAYS_UP, "a task runs on and on without waiting");
+                exit_with(&run::report(seed, description, 0, is_verbose));
+            }
+        }
+    }
     std::process::exit(1);
+}
+
+/// Ends the process. The nodes are still running, and need not be dropped.
+fn exit_with(report: &Report) -> ! {
+    let report = serde_json::to_vec(report).expect("a report can be serialised");
+    fs::write(REPORT_FILE, report).expect("the run's directory is writable");
+    std::process::exit(0);
 }

@@ -7,9 +7,13 @@
 //! Each run has a process of its own, because it replaces the clock and the random numbers of that
 //! process: see [`system`]. [`Launcher`] starts such processes.
 
+mod accidents;
+mod capacity;
 mod clients;
 mod cluster;
+pub mod command;
 mod disk;
+mod etcdutl;
 mod faults;
 mod health;
 mod invariants;
@@ -61,6 +65,6 @@ impl fmt::Display for Report {
         writeln!(f, "{}", self.plan)?;
         self.history.iter().try_for_each(|line| writeln!(f, "{line}"))?;
         self.violations.iter().try_for_each(|violation| writeln!(f, "seed {}: {violation}", self.seed))?;
-        write!(f, "again: cargo simulate --seed {} --lives 1 --verbose", self.seed)
+        write!(f, "again: cargo simulate --seed {} --runs 1 --verbose", self.seed)
     }
 }

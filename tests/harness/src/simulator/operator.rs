@@ -4,12 +4,13 @@
 use super::clients::Client;
 use super::cluster::{Arguments, Cluster, Member, lock};
 use super::health::{self, Speed};
-use super::plan::{Change, LEVEL_OF_REVISIONS};
+use super::plan::{Change, Fault, FaultKind, LEVEL_OF_REVISIONS, Moment, Target};
 use super::rules::{self, KnownFault};
-use super::{journal, system};
-use crate::workload::grpc::{Failure, RANGE};
+use super::{faults, journal, system};
+use crate::workload::grpc::Failure;
 use crate::workload::http::{Attempt, HttpRequest, Sender};
 use crate::workload::protobuf::{Message, message};
+use futures_util::future::join_all;
 use paxos_model::mvcc::NEWEST_LEVEL;
 use serde_json::json;
 use std::fs;
@@ -89,6 +90,9 @@ impl Operator {
     /// Carries out the plan's changes one after the other, spread over the time of the faults.
     pub(super) async fn run(mut self) {
         let plan = &self.cluster().plan;
+        if plan.features.keeps_level {
+            return;
+        }
         let mut steps = plan.features.changes.len() as u64;
         steps += u64::from(self.cluster().level() < LEVEL_OF_REVISIONS);
         let pause_ms_max = plan.duration.as_millis() as u64 / (steps + 1) * 3 / 2;
@@ -110,6 +114,7 @@ impl Operator {
             Change::AddVoter if voters < 6 => self.add(false).await,
             Change::AddLearner if voters < 6 => self.add(true).await,
             Change::Remove if voters > 1 => self.remove(member).await,
+            Change::RemoveAndReturn if voters > 2 => self.remove_and_return(member).await,
             Change::LoseDisk if voters > 2 => {
                 self.wipe(member).await;
                 self.remove(member).await;
@@ -153,12 +158,41 @@ impl Operator {
         new.state().id = Some((number as usize).into());
         new.set_arguments(Some(Arguments::Joining { number, cluster_id, peers }));
         self.client.load.change_targets(|targets| targets.push(new.index));
+        if self.client.random.percent(40) {
+            self.disturb_join(new).await;
+        }
         if as_learner {
             self.client.pause(0..3000).await;
         }
         if !self.wait_for_vote(new, as_learner).await {
             self.remove(new).await;
         }
+    }
+
+    /// Injects a fault into the few moments in which `new` catches up and gets its vote.
+    async fn disturb_join(&mut self, new: &Member) {
+        let cluster = self.cluster();
+        // Half of these faults wait until the log has recorded the new member's disk.
+        let is_registered =
+            || cluster.settings().zip(new.state().id).is_some_and(|(all, id)| all.registration(id).is_some());
+        let end = system::elapsed() + Duration::from_secs(*self.client.random.pick(&[0, 2]));
+        while !is_registered() && system::elapsed() < end {
+            sleep(Duration::from_millis(2)).await;
+        }
+        faults::inject(cluster, &self.draw_fault(&[Target::Leader, Target::Machine(new.index)])).await;
+    }
+
+    /// Draws a fault that begins within the step that the operator is about to take.
+    fn draw_fault(&mut self, targets: &[Target]) -> Fault {
+        let random = &mut self.client.random;
+        let at_ms_max = *random.pick(&[5, 50, 500]);
+        let cut = FaultKind::Cut { outgoing: true, incoming: true, only_one_peer: false };
+        Fault::new(
+            Duration::from_millis(random.below(at_ms_max)),
+            Duration::from_millis(random.below(10_000)),
+            *random.pick(&[cut, FaultKind::Pause, FaultKind::DiskHangs, FaultKind::Crash(Moment::Now)]),
+            *random.pick(targets),
+        )
     }
 
     /// Returns false if the member does not get its vote in time.
@@ -192,11 +226,30 @@ impl Operator {
 
     /// Removes `member`, and switches its machine off a little later.
     async fn remove(&mut self, member: &Member) {
-        let cluster = self.cluster();
+        self.remove_from_members(member).await;
+        self.client.pause(0..3000).await;
+        self.switch_off(member);
+    }
+
+    /// Removes `member` while it is off. When it starts again, it still takes itself for a member.
+    async fn remove_and_return(&mut self, member: &Member) {
+        member.begin_outage();
+        member.machine.kill();
+        self.remove_from_members(member).await;
+        member.end_outage();
+        self.expect_no_answers(member).await;
+        self.switch_off(member);
+    }
+
+    /// Returns once the change is complete.
+    async fn remove_from_members(&mut self, member: &Member) {
         journal::note(format_args!("operator: removes m{}", member.index));
         member.state().is_leaving = true;
-        self.call_until_done("Cluster/MemberRemove", message().with_number(1, member_id(member)), "member not found")
-            .await;
+        let cluster = self.cluster();
+        let fault = self.client.random.percent(40).then(|| self.draw_fault(&[Target::Leader, Target::All]));
+        let request = message().with_number(1, member_id(member));
+        let removal = self.call_until_done("Cluster/MemberRemove", request, "member not found");
+        tokio::join!(removal, join_all(fault.iter().map(|fault| faults::inject(cluster, fault))));
         // The others may need the node until the change is complete.
         let is_settled = |answer| matches!(answer, Attempt::Answer(200, members) if members["settled"] == true);
         loop {
@@ -208,27 +261,36 @@ impl Operator {
             }
             sleep(RETRY_PAUSE).await;
         }
-        self.client.pause(0..3000).await;
+        if member.state().id.is_some_and(|id| cluster.voters().contains(&id)) {
+            journal::violate(rules::ADMINISTRATION, format_args!("m{} is removed, but still votes", member.index));
+        }
+    }
+
+    fn switch_off(&self, member: &Member) {
         self.client.load.change_targets(|targets| targets.retain(|target| *target != member.index));
         member.set_arguments(None);
         member.machine.kill();
-        cluster.record_disturbance();
+        self.cluster().record_disturbance();
     }
 
-    /// Deletes the files of `member`, and lets it start with its old arguments. It must then answer
-    /// nothing that needs a quorum.
+    /// Deletes the files of `member`, and lets it start with its old arguments.
     async fn wipe(&mut self, member: &Member) {
         journal::note(format_args!("FAULT: m{} loses its disk", member.index));
         member.state().has_lost_disk = true;
-        member.begin_outage();
-        member.machine.kill();
-        member.until_down().await;
-        fs::remove_dir_all(member.machine.directory()).expect("the member has had files");
-        lock(&self.cluster().invariants).forget_disk(member.index);
-        member.end_outage();
+        let delete = || {
+            fs::remove_dir_all(member.machine.directory()).expect("the member has had files");
+            lock(&self.cluster().invariants).take_disk(member.index);
+        };
+        member.while_down(delete).await;
+        self.expect_no_answers(member).await;
+    }
+
+    /// Checks for a few seconds that `member` answers nothing that needs a quorum.
+    pub(super) async fn expect_no_answers(&mut self, member: &Member) {
         for _ in 0..self.client.random.below(10) {
             sleep(RETRY_PAUSE).await;
-            if self.client.call(member, RANGE, message().with(1, "any"), Duration::from_secs(1)).await.is_ok() {
+            let read = HttpRequest::new("GET", "/kvstore/any", "");
+            if matches!(self.client.send(member, read, Duration::from_secs(1)).await, Attempt::Answer(200, _)) {
                 journal::violate(rules::EXCLUDED, format_args!("m{} answers a linearizable read", member.index));
             }
         }

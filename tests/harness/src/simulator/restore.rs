@@ -1,16 +1,17 @@
-//! Ends a run as after a disaster: restores a backup into a new cluster, and recovers a cluster from
-//! one survivor. Both must have the keys of the old cluster.
+//! Ends a run as after a disaster: recovers a cluster from one survivor, and restores a backup or
+//! an etcd snapshot into a new cluster. Each must have the keys of the old cluster.
 
-use super::clients::Client;
+use super::clients::monitoring::save_snapshot;
+use super::clients::{Client, reference_model};
 use super::cluster::{Arguments, MACHINES, Member, lock};
 use super::operator::Operator;
 use super::plan::Binary;
-use super::{journal, rules};
+use super::{etcdutl, journal, rules};
 use crate::workload::grpc::RANGE;
 use crate::workload::http::{Attempt, HttpRequest, Sender};
-use crate::workload::protobuf::message;
+use crate::workload::protobuf::{Message, message};
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -20,10 +21,29 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// A request of a restore takes records until it has this many bytes.
 const BATCH_BYTES: usize = 300_000;
 
-/// The values and versions of the keys that have no lease, and so cannot expire meanwhile.
-type Keys = BTreeMap<Vec<u8>, (Vec<u8>, i64)>;
+/// The records of the keys that cannot expire meanwhile, and the revision of the store.
+struct Keys {
+    records: BTreeMap<Vec<u8>, Message>,
+    revision: i64,
+}
 
-pub(super) async fn check(client: &mut Client) -> Result<(), String> {
+/// Checks that a backup has every key. Nobody may write meanwhile, but leases may expire.
+pub(super) async fn check_backup_is_whole(client: &mut Client) {
+    let address = client.any_member().client_address();
+    let mut keys = BTreeSet::new();
+    let collect = |line: &str| {
+        keys.extend(line.strip_prefix(r#"{"key":""#).and_then(|rest| Some(rest.split_once('"')?.0.to_owned())))
+    };
+    let is_whole = client.sender.lines(address, "/backup", 10_000, collect).await;
+    let listing = client.sender.get(address, "/kvstore/", 10_000).await.filter(|_| is_whole).unwrap_or_default();
+    let listed = Vec::from_iter(listing.as_array().into_iter().flatten().filter_map(Value::as_str));
+    journal::add("keys looked up in a backup", listed.len() as u64);
+    if let Some(key) = listed.iter().find(|key| !keys.contains(**key)) {
+        journal::violate(rules::RESTORE, format_args!("a backup lacks {key}"));
+    }
+}
+
+async fn check(client: &mut Client) -> Result<(), String> {
     let cluster = client.cluster;
     let source = client.any_member();
     let expected = read_keys(client, source).await?;
@@ -32,6 +52,7 @@ pub(super) async fn check(client: &mut Client) -> Result<(), String> {
     if !client.sender.lines(source.client_address(), "/backup?format=2", 10_000, collect).await {
         return Err(format!("m{} gives no backup", source.index));
     }
+    let snapshot = save_snapshot(client).await.map_err(|failure| format!("there is no snapshot: {failure:?}"))?;
     lock(&cluster.invariants).has_ended = true;
     for member in &cluster.members {
         member.set_arguments(None);
@@ -41,33 +62,60 @@ pub(super) async fn check(client: &mut Client) -> Result<(), String> {
     if cluster.plan.binary == Binary::PaxosEtcd {
         journal::note(format_args!("operator: recovers from m{}", source.index));
         source.set_arguments(Some(Arguments::ForceNewCluster));
-        if cluster.plan.features.users {
-            // A recovery ends all logins.
-            client.sender =
-                Sender::with_token(Some(&Operator { client: Client::new(cluster, client.load, 4) }.log_in().await));
-        }
+        log_in(client).await;
         compare("recovery", &expected, &read_keys(client, source).await?)?;
         journal::count("recoveries");
     }
     // Whether a nearly full store can restore its own backup is a question of its own.
-    if cluster.plan.tuning.store_mib.is_none() {
-        let new = &cluster.members[MACHINES - 1];
-        journal::note(format_args!("operator: restores a backup at m{}", new.index));
-        new.set_arguments(Some(Arguments::Initial(vec![new.index])));
+    if cluster.plan.tuning.store_mib.is_some() {
+        return Ok(());
+    }
+    source.set_arguments(None);
+    source.machine.kill();
+    let new = &cluster.members[MACHINES - *client.random.pick(&[1, 3])..];
+    let start = || {
+        let arguments = Arguments::Initial(new.iter().map(|member| member.index).collect());
+        new.iter().for_each(|member| member.set_arguments(Some(arguments.clone())));
+    };
+    if cluster.plan.binary == Binary::PaxosEtcd && client.random.percent(60) {
+        journal::note(format_args!("operator: restores a snapshot from m{} on", new[0].index));
+        let written = new.iter().try_for_each(|member| etcdutl::restore_snapshot(&snapshot, member, new));
+        written.expect("the temporary directory is writable");
+        start();
+        for _ in 0..client.random.below(4) {
+            client.pause(0..1500).await;
+            client.any_member().machine.kill();
+        }
+        log_in(client).await;
+        journal::count("restores of etcd's snapshots");
+    } else {
+        journal::note(format_args!("operator: restores a backup at m{}", new[0].index));
+        start();
         client.sender = Sender::default();
-        restore(client, new, &lines).await?;
-        compare("restore", &expected, &read_keys(client, new).await?)?;
+        restore(client, &new[0], &lines).await?;
         journal::count("restores");
     }
-    Ok(())
+    let member = client.any_member();
+    compare("restore", &expected, &read_keys(client, member).await?)
+}
+
+/// Logs in again if there are users, because a new cluster knows no logins.
+async fn log_in(client: &mut Client) {
+    if client.cluster.plan.features.users {
+        client.sender = Sender::with_token(Some(&Operator { client: client.fork() }.log_in().await));
+    }
 }
 
 fn compare(operation: &str, expected: &Keys, found: &Keys) -> Result<(), String> {
-    match expected.keys().chain(found.keys()).find(|key| expected.get(*key) != found.get(*key)) {
+    if found.revision < expected.revision {
+        return Err(format!("the {operation} lowers the revision from {} to {}", expected.revision, found.revision));
+    }
+    let mut keys = expected.records.keys().chain(found.records.keys());
+    match keys.find(|key| expected.records.get(*key) != found.records.get(*key)) {
         None => Ok(()),
         Some(key) => {
-            let [before, after] = [expected, found].map(|keys| keys.get(key).map(|(_, version)| version));
-            Err(format!("the {operation} changes {}, from version {before:?} to {after:?}", key.escape_ascii()))
+            let [before, after] = [expected, found].map(|keys| format!("{:?}", keys.records.get(key)));
+            Err(format!("the {operation} changes {before:.200} to {after:.200}"))
         }
     }
 }
@@ -77,8 +125,9 @@ async fn read_keys(client: &mut Client, member: &Member) -> Result<Keys, String>
     loop {
         match client.call(member, RANGE, message().with(1, [0]).with(2, [0]), TIMEOUT).await {
             Ok(range) => {
-                let records = range.all(2).into_iter().filter(|record| record.number(6) == 0);
-                return Ok(records.map(|record| (record.at(1).0, (record.at(5).0, record.number(4)))).collect());
+                let lasts = |record: &Message| record.number(6) == 0 || reference_model::is_own_key(&record.text(1));
+                let records = range.all(2).into_iter().filter(lasts).map(|record| (record.at(1).0, record));
+                return Ok(Keys { records: records.collect(), revision: range.revision() });
             }
             Err(failure) if attempts == ATTEMPTS_MAX => {
                 return Err(format!("m{} lists no keys: {failure:?}", member.index));
@@ -113,7 +162,7 @@ async fn restore(client: &mut Client, member: &Member, lines: &[Value]) -> Resul
     for body in bodies {
         post(client, member, "/restore", &body.to_string()).await?;
         if client.random.percent(20) {
-            member.machine.kill();
+            client.any_member().machine.kill();
         }
     }
     Ok(())

@@ -5,11 +5,10 @@ use super::clients::{self, Client};
 use super::cluster::{Cluster, Member};
 use super::health::{self, Speed};
 use super::operator::Operator;
-use super::plan::{LEVEL_OF_REVISIONS, Plan};
-use super::{Report, faults, journal, restore, rules, system};
+use super::plan::Plan;
+use super::{Report, accidents, capacity, faults, journal, restore, rules, system};
 use crate::checker::history::History;
 use crate::checker::{self, Verdict};
-use crate::workload::http::{Attempt, HttpRequest};
 use crate::workload::revisions::Workload;
 use crate::workload::{Load, keys};
 use futures_util::future::join_all;
@@ -28,7 +27,8 @@ const OPERATOR_TIMEOUT: Duration = Duration::from_secs(300);
 const HEALTHY_TIME: Duration = Duration::from_secs(3);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-pub(super) fn run_seed(seed: u64, is_verbose: bool) -> Report {
+pub(super) fn run_plan(plan: Plan, is_verbose: bool) -> Report {
+    let seed = plan.seed;
     // The nodes print their addresses through threads of the daemon, which must see real time.
     let null = std::fs::OpenOptions::new().write(true).open("/dev/null").expect("/dev/null can be opened");
     paxos::daemon::output::start_with_log_outputs("paxos-etcd", null, Vec::new()).expect("threads can be started");
@@ -40,7 +40,6 @@ pub(super) fn run_seed(seed: u64, is_verbose: bool) -> Report {
     let started_at = Instant::now();
     builder.enable_time().start_paused(true).on_thread_unpark(move || system::set_elapsed(started_at.elapsed()));
     let runtime = builder.build().expect("a runtime can be created");
-    let plan = Plan::draw(seed);
     let description = plan.to_string();
     let digest = runtime.block_on(async {
         let cluster = Cluster::new(plan);
@@ -51,13 +50,26 @@ pub(super) fn run_seed(seed: u64, is_verbose: bool) -> Report {
     });
     std::mem::forget(runtime);
 
+    report(seed, description, digest, is_verbose)
+}
+
+/// Makes the report of the run from its journal.
+pub(super) fn report(seed: u64, plan: String, digest: u64, is_verbose: bool) -> Report {
     let journal::Journal { mut lines, counts, violations, failed_at_line } = journal::take();
     if !is_verbose {
         lines.truncate(failed_at_line.unwrap_or(0));
         lines.drain(..lines.len().saturating_sub(REPORTED_LINES));
     }
-    let cpu = system::cpu_time();
-    Report { seed, plan: description, digest, simulated: system::elapsed(), cpu, counts, violations, history: lines }
+    Report {
+        seed,
+        plan,
+        digest,
+        simulated: system::elapsed_in_run(),
+        cpu: system::cpu_time(),
+        counts,
+        violations,
+        history: lines,
+    }
 }
 
 /// Awaits `step`. If that takes longer than `limit`, records a violation of `rule`.
@@ -75,25 +87,35 @@ async fn within<T>(
     result
 }
 
-async fn until(mut condition: impl FnMut() -> bool) {
+pub(super) async fn until(mut condition: impl FnMut() -> bool) {
     while !condition() {
         sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn run(cluster: &'static Cluster) -> Option<()> {
+    if let Some(plan) = &cluster.plan.capacity {
+        capacity::run(cluster, plan).await;
+        return Some(());
+    }
     cluster.start();
     let health = host::spawn(health::watch(cluster));
     let load = within(cluster, STEP_TIMEOUT, rules::PROGRESS, "the cluster has not formed", prepare(cluster)).await?;
     let workload: &Workload<'_> = Box::leak(Box::new(Workload::new(load)));
     let key_clients = Vec::from_iter((0..cluster.plan.features.key_clients).map(|it| host::spawn(keys::run(load, it))));
     let other_clients = start_other_clients(cluster, load, workload);
+    let writes_once = cluster.plan.features.single_writes;
+    let single_writes = writes_once.then(|| host::spawn(clients::outcomes::run(Client::new(cluster, load, 6))));
 
     let operator = host::spawn(Operator { client: Client::new(cluster, load, 0) }.run());
     let disturb_and_recover = async {
         tokio::join!(faults::inject_all(cluster), sleep(cluster.plan.duration));
         journal::note("all faults have ended");
         within(cluster, OPERATOR_TIMEOUT, rules::ADMINISTRATION, "the operator is not done", operator).await;
+        if let Some(accident) = cluster.plan.features.accident {
+            let accident = accidents::run(Client::new(cluster, load, 5), accident);
+            within(cluster, STEP_TIMEOUT, rules::EXCLUDED, "the accident is not over", accident).await;
+        }
         sleep(cluster.recovery_time(Speed::Normal)).await;
         workload.record_end_of_faults();
         sleep(HEALTHY_TIME).await;
@@ -103,13 +125,28 @@ async fn run(cluster: &'static Cluster) -> Option<()> {
         () = until(journal::has_failed) => workload.abort(),
     }
     load.end();
-    let all_clients = async { (join_all(key_clients).await, join_all(other_clients).await) };
-    let (histories, _) = within(cluster, 2 * STEP_TIMEOUT, rules::PROGRESS, "clients still wait", all_clients).await?;
+    let all_clients = async {
+        join_all(other_clients).await;
+        (join_all(key_clients).await, join_all(single_writes).await)
+    };
+    let (histories, outcomes) =
+        within(cluster, 2 * STEP_TIMEOUT, rules::PROGRESS, "clients still wait", all_clients).await?;
     let mut history = History::default();
     histories.into_iter().flatten().for_each(|seen| history.merge(seen));
 
     if !journal::has_failed() {
-        let converge = converge(Client::new(cluster, load, 1), &mut history);
+        let converge = async {
+            let mut client = Client::new(cluster, load, 1);
+            converge(&mut client, &mut history).await;
+            // A fault may have damaged a store in a way that shows only when it is loaded.
+            journal::note("all members restart");
+            cluster.current_members().for_each(|member| member.machine.kill());
+            converge(&mut client, &mut history).await;
+            restore::check_backup_is_whole(&mut client).await;
+            for outcomes in outcomes.into_iter().flatten() {
+                outcomes.check(&mut client).await;
+            }
+        };
         within(cluster, STEP_TIMEOUT, rules::PROGRESS, "the nodes have not all written and agreed", converge).await;
     }
     check_histories(cluster, load, workload, &history);
@@ -158,27 +195,52 @@ fn start_other_clients(
     let mut numbers = 10..;
     let mut client = || Client::new(cluster, load, numbers.next().expect("there are many numbers"));
     let mut tasks = Vec::from_iter(cluster.members.iter().map(|it| host::spawn(clients::probes::run(client(), it))));
+    if features.fresh_reads {
+        let counter: &clients::fresh_reads::Counter = Box::leak(Box::default());
+        for member in &cluster.members {
+            tasks.push(host::spawn(clients::fresh_reads::write_and_read(client(), member, counter)));
+            tasks.push(host::spawn(clients::fresh_reads::read_after_starts(client(), member, counter)));
+        }
+    }
+    if features.long_polls {
+        tasks.push(host::spawn(clients::long_polls::run(client())));
+    }
+    if features.retries {
+        tasks.push(host::spawn(clients::retries::run(client())));
+    }
     let mut with_revisions: Vec<futures_util::future::BoxFuture<'static, ()>> = Vec::new();
     features.revisions.into_iter().for_each(|mix| with_revisions.push(Box::pin(workload.run(mix))));
     let counter: &clients::locks::Counter = Box::leak(Box::default());
     (0..features.lock_clients).for_each(|_| with_revisions.push(Box::pin(clients::locks::run(client(), counter))));
+    if features.lock_clients > 0 {
+        with_revisions.push(Box::pin(clients::locks::observe(client(), counter)));
+    }
     if let Some(bulk) = features.bulk {
         (0..bulk.clients).for_each(|_| with_revisions.push(Box::pin(clients::bulk::run(client(), bulk))));
     }
     if features.new_watches {
         with_revisions.push(Box::pin(clients::new_watches::run(client())));
     }
+    if features.watch_streams {
+        with_revisions.push(Box::pin(clients::watch_streams::run(client(), client())));
+    }
+    if features.reference_model {
+        with_revisions.push(Box::pin(clients::reference_model::run(client())));
+    }
+    if features.users {
+        with_revisions.push(Box::pin(clients::permissions::run(client(), client())));
+    }
     if features.monitoring {
         with_revisions.push(Box::pin(clients::monitoring::run(client())));
+        tasks.push(host::spawn(clients::doctor::run(client())));
     }
     if features.backups {
         with_revisions.push(Box::pin(clients::monitoring::take_snapshots(client())));
     }
     // A node that lags would refuse these clients' local reads for its feature level.
-    let has_revisions = |member: &Member| member.status().is_some_and(|status| status.level >= LEVEL_OF_REVISIONS);
     tasks.extend(with_revisions.into_iter().map(|client| {
         host::spawn(async move {
-            until(|| load.has_ended() || cluster.current_members().all(has_revisions)).await;
+            until(|| load.has_ended() || cluster.current_members().all(Member::has_revisions)).await;
             if !load.has_ended() {
                 client.await;
             }
@@ -187,22 +249,17 @@ fn start_other_clients(
     tasks
 }
 
-/// Has each member carry out a write. A delete also works in a full store.
-async fn write_at_each_member(client: &mut Client) {
-    let path = format!("/kvstore/{}progress", keys::FILLER_PREFIX);
+pub(super) async fn write_at_each_member(client: &mut Client) {
     for member in client.cluster.current_members() {
-        let request = HttpRequest::new("DELETE", &path, "");
-        while !matches!(client.send(member, request, Duration::from_secs(3)).await, Attempt::Answer(200, _)) {
-            sleep(POLL_INTERVAL).await;
-        }
+        client.write_at(member).await;
     }
 }
 
 /// Waits until all members have written, and then show the same backup at the same slot. Those
 /// backups are the last reads of `history`.
-async fn converge(mut client: Client, history: &mut History) {
-    write_at_each_member(&mut client).await;
-    let Client { cluster, load, sender, .. } = &client;
+async fn converge(client: &mut Client, history: &mut History) {
+    write_at_each_member(client).await;
+    let Client { cluster, load, sender, .. } = &*client;
     loop {
         let backups = cluster.current_members().map(|member| keys::fetch_backup(load, sender, member.index, 5000));
         let backups: Option<Vec<_>> = join_all(backups).await.into_iter().collect();

@@ -10,6 +10,7 @@ use super::disk;
 use crate::random::Random;
 use libc::{c_int, c_uint, c_void, clockid_t, iovec, off_t, size_t, ssize_t, timespec};
 use std::cell::{Cell, RefCell};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 #[doc(hidden)]
@@ -28,6 +29,8 @@ enum Clock {
     /// The time since the start of the run.
     Simulated(Duration),
 }
+
+static ELAPSED_MS: AtomicU64 = AtomicU64::new(0);
 
 thread_local! {
     static CLOCK: Cell<Clock> = const { Cell::new(Clock::Real) };
@@ -61,6 +64,12 @@ pub(super) fn elapsed() -> Duration {
 
 pub(super) fn set_elapsed(elapsed: Duration) {
     CLOCK.set(Clock::Simulated(elapsed));
+    ELAPSED_MS.store(elapsed.as_millis() as u64, Ordering::Relaxed);
+}
+
+/// Like [`elapsed`], for any thread of the run's process.
+pub(super) fn elapsed_in_run() -> Duration {
+    Duration::from_millis(ELAPSED_MS.load(Ordering::Relaxed))
 }
 
 /// Returns the CPU time of this process.
@@ -138,20 +147,39 @@ pub unsafe fn pwrite(file: c_int, bytes: *const c_void, length: size_t, offset: 
     unsafe { libc::syscall(libc::SYS_pwrite64, file, bytes, length, offset) as ssize_t }
 }
 
+/// Prepares for a write of `length` bytes at the position of `file`. The error is its `errno`.
+fn before_write_at_position(file: c_int, length: usize) -> Result<(), c_int> {
+    // SAFETY: the call takes no pointer. It fails for a pipe.
+    let position = is_simulated_thread().then(|| unsafe { libc::lseek(file, 0, libc::SEEK_CUR) });
+    match position.and_then(|position| u64::try_from(position).ok()) {
+        Some(offset) => disk::before_write(file, offset..offset + length as u64),
+        None => Ok(()),
+    }
+}
+
+/// Small files, such as `identity.json`, are written with this call.
+///
+/// # Safety
+///
+/// As for the C function.
+pub unsafe fn write(file: c_int, bytes: *const c_void, length: size_t) -> ssize_t {
+    if let Err(errno) = before_write_at_position(file, length) {
+        return fail(errno) as ssize_t;
+    }
+    // SAFETY: the caller's arguments are passed on.
+    unsafe { libc::syscall(libc::SYS_write, file, bytes, length) as ssize_t }
+}
+
 /// LMDB writes several pages with this call, after a seek.
 ///
 /// # Safety
 ///
 /// As for the C function.
 pub unsafe fn writev(file: c_int, buffers: *const iovec, count: c_int) -> ssize_t {
-    // SAFETY: the call takes no pointer. It fails for a pipe.
-    let position = is_simulated_thread().then(|| unsafe { libc::lseek(file, 0, libc::SEEK_CUR) });
-    if let Some(offset) = position.and_then(|position| u64::try_from(position).ok()) {
-        // SAFETY: the caller provides `count` buffers.
-        let length: usize = (0..count as usize).map(|at| unsafe { (*buffers.add(at)).iov_len }).sum();
-        if let Err(errno) = disk::before_write(file, offset..offset + length as u64) {
-            return fail(errno) as ssize_t;
-        }
+    // SAFETY: the caller provides `count` buffers.
+    let length = (0..count as usize).map(|at| unsafe { (*buffers.add(at)).iov_len }).sum();
+    if let Err(errno) = before_write_at_position(file, length) {
+        return fail(errno) as ssize_t;
     }
     // SAFETY: the caller's arguments are passed on.
     unsafe { libc::syscall(libc::SYS_writev, file, buffers, count) as ssize_t }
@@ -173,6 +201,7 @@ macro_rules! replace_c_library {
                 fdatasync(file: c_int) -> c_int = fsync;
                 pwrite(file: c_int, bytes: *const c_void, length: size_t, offset: off_t) -> ssize_t = pwrite;
                 pwrite64(file: c_int, bytes: *const c_void, length: size_t, offset: off_t) -> ssize_t = pwrite;
+                write(file: c_int, bytes: *const c_void, length: size_t) -> ssize_t = write;
                 writev(file: c_int, buffers: *const iovec, count: c_int) -> ssize_t = writev;
             }
         }

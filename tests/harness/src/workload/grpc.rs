@@ -74,6 +74,12 @@ impl Failure {
         }
     }
 
+    /// Whether faults, load or a lack of space explain this failure.
+    pub fn is_temporary(&self) -> bool {
+        let codes = [code::UNAVAILABLE, code::DEADLINE_EXCEEDED, code::RESOURCE_EXHAUSTED];
+        matches!(self, Failure::NotSent | Failure::Lost) || codes.into_iter().any(|code| self.has_code(code))
+    }
+
     pub fn has_code(&self, wanted: u32) -> bool {
         matches!(self, Failure::Status { code, .. } if *code == wanted)
     }
@@ -101,6 +107,10 @@ impl Connections {
             self.0.remove(&call.to);
         }
         response
+    }
+
+    pub fn close(&mut self, to: SocketAddr) {
+        self.0.remove(&to);
     }
 
     /// Opens a streaming call without a deadline.

@@ -81,7 +81,7 @@ pub(crate) fn by_fault_injection(cli: &Cli, programs: &Path, mutant: &Mutant) ->
 pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant, joined_as: usize) -> Result<String, String> {
     let rule = if mutant.verdict == ANY { "" } else { &mutant.verdict };
     let mut simulate = Command::new(programs.join("simulate"));
-    simulate.env(SWITCH, joined_as.to_string()).args(cli.by.simulate_flag());
+    simulate.env(SWITCH, joined_as.to_string()).args(mutant.focus().map(|focus| format!("--focus={focus}")));
     simulate.args(["--seed", "1", "--rule", rule, "--seconds"]).arg(cli.seconds().to_string());
     let output = simulate.output().map_err(|error| format!("NOT CHECKED: {error}"))?;
     let printed = String::from_utf8_lossy(&output.stdout);

@@ -61,11 +61,8 @@ enum By {
     /// Fault injection into real processes, as by `cargo soak`.
     Fire,
     /// Simulated runs, as by `cargo simulate`.
+    #[value(alias = "costs")]
     Simulation,
-    /// Simulated replicas, as by `cargo simulate --replicas`.
-    Replicas,
-    /// Simulated slow links and disks, as by `cargo simulate --costs`.
-    Costs,
     /// A counterexample of `check`, which the loop of the mutant repeats.
     RoundTrip,
 }
@@ -75,18 +72,7 @@ impl By {
         match self {
             By::Fire => mutants::for_fault_injection(root),
             By::Simulation => mutants::for_simulation(root),
-            By::Replicas => mutants::for_replicas(root),
-            By::Costs => mutants::for_costs(root),
             By::RoundTrip => mutants::for_round_trip(root, names),
-        }
-    }
-
-    /// Returns the flag of `simulate` that selects this method, if it needs one.
-    fn simulate_flag(self) -> Option<&'static str> {
-        match self {
-            By::Replicas => Some("--replicas"),
-            By::Costs => Some("--costs"),
-            By::Fire | By::Simulation | By::RoundTrip => None,
         }
     }
 
@@ -94,7 +80,7 @@ impl By {
     fn programs(self) -> &'static [&'static str] {
         match self {
             By::Fire => &["node", "logcat"],
-            By::Simulation | By::Replicas | By::Costs => &["simulate"],
+            By::Simulation => &["simulate"],
             By::RoundTrip => &["roundtrip", "check"],
         }
     }
@@ -102,7 +88,7 @@ impl By {
     fn find(self, cli: &Cli, build_directory: &Workshop, programs: &Path, mutant: &Mutant) -> Result<String, String> {
         match self {
             By::Fire => detect::by_fault_injection(cli, programs, mutant),
-            By::Simulation | By::Replicas | By::Costs => detect::by_simulation(cli, programs, mutant, 0),
+            By::Simulation => detect::by_simulation(cli, programs, mutant, 0),
             By::RoundTrip => detect::by_round_trip(build_directory.copy(), programs, mutant),
         }
     }
@@ -169,7 +155,7 @@ fn main() -> ExitCode {
     };
     let chosen = all.iter().filter(|mutant| cli.names.is_empty() || cli.names.contains(&mutant.entry.name));
     // A build takes far longer than the simulation needs to find a mutant.
-    let is_simulated = matches!(cli.by, By::Simulation | By::Replicas | By::Costs);
+    let is_simulated = cli.by == By::Simulation;
     let (joined, alone): (Vec<_>, Vec<_>) = chosen.partition(|it| is_simulated && replaced_bodies(it, root).is_some());
     let mut found = 0;
     if !joined.is_empty() {

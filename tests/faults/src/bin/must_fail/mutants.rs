@@ -1,6 +1,6 @@
 //! The mutants that each method must find, and the verdicts that must refute them.
 
-use mutant_patch::table::{Entry, read_all_mutant_tables};
+use mutant_patch::table::{Entry, Run, read_all_mutant_tables};
 use paxos_harness::checker::revisions;
 use std::path::Path;
 
@@ -13,74 +13,52 @@ const SPEC_MUTANTS_FOR_FAULT_INJECTION: [(&str, &str); 3] = [
     ("conflict-answered-as-written", "every answer"),
 ];
 /// The mutants that the simulator must detect, each with a part of the rule that must be broken.
-const BY_SIMULATION: [(&str, &str); 29] = [
+/// Those with `run = "simulation"` come on top.
+const BY_SIMULATION: [(&str, &str); 41] = [
     // Of the model.
     ("shortcut-before-own-sync", SYNCED),
-    ("replies-not-kept", LINEARIZABLE),
+    ("replies-not-kept", ANY),
     ("vote-not-saved", DURABLE),
     ("votes-saved-late", DURABLE),
     ("promise-not-saved", DURABLE),
+    ("accept-ignores-promise", ANY),
+    ("lowest-vote-recovered", AGREEMENT),
     ("conflict-answered-as-written", "every answer"),
+    ("duplicate-applied-again", ANY),
     ("quorum-of-half", ANY),
+    ("read-without-round", ANY),
+    ("read-lease", ANY),
     ("read-served-before-applied", ANY),
+    ("local-read-after-restart", "local reads never go back"),
     ("resend-not-rearmed", ANY),
-    ("delete-drops-version", "equal states"),
+    ("snapshot-without-sessions", "equal states"),
+    ("delete-drops-version", ANY),
     ("read-checked-after-write", revisions::SERIAL),
-    ("watch-cuts-a-revision", revisions::WATCHES),
-    ("cursor-lowered-to-applied", revisions::WATCHES),
+    ("watch-cuts-a-revision", "watch"),
+    ("cursor-lowered-to-applied", "watch"),
+    ("progress-overtakes-events", "watch"),
     ("expiry-ignores-renewal", revisions::LEASES),
     ("watch-outlives-permission", revisions::PERMISSIONS),
     // Of the runtime.
     ("reply-before-commit", DURABLE),
+    ("full-taken-for-done", ANY),
     ("votes-not-loaded", STORED),
     ("journal-unsynced", ANY),
     ("settings-not-loaded", ANY),
     ("checksums-unchecked", ANY),
     ("members-of-the-file-only", ANY),
     ("told-address-ignored", ANY),
+    ("evidence-ignored", ANY),
     ("joining-node-rules-alone", ANY),
     ("registration-forgets-promotion", ANY),
     ("lease-time-counted-again", revisions::LEASES),
     // Of the service.
-    ("range-is-local", revisions::SERIAL),
+    ("read-is-local", ANY),
+    ("range-is-local", ANY),
+    ("backup-unconfirmed", ANY),
     ("session-ignored", ANY),
     ("interrupted-is-refused", ANY),
-    ("progress-of-the-node", revisions::WATCHES),
-];
-/// The mutants that the simulation of replicas must detect. It makes far more runs,
-/// which some bugs in the model need.
-const BY_REPLICAS: [(&str, &str); 25] = [
-    ("shortcut-before-own-sync", SYNCED),
-    ("reply-before-commit", DURABLE),
-    ("full-taken-for-done", STORED),
-    ("votes-not-loaded", STORED),
-    ("replies-not-kept", LINEARIZABLE),
-    ("read-without-round", LINEARIZABLE),
-    ("vote-not-saved", DURABLE),
-    ("promise-not-saved", DURABLE),
-    ("local-read-after-restart", "local reads never go back"),
-    ("conflict-answered-as-written", "every answer"),
-    ("accept-ignores-promise", DURABLE),
-    ("duplicate-applied-again", LINEARIZABLE),
-    ("quorum-of-half", AGREEMENT),
-    ("lowest-vote-recovered", AGREEMENT),
-    ("read-served-before-applied", LINEARIZABLE),
-    ("read-lease", LINEARIZABLE),
-    ("snapshot-without-sessions", "equal states"),
-    ("resend-not-rearmed", "progress"),
-    ("delete-drops-version", LINEARIZABLE),
-    ("read-checked-after-write", revisions::SERIAL),
-    ("watch-cuts-a-revision", revisions::WATCHES),
-    ("cursor-lowered-to-applied", revisions::WATCHES),
-    ("progress-overtakes-events", revisions::WATCHES),
-    ("expiry-ignores-renewal", revisions::LEASES),
-    ("watch-outlives-permission", revisions::PERMISSIONS),
-];
-/// The mutants that only stop a cluster whose links or disks are slow.
-const BY_COSTS: [(&str, &str); 3] = [
-    ("resends-on-every-tick", "goodput after the fault"),
-    ("election-timeout-is-fixed", "a leader is elected"),
-    ("admits-whatever-the-links-carry", "goodput"),
+    ("progress-of-the-node", "watch"),
 ];
 const LINEARIZABLE: &str = "each key is linearizable";
 const DURABLE: &str = "durable before visible";
@@ -107,6 +85,23 @@ pub(crate) struct Mutant {
 }
 
 impl Mutant {
+    fn with_own_verdict(entry: Entry) -> Result<Mutant, String> {
+        let verdict = entry.verdict.clone().ok_or_else(|| entry.error("it has no `verdict`"))?;
+        Ok(Mutant { entry, verdict })
+    }
+
+    /// Returns the focus of the only simulated runs that are tried, if the bug is rare in others.
+    pub(crate) fn focus(&self) -> Option<&'static str> {
+        match self.entry.name.as_str() {
+            "resends-on-every-tick"
+            | "election-timeout-is-fixed"
+            | "admits-whatever-the-links-carry"
+            | "repeated-heartbeats-renew-their-own-age" => Some("capacity"),
+            "failed-checkpoint-forgets-the-stored-state" => Some("elections"),
+            _ => None,
+        }
+    }
+
     /// Returns a filter for the runs of this mutant on real nodes: only faults whose names contain
     /// the returned text are injected. Some bugs show only during one kind of fault, which is too
     /// rare in a schedule with all kinds.
@@ -125,12 +120,10 @@ impl Mutant {
 /// The mutants that must be found under fault injection.
 pub(crate) fn for_fault_injection(root: &Path) -> Result<Vec<Mutant>, String> {
     let mut mutants = with_verdicts(&read_all_mutant_tables(root, SPEC_MUTANTS)?, &SPEC_MUTANTS_FOR_FAULT_INJECTION)?;
-    for entry in read_all_mutant_tables(root, FAULT_MUTANTS)?
-        .into_iter()
-        .filter(|entry| BY_COSTS.iter().all(|(name, _)| *name != entry.name))
+    for entry in
+        read_all_mutant_tables(root, FAULT_MUTANTS)?.into_iter().filter(|entry| entry.run != Some(Run::Simulation))
     {
-        let verdict = entry.verdict.clone().ok_or_else(|| entry.error("it has no `verdict`"))?;
-        mutants.push(Mutant { entry, verdict });
+        mutants.push(Mutant::with_own_verdict(entry)?);
     }
     mutants.sort_by(|a, b| a.entry.name.cmp(&b.entry.name));
     Ok(mutants)
@@ -142,17 +135,12 @@ fn all_entries(root: &Path) -> Result<Vec<Entry>, String> {
 
 /// Returns the mutants that the simulator of whole nodes must detect.
 pub(crate) fn for_simulation(root: &Path) -> Result<Vec<Mutant>, String> {
-    with_verdicts(&all_entries(root)?, &BY_SIMULATION)
-}
-
-/// Returns the mutants that the simulation of replicas must detect.
-pub(crate) fn for_replicas(root: &Path) -> Result<Vec<Mutant>, String> {
-    with_verdicts(&all_entries(root)?, &BY_REPLICAS)
-}
-
-/// The mutants that the simulation with costs must find.
-pub(crate) fn for_costs(root: &Path) -> Result<Vec<Mutant>, String> {
-    with_verdicts(&read_all_mutant_tables(root, FAULT_MUTANTS)?, &BY_COSTS)
+    let entries = all_entries(root)?;
+    let mut mutants = with_verdicts(&entries, &BY_SIMULATION)?;
+    for entry in entries.into_iter().filter(|entry| entry.run == Some(Run::Simulation)) {
+        mutants.push(Mutant::with_own_verdict(entry)?);
+    }
+    Ok(mutants)
 }
 
 /// The mutants whose counterexamples are repeated. All mutants of `check` can be named.

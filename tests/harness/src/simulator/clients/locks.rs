@@ -3,21 +3,28 @@
 
 use super::Client;
 use crate::simulator::cluster::lock;
+use crate::simulator::health::{self, Waited};
 use crate::simulator::{journal, rules};
 use crate::workload::grpc::{Failure, LEASE_GRANT, RANGE, TXN, prefix_end};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
 use std::collections::BTreeSet;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 const TTL_SECONDS: i64 = 4;
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The values to which clients have raised the counter.
+/// What the clients of the lock have done.
 #[derive(Default)]
-pub(in crate::simulator) struct Counter(Mutex<BTreeSet<u64>>);
+pub(in crate::simulator) struct Counter {
+    /// The values to which they have raised the counter.
+    values: Mutex<BTreeSet<u64>>,
+    /// The revision that created the key of the latest leader.
+    elected: AtomicI64,
+}
 
 fn lock_name() -> String {
     format!("{FILLER_PREFIX}lock")
@@ -37,24 +44,56 @@ async fn call(client: &mut Client, path: &str, request: Message) -> Result<Messa
     client.call(member, path, request, CALL_TIMEOUT).await
 }
 
+/// Returns a request for the oldest key of the lock, which is the holder's.
+fn oldest_key() -> Message {
+    let prefix = format!("{}/", lock_name());
+    message().with(1, &prefix).with(2, prefix_end(&prefix)).with_number(3, 1).with_number(5, 1).with_number(6, 2)
+}
+
+/// Waits for the lock. The client gives up after a while, unless its key is the oldest by then. In
+/// that case it keeps its lease alive, and the call must return.
+async fn acquire(client: &mut Client, path: &str, request: Message, lease: i64) -> Result<Message, Failure> {
+    let member = client.any_member();
+    let cluster = client.cluster;
+    let mut waiter = client.fork();
+    waiter.disconnect();
+    let keep_first_place = async {
+        sleep(Duration::from_secs(1)).await;
+        while !call(client, RANGE, oldest_key()).await.is_ok_and(|range| range.at(2).number(6) != lease) {
+            let _ = call(client, "/etcdserverpb.Lease/LeaseKeepAlive", message().with_number(1, lease)).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+    };
+    let waited = tokio::select! {
+        waited = cluster.wait_patiently(member, waiter.call_without_deadline(member, path, request)) => waited,
+        () = keep_first_place => return Err(Failure::Lost),
+    };
+    match waited {
+        Waited::Answered(result) => return result,
+        Waited::MemberIsGone => {}
+        Waited::Overdue => {
+            let why = format!("{path} at m{} does not return, although its key is the oldest", member.index);
+            journal::violate_as(health::known_cause_of_waiting_put(cluster), rules::ANSWERED, why);
+        }
+    }
+    Err(Failure::Lost)
+}
+
 async fn hold_once(client: &mut Client, counter: &Counter) -> Result<(), Failure> {
     let lease = call(client, LEASE_GRANT, message().with_number(1, TTL_SECONDS)).await?.number(2);
     let request = message().with(1, lock_name()).with_number(2, lease);
     // Locks and elections use the same keys, so they exclude each other.
     if client.random.percent(60) {
-        let key = call(client, "/v3lockpb.Lock/Lock", request).await?.text(2);
+        let key = acquire(client, "/v3lockpb.Lock/Lock", request, lease).await?.text(2);
         increment(client, counter, &key).await?;
         call(client, "/v3lockpb.Lock/Unlock", message().with(1, key)).await?;
     } else {
-        let leader_key = call(client, "/v3electionpb.Election/Campaign", request.with(3, "first")).await?.at(2);
-        let member = client.any_member();
-        let mut observed =
-            client.open(member, "/v3electionpb.Election/Observe", message().with(1, lock_name())).await?;
-        observed.close_sending();
+        let leader_key =
+            acquire(client, "/v3electionpb.Election/Campaign", request.with(3, "first"), lease).await?.at(2);
+        counter.elected.fetch_max(leader_key.number(3), Ordering::Relaxed);
         increment(client, counter, &leader_key.text(2)).await?;
         call(client, "/v3electionpb.Election/Proclaim", message().with(1, &leader_key).with(2, "second")).await?;
         let leader = call(client, "/v3electionpb.Election/Leader", message().with(1, lock_name())).await?.at(2);
-        let _ = timeout(Duration::from_millis(100), observed.next()).await;
         // Another client can only have come later.
         if leader.number(2) < leader_key.number(3) {
             journal::violate(rules::LOCKS, format_args!("{leader:?} leads, although {leader_key:?} was elected"));
@@ -62,6 +101,37 @@ async fn hold_once(client: &mut Client, counter: &Counter) -> Result<(), Failure
         call(client, "/v3electionpb.Election/Resign", message().with(1, leader_key)).await?;
     }
     Ok(())
+}
+
+/// Observes the election at one member after the other. A stream that has shown one leader must
+/// also show a later one.
+pub(in crate::simulator) async fn observe(mut client: Client, counter: &Counter) {
+    let cluster = client.cluster;
+    // An observer goes on with the present leader, if any, after a compaction has passed it.
+    let is_compacted = cluster.plan.may_lack_space() || cluster.plan.features.revisions.is_some_and(|mix| mix.compacts);
+    while !client.load.has_ended() {
+        client.pause(0..500).await;
+        client.disconnect();
+        let member = client.any_member();
+        let request = message().with(1, lock_name());
+        let Ok(mut stream) = client.open(member, "/v3electionpb.Election/Observe", request).await else { continue };
+        stream.close_sending();
+        let ended_before = member.state().ended_processes;
+        let Ok(Ok(first)) = timeout(CALL_TIMEOUT, stream.next()).await else { continue };
+        client.pause(0..3000).await;
+        let elected = counter.elected.load(Ordering::Relaxed);
+        let shows_elected = async {
+            let mut shown = Ok(first);
+            while shown.is_ok_and(|leader| leader.at(2).number(2) < elected) {
+                shown = stream.next().await;
+            }
+        };
+        let is_open = member.state().ended_processes == ended_before;
+        if is_open && matches!(cluster.wait_patiently(member, shows_elected).await, Waited::Overdue) && !is_compacted {
+            let why = format!("Observe at m{} does not show the leader of revision {elected}", member.index);
+            journal::violate(rules::LOCKS, why);
+        }
+    }
 }
 
 /// Reads the counter, and writes the next value if `own_key` still exists.
@@ -75,10 +145,7 @@ async fn increment(client: &mut Client, counter: &Counter, own_key: &str) -> Res
 
     let key_exists = message().with_number(1, 1).with_number(2, 1).with(3, own_key);
     let put = message().with(1, counter_key).with(2, next.to_string());
-    let prefix = format!("{}/", lock_name());
-    let oldest_key =
-        message().with(1, &prefix).with(2, prefix_end(&prefix)).with_number(3, 1).with_number(5, 1).with_number(6, 2);
-    let txn = message().with(1, key_exists).with(2, message().with(1, oldest_key)).with(2, message().with(2, put));
+    let txn = message().with(1, key_exists).with(2, message().with(1, oldest_key())).with(2, message().with(2, put));
     let answer = call(client, TXN, txn).await?;
     if answer.number(2) == 0 {
         journal::count("lock holders fenced");
@@ -89,7 +156,7 @@ async fn increment(client: &mut Client, counter: &Counter, own_key: &str) -> Res
     if holder.as_deref() != Some(own_key) {
         journal::violate(rules::LOCKS, format_args!("{own_key} has the lock, but {holder:?} came before it"));
     }
-    if !lock(&counter.0).insert(next) {
+    if !lock(&counter.values).insert(next) {
         journal::violate(rules::LOCKS, format_args!("two holders have raised the counter to {next}"));
     }
     Ok(())

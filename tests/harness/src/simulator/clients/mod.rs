@@ -2,16 +2,25 @@
 //! of the faults. The other clients are in [`crate::workload`].
 
 pub(super) mod bulk;
+pub(super) mod doctor;
+pub(super) mod fresh_reads;
 pub(super) mod locks;
+pub(super) mod long_polls;
 pub(super) mod monitoring;
 pub(super) mod new_watches;
+pub(super) mod outcomes;
+pub(super) mod permissions;
 pub(super) mod probes;
+pub(super) mod reference_model;
+pub(super) mod retries;
+pub(super) mod watch_streams;
 
-use super::cluster::{Cluster, Member};
+use super::cluster::{Cluster, MACHINES, Member};
 use crate::random::Random;
 use crate::workload::Load;
 use crate::workload::grpc::{Call, CallStream, Connections, Failure};
 use crate::workload::http::{Attempt, HttpRequest, Sender};
+use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::Message;
 use std::ops::Range;
 use std::time::Duration;
@@ -26,18 +35,41 @@ pub(super) struct Client {
     pub(super) random: Random,
     pub(super) sender: Sender,
     connections: Connections,
+    /// How many processes had ended on each machine when this client last called it.
+    ended_processes: [u32; MACHINES],
 }
 
 impl Client {
     pub(super) fn new(cluster: &'static Cluster, load: &'static Load, number: u64) -> Client {
         let random = Random::new(cluster.plan.seed, 5000 + number);
-        Client { cluster, load, number, random, sender: load.sender(), connections: Connections::default() }
+        Client {
+            cluster,
+            load,
+            number,
+            random,
+            sender: load.sender(),
+            connections: Connections::default(),
+            ended_processes: [0; MACHINES],
+        }
     }
 
-    /// Picks one of the members that are meant to stay. It may be down.
+    /// Returns a client with the same connections, for a request that runs beside this client's.
+    pub(super) fn fork(&mut self) -> Client {
+        let random = Random::new(self.random.next_u64(), 0);
+        let sender = Sender::with_token(self.sender.token());
+        Client { random, sender, connections: self.connections.clone(), ..*self }
+    }
+
+    /// Picks one of the members that are meant to stay. It may be down. The member that is furthest
+    /// behind is picked more often, because stale answers come from there.
     pub(super) fn any_member(&mut self) -> &'static Member {
         let members = Vec::from_iter(self.cluster.current_members());
-        members[self.random.below(members.len() as u64) as usize]
+        let any = *self.random.pick(&members);
+        if self.random.percent(75) {
+            return any;
+        }
+        let running = [any].into_iter().chain(members).filter_map(|member| Some((member, member.decided()?)));
+        running.min_by_key(|(_, decided)| *decided).map_or(any, |(member, _)| member)
     }
 
     /// Waits for a random number of milliseconds.
@@ -52,13 +84,27 @@ impl Client {
         request: Message,
         timeout: Duration,
     ) -> Result<Message, Failure> {
+        self.close_dead_connection(at);
         self.connections
             .unary(Call { to: at.client_address(), path, token: self.sender.token(), timeout }, request)
             .await
     }
 
+    /// Makes a call without a deadline, so that the node's own timeouts apply.
+    pub(super) async fn call_without_deadline(
+        &mut self,
+        at: &Member,
+        path: &str,
+        request: Message,
+    ) -> Result<Message, Failure> {
+        let mut stream = self.open(at, path, request).await?;
+        stream.close_sending();
+        stream.next().await
+    }
+
     /// Opens a streaming call, and sends its first request.
     pub(super) async fn open(&mut self, at: &Member, path: &str, request: Message) -> Result<CallStream, Failure> {
+        self.close_dead_connection(at);
         let call = Call { to: at.client_address(), path, token: self.sender.token(), timeout: Duration::from_secs(1) };
         let mut stream = self.connections.open(call).await?;
         stream.send(request);
@@ -69,7 +115,24 @@ impl Client {
         self.sender.send(at.client_address(), request, &[], timeout.as_millis() as u64).await
     }
 
-    /// Closes all connections. One that was open during a power cut would never answer.
+    /// Repeats a write until `member` carries it out. It is a delete, which a full store allows.
+    pub(super) async fn write_at(&self, member: &Member) {
+        let path = format!("/kvstore/{FILLER_PREFIX}progress");
+        let request = HttpRequest::new("DELETE", &path, "");
+        while !matches!(self.send(member, request, Duration::from_secs(3)).await, Attempt::Answer(200, _)) {
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// After a power cut nobody closes the connection. A real client notices that by its pings.
+    fn close_dead_connection(&mut self, at: &Member) {
+        let ended = at.state().ended_processes;
+        if std::mem::replace(&mut self.ended_processes[at.index], ended) != ended {
+            self.connections.close(at.client_address());
+        }
+    }
+
+    /// Closes all connections.
     pub(super) fn disconnect(&mut self) {
         self.connections = Connections::default();
     }

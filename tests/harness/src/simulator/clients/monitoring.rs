@@ -7,6 +7,7 @@ use crate::simulator::{journal, rules};
 use crate::workload::grpc::{Failure, RANGE, code};
 use crate::workload::http::{Attempt, HttpRequest};
 use crate::workload::protobuf::{Message, message};
+use sha2::{Digest, Sha256};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -147,21 +148,23 @@ async fn receive_all(
     }
 }
 
-/// Takes snapshots as `etcdctl snapshot save` does. Each must end with the SHA-256 of its bytes.
+/// Saves a snapshot as `etcdctl snapshot save` does. It must end with the SHA-256 of its bytes.
+pub(in crate::simulator) async fn save_snapshot(client: &mut Client) -> Result<Vec<u8>, Failure> {
+    let mut file = Vec::new();
+    receive_all(client, "/etcdserverpb.Maintenance/Snapshot", message(), |part| file.extend(part.at(3).0)).await?;
+    let (contents, hash) = file.split_at(file.len().saturating_sub(Sha256::output_size()));
+    if Sha256::digest(contents)[..] != *hash {
+        journal::violate(rules::RESTORE, format_args!("a snapshot of {} bytes has a wrong hash", file.len()));
+    }
+    journal::count("snapshots saved");
+    Ok(file)
+}
+
 pub(in crate::simulator) async fn take_snapshots(mut client: Client) {
-    use sha2::{Digest, Sha256};
     while !client.load.has_ended() {
         client.pause(2000..10_000).await;
-        let mut file = Vec::new();
-        let append = |part: Message| file.extend(part.at(3).0);
-        if receive_all(&mut client, "/etcdserverpb.Maintenance/Snapshot", message(), append).await.is_err() {
+        if save_snapshot(&mut client).await.is_err() {
             client.disconnect();
-            continue;
         }
-        let (contents, hash) = file.split_at(file.len().saturating_sub(Sha256::output_size()));
-        if Sha256::digest(contents)[..] != *hash {
-            journal::violate(rules::RESTORE, format_args!("a snapshot of {} bytes has a wrong hash", file.len()));
-        }
-        journal::count("snapshots saved");
     }
 }

@@ -52,15 +52,13 @@ pub(super) async fn call_in_time(
     if let Err(failure) = &result
         && !(failure.says("space exceeded") && cluster.plan.may_lack_space())
     {
-        let is_store_full = cluster.plan.tuning.store_mib.is_some()
-            && cluster.members.iter().filter_map(Member::status).any(|it| it.full);
         let expected = if health::has_lagging_candidate(cluster) {
             Some(KnownFault::LaggingCandidate)
         } else {
-            // Puts that wait for space time out, or fill the queue for the puts behind them.
+            // Puts that wait for space time out, or fill the queue for the writes behind them.
             let has_waited =
                 failure.is_outcome_unknown() || failure.says("timed out") || failure.says("too many requests");
-            (is_store_full && path == PUT && has_waited).then_some(KnownFault::FullStoreLeavesPutsOpen)
+            health::known_cause_of_waiting_put(cluster).filter(|_| path != RANGE && has_waited)
         };
         let why =
             format!("{path} at m{} ends after {took:?} with {failure:?}: {}", member.index, health::describe(cluster));

@@ -1,0 +1,163 @@
+//! The clients of a run, and the steps of its operator.
+
+use super::Binary;
+use crate::random::Random;
+use crate::workload::revisions::Mix;
+
+/// Clients that write large values.
+#[derive(Clone, Copy, Debug)]
+pub struct Bulk {
+    pub clients: u64,
+    pub value_bytes: u64,
+    /// The rate of all of them together.
+    pub bytes_per_second: u64,
+    /// Whether they write new keys until the store is full. Otherwise they overwrite a few.
+    pub fills_store: bool,
+    /// The chance in percent that a client deletes its keys after the store has refused one.
+    pub delete_percent: u64,
+}
+
+/// A step of the operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Change {
+    AddVoter,
+    /// Adds a learner, and promotes it a little later.
+    AddLearner,
+    Remove,
+    /// Removes a member while it is off, and then starts it again.
+    RemoveAndReturn,
+    /// A member loses its disk, and starts again on an empty one. Then it is replaced.
+    LoseDisk,
+    MoveLeader,
+    ChangeSetting,
+}
+
+/// A mistake of the operator. Only a member that knows the right disks can detect a wrong one, so
+/// accidents happen after the faults.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Accident {
+    /// A majority starts on empty disks, and later gets its own disks back.
+    DisksNotMounted,
+    /// A member starts on an old copy of its disk, and later gets its own disk back.
+    OldCopy,
+    /// A member of `node` loses its disk, and its peers are told to admit its next one.
+    DiskReplaced,
+    /// One of three members is down, and another is to be removed. That must be refused.
+    RemovalBesideOutage,
+}
+
+/// The clients of a run.
+#[derive(Clone, Debug, Default)]
+pub struct Features {
+    /// The number of clients of the versioned keys under `/kvstore/`.
+    pub key_clients: u64,
+    /// The clients of transactions, watches, leases and compaction.
+    pub revisions: Option<Mix>,
+    pub grpc_percent: u64,
+    pub pause_factor: u32,
+    pub users: bool,
+    pub lock_clients: u64,
+    /// Whether a client opens watches and writes their keys a moment later.
+    pub new_watches: bool,
+    /// Whether each write of a counter is followed by reads at other members.
+    pub fresh_reads: bool,
+    /// Whether a client writes many keys once each, and waits for the answers through all faults.
+    pub single_writes: bool,
+    /// Whether a client sends each write to two members, and retries it until it is answered.
+    pub retries: bool,
+    pub long_polls: bool,
+    /// Whether a client keeps many watches on one stream.
+    pub watch_streams: bool,
+    /// Whether a client compares all options of etcd's calls with a reference model.
+    pub reference_model: bool,
+    pub monitoring: bool,
+    pub bulk: Option<Bulk>,
+    /// Whether snapshots are taken, and the run ends with a restore and a recovery.
+    pub backups: bool,
+    /// Whether a cluster that begins at an old feature level stays there.
+    pub keeps_level: bool,
+    pub changes: Vec<Change>,
+    pub accident: Option<Accident>,
+}
+
+impl Features {
+    pub(super) fn draw(random: &mut Random, binary: Binary) -> Features {
+        let mut count = |percent, most: u64| if random.percent(percent) { random.within(1..most + 1) } else { 0 };
+        let key_clients = count(if binary == Binary::PaxosEtcd { 35 } else { 100 }, 4);
+        let mix = Mix {
+            writers: count(100, 3),
+            watchers: count(60, 3),
+            lease_holders: count(50, 3),
+            compacts: count(50, 1) > 0,
+        };
+        let lock_clients = 2 * count(30, 2);
+        let changes = [
+            Change::AddVoter,
+            Change::AddLearner,
+            Change::Remove,
+            Change::RemoveAndReturn,
+            Change::LoseDisk,
+            Change::MoveLeader,
+            Change::ChangeSetting,
+        ];
+        let changes = (0..count(50, 4)).map(|_| *random.pick(&changes)).collect();
+        let bulk = random.percent(40).then(|| {
+            let fills_store = random.percent(50);
+            Bulk {
+                clients: *random.pick(&[1, 6, 24]),
+                value_bytes: *random.pick(&[4_000, 30_000, 200_000, 200_000, 500_000]),
+                bytes_per_second: if fills_store { random.within(500_000..2_000_000) } else { 400_000 },
+                fills_store,
+                delete_percent: *random.pick(&[0, 10]),
+            }
+        });
+        Features {
+            key_clients,
+            revisions: random.percent(70).then_some(mix),
+            grpc_percent: *random.pick(&[0, 50, 100, 100]),
+            pause_factor: *random.pick(&[3, 10, 10, 30]),
+            users: random.percent(30),
+            lock_clients,
+            new_watches: binary == Binary::PaxosEtcd && random.percent(40),
+            fresh_reads: random.percent(30),
+            single_writes: random.percent(50),
+            retries: random.percent(30),
+            long_polls: random.percent(30),
+            watch_streams: random.percent(40),
+            reference_model: random.percent(40),
+            monitoring: random.percent(40),
+            bulk,
+            backups: random.percent(30),
+            keeps_level: false,
+            changes,
+            accident: Accident::draw(random),
+        }
+    }
+
+    /// Draws only clients that are cheap, and that notice a wrong election.
+    pub(super) fn draw_few(random: &mut Random) -> Features {
+        let mix = Mix { writers: 1, watchers: 1, lease_holders: 2, compacts: false };
+        Features {
+            key_clients: random.below(3),
+            revisions: random.percent(20).then_some(mix),
+            grpc_percent: 100,
+            pause_factor: 10,
+            fresh_reads: true,
+            single_writes: true,
+            retries: random.percent(70),
+            long_polls: random.percent(20),
+            watch_streams: random.percent(20),
+            reference_model: random.percent(20),
+            keeps_level: random.percent(60),
+            accident: Accident::draw(random),
+            ..Features::default()
+        }
+    }
+}
+
+impl Accident {
+    fn draw(random: &mut Random) -> Option<Accident> {
+        let all = [Accident::DisksNotMounted, Accident::OldCopy, Accident::DiskReplaced, Accident::RemovalBesideOutage];
+        random.percent(50).then(|| *random.pick(&all))
+    }
+}
