@@ -35,8 +35,8 @@ const SCANNED_BYTES_PER_YIELD: usize = 1 << 20;
 /// When memory is short, a response that has been sending for longer than this is aborted, because
 /// it keeps an old version of the store in memory.
 ///
-/// Exception: a response whose size is charged to its connection (see [`ResponseBody::pending`]) is spared
-/// while that connection stays within its fair share of memory.
+/// Exception: a response whose size is charged to its connection (see [`ResponseBody::pending`]) is
+/// spared while that connection stays within its fair share of memory.
 const SLOW_RESPONSE_THRESHOLD: Duration = Duration::from_secs(10);
 
 /// A closure that appends the next piece of a body on each call, and returns whether more follows.

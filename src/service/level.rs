@@ -2,17 +2,17 @@
 //!
 //! The service is written for the newest level. Every permission check, request and read passes
 //! through the [`FeatureLevelRouter`]. While this node is below level 2,
-//! [`FeatureLevelRouter::try_with_legacy_commands`] forwards the operation to [`Legacy`], which executes it
-//! with the commands of levels 0 and 1, or refuses it. The other functions in this module handle
-//! the features that old levels lack: levels 0 and 1 have no revisions, and level 0 has no
-//! replicated settings.
+//! [`FeatureLevelRouter::try_with_legacy_commands`] forwards the operation to [`Legacy`], which
+//! executes it with the commands of levels 0 and 1, or refuses it. The other functions in this
+//! module handle the features that old levels lack: levels 0 and 1 have no revisions, and level 0
+//! has no replicated settings.
 //!
 //! # Requests that race with an upgrade
 //!
 //! The cluster may already be at a higher level than this node has applied. The state machine then
-//! ignores the legacy command, and [`FeatureLevelRouter::try_with_legacy_commands`] lets the request
-//! continue in the newest form. The request is therefore executed only once, in one of the two
-//! forms.
+//! ignores the legacy command, and [`FeatureLevelRouter::try_with_legacy_commands`] lets the
+//! request continue in the newest form. The request is therefore executed only once, in one of the
+//! two forms.
 
 use super::auth::Authorizer;
 use super::legacy::{Legacy, LegacyResult, NO_REVISION, OldLevelError, convert_legacy_reply};
@@ -182,8 +182,8 @@ impl FeatureLevelRouter {
     }
 
     /// Grants a lease, at most once per sequence number or idempotency key, like
-    /// [`FeatureLevelRouter::submit`]. Calls `next_id` for the lease's ID, and calls it again while the ID
-    /// is already in use.
+    /// [`FeatureLevelRouter::submit`]. Calls `next_id` for the lease's ID, and calls it again while
+    /// the ID is already in use.
     pub(crate) async fn grant_lease(
         &self,
         context: &Context<'_>,
@@ -210,8 +210,8 @@ impl FeatureLevelRouter {
         }
     }
 
-    /// Executes `request` with a command of the newest feature level. Unlike [`FeatureLevelRouter::submit`],
-    /// does not try the legacy commands first.
+    /// Executes `request` with a command of the newest feature level. Unlike
+    /// [`FeatureLevelRouter::submit`], does not try the legacy commands first.
     async fn submit_at_newest_level(
         &self,
         context: &Context<'_>,

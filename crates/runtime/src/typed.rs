@@ -146,7 +146,8 @@ pub fn parse_lease_id(text: &str) -> Result<i64, String> {
 }
 
 /// Parses `text` as the 16 hexadecimal digits that etcdctl prints for a lease ID. Unlike
-/// [`parse_lease_id`], this function reads the digits as hexadecimal even if none of them is a letter.
+/// [`parse_lease_id`], this function reads the digits as hexadecimal even if none of them is a
+/// letter.
 pub fn parse_etcdctl_lease_id(text: &str) -> Option<i64> {
     // etcdctl pads an ID with zeros to 16 characters, including any minus sign. So a negative ID
     // has 15 digits, or 16 if its value needs them all.

@@ -196,8 +196,8 @@ pub(super) fn parse_json_field<T: MessageField>(name: &str, value: Value, names:
     T::from_json(value, names)
 }
 
-/// Implements [`MessageField`] for integers. 64-bit integers are written as strings, since some JSON
-/// parsers cannot represent them.
+/// Implements [`MessageField`] for integers. 64-bit integers are written as strings, since some
+/// JSON parsers cannot represent them.
 macro_rules! impl_field_for_integers {
     ($($type:ty: $format:literal),*) => {$(
         impl MessageField for $type {

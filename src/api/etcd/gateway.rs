@@ -171,9 +171,9 @@ pub(in crate::api) async fn handle_request(
     };
     if !is_stream {
         let body = first.unwrap_or_default();
-        // For a large body, keep a copy that is not encoded yet, and send that copy. `streamed_json_response`
-        // encodes the first chunks in advance, and those chunks would stay in memory for as long as
-        // the client does not read.
+        // For a large body, keep a copy that is not encoded yet, and send that copy.
+        // `streamed_json_response` encodes the first chunks in advance, and those chunks would stay
+        // in memory for as long as the client does not read.
         let large = (!body.is_fully_buffered()).then(|| body.clone());
         let mut response = streamed_json_response(200, body);
         if let Some(large) = large.filter(|_| response.extensions().get::<ResponseBody>().is_some()) {

@@ -45,9 +45,9 @@ pub(super) enum AdmissionClass {
     /// A unary RPC that never writes. It counts towards its connection's limit on concurrent reads,
     /// and waits while that limit is reached.
     Read,
-    /// Like [`AdmissionClass::Read`], but the handler also runs on a connection that exceeds the node's
-    /// connection limit (`connections_max`). On such a connection, the handler is responsible for
-    /// refusing every request except a health check.
+    /// Like [`AdmissionClass::Read`], but the handler also runs on a connection that exceeds the
+    /// node's connection limit (`connections_max`). On such a connection, the handler is
+    /// responsible for refusing every request except a health check.
     ReadOrHealthCheck,
     /// A unary RPC that may write. It counts towards its connection's limit on concurrent writes,
     /// and waits while that limit is reached.
@@ -86,8 +86,8 @@ impl RpcMethod {
 type RpcHandler =
     for<'a> fn(&'a Call, &'a mut RequestReceiver, &'a ResponseSender) -> BoxFuture<'a, Result<(), Status>>;
 
-/// Builds the table of RPCs. Each entry of the macro's input lists the fields of one [`RpcMethod`], in
-/// declaration order.
+/// Builds the table of RPCs. Each entry of the macro's input lists the fields of one [`RpcMethod`],
+/// in declaration order.
 macro_rules! methods {
     ($($path:literal $gateway_paths:tt $shape:ident $(($streaming:ident))? $admission:ident $handler:path;)*) => {
         &[$(RpcMethod {

@@ -1,7 +1,7 @@
 //! The `RangeStream` call, which returns the result of a range in many small messages.
 //!
-//! All messages form one lazy [`ResponseBody`], like the single message of a large `Range` response. They
-//! are therefore read from one version of the store as the client consumes them, and
+//! All messages form one lazy [`ResponseBody`], like the single message of a large `Range`
+//! response. They are therefore read from one version of the store as the client consumes them, and
 //! `slow_reader.rs` handles a client that stalls.
 
 use super::answers::{KvResponse, encode_range_stream_message, record_field_len};

@@ -96,8 +96,8 @@ pub(in crate::api) fn streamed_json_response(status: u16, mut body: ResponseBody
     response
 }
 
-/// Adds `content-length` to a large [`streamed_json_response`] response, since clients written for earlier
-/// releases may rely on it.
+/// Adds `content-length` to a large [`streamed_json_response`] response, since clients written for
+/// earlier releases may rely on it.
 pub(in crate::api) async fn add_content_length(response: &mut HttpResponse, memory: Gauge) {
     let Some(body) = response.extensions_mut().remove::<ResponseBody>().map(|body| body.with_memory_gauge(memory))
     else {
@@ -140,8 +140,8 @@ pub(in crate::api) fn long_lived_response(
     response
 }
 
-/// Whether `response` was built by [`long_lived_response`], and so lasts until the client or the node
-/// ends it.
+/// Whether `response` was built by [`long_lived_response`], and so lasts until the client or the
+/// node ends it.
 pub(super) fn is_long_lived_response(response: &HttpResponse) -> bool {
     response.extensions().get::<LongLivedResponseMarker>().is_some()
 }

@@ -42,8 +42,8 @@ impl RangeCursor {
     }
 
     /// Returns the cursor for the next request, or `None` if all keys have been read. `page` is
-    /// etcd's answer for [`RangeCursor::next_page_range`], and `has_more` says whether that range has further
-    /// keys.
+    /// etcd's answer for [`RangeCursor::next_page_range`], and `has_more` says whether that range
+    /// has further keys.
     pub(super) fn advance_past_page(self, page: &[Record], has_more: bool) -> Option<RangeCursor> {
         if let Some((first, last)) = page.first().zip(page.last()).filter(|_| has_more) {
             let prefix_bits =

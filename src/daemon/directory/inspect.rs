@@ -46,8 +46,8 @@ impl From<EtcdDirectory> for StorePaths {
     }
 }
 
-/// What [`inspect_data_directory`] found in the data directories: the input for the planner (`facts`), and the
-/// stores and etcd files that it has read or locked.
+/// What [`inspect_data_directory`] found in the data directories: the input for the planner
+/// (`facts`), and the stores and etcd files that it has read or locked.
 pub struct DataDirectoryInspection {
     pub paths: StorePaths,
     pub old: Option<OldStore>,

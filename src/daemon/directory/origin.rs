@@ -14,8 +14,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The name of the file that records the [`RecoveryOrigin`] of a recovered node. The file stays in the new
-/// data directory until the old directory has been marked so that no node can start on it.
+/// The name of the file that records the [`RecoveryOrigin`] of a recovered node. The file stays in
+/// the new data directory until the old directory has been marked so that no node can start on it.
 pub(super) const ORIGIN_FILE: &str = "recovered_from.json";
 
 /// The data directory from which a node was recovered.

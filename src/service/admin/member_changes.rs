@@ -150,7 +150,8 @@ impl ClusterAdmin {
         self.execute_change(context, self.prepare_add_member(context, new, options).await?).await
     }
 
-    /// Validates and authorizes the addition of a node. [`ClusterAdmin::execute_change`] then adds it.
+    /// Validates and authorizes the addition of a node. [`ClusterAdmin::execute_change`] then adds
+    /// it.
     pub(crate) async fn prepare_add_member(
         &self,
         context: &Context<'_>,

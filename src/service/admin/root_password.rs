@@ -51,8 +51,8 @@ impl AuthenticationStartupGate {
         AuthenticationStartupGate { is_open: watch::Sender::new(serving.root_password.is_none()) }
     }
 
-    /// Waits up to [`AUTH_ENABLED_WAIT_TIMEOUT`] until authentication is enabled. Returns whether a new
-    /// connection may be served.
+    /// Waits up to [`AUTH_ENABLED_WAIT_TIMEOUT`] until authentication is enabled. Returns whether a
+    /// new connection may be served.
     pub(crate) async fn wait_until_open(&self) -> bool {
         let mut is_open = self.is_open.subscribe();
         timeout(AUTH_ENABLED_WAIT_TIMEOUT, is_open.wait_for(|it| *it)).await.is_ok()

@@ -185,8 +185,9 @@ impl LoginTokenVerifier {
     }
 
     /// If `caller` has a valid, unexpired login token, sets the caller's identity and records that
-    /// the token was used now. Unlike [`LoginTokenVerifier::identify_by_login_token`], this also checks a token that
-    /// was verified before. Using an expired token does not make it valid again.
+    /// the token was used now. Unlike [`LoginTokenVerifier::identify_by_login_token`], this also
+    /// checks a token that was verified before. Using an expired token does not make it valid
+    /// again.
     pub(super) fn verify_and_record_token_use(&self, node: &Node, caller: &Caller, users: &Users) {
         let token = caller.token().filter(|_| self.accepts_tokens);
         let Some(VerifiedToken { holder, time, number }) = token.and_then(|token| verify_token(token, users)) else {

@@ -1,5 +1,5 @@
-//! Supplies the wall clock to a [`RevisionBumpOptions`], which raises the revision after a restore or
-//! recovery, and logs warnings about the resulting revision.
+//! Supplies the wall clock to a [`RevisionBumpOptions`], which raises the revision after a restore
+//! or recovery, and logs warnings about the resulting revision.
 
 use paxos_model::mvcc::{Mvcc, Revision, RevisionBumpOptions};
 use paxos_model::replica::Replica;

@@ -6,8 +6,8 @@
 //! idempotency keys.
 //!
 //! Only [`super::level`] calls this module. If an operation finds that the cluster has reached
-//! level 2, it does nothing and fails with [`OldLevelError::Raised`]. The `level` module then retries the
-//! operation with the code for level 2.
+//! level 2, it does nothing and fails with [`OldLevelError::Raised`]. The `level` module then
+//! retries the operation with the code for level 2.
 
 mod admission;
 mod auth_cache;

@@ -64,8 +64,8 @@ impl Legacy {
             let missing =
                 match puts_not_yet_applied(executor.machine.released().ok_or(OldLevelError::Raised)?.clone(), &puts) {
                     Ok(missing) => missing,
-                    // An earlier attempt of this operation succeeded, and another client has written
-                    // one of the keys since.
+                    // An earlier attempt of this operation succeeded, and another client has
+                    // written one of the keys since.
                     Err(_) if session.is_some_and(|(id, _)| executor.answer(&id, false).is_some()) => Vec::new(),
                     Err(present) => return Ok(Response::Conflict(record_from_entry(present))),
                 };

@@ -79,15 +79,16 @@ impl Legacy {
 
     /// Fails an operation that needs feature level 2. Checks the cluster's feature level with a
     /// linearizable read. If the cluster has reached level 2 by now, the error is
-    /// [`OldLevelError::Raised`], so that the caller retries. Otherwise the error is "level too low".
+    /// [`OldLevelError::Raised`], so that the caller retries. Otherwise the error is "level too
+    /// low".
     pub(crate) async fn fail_as_unsupported<T>(&self, context: &Context<'_>) -> LegacyResult<T> {
         let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
         Err(state.machine.released().map_or(OldLevelError::Raised, |_| mvcc::Error::LevelTooLow.into()))
     }
 }
 
-/// Returns the result of a command for feature level 0 or 1. Fails with [`OldLevelError::Raised`] if the
-/// cluster had already moved to feature level 2 when the command was applied.
+/// Returns the result of a command for feature level 0 or 1. Fails with [`OldLevelError::Raised`]
+/// if the cluster had already moved to feature level 2 when the command was applied.
 pub(super) fn fail_if_feature_level_raised(done: Done<Reply>) -> LegacyResult<Done<Reply>> {
     if matches!(done, Done::Applied(Reply::Outdated)) { Err(OldLevelError::Raised) } else { Ok(done) }
 }

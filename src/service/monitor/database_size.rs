@@ -22,8 +22,9 @@ pub(crate) struct DatabaseSize {
     pub(crate) in_use: u64,
 }
 
-/// Caches the size of the data at the compacted revision ([`Mvcc::unreadable_bytes_at_compacted_revision`]),
-/// since computing that size is slow after a large delete.
+/// Caches the size of the data at the compacted revision
+/// ([`Mvcc::unreadable_bytes_at_compacted_revision`]), since computing that size is slow after a
+/// large delete.
 #[derive(Default)]
 pub(super) struct RecordSizeCache(Arc<Mutex<SizeAtCompactRevision>>);
 

@@ -38,7 +38,8 @@ pub(super) struct ReadQueue {
     pub(super) single_read_guard: std::sync::Arc<()>,
     /// When the latest read barrier began. `None` before the first one.
     pub(super) last_begun: Option<Instant>,
-    /// The read barriers in progress, keyed by the number that [`ReadQueue::begin_barrier`] returned.
+    /// The read barriers in progress, keyed by the number that [`ReadQueue::begin_barrier`]
+    /// returned.
     pub(super) running_barriers: watch::Sender<BTreeMap<u64, RunningBarrier>>,
     /// The number of reads that wait for the next barrier.
     pub(super) next_barrier_reads: usize,

@@ -189,7 +189,8 @@ impl Node {
     }
 
     /// Waits until the limit on concurrent writes admits a write of this size. If the request's
-    /// deadline can be extended ([`WaitMode::Sliding`]), records the time spent waiting in `context`.
+    /// deadline can be extended ([`WaitMode::Sliding`]), records the time spent waiting in
+    /// `context`.
     async fn wait_for_admission(&self, context: &mut Context<'_>, bytes: usize) -> Result<WritePermit<'_>, Error> {
         let permit = self.admission.admit_write(self.timeouts(), bytes);
         let WaitMode::Sliding(mut sliding) = context.waiter else {
@@ -220,8 +221,8 @@ impl Node {
     }
 
     /// Runs `work`, and returns `None` if the deadline of `context` passes first. A sliding
-    /// deadline ([`WaitMode::Sliding`]) is extended as long as this node makes progress on its queued
-    /// writes.
+    /// deadline ([`WaitMode::Sliding`]) is extended as long as this node makes progress on its
+    /// queued writes.
     pub(crate) async fn run_until_extensible_deadline<F: Future + Unpin>(
         &self,
         context: &Context<'_>,

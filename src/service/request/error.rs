@@ -9,8 +9,8 @@ use std::fmt::{self, Debug, Display};
 pub(crate) enum Error {
     /// The request is invalid. It was not executed, and a retry would fail again.
     Rejected(RejectionReason, String),
-    /// An error of the key-value state machine that has no matching [`RejectionReason`] variant. The
-    /// request was not executed.
+    /// An error of the key-value state machine that has no matching [`RejectionReason`] variant.
+    /// The request was not executed.
     Store(mvcc::Error),
     /// The condition of a write does not hold, so the write was not executed. The field is the
     /// key's current version, or `None` if the key has no value.

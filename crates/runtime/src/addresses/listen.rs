@@ -122,7 +122,8 @@ struct ListenAddress {
     /// Whether this is also the node's advertised address.
     is_advertised: bool,
     addresses: Vec<SocketAddr>,
-    /// Whether other sockets may bind the same port (`SO_REUSEPORT`): see [`ListenEndpoint::is_shared`].
+    /// Whether other sockets may bind the same port (`SO_REUSEPORT`): see
+    /// [`ListenEndpoint::is_shared`].
     is_shared: bool,
 }
 

@@ -77,7 +77,8 @@ impl Timers {
     }
 
     /// Waits until the remaining times of the leases are reliable (see
-    /// [`LeaseTimers::may_overstate_remaining_ttl`]), or until `deadline`. Returns whether it had to wait.
+    /// [`LeaseTimers::may_overstate_remaining_ttl`]), or until `deadline`. Returns whether it had
+    /// to wait.
     #[doc(hidden)]
     pub async fn wait_until_caught_up(&self, level: u32, deadline: Instant) -> bool {
         let mut ticked = self.ticked.subscribe();

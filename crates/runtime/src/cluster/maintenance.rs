@@ -206,7 +206,8 @@ pub async fn submit_in_shared_session<M: Hosted>(node: &NodeHandle<M>, act: Act<
     submit_in_session(node, None, act).await
 }
 
-/// Like [`submit_in_shared_session`], but in a temporary session: see [`submit_in_temporary_session`].
+/// Like [`submit_in_shared_session`], but in a temporary session: see
+/// [`submit_in_temporary_session`].
 #[doc(hidden)]
 pub async fn submit_in_own_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
     submit_in_temporary_session(node, act, |session, act| {

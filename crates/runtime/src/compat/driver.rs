@@ -1,10 +1,10 @@
 //! [`Order`] and [`Report`], with which library users run a [`ReplicaDriver`] themselves.
 //!
-//! These two types carry less information than the internal [`DiskJob`] and [`DiskJobCompletion`]. A driver
-//! that is run with them therefore differs in three ways. It counts the time until the report
-//! arrives as part of a commit's duration. It passes the applied state to the store with every
-//! commit. And it asks a full store only whether any space is free, not whether a particular state
-//! fits.
+//! These two types carry less information than the internal [`DiskJob`] and [`DiskJobCompletion`].
+//! A driver that is run with them therefore differs in three ways. It counts the time until the
+//! report arrives as part of a commit's duration. It passes the applied state to the store with
+//! every commit. And it asks a full store only whether any space is free, not whether a particular
+//! state fits.
 
 use crate::host::now;
 use crate::machine::Hosted;

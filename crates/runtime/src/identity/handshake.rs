@@ -18,8 +18,8 @@
 //!
 //! An answer is either `Ok` followed by a handshake, or a [`Rejection`]. Some rejections are also
 //! followed by a handshake, from which the dialer may learn that its own data directory is wrong.
-//! That happens if the dialer sent an [`HandshakeIdentity`] and is refused because of a disk ID, by a
-//! recovered cluster, or by another cluster of the same name.
+//! That happens if the dialer sent an [`HandshakeIdentity`] and is refused because of a disk ID, by
+//! a recovered cluster, or by another cluster of the same name.
 
 use crate::identity::pins::node_id_from_number;
 use crate::identity::roster::{HandshakeAdvertisement, HostsByNodeId};

@@ -87,8 +87,8 @@ impl OtherClusters {
             .map(|(_, data_summary)| data_summary)
     }
 
-    /// Asks [`OtherClusters::serve_data_summary_requests`] to compute a summary of this node's data, so that the
-    /// next handshakes can include it.
+    /// Asks [`OtherClusters::serve_data_summary_requests`] to compute a summary of this node's
+    /// data, so that the next handshakes can include it.
     pub(crate) fn request_data_summary(&self) {
         self.summary_wanted.notify_one();
     }

@@ -456,7 +456,8 @@ impl Pins {
         self.edit_and_save_files(|_| ())
     }
 
-    /// Like [`Pins::save_identity_if_changed`], but first applies `change` to the content that is written.
+    /// Like [`Pins::save_identity_if_changed`], but first applies `change` to the content that is
+    /// written.
     pub(crate) fn edit_and_save_files(&self, change: impl FnOnce(&mut IdentityContent)) -> io::Result<()> {
         let mut files = self.files.as_ref().map(|files| files.lock());
         let (saved, mut content) = {

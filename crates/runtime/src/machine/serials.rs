@@ -22,8 +22,8 @@ pub(super) struct UserSerials {
     /// If so, any name may have had an earlier user, so every new user gets a serial number.
     forgotten: bool,
     /// The users that existed when all users were last removed at once. Each entry holds the user's
-    /// name with its serial number (see [`UserSerials::session_owner_name`]), and the hash of the user's token.
-    /// Creating a user clears this list.
+    /// name with its serial number (see [`UserSerials::session_owner_name`]), and the hash of the
+    /// user's token. Creating a user clears this list.
     pub(super) former: Vec<(String, Option<String>)>,
 }
 

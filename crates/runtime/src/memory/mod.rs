@@ -2,9 +2,9 @@
 //! operating system's limit.
 //!
 //! Memory use is measured as the kernel measures it: as the anonymous pages of the process. To
-//! enforce the quota, a program must call [`Gauge::measure_and_update_pressure`] frequently. Queues and buffers are
-//! sized by the quota even if it never does: see [`shares`]. The quota changes with the cgroup's
-//! limit, so do not cache the quota.
+//! enforce the quota, a program must call [`Gauge::measure_and_update_pressure`] frequently. Queues
+//! and buffers are sized by the quota even if it never does: see [`shares`]. The quota changes with
+//! the cgroup's limit, so do not cache the quota.
 //!
 //! If a quorum of nodes has more memory than this node, the data can outgrow this node's quota. The
 //! node then keeps running until it nears the operating system's limit, at which point it stops
@@ -74,7 +74,8 @@ pub(crate) enum MemoryHeadroom {
     Exhausted,
 }
 
-/// The memory pressure and the remaining headroom, as found by one call of [`Gauge::measure_and_update_pressure`].
+/// The memory pressure and the remaining headroom, as found by one call of
+/// [`Gauge::measure_and_update_pressure`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MemoryReading {
     pressure: MemoryPressure,
@@ -128,7 +129,8 @@ struct GaugeState {
     poller: tokio::sync::Mutex<()>,
     /// Whether the default quota is enforced: see [`Gauge::enforce_default_quota`].
     is_enforced: AtomicBool,
-    /// Bytes that count as used although they are not allocated yet: see [`Gauge::set_reserved_bytes`].
+    /// Bytes that count as used although they are not allocated yet: see
+    /// [`Gauge::set_reserved_bytes`].
     reserved: AtomicU64,
     /// The size of the largest recent request or message, in bytes. Each measurement lowers the
     /// value by 1/128, so that old requests are gradually forgotten.
@@ -234,9 +236,9 @@ impl Gauge {
         }
     }
 
-    /// Measures memory use and updates the [`MemoryPressure`]. If memory is scarce, first calls `purge`,
-    /// which should return unused memory to the system. Returns roughly how many bytes the process
-    /// can allocate before the pressure may rise.
+    /// Measures memory use and updates the [`MemoryPressure`]. If memory is scarce, first calls
+    /// `purge`, which should return unused memory to the system. Returns roughly how many bytes the
+    /// process can allocate before the pressure may rise.
     pub fn measure_and_update_pressure(self, purge: impl FnOnce()) -> u64 {
         let limit = self.limit();
         let largest_recent_bytes = self.0.largest_recent_bytes.load(Relaxed);

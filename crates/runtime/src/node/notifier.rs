@@ -13,8 +13,8 @@ use std::task::{Poll, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-/// A wake-up signal for a thread that consumes several queues. A producer calls [`Notifier::notify`]
-/// after it adds an item to a queue. Only one thread may wait for the signal.
+/// A wake-up signal for a thread that consumes several queues. A producer calls
+/// [`Notifier::notify`] after it adds an item to a queue. Only one thread may wait for the signal.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notifier(Arc<NotifierState>);
 

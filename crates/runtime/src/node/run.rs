@@ -2,8 +2,8 @@
 //!
 //! The *actor* thread runs the [`EventLoop`] for queued inputs and for timers. The *disk* thread
 //! commits one batch while the loop fills the next. The *keepalive* thread repeats heartbeats while
-//! either of them is busy: see `keepalive.rs`. Their code is `async` so that a simulation can run it
-//! as tasks: see [`Thread`].
+//! either of them is busy: see `keepalive.rs`. Their code is `async` so that a simulation can run
+//! it as tasks: see [`Thread`].
 
 use super::channels::{NodeLoopInput, ParticipationStatus};
 use super::driver::disk::{DiskJob, DiskJobCompletion, Outcome};

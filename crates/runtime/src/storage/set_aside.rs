@@ -46,8 +46,8 @@ pub(crate) fn prepare_move_aside(path: &Path, copied: &[&str]) -> io::Result<()>
     sync(&aside).and_then(|()| sync(path))
 }
 
-/// Moves the store's files into the subdirectory that [`prepare_move_aside`] created. Then creates an empty
-/// store with `identity` in `path`.
+/// Moves the store's files into the subdirectory that [`prepare_move_aside`] created. Then creates
+/// an empty store with `identity` in `path`.
 pub(crate) fn finish_move_aside(path: &Path, identity: &Identity, bytes_max: usize) -> Result<(), OpenError> {
     let aside = path.join(TEMPORARY_DIRECTORY);
     let move_files = || {

@@ -221,8 +221,8 @@ pub(crate) struct PartialWrite {
 }
 
 impl MaybeTlsWriteHalf {
-    /// Writes without blocking. To finish, call [`MaybeTlsWriteHalf::write_all`] with the bytes that were
-    /// not accepted; it also flushes the accepted ones.
+    /// Writes without blocking. To finish, call [`MaybeTlsWriteHalf::write_all`] with the bytes
+    /// that were not accepted; it also flushes the accepted ones.
     pub(crate) fn try_write(&mut self, bytes: &[u8]) -> PartialWrite {
         let stream: &mut (dyn AsyncWrite + Unpin) = match self {
             MaybeTlsWriteHalf::Plain(stream) => {

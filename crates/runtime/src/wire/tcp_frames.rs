@@ -39,9 +39,9 @@ pub(crate) async fn read_frame<R: AsyncRead + Unpin>(
     read_frame_with_progress(stream, seal, length_max, Vec::new(), |_, _, _, _| {}).await
 }
 
-/// Like [`read_frame`], but reuses the buffer `body`, and calls `observe` whenever a piece of the body
-/// arrives. `observe` gets the sizes of the piece and of the whole body in bytes, the time spent
-/// waiting for the piece, and the time at which the piece arrived.
+/// Like [`read_frame`], but reuses the buffer `body`, and calls `observe` whenever a piece of the
+/// body arrives. `observe` gets the sizes of the piece and of the whole body in bytes, the time
+/// spent waiting for the piece, and the time at which the piece arrived.
 pub(crate) async fn read_frame_with_progress<R: AsyncRead + Unpin>(
     stream: &mut R,
     seal: Seal,

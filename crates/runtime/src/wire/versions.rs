@@ -184,8 +184,8 @@ impl PeerVersions {
         Ok(())
     }
 
-    /// Like [`Self::record_and_check_versions`], for a datagram. Datagrams carry no versions, so this uses those from
-    /// the peer's last TCP handshake.
+    /// Like [`Self::record_and_check_versions`], for a datagram. Datagrams carry no versions, so
+    /// this uses those from the peer's last TCP handshake.
     pub(crate) fn check_datagram_sender(&self, peer: u64) -> Result<(), Rejection> {
         self.record_and_check_versions(peer, self.capabilities(peer).versions.unwrap_or(Versions::RELEASED))
     }

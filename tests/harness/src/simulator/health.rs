@@ -148,8 +148,8 @@ pub(super) async fn watch(cluster: &'static Cluster) {
             ballot = leading;
             journal::count("leaders");
         }
-        // A slow link goes on delivering the heartbeats of a leader that is gone, until its queue is
-        // empty. The member behind it supports no election until then.
+        // A slow link goes on delivering the heartbeats of a leader that is gone, until its queue
+        // is empty. The member behind it supports no election until then.
         let hears_old_leader = |member: &Member| {
             let names_leader = member.status().is_some_and(|status| status.leader.is_some());
             names_leader && member.state().slow_links > 0

@@ -41,7 +41,8 @@ thread_local! {
 /// have drawn a random number yet.
 pub(super) fn take_over_thread(seed: u64) -> Result<(), String> {
     RANDOM.set(Some(Random::new(seed, u64::MAX)));
-    // The library of metrics calibrates its own clock once, and would spin on one that stands still.
+    // The library of metrics calibrates its own clock once, and would spin on one that stands
+    // still.
     CLOCK.set(Clock::Racing(Duration::ZERO));
     drop(metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder());
     set_elapsed(Duration::ZERO);
@@ -185,8 +186,8 @@ pub unsafe fn writev(file: c_int, buffers: *const iovec, count: c_int) -> ssize_
     unsafe { libc::syscall(libc::SYS_writev, file, buffers, count) as ssize_t }
 }
 
-/// Defines the C functions of [`system`](crate::simulator::system) in the calling binary, where they
-/// take precedence over those of the C library.
+/// Defines the C functions of [`system`](crate::simulator::system) in the calling binary, where
+/// they take precedence over those of the C library.
 #[macro_export]
 macro_rules! replace_c_library {
     () => {

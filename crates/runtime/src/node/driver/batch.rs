@@ -46,8 +46,8 @@ pub struct Batch<M: Hosted = Kv> {
 
 impl<M: Hosted> Batch<M> {
     /// Records that the replica has saved the durable state `value` while handling an input. Call
-    /// this before [`Batch::queue_message`] for the messages caused by the same input, so that they wait
-    /// until the state is on disk.
+    /// this before [`Batch::queue_message`] for the messages caused by the same input, so that they
+    /// wait until the state is on disk.
     pub(crate) fn record_state_to_save(&mut self, value: StoredOf<M>) {
         self.save = Some(value);
     }

@@ -1,7 +1,8 @@
 //! The disk jobs of the node's event loop. A job commits the state that a batch of replica steps
 //! has saved, and then sends the messages that waited for this commit.
 //!
-//! The driver asks for the next [`DiskJob`] only after it has the [`DiskJobCompletion`] of the previous one.
+//! The driver asks for the next [`DiskJob`] only after it has the [`DiskJobCompletion`] of the
+//! previous one.
 
 use super::batch::Batch;
 use super::output_router::OutputRouter;
@@ -38,8 +39,8 @@ pub struct DiskJobCompletion<M: Hosted> {
     pub(crate) wants_applied: bool,
 }
 
-/// How a [`DiskJob`] ended. The outgoing messages that waited for the job are sent only if the outcome
-/// is `Committed`.
+/// How a [`DiskJob`] ended. The outgoing messages that waited for the job are sent only if the
+/// outcome is `Committed`.
 #[derive(Debug)]
 #[doc(hidden)]
 pub enum Outcome<M: Hosted> {

@@ -1,7 +1,7 @@
 //! Decides when the election timer actually fires. The replica sets the timer to the configured
 //! timeout, which is the minimum. Measured round trips and sync times lengthen the timeout, and so
-//! does the [`ElectionBackoff`] after failed elections. The timer restarts while bytes keep arriving from
-//! the awaited leader or candidate.
+//! does the [`ElectionBackoff`] after failed elections. The timer restarts while bytes keep
+//! arriving from the awaited leader or candidate.
 
 use super::conditions::{LinkAndDiskConditions, TCP_LOSS_RECOVERY_ROUND_TRIPS};
 use super::links::time_since;

@@ -120,8 +120,8 @@ pub(crate) struct OutboundMessageFilter<M: Hosted> {
     pub(crate) is_closed: bool,
 }
 
-/// [`OutboundMessageFilter`] behind a lock, because the loop, the disk thread and the keepalive thread all send
-/// messages. None of them holds the lock during a step or during I/O.
+/// [`OutboundMessageFilter`] behind a lock, because the loop, the disk thread and the keepalive
+/// thread all send messages. None of them holds the lock during a step or during I/O.
 pub(crate) type SharedOutboundFilter<M> = Arc<Mutex<OutboundMessageFilter<M>>>;
 
 /// What flow control has measured when a message is sent.

@@ -198,9 +198,9 @@ impl<M: Hosted> RequestTable<M> {
         self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS_MIN + self.admitted_writes));
     }
 
-    /// Counts `request`, which has timed out, as a sign of overload if it is a write that has waited
-    /// in the queue. Otherwise each write would wait until it is too late: the links would stay
-    /// busy, and no client would get an answer.
+    /// Counts `request`, which has timed out, as a sign of overload if it is a write that has
+    /// waited in the queue. Otherwise each write would wait until it is too late: the links would
+    /// stay busy, and no client would get an answer.
     fn record_missed_deadline(&mut self, request: &PendingRequest<M>) {
         if request.has_waited_long {
             // Its admission has lowered the count by its weight.
@@ -411,10 +411,10 @@ impl<M: Hosted> PendingRequests<M> {
         admitted.bytes < self.memory.share(shares::ADMITTED_WRITES, ADMITTED_BYTES_MAX) && flow_admits(admitted)
     }
 
-    /// Gives request `number` more time after its deadline has passed, if the request's [`WaitMode`]
-    /// allows a later deadline. `extension` is the extra time that a request can get once: see
-    /// [`Timeouts::deadline_extension`]. Returns the time until the new deadline, or `None` if the deadline
-    /// stays.
+    /// Gives request `number` more time after its deadline has passed, if the request's
+    /// [`WaitMode`] allows a later deadline. `extension` is the extra time that a request can get
+    /// once: see [`Timeouts::deadline_extension`]. Returns the time until the new deadline, or
+    /// `None` if the deadline stays.
     pub(crate) fn extend_deadline(&self, number: u64, now: Instant, extension: Option<Duration>) -> Option<Duration> {
         self.table.lock().extend_deadline(number, now, extension)
     }

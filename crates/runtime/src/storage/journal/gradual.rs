@@ -11,8 +11,8 @@ pub(crate) const INCREMENTAL_SNAPSHOT_BYTES_MIN: u64 = 16 << 20;
 /// one part is written each time the journal (the write-ahead log) is full. The number is small
 /// enough that a snapshot is complete before the next one is taken.
 const PARTS_PER_SNAPSHOT: u64 = 8;
-/// Dividing [`INCREMENTAL_SNAPSHOT_BYTES_MIN`] by this constant gives 16 KiB. A snapshot is written in
-/// parts only if the average operation in the log has at least that size.
+/// Dividing [`INCREMENTAL_SNAPSHOT_BYTES_MIN`] by this constant gives 16 KiB. A snapshot is written
+/// in parts only if the average operation in the log has at least that size.
 ///
 /// Writing in parts applies every operation a second time, which would take too long for many small
 /// operations.

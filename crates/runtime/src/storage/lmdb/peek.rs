@@ -14,7 +14,8 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-/// The contents of a store as [`peek_store`] has read them, possibly while a node was using the store.
+/// The contents of a store as [`peek_store`] has read them, possibly while a node was using the
+/// store.
 pub(crate) struct PeekedStore<M: Hosted, T> {
     pub(crate) identity: Identity,
     /// The durable state as of the last LMDB transaction.

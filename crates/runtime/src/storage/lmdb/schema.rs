@@ -162,8 +162,8 @@ impl<M: Hosted> From<Format1Metadata> for ReplicaMetadata<M> {
     }
 }
 
-/// The replica's durable state as [`Tables::read_durable_state`] has loaded it, and which tables hold its
-/// snapshot.
+/// The replica's durable state as [`Tables::read_durable_state`] has loaded it, and which tables
+/// hold its snapshot.
 pub(crate) struct LoadedState<M: Hosted> {
     pub(crate) value: Durable<M>,
     /// Whether the snapshot is stored in the second pair of snapshot tables (`items1` and
@@ -171,8 +171,8 @@ pub(crate) struct LoadedState<M: Hosted> {
     pub(crate) uses_second_pair: bool,
 }
 
-/// What [`Tables::write_durable_state`] has done: how many bytes it wrote, and which tables now hold the
-/// snapshot.
+/// What [`Tables::write_durable_state`] has done: how many bytes it wrote, and which tables now
+/// hold the snapshot.
 pub(crate) struct TablesWriteSummary {
     /// Whether the snapshot is now stored in the second pair of snapshot tables (`items1` and
     /// `sessions1`).

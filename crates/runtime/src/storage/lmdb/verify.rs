@@ -61,8 +61,8 @@ pub(crate) fn verify_newest_commit(file: &dyn FileReader) -> DataFileCheckResult
     Ok(LastCommits { newest: verified, previous: before })
 }
 
-/// Returns the summaries of the last two commits. Unlike [`verify_newest_commit`], verifies only each commit's
-/// list of tables and its table named `meta`.
+/// Returns the summaries of the last two commits. Unlike [`verify_newest_commit`], verifies only
+/// each commit's list of tables and its table named `meta`.
 pub(crate) fn read_commit_summaries(file: &dyn FileReader) -> DataFileCheckResult<LastCommits> {
     let pages = read_and_check_meta_pages(file)?;
     let summarize = |meta: &MetaPage| TreeWalk::new(file, meta)?.verify_commit(meta, false);

@@ -54,8 +54,8 @@ pub(crate) async fn follow_cluster_settings<M: Hosted>(
             // feature level may still be connected.
             pins.admission.send_modify(|_| ());
         }
-        // Update this node's identity record from the replica's new state. `apply_identity_rule` does that before
-        // it calls the closure, so the closure can be empty.
+        // Update this node's identity record from the replica's new state. `apply_identity_rule`
+        // does that before it calls the closure, so the closure can be empty.
         pins.apply_identity_rule(|_, _| ());
         if present.settings.is_some() && !std::mem::replace(&mut has_cluster_id, true) {
             pins.refused.forget_own_removal();

@@ -217,7 +217,8 @@ impl Model<'_> {
         let revision = recent(25);
         let [min_mod, max_mod, min_create, max_create] = [15; 4].map(recent);
         let limit = *random.pick(&[0, 0, 1, 2]);
-        // etcd cuts an unordered result before it sorts it, so only keys are sorted without an order.
+        // etcd cuts an unordered result before it sorts it, so only keys are sorted without an
+        // order.
         let order = random.below(3) as i64;
         let target = if order == 0 { 0 } else { random.below(5) as i64 };
         let keys_only = random.percent(20);
