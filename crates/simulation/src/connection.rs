@@ -175,7 +175,7 @@ impl End {
             self.window.collapse();
         }
         if timeouts >= self.stall_timeout {
-            // The connection gives up before this segment gets through.
+            // The sender gives up while it waits for this segment to get through.
             self.stall.get_or_insert(Stall { since: now, retry_at: Some(now + timeouts) });
         }
 

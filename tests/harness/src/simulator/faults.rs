@@ -58,7 +58,8 @@ async fn restart_during(cluster: &Cluster, fault: &Fault, targets: &[&Member]) {
 async fn hold_fault(cluster: &Cluster, fault: &Fault, targets: &[&Member]) {
     match fault.kind {
         FaultKind::Cut { outgoing, incoming, only_one_peer } => {
-            let is_other = |other: &&Member| targets.len() > 2 || targets.iter().all(|it| it.index != other.index);
+            let is_other =
+                |other: &&Member| fault.target == Target::All || targets.iter().all(|it| it.index != other.index);
             let others = cluster.members.iter().filter(is_other).filter(|it| !only_one_peer || it.is_current());
             let others = Vec::from_iter(others.take(if only_one_peer { 1 } else { usize::MAX }));
             let pairs = || targets.iter().flat_map(|target| others.iter().map(|other| (target.index, other.index)));

@@ -7,6 +7,7 @@ use super::cluster::{Cluster, Member, lock};
 use super::plan::FaultKind;
 use super::rules::{self, KnownFault};
 use super::{journal, system};
+use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -74,7 +75,12 @@ impl Cluster {
 
     /// Whether `member` and a majority of the voters are healthy, and all reach each other.
     fn is_in_healthy_quorum(&self, member: &Member, speed: Speed) -> bool {
-        let voters = self.voters();
+        // While the members change, the old voters are needed until their last slot is decided.
+        let in_effect = lock(&self.invariants).voters_in_effect();
+        [in_effect, self.voters()].iter().all(|voters| self.is_in_healthy_quorum_of(voters, member, speed))
+    }
+
+    fn is_in_healthy_quorum_of(&self, voters: &[Id], member: &Member, speed: Speed) -> bool {
         let is_voter = |it: &&Member| it.state().id.is_some_and(|id| voters.contains(&id));
         let healthy = Vec::from_iter(self.members.iter().filter(is_voter).filter(|it| self.is_healthy(it, speed)));
         let cuts = lock(&self.cuts);
@@ -143,6 +149,9 @@ pub(super) async fn watch(cluster: &'static Cluster) {
     let mut late_heartbeats_at = Duration::ZERO;
     loop {
         sleep(CHECK_INTERVAL).await;
+        if cluster.members.iter().filter_map(Member::status).any(|status| status.full) {
+            *lock(&cluster.store_full_at) = Some(system::elapsed());
+        }
         let leading = cluster.leader().and_then(Member::status).map(|status| status.ballot);
         if leading > ballot {
             ballot = leading;
@@ -171,7 +180,15 @@ pub(super) async fn watch(cluster: &'static Cluster) {
             let election_time = cluster.recovery_time(Speed::Any) / ELECTIONS_PER_RECOVERY;
             let have_links_drained = system::elapsed() - late_heartbeats_at >= election_time / 2;
             let is_due = leaderless.min(cluster.quiet_time()) >= election_time && have_links_drained;
-            if is_due && cluster.is_in_healthy_quorum(member, Speed::Any) && !cluster.is_cut_from_working_leader(member)
+            // A needed vote may also wait behind large values on a slow link.
+            let may_wait_for_values = cluster.plan.features.bulk.is_some()
+                && leaderless < election_time + 2 * LINK_DRAIN_TIME
+                && !cluster.is_in_healthy_quorum(member, Speed::Normal)
+                && !has_lagging_candidate(cluster);
+            if is_due
+                && !may_wait_for_values
+                && cluster.is_in_healthy_quorum(member, Speed::Any)
+                && !cluster.is_cut_from_working_leader(member)
             {
                 let why = format!("m{} has had no leader for {leaderless:?}: {}", member.index, describe(cluster));
                 journal::violate_as(
@@ -184,11 +201,10 @@ pub(super) async fn watch(cluster: &'static Cluster) {
     }
 }
 
-/// Returns the known fault that keeps puts waiting now, if there is one.
-pub(super) fn known_cause_of_waiting_put(cluster: &Cluster) -> Option<KnownFault> {
-    let is_full =
-        cluster.plan.tuning.store_mib.is_some() && cluster.members.iter().filter_map(Member::status).any(|it| it.full);
-    is_full.then_some(KnownFault::FullStoreLeavesPutsOpen)
+/// Returns the known fault that has kept puts waiting at some time after `since`, if there is one.
+pub(super) fn known_cause_of_waiting_put(cluster: &Cluster, since: Duration) -> Option<KnownFault> {
+    let was_full = cluster.plan.tuning.store_mib.is_some() && *lock(&cluster.store_full_at) >= Some(since);
+    was_full.then_some(KnownFault::FullStoreLeavesPutsOpen)
 }
 
 /// Whether a candidate is fetching what others have decided, over a slow link or to a slow disk.

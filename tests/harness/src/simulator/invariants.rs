@@ -69,6 +69,14 @@ impl Invariants {
         }
     }
 
+    /// Returns the voters of the first slot that no node has applied.
+    pub(super) fn voters_in_effect(&self) -> Vec<Id> {
+        match &self.latest_settings {
+            Some(settings) => settings.configurations.at(self.unapplied).voters().collect(),
+            None => (0..self.initial_voters).map(Id::from).collect(),
+        }
+    }
+
     /// Notes that `machine` has another disk, of which nothing is known. Returns the old record.
     pub(super) fn take_disk(&mut self, machine: usize) -> DiskRecord {
         DiskRecord(self.stored[machine].take())

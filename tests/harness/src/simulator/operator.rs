@@ -9,6 +9,7 @@ use super::rules::{self, KnownFault};
 use super::{faults, journal, system};
 use crate::workload::grpc::Failure;
 use crate::workload::http::{Attempt, HttpRequest, Sender};
+use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
 use futures_util::future::join_all;
 use paxos_model::mvcc::NEWEST_LEVEL;
@@ -238,6 +239,12 @@ impl Operator {
         self.remove_from_members(member).await;
         member.end_outage();
         self.expect_no_answers(member).await;
+        // A node that never finds out keeps the operator from finishing.
+        let status = HttpRequest::new("GET", "/status", "");
+        while matches!(self.client.send(member, status, CALL_TIMEOUT).await, Attempt::Answer(200, it) if it["removed"] != true)
+        {
+            sleep(RETRY_PAUSE).await;
+        }
         self.switch_off(member);
     }
 
@@ -287,11 +294,13 @@ impl Operator {
 
     /// Checks for a few seconds that `member` answers nothing that needs a quorum.
     pub(super) async fn expect_no_answers(&mut self, member: &Member) {
-        for _ in 0..self.client.random.below(10) {
+        for _ in 0..self.client.random.within(2..10) {
             sleep(RETRY_PAUSE).await;
-            let read = HttpRequest::new("GET", "/kvstore/any", "");
-            if matches!(self.client.send(member, read, Duration::from_secs(1)).await, Attempt::Answer(200, _)) {
-                journal::violate(rules::EXCLUDED, format_args!("m{} answers a linearizable read", member.index));
+            let method = *self.client.random.pick(&["GET", "DELETE"]);
+            let path = format!("/kvstore/{FILLER_PREFIX}excluded");
+            let request = HttpRequest::new(method, &path, "");
+            if matches!(self.client.send(member, request, Duration::from_secs(1)).await, Attempt::Answer(200, _)) {
+                journal::violate(rules::EXCLUDED, format_args!("m{} answers {method}", member.index));
             }
         }
     }

@@ -29,13 +29,18 @@ struct Keys {
 
 /// Checks that a backup has every key. Nobody may write meanwhile, but leases may expire.
 pub(super) async fn check_backup_is_whole(client: &mut Client) {
-    let address = client.any_member().client_address();
     let mut keys = BTreeSet::new();
-    let collect = |line: &str| {
-        keys.extend(line.strip_prefix(r#"{"key":""#).and_then(|rest| Some(rest.split_once('"')?.0.to_owned())))
+    let listing = loop {
+        let address = client.any_member().client_address();
+        let key_in = |line: &str| Some(line.strip_prefix(r#"{"key":""#)?.split_once('"')?.0.to_owned());
+        keys.clear();
+        if client.sender.lines(address, "/backup", 10_000, |line| keys.extend(key_in(line))).await
+            && let Some(listing) = client.sender.get(address, "/kvstore/", 10_000).await
+        {
+            break listing;
+        }
+        sleep(RETRY_PAUSE).await;
     };
-    let is_whole = client.sender.lines(address, "/backup", 10_000, collect).await;
-    let listing = client.sender.get(address, "/kvstore/", 10_000).await.filter(|_| is_whole).unwrap_or_default();
     let listed = Vec::from_iter(listing.as_array().into_iter().flatten().filter_map(Value::as_str));
     journal::add("keys looked up in a backup", listed.len() as u64);
     if let Some(key) = listed.iter().find(|key| !keys.contains(**key)) {

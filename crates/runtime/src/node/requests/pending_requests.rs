@@ -198,11 +198,12 @@ impl<M: Hosted> RequestTable<M> {
         self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS_MIN + self.admitted_writes));
     }
 
-    /// Counts `request`, which has timed out, as a sign of overload if it is a write that has
-    /// waited in the queue. Otherwise each write would wait until it is too late: the links would
-    /// stay busy, and no client would get an answer.
+    /// Counts `request`, which has timed out, as a sign of overload if it was admitted after a
+    /// longer wait than an overloaded node allows. Otherwise each write would wait until it is too
+    /// late: the links would stay busy, and no client would get an answer.
     fn record_missed_deadline(&mut self, request: &PendingRequest<M>) {
-        if request.has_waited_long {
+        let waited = request.queued_at.zip(request.admitted_at).map(|(queued, admitted)| admitted - queued);
+        if waited > Some(OVERLOAD_WAIT_MAX) {
             // Its admission has lowered the count by its weight.
             self.add_refusals_to_overload_count(2 * overload_weight(request.bytes));
         }

@@ -108,6 +108,11 @@ impl Observations {
             it.time.start >= if is_spared(it) { end + recovery } else { schedule.caught_up_at }
         });
         self.require_success("before the fault", |it| it.time.start >= recovery && it.time.end < start);
+        // A request that hangs would otherwise be excused, because it ends after the fault begins.
+        let is_early = |it: &&Request| (recovery..recovery * 5 / 4).contains(&it.time.start);
+        if let Some(hung) = self.requests.iter().filter(is_early).find(|it| it.time.end >= start) {
+            journal::violate(rules::GOODPUT, format_args!("before the fault, there is no answer to {hung:?}"));
+        }
         let is_partitioned = matches!(plan.disturbance, Disturbance::Partition { .. });
         if self.victim.is_some() || is_partitioned {
             self.require_success("during the fault", |it| is_spared(it) && it.time.start >= start + recovery);

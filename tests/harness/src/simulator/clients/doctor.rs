@@ -1,4 +1,4 @@
-//! Diagnoses the cluster as `kv doctor` does. The diagnosis must name a member that is down, and
+//! Diagnoses the cluster as `kv doctor` does. The diagnosis must notice a member that is down, and
 //! must raise no false alarm in a cluster without faults.
 
 use super::Client;

@@ -3,7 +3,7 @@
 
 use super::Client;
 use crate::simulator::cluster::lock;
-use crate::simulator::health::{self, Waited};
+use crate::simulator::health::Waited;
 use crate::simulator::{journal, rules};
 use crate::workload::grpc::{Failure, LEASE_GRANT, RANGE, TXN, prefix_end};
 use crate::workload::keys::FILLER_PREFIX;
@@ -73,7 +73,7 @@ async fn acquire(client: &mut Client, path: &str, request: Message, lease: i64) 
         Waited::MemberIsGone => {}
         Waited::Overdue => {
             let why = format!("{path} at m{} does not return, although its key is the oldest", member.index);
-            journal::violate_as(health::known_cause_of_waiting_put(cluster), rules::ANSWERED, why);
+            journal::violate(rules::ANSWERED, why);
         }
     }
     Err(Failure::Lost)

@@ -7,10 +7,12 @@ use crate::simulator::{journal, rules};
 use crate::workload::http::{Attempt, HttpRequest};
 use crate::workload::keys::FILLER_PREFIX;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 /// Longer than a run leaves a member without a quorum.
 const LONG_WAIT: Duration = Duration::from_secs(300);
+/// How long a member with a healthy quorum may take to notice a write.
+const WAKE_TIME_MAX: Duration = Duration::from_secs(8);
 
 pub(in crate::simulator) async fn run(mut client: Client) {
     let path = format!("/kvstore/{FILLER_PREFIX}polled");
@@ -25,19 +27,25 @@ pub(in crate::simulator) async fn run(mut client: Client) {
             sleep(2 * short_wait).await;
             write(&mut client, &path).await
         };
-        let others = async { tokio::join!(poll(short_wait), write_later).1 };
-        let (waited, written) = tokio::join!(poller.cluster.wait_patiently(member, poll(LONG_WAIT)), others);
+        let others = async { (tokio::join!(poll(short_wait), write_later).1, Instant::now()) };
+        let long_poll = async { (poller.cluster.wait_patiently(member, poll(LONG_WAIT)).await, Instant::now()) };
+        let ((waited, ended_at), (written, written_at)) = tokio::join!(long_poll, others);
         let Some(written) = written else { return };
         match waited {
-            Waited::Answered(Attempt::Answer(200, entry)) if entry["ver"].as_u64() <= Some(version) => {
-                journal::violate(rules::LONG_POLLS, format_args!("{poll_path} at m{} ends with {entry}", member.index));
+            Waited::Answered(Attempt::Answer(200, entry)) if entry["ver"].as_u64() > Some(version) => {
+                journal::count("long polls")
             }
-            // A full store may have refused the write for long.
-            Waited::Overdue if poller.cluster.plan.may_lack_space() => {}
-            Waited::Overdue => {
-                journal::violate(rules::LONG_POLLS, format_args!("{poll_path} at m{} goes on", member.index))
+            Waited::Answered(Attempt::Answer(status, answer)) if status != 503 => {
+                journal::violate(
+                    rules::LONG_POLLS,
+                    format_args!("{poll_path} at m{} gets {status} {answer}", member.index),
+                );
             }
-            Waited::Answered(_) | Waited::MemberIsGone => journal::count("long polls"),
+            // The write itself may have taken most of the time, at members that are down.
+            Waited::Overdue if ended_at > written_at + WAKE_TIME_MAX => {
+                journal::violate(rules::LONG_POLLS, format_args!("{poll_path} at m{} goes on", member.index));
+            }
+            _ => {}
         }
         version = written;
     }

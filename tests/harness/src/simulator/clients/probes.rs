@@ -58,7 +58,7 @@ pub(super) async fn call_in_time(
             // Puts that wait for space time out, or fill the queue for the writes behind them.
             let has_waited =
                 failure.is_outcome_unknown() || failure.says("timed out") || failure.says("too many requests");
-            health::known_cause_of_waiting_put(cluster).filter(|_| path != RANGE && has_waited)
+            health::known_cause_of_waiting_put(cluster, began).filter(|_| path != RANGE && has_waited)
         };
         let why =
             format!("{path} at m{} ends after {took:?} with {failure:?}: {}", member.index, health::describe(cluster));

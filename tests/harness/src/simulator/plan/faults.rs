@@ -174,7 +174,7 @@ pub(super) fn draw_elections(random: &mut Random, duration: Duration) -> Vec<Fau
     faults
 }
 
-/// Draws one fault after the other. Each lasts until progress is due in spite of it.
+/// Draws one fault after the other. Most last until progress is due in spite of them.
 pub(super) fn draw_long_ones(random: &mut Random, duration: Duration) -> Vec<Fault> {
     let kinds = [&OUTAGES[..], &DEGRADATIONS, &DEGRADATIONS].concat();
     let mut faults = Vec::new();

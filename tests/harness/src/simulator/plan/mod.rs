@@ -1,7 +1,7 @@
 //! What a seed decides before its run begins: the cluster, the clients and the faults.
 //!
-//! Each seed leaves out about half of the features and of the kinds of faults. Those that remain
-//! then meet more often than they would if every run had all of them.
+//! Each seed leaves out most of the features and of the kinds of faults. Those that remain then
+//! meet more often than they would if every run had all of them.
 
 mod capacity;
 mod faults;
