@@ -10,6 +10,10 @@ use crate::workload::grpc::{DELETE_RANGE, Failure, LEASE_GRANT, PUT, RANGE};
 use crate::workload::http::{Attempt, HttpRequest};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
+use std::time::Duration;
+
+/// About 5 % of the smallest store, which is its margin between refusing values and being full.
+const VERY_LARGE_REQUEST_BYTES: usize = 400_000;
 
 /// Sends `member` a request now and then, whenever it must answer.
 pub(in crate::simulator) async fn run(mut client: Client, member: &'static Member) {
@@ -43,6 +47,8 @@ pub(super) async fn call_in_time(
     let cluster = client.cluster;
     let began = system::elapsed();
     let was_due = cluster.must_answer_at(member);
+    // A very large value can also miss the space in a store that has freed a little since.
+    let full_since = if request.0.len() > VERY_LARGE_REQUEST_BYTES { Duration::ZERO } else { began };
     let result = client.call(member, path, request, cluster.recovery_time(Speed::Normal)).await;
     let took = system::elapsed() - began;
     if !was_due || cluster.quiet_time() < took || !cluster.must_answer_at(member) {
@@ -58,7 +64,7 @@ pub(super) async fn call_in_time(
             // Puts that wait for space time out, or fill the queue for the writes behind them.
             let has_waited =
                 failure.is_outcome_unknown() || failure.says("timed out") || failure.says("too many requests");
-            health::known_cause_of_waiting_put(cluster, began).filter(|_| path != RANGE && has_waited)
+            health::known_cause_of_waiting_put(cluster, full_since).filter(|_| path != RANGE && has_waited)
         };
         let why =
             format!("{path} at m{} ends after {took:?} with {failure:?}: {}", member.index, health::describe(cluster));
