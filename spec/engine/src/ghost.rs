@@ -90,6 +90,18 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         by_kind
     }
 
+    /// Returns a bit mask of the events that `step` may be. `effect` is what [`Self::effect`] gave
+    /// for it. The engine also computes steps that no run takes, so this proves no event.
+    #[doc(hidden)]
+    fn events(&self, step: &StepView<'_, A>, effect: Option<&Self::Effect>) -> u32 {
+        0
+    }
+
+    /// Reports that `node` has taken a step with these [`events`](Self::events), within the bounds.
+    /// `after` is the state that the step led to. This is called for every transition.
+    #[doc(hidden)]
+    fn note_events(&self, events: u32, node: usize, after: &View<'_, A, Self>) {}
+
     /// Says whether the search may take `step`. If the step is of a kind that may occur only a
     /// limited number of times in a run, also says which limit applies.
     fn cost(&self, step: &StepView<'_, A>) -> Cost {

@@ -43,6 +43,8 @@ pub(crate) struct NodeLocalStep {
     /// One bit for each safety rule that this step violates by itself, whatever steps came before
     /// it.
     pub(crate) breaks: u32,
+    /// One bit for each event that this step may be: see [`Ghost::events`].
+    pub(crate) events: u32,
     /// Which bound on the search, if any, this step counts against: see [`Cost`].
     pub(crate) cost: Cost,
     /// The text of the handler's panic, if it panicked.
@@ -130,9 +132,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             restart,
             first: local.is_none(),
         };
-        let effect = self.ghost.effect(&view).map(|effect| self.effects.intern(effect));
+        let effect = self.ghost.effect(&view);
         NodeLocalStep {
-            effect,
+            events: self.ghost.events(&view, effect.as_ref()),
+            effect: effect.map(|effect| self.effects.intern(effect)),
             breaks: self.ghost.rules_broken_by_variant(variant, &view),
             cost: self.ghost.cost(&view),
             ..step

@@ -439,6 +439,9 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             }
         }
         next.broken = broken;
+        if !is_out_of_bounds {
+            universe.ghost.note_events(step.events, step.node, &self.view(&next));
+        }
         Some(next)
     }
 }

@@ -2,6 +2,7 @@
 
 mod anywhere;
 mod collections;
+mod events;
 mod explanation;
 mod history;
 mod invariant;

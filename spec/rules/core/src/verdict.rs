@@ -65,7 +65,7 @@ pub enum Verdict {
     NotWitnessed,
     /// The scope was not exhausted, and the states visited neither break nor show the property.
     Incomplete,
-    /// The scope was exhausted, and nothing happened in it that the property is about.
+    /// The scope was exhausted, and the event that the property is about never happened in it.
     NotAsked,
 }
 

@@ -14,6 +14,7 @@ pub mod audit;
 pub(crate) mod ballots;
 pub mod bounds;
 pub mod effect;
+pub(crate) mod events;
 pub mod founding;
 pub(crate) mod inputs;
 pub mod invariant;

@@ -11,6 +11,7 @@ use crate::engine::{
 use crate::properties::audit::AuditOf;
 use crate::properties::ballots;
 use crate::properties::effect::{Effect, digest};
+use crate::properties::events::{self, Event};
 use crate::properties::founding::{self, FOUNDED_IF_NEW};
 use crate::properties::inputs;
 use crate::properties::invariant::{self, ClauseFacts, Facts, Topic};
@@ -86,6 +87,8 @@ pub struct Referee<M: Specified = Kv> {
     recovered: DashMap<(usize, u64), bool, FxBuildHasher>,
     /// The mask of the rules that some step has exercised so far.
     asked: AtomicU32,
+    /// The mask of the events that the search has reached so far.
+    reached: AtomicU32,
 }
 
 impl<M: Specified> Referee<M> {
@@ -126,6 +129,7 @@ impl<M: Specified> Referee<M> {
             progress: DashMap::default(),
             recovered: DashMap::default(),
             asked: AtomicU32::new(0),
+            reached: AtomicU32::new(0),
         }
     }
 
@@ -146,9 +150,13 @@ impl<M: Specified> Referee<M> {
         )
     }
 
-    /// Whether the rule `name` has applied to any step so far. Always true for properties that are
-    /// checked in every state.
+    /// Whether the search has exercised the property `name` so far. A main property needs its
+    /// event, such as an answered read for `linearizable`. Any other rule needs a step that it
+    /// applies to. Always true for the other properties that are checked in every state.
     pub fn was_asked(&self, name: &str) -> bool {
+        if let Some(event) = Event::needed_by(name) {
+            return self.reached.load(Ordering::Relaxed) & event.bit() != 0;
+        }
         let rule = Rule::ALL.into_iter().find(|rule| rule.name() == name);
         rule.is_none_or(|rule| self.asked.load(Ordering::Relaxed) & rule.bit() != 0)
     }
@@ -336,6 +344,21 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
     fn observe(&self, record: &RecordOf<M>, effect: &Effect<M>) -> Observed<RecordOf<M>> {
         let (after, broken) = self.step_checker.observe(record, effect);
         Observed { record: (after != *record).then_some(after), broken: mask(&broken) }
+    }
+
+    #[inline(never)]
+    fn events(&self, step: &StepView<'_, ParticipantOf<M>>, effect: Option<&Effect<M>>) -> u32 {
+        events::candidates(&self.step_checker, step, effect)
+    }
+
+    #[inline]
+    fn note_events(&self, candidates: u32, node: usize, after: &View<'_, ParticipantOf<M>, Self>) {
+        let new = candidates & !self.reached.load(Ordering::Relaxed);
+        // Threads share `reached`, so it is written only when it changes.
+        let confirmed = if new == 0 { 0 } else { events::confirmed(new, node, after) };
+        if confirmed != 0 {
+            self.reached.fetch_or(confirmed, Ordering::Relaxed);
+        }
     }
 
     fn variants(&self, node: usize) -> &[ParticipantOf<M>] {

@@ -8,7 +8,7 @@
 use super::fields::Recorder;
 use super::identity::Findings;
 use super::run::{OUT_OF_MEMORY, OUT_OF_TIME, RunOptions};
-use super::standalone::scope::{Found, context, is_only_shown, note_limit};
+use super::standalone::scope::{Found, context, is_only_shown, note_event, note_limit};
 use crate::collections::collect;
 use crate::engine::{NO_PANIC, now, panic_text, resident_bytes};
 use rustc_hash::FxHashMap;
@@ -308,6 +308,7 @@ impl SpaceModel {
             self.check(&RunOptions { property: None, ..options }, deadline);
         assert!(is_exhausted || found.broken.is_some() || limit.is_some(), "a search has ended without a reason");
         note_limit(limit);
+        note_event(found.generated > 0);
         let missing = self.witnesses.iter().find(|witness| is_exhausted && !seen.contains(*witness));
         let missing = missing.map(|witness| (vec!["every run".into()], format!("never reached: {witness}")));
         Found { broken: found.broken.or(missing), ..found }

@@ -10,7 +10,7 @@ use super::observation::Event;
 use super::repair::DAMAGED_FENCED;
 use super::restart::{RESTART_KEEPS, lost_in_restart};
 use super::serving::{PAUSED, QUORUM_SERVES};
-use super::world::World;
+use super::world::{Disk, World};
 use crate::properties::participants::Msg;
 use paxos_model::kv::Answer;
 use paxos_model::replica::ballot::Slot;
@@ -61,6 +61,20 @@ impl Findings {
         self.seen.insert(property);
         if !holds && !self.violated.contains_key(property) {
             self.violated.insert(property, why());
+        }
+    }
+
+    /// Like [`Self::require`], but a check that passes exercises the property only if `is_event`:
+    /// the event has happened without which the property holds vacuously.
+    pub(crate) fn require_at_event(
+        &mut self,
+        property: &'static str,
+        is_event: bool,
+        holds: bool,
+        why: impl FnOnce() -> String,
+    ) {
+        if is_event || !holds {
+            self.require(property, holds, why);
         }
     }
 }
@@ -355,12 +369,13 @@ impl World {
         if !self.is_checked(host) {
             return;
         }
+        let is_at_risk = self.are_answered_writes_at_risk(host);
         let state = self.hosts[host].state();
         let site = self.seats[host].seat.site;
         let site = self.ghost.sites.get_or_insert_with(site, Default::default);
         for (slot, entry) in state.durable.log.range(first..state.durable.decided) {
             match site.log.get(*slot as usize) {
-                Some(known) => self.findings.require(NO_WRITE_LOST, known == entry, || {
+                Some(known) => self.findings.require_at_event(NO_WRITE_LOST, is_at_risk, known == entry, || {
                     format!("host {host} decides another entry in slot {slot} than was decided there before")
                 }),
                 None => Arc::make_mut(&mut site.log).push(entry.clone()),
@@ -383,6 +398,15 @@ impl World {
             }
             site.settings = Some(Arc::clone(settings));
         }
+    }
+
+    /// Whether the cluster of `host` has answered a write, and one of its disks was lost or an old
+    /// copy was started.
+    fn are_answered_writes_at_risk(&self, host: usize) -> bool {
+        let site = self.site(host);
+        let is_copy = |disk: &Disk| disk.history.is_old_copy || disk.history.is_forced_copy;
+        let has_copy = self.hosts.iter().filter_map(|host| host.disk.as_ref()).any(is_copy);
+        !site.answered.is_empty() && (!site.running_at_loss.is_empty() || !site.declared_lost.is_empty() || has_copy)
     }
 
     /// Checks that `host` may answer a client: it must not serve a second cluster after it has
@@ -411,7 +435,8 @@ impl World {
         if self.is_checked(host) {
             let shows = |tag: &u8| matches!(answer, Answer::Keys(keys) if keys.contains(&tag.to_string().into()));
             let lost = self.site(host).answered.iter().copied().find(|tag| !shows(tag));
-            self.findings.require(NO_WRITE_LOST, lost.is_none(), || {
+            let is_at_risk = self.are_answered_writes_at_risk(host);
+            self.findings.require_at_event(NO_WRITE_LOST, is_at_risk, lost.is_none(), || {
                 format!("a read at host {host} does not show write {}, which was answered", lost.unwrap_or_default())
             });
         }

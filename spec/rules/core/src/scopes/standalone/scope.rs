@@ -17,6 +17,8 @@ struct Context {
     deadline: Option<Instant>,
     /// The limit of time or memory that stopped the scope, if any.
     limit: Option<&'static str>,
+    /// Whether the search never reached the event that its property is about.
+    is_vacuous: bool,
     wants_ui: bool,
     ui: Option<(Ui, Option<SpaceModel>)>,
 }
@@ -37,6 +39,12 @@ pub fn time_is_up() -> bool {
 #[doc(hidden)]
 pub fn note_limit(limit: Option<&'static str>) {
     CONTEXT.with_borrow_mut(|context| context.limit = context.limit.or(limit));
+}
+
+/// Notes whether the search has reached the event without which its property holds vacuously. A
+/// scope that consists of several searches must reach it in each.
+pub(crate) fn note_event(is_reached: bool) {
+    CONTEXT.with_borrow_mut(|context| context.is_vacuous |= !is_reached);
 }
 
 /// The options and the deadline of the scope that this thread runs.
@@ -119,7 +127,11 @@ impl Alone {
         let deadline = time.and_then(|time| start.checked_add(time));
         let (found, context) = self.explore_in(Context { options, deadline, ..Context::default() });
         let mut report = found.report(self.name, self.description, self.bounds.into(), start.elapsed().as_secs_f64());
-        let mut verdict = if found.broken.is_some() { Verdict::Violated } else { Verdict::Holds };
+        let mut verdict = match found.broken {
+            Some(_) => Verdict::Violated,
+            None if context.is_vacuous => Verdict::NotAsked,
+            None => Verdict::Holds,
+        };
         if let (Some(limit), None) = (context.limit, &found.broken) {
             report.exhausted = false;
             report.why_incomplete = Some(limit.into());

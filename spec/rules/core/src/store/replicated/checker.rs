@@ -210,10 +210,8 @@ impl World {
         let why = || {
             format!("before slot {slot}, host {host} has {}; it should have {}", describe(&found), describe(&expected))
         };
-        // A store without any write does not exercise the property, so do not count it as checked.
-        if found != expected || serial.revision > 1 || property != SERIALIZABLE {
-            self.findings.require(property, found == expected, why);
-        }
+        // Only an answer to a client exercises `strictly-serializable`.
+        self.findings.require_at_event(property, property != SERIALIZABLE, found == expected, why);
     }
 
     /// The level and the latest members that `host` has applied.

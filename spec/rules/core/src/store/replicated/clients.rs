@@ -314,7 +314,13 @@ impl World {
                 *shown == ClientResult::Denied && self.checker.since(pending.began).any(|then| !then.is_allowed);
             let result = || done.as_ref().map_or("none so far".into(), ClientResult::to_string);
             let why = || format!("host {host} answers {shown} to command {sequence}, whose result is {}", result());
-            self.findings.require(SERIALIZABLE, is_withheld || done.as_ref() == Some(shown), why);
+            let is_transaction = matches!(shown, ClientResult::Result { .. })
+                && matches!(
+                    &self.clients.command(sequence).command,
+                    Command::Call(call) if matches!(call.request, mvcc::Request::Txn(_))
+                );
+            let holds = is_withheld || done.as_ref() == Some(shown);
+            self.findings.require_at_event(SERIALIZABLE, is_transaction, holds, why);
         }
         self.check_revision(pending, shown);
         self.delegated.note_answer(sequence, shown);
@@ -328,9 +334,8 @@ impl World {
         self.witness(READ_DENIED, *shown == ClientResult::Denied);
         let why = || format!("host {host} shows {shown}, which the store has not had since slot {began}");
         let has_been = self.checker.since(began).any(|then| then.range() == *shown);
-        if !has_been || self.checker.latest().revision > 1 {
-            self.findings.require(SERIALIZABLE, has_been, why);
-        }
+        let follows_write = matches!(shown, ClientResult::Result { .. }) && self.checker.latest().revision > 1;
+        self.findings.require_at_event(SERIALIZABLE, follows_write, has_been, why);
         self.check_revision(pending, shown);
         if let ClientResult::Result { revision, .. } = shown {
             let highest = self.clients.revisions.get_or_insert_with(host, Default::default);

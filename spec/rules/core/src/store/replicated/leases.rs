@@ -138,7 +138,7 @@ impl World {
         let has_ended = self.store(host).lease(LEASE).is_none();
         let age = self.checker.now - self.checker.renewal_sent_at;
         let why = || format!("the lease ends {age} ms with a quorum after its renewal was sent");
-        self.findings.require(LEASE_LASTS, !has_ended || age >= TTL_MS, why);
+        self.findings.require_at_event(LEASE_LASTS, has_ended, !has_ended || age >= TTL_MS, why);
         self.witness(if has_ended { EXPIRED } else { EXPIRY_VOID }, true);
         if has_ended {
             serial.end_lease();

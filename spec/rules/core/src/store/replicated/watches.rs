@@ -66,7 +66,7 @@ impl World {
                 let missed = self.events(number, next..state.machine.revision() + 1);
                 let why =
                     || format!("watcher {number} waits at host {host}, which has {} for it", describe_rows(&missed));
-                self.findings.require(WATCHES, missed.is_empty(), why);
+                self.findings.require_at_event(WATCHES, false, missed.is_empty(), why);
                 continue;
             }
             let poll = self.hosts[host].dispatcher.resume(number as u64, user(), &mut cursor).expect("it has a state");
@@ -96,7 +96,8 @@ impl World {
         let newest = self.checker.latest().revision;
         let shown: Vec<Row> = events.iter().map(|event| row(&event.record)).collect();
         let expected = self.events(number, from..next);
-        self.findings.require(WATCHES, (from..=newest + 1).contains(&next) && shown == expected, || {
+        let holds = (from..=newest + 1).contains(&next) && shown == expected;
+        self.findings.require_at_event(WATCHES, !shown.is_empty(), holds, || {
             let shown = describe_rows(&shown);
             let expected = describe_rows(&expected);
             format!("watcher {number} moves from revision {from} to {next} with {shown}; the store has {expected}")
@@ -129,7 +130,7 @@ impl World {
         };
         self.witness(witness, true);
         let why = || format!("watcher {number} ends at revision {next} without a cause: {error}");
-        self.findings.require(WATCHES, has_cause, why);
+        self.findings.require_at_event(WATCHES, false, has_cause, why);
         self.findings.answers.push(format!("watcher {number} ends: {error}"));
         self.watchers[number].disconnect(host);
     }

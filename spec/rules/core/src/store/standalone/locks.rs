@@ -7,12 +7,15 @@
 use super::requests::{call, put, txn};
 use super::{Check, Commands, Found, Step, raised};
 use crate::collections::VecSet;
+use crate::scopes::standalone::scope::note_event;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::lock::{self, LockStatus};
 use paxos_model::mvcc::{
     Bytes, Caller, KeyRange, LeaseId, Maintenance, Mvcc, Read, Record, Reply, Request, Response, Revision, Txn,
     TxnResponse,
 };
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const NAME: &[u8] = b"l";
 
@@ -190,9 +193,15 @@ fn explore(property: fn(&LockWorld) -> Check) -> Found {
     let steps =
         by_each(&[LockAction::Enter, LockAction::Look, LockAction::GiveUp, LockAction::Resign, LockAction::Expire]);
     let commands = Commands { steps, depth: usize::MAX, last: by_each(&[LockAction::Proclaim]) };
-    commands.search([[1, 1, 1], [1, 1, 26], [1, -1, 26]].map(start).into(), LockWorld::apply, move |_, world| {
+    let was_contended = Arc::new(AtomicBool::new(false));
+    let is_contended = Arc::clone(&was_contended);
+    let inspect = move |_: &LockWorld, world: &LockWorld| {
+        is_contended.fetch_or(!world.holders.is_empty() && world.queue().len() > 1, Ordering::Relaxed);
         property(world)
-    })
+    };
+    let found = commands.search([[1, 1, 1], [1, 1, 26], [1, -1, 26]].map(start).into(), LockWorld::apply, inspect);
+    note_event(was_contended.load(Ordering::Relaxed));
+    found
 }
 
 pub fn one_holder() -> Found {

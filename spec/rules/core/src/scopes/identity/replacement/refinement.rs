@@ -65,7 +65,12 @@ impl PromiseLedger {
         let RecordedStep { host, input, before, stored_before, after, stored_after, sends, .. } = step;
         let seen = Seen { node: world.node(*host), input, before, stored_before, after, stored_after, sends };
         let broken = refines::broken(world.seats[*host].replica.configurations.at(0), &seen, Extent::AtWhatChanges);
-        findings.require(REFINES_SPEC, broken.is_none(), || format!("host {host} {}", broken.unwrap_or_default()));
+        let is_protocol_step = after.durable.promised != before.durable.promised
+            || after.durable.accepted != before.durable.accepted
+            || after.durable.decided > before.durable.decided;
+        findings.require_at_event(REFINES_SPEC, is_protocol_step, broken.is_none(), || {
+            format!("host {host} {}", broken.unwrap_or_default())
+        });
         self.note_voters(world, after);
         let delivered = step.sender.zip(seen.delivered().map(|(_, message)| message));
         if let (Role::Leading(leader), Some((sender, message))) = (&before.role, delivered) {
