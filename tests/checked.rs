@@ -105,12 +105,12 @@ fn the_verdict_counts_the_scopes_of_the_record() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let record = directory.path().join("record.json");
     let digest = verdict_here().digest;
-    for (larger, says) in [
-        (json!([]), "checked, 2 of 5 scopes, 1 of them exhausted, 0 by seeded runs and 1 by lists of cases, "),
-        (json!([{}, {}]), "checked, 4 of 5 scopes, 3 of them exhausted, "),
+    for (larger, inductive, says) in [
+        (json!([]), json!(null), "checked, 2 of 5 scopes, 1 exhaustively, 1 by lists of cases, as "),
+        (json!([{}, {}]), json!(1), "checked, 4 of 5 scopes, 2 exhaustively, 1 by induction, 1 by lists of cases, "),
     ] {
         let content = json!({"protocol": digest, "scopes": [{}, {}], "larger": larger, "all_larger": ["a", "b", "c"],
-            "seeded": 0, "cases": 1});
+            "seeded": 0, "cases": 1, "inductive": inductive});
         fs::write(&record, content.to_string()).expect("it can be written");
         let build_verdict = build_verdict(root, &record);
         assert!(build_verdict.checked && build_verdict.verdict.starts_with(says), "{build_verdict:?}");

@@ -33,6 +33,7 @@ pub use catalogue::{Catalogue, Exhibit, RunOptions, ScopeInfo, ScopeRun, Simulat
 pub use events::{Events, Rejoin};
 pub use paxos_rules::bounds::{Ballots, Bounds, Crashes, TimerNames};
 
+use crate::report::method::describe_default_run;
 use arguments::{Arguments, Command};
 use clap::{Parser, error::ErrorKind};
 use console::Console;
@@ -87,6 +88,9 @@ fn dispatch(catalogue: &dyn Catalogue, arguments: &[OsString], console: &mut Con
         Ok(parsed) => parsed,
         Err(error) if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) => {
             console.say(error.to_string().trim_end());
+            if error.kind() == ErrorKind::DisplayVersion {
+                console.say(&describe_default_run(catalogue));
+            }
             return Ok(0);
         }
         Err(error) => return Err(usage_error(error)),

@@ -20,8 +20,9 @@
 
 pub(crate) mod built;
 
-use crate::report::method::{Method, count_using};
+use crate::report::method::{count_by_method, method_of_built_in};
 use crate::report::{ScopeReport, files};
+use paxos_digest::protocol::ScopesByMethod;
 use paxos_digest::{MODEL, Package, SourcesByCrate};
 use serde::{Deserialize, Serialize};
 use std::{
@@ -91,11 +92,16 @@ struct StoredRecord {
     /// The crates that the checker's model was compiled with, each as `NAME VERSION`.
     #[serde(default)]
     dependencies: Vec<String>,
-    /// How many of the default scopes are seeded random runs. No larger scope is of this kind.
-    #[serde(default)]
+}
+
+/// The contents of the file. The counts are for `--version` of a node, which does not know how each
+/// scope is checked. They cover the default scopes and the recorded larger ones.
+#[derive(Serialize)]
+struct RecordWithCounts<'a> {
+    #[serde(flatten)]
+    stored: &'a StoredRecord,
+    inductive: usize,
     seeded: usize,
-    /// How many of the default scopes are lists of cases.
-    #[serde(default)]
     cases: usize,
 }
 
@@ -184,9 +190,7 @@ pub(crate) fn write_with_names(
     kept.retain(|scope| all_larger.as_ref().is_none_or(|all| all.contains(&scope.name)));
     let record = Record { fingerprint, scopes: counts(scopes), larger: larger.map_or(kept, counts) };
     let dependencies = built::DEPENDENCIES.split_terminator(',').map(String::from).collect();
-    let seeded = count_using(Method::Seeded, scopes);
-    let cases = count_using(Method::Cases, scopes);
-    store(root, &StoredRecord { record, all_larger: all_larger.or(old_names), crates, dependencies, seeded, cases })
+    store(root, &StoredRecord { record, all_larger: all_larger.or(old_names), crates, dependencies })
 }
 
 /// Adds the `larger` scopes to the record, after they and the default `scopes` have passed. Changes
@@ -213,7 +217,11 @@ pub(crate) fn add(
 }
 
 fn store(root: &Path, stored: &StoredRecord) -> Result<(), String> {
-    let text = serde_json::to_string_pretty(stored).map_err(|error| format!("cannot encode {FILE}: {error}"))?;
+    let scopes = stored.record.scopes.iter().chain(&stored.record.larger);
+    let ScopesByMethod { inductive, seeded, cases, .. } =
+        count_by_method(scopes.map(|scope| method_of_built_in(&scope.name)));
+    let text = serde_json::to_string_pretty(&RecordWithCounts { stored, inductive, seeded, cases })
+        .map_err(|error| format!("cannot encode {FILE}: {error}"))?;
     files::write(&root.join(FILE), &(text + "\n"))
 }
 

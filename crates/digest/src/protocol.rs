@@ -3,6 +3,7 @@
 
 use super::{MODEL, compiler, digests_by_crate, read_crate_sources, sha256_of_named_parts};
 use std::ffi::OsString;
+use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -35,6 +36,34 @@ pub struct Scopes {
     pub checked: usize,
     /// The total number of scopes (bounded models), whether or not they were run.
     pub total: usize,
+}
+
+/// How many scopes are checked by each method. The verdict of `check`, `--version` and the Explorer
+/// all print this, so that they count in the same way.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct ScopesByMethod {
+    /// Searches that visit every reachable state.
+    pub exhaustive: usize,
+    /// Checks of every single step from every state that the proved invariant allows.
+    pub inductive: usize,
+    /// Random runs with fixed seeds.
+    pub seeded: usize,
+    /// Lists of cases.
+    pub cases: usize,
+}
+
+impl fmt::Display for ScopesByMethod {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let methods = [
+            (self.exhaustive, "exhaustively"),
+            (self.inductive, "by induction"),
+            (self.seeded, "by random runs"),
+            (self.cases, "by lists of cases"),
+        ];
+        let used = methods.iter().filter(|(count, _)| *count > 0).map(|(count, how)| format!("{count} {how}"));
+        f.write_str(&used.collect::<Vec<_>>().join(", "))
+    }
 }
 
 /// Counts the scopes (bounded models) that are listed in `record`, the JSON file that the model
@@ -82,9 +111,11 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
     let scopes = scopes(record);
     let record = read_model_check_record(record);
     let coverage = scopes.map(|Scopes { checked, total }| {
-        let methods = record["seeded"].as_u64().zip(record["cases"].as_u64()).map(|(seeded, cases)| {
-            let exhausted = (checked as u64).saturating_sub(seeded).saturating_sub(cases);
-            format!("{exhausted} of them exhausted, {seeded} by seeded runs and {cases} by lists of cases, ")
+        let count = |method: &str| record[method].as_u64().map(|count| count as usize);
+        let methods = count("seeded").zip(count("cases")).map(|(seeded, cases)| {
+            let inductive = count("inductive").unwrap_or(0);
+            let exhaustive = checked.saturating_sub(inductive + seeded + cases);
+            format!("{}, ", ScopesByMethod { exhaustive, inductive, seeded, cases })
         });
         format!("{checked} of {total} scopes, {}", methods.unwrap_or_default())
     });

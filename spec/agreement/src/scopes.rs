@@ -22,31 +22,36 @@ pub struct Scope<B = Bounds> {
 pub const SCOPES: [Scope; 5] = [
     Scope {
         name: "actor-model",
-        summary: "3 replicas, 1 slot, 1+1+0 ballots, no restarts, no duplicates, heartbeats to nodes 0 and 1 lost",
+        summary: "3 replicas, 1 slot, 1+1+0 ballots, no restarts, no duplicates, \
+                  heartbeats to nodes 0 and 1 are never delivered",
         default: true,
         bounds: Bounds { elections: &[1, 1, 0], slots: 1, crashes: 0, delivers_votes: true, followers: &[2] },
     },
     Scope {
         name: "actor-model-restarts",
-        summary: "3 replicas, 1 slot, 1+1+0 ballots, any restarts, no duplicates, heartbeats and `Accepted` lost",
+        summary: "3 replicas, 1 slot, 1+1+0 ballots, any restarts, no duplicates, \
+                  heartbeats and `Accepted` are never delivered",
         default: true,
         bounds: Bounds { elections: &[1, 1, 0], slots: 1, crashes: 1, delivers_votes: false, followers: &[] },
     },
     Scope {
         name: "actor-model-three-ballots",
-        summary: "3 replicas, 1 slot, 2+1+0 ballots, no restarts, no duplicates, heartbeats and `Accepted` lost",
+        summary: "3 replicas, 1 slot, 2+1+0 ballots, no restarts, no duplicates, \
+                  heartbeats and `Accepted` are never delivered",
         default: true,
         bounds: Bounds { elections: &[2, 1, 0], slots: 1, crashes: 0, delivers_votes: false, followers: &[] },
     },
     Scope {
         name: "actor-model-three-owners",
-        summary: "3 replicas, 1 slot, 1+1+1 ballots, no restarts, no duplicates, heartbeats and `Accepted` lost",
+        summary: "3 replicas, 1 slot, 1+1+1 ballots, no restarts, no duplicates, \
+                  heartbeats and `Accepted` are never delivered",
         default: false,
         bounds: Bounds { elections: &[1, 1, 1], slots: 1, crashes: 0, delivers_votes: false, followers: &[] },
     },
     Scope {
         name: "actor-model-two-slots",
-        summary: "3 replicas, 2 slots, 1+1+0 ballots, no restarts, no duplicates, heartbeats and `Accepted` lost",
+        summary: "3 replicas, 2 slots, 1+1+0 ballots, no restarts, no duplicates, \
+                  heartbeats and `Accepted` are never delivered",
         default: false,
         bounds: Bounds { elections: &[1, 1, 0], slots: 2, crashes: 0, delivers_votes: false, followers: &[] },
     },
@@ -57,19 +62,22 @@ pub const SCOPES: [Scope; 5] = [
 pub const SCOPES_WITH_CLIENTS: [Scope<linearizable::Bounds>; 3] = [
     Scope {
         name: "actor-model-client",
-        summary: "3 replicas, 0+1+1 ballots, no restarts, 1 client, no duplicates, messages between nodes 1 and 2 lost",
+        summary: "3 replicas, 0+1+1 ballots, no restarts, 1 client, no duplicates, \
+                  messages between nodes 1 and 2 are never delivered",
         default: true,
         bounds: linearizable::Bounds { rivals: &[false, true, true], clients: 1, partition: Some([1, 2]) },
     },
     Scope {
         name: "actor-model-two-clients",
-        summary: "3 replicas, 0+1+1 ballots, no restarts, 2 clients, no duplicates, messages between nodes 1 and 2 lost",
+        summary: "3 replicas, 0+1+1 ballots, no restarts, 2 clients, no duplicates, \
+                  messages between nodes 1 and 2 are never delivered",
         default: false,
         bounds: linearizable::Bounds { rivals: &[false, true, true], clients: 2, partition: Some([1, 2]) },
     },
     Scope {
         name: "actor-model-three-rivals",
-        summary: "3 replicas, 1+1+1 ballots, no restarts, 1 client, no duplicates, messages between nodes 1 and 2 lost",
+        summary: "3 replicas, 1+1+1 ballots, no restarts, 1 client, no duplicates, \
+                  messages between nodes 1 and 2 are never delivered",
         default: false,
         bounds: linearizable::Bounds { rivals: &[true, true, true], clients: 1, partition: Some([1, 2]) },
     },

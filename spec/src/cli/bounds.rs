@@ -88,7 +88,7 @@ mod tests {
             ("window=2", "window 2"),
             ("snapshot-every=2", "a snapshot every 2 slots"),
             ("timers=election+resend", "election+resend timers"),
-            ("lose=heartbeats", "heartbeats lost"),
+            ("lose=heartbeats", "heartbeats are never delivered"),
             ("pre-vote=true", "pre-vote"),
             ("progress=true", "progress"),
         ];
@@ -111,6 +111,18 @@ mod tests {
         let hints = scope("crashes=2\nvalues=4").hints().concat();
         assert!(hints.contains("--crashes 1") && hints.contains("--values 2"), "{hints}");
         assert!(!scope("clients=0\nvalues=1").hints().concat().contains("fewer"));
+    }
+
+    #[test]
+    fn every_bound_that_adds_states_has_a_hint_that_takes_it_back() {
+        assert_eq!(scope("lose=heartbeats").hints(), [""; 0]);
+        assert!(scope("").hints()[0].contains("--lose heartbeats"));
+        let larger = "replicas=4 slots=3 ballots=2,1 crashes=1 clients=2 values=1 window=2 snapshot-every=1 \
+                      timers=election,deadline pre-vote=true";
+        for line in larger.split(' ') {
+            let option = format!("(--{} ", line.split('=').next().unwrap());
+            assert!(scope(&format!("lose=heartbeats\n{line}")).hints().concat().contains(&option), "{line}");
+        }
     }
 
     #[test]

@@ -159,6 +159,7 @@ fn context<'a>(
         explore: names.filter(|_| suggests_scope).find(|name| catalogue.begin(name).is_ok()),
         hints: too_large.map(|scope| (scope.name.as_str(), catalogue.hints(&scope.name))).collect(),
         has_total_time_limit: arguments.total_seconds.is_some(),
+        shows_events: arguments.table,
         coloured: false,
     }
 }

@@ -1,9 +1,11 @@
-//! Finds out how the scope of a report was checked.
+//! Finds out how a scope is checked, and counts scopes by their methods.
 //!
 //! [`ScopeReport`] is released and cannot gain a field, so the method is looked up by the scope's
 //! name.
 
 use super::ScopeReport;
+use crate::cli::{Catalogue, ScopeInfo};
+use paxos_digest::protocol::ScopesByMethod;
 pub(crate) use paxos_rules::scopes::standalone::Method;
 use paxos_rules::scopes::{identity, level_2, standalone};
 use std::collections::BTreeMap;
@@ -33,29 +35,63 @@ fn method_of_unlisted_scope(bounds: &str) -> Method {
     stated.map_or(Method::SingleSteps, |(_, method)| method)
 }
 
-/// Counts the `scopes` that use `method`.
-pub(crate) fn count_using<'a>(method: Method, scopes: impl IntoIterator<Item = &'a ScopeReport>) -> usize {
-    scopes.into_iter().filter(|scope| method_of(&scope.name, &scope.bounds) == method).count()
+/// Returns the method of this project's scope `name`.
+pub(crate) fn method_of_built_in(name: &str) -> Method {
+    METHODS.get(name).copied().unwrap_or(Method::SingleSteps)
 }
 
-/// Returns the `scopes` whose method visits every state.
+/// Returns the method of the scope `name` of `catalogue`.
+pub(crate) fn method_in(catalogue: &dyn Catalogue, name: &str) -> Method {
+    // Finding the bounds of hundreds of scopes takes too long.
+    if catalogue.is_recorded() { method_of_built_in(name) } else { method_of(name, &catalogue.bounds(name)) }
+}
+
+/// Counts scopes, given the method of each.
+pub(crate) fn count_by_method(methods: impl IntoIterator<Item = Method>) -> ScopesByMethod {
+    let mut counts = ScopesByMethod::default();
+    for method in methods {
+        match method {
+            Method::SingleSteps | Method::CoarseSteps => counts.exhaustive += 1,
+            Method::Induction => counts.inductive += 1,
+            Method::Seeded => counts.seeded += 1,
+            Method::Cases => counts.cases += 1,
+        }
+    }
+    counts
+}
+
+/// Says how many scopes a run without arguments checks, and how.
+pub(crate) fn describe_default_run(catalogue: &dyn Catalogue) -> String {
+    let scopes = catalogue.scopes();
+    let default: Vec<&ScopeInfo> = scopes.iter().filter(|scope| scope.default).collect();
+    let methods = count_by_method(default.iter().map(|scope| method_in(catalogue, &scope.name)));
+    format!("{} of {} scopes are checked by default: {methods}", default.len(), scopes.len())
+}
+
+/// Returns the `scopes` that use `method`.
+pub(super) fn using<'a>(method: Method, scopes: &[&'a ScopeReport]) -> Vec<&'a ScopeReport> {
+    scopes.iter().copied().filter(|scope| method_of(&scope.name, &scope.bounds) == method).collect()
+}
+
+/// Returns the `scopes` whose method visits every reachable state.
 pub(super) fn exhaustive<'a>(scopes: &[&'a ScopeReport]) -> Vec<&'a ScopeReport> {
     scopes.iter().copied().filter(|scope| method_of(&scope.name, &scope.bounds).is_exhaustive()).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{METHODS, Method, method_of, method_of_unlisted_scope};
+    use super::{Method, method_of, method_of_built_in, method_of_unlisted_scope};
     use crate::cli::Catalogue;
     use crate::scopes::run::Scopes;
 
-    /// Readers of a report learn the method from the bounds, so the two must agree.
+    /// Readers of a report learn the method from the name and the bounds, so they must agree.
     #[test]
     fn the_bounds_of_each_scope_state_its_method() {
         for scope in Scopes.scopes() {
             let bounds = Scopes.bounds(&scope.name);
-            let listed = METHODS.get(scope.name.as_str()).copied().unwrap_or(Method::SingleSteps);
-            assert_eq!(method_of_unlisted_scope(&bounds), listed, "{}: {bounds}", scope.name);
+            let is_inductive = scope.name.starts_with("one-step-from-anywhere");
+            let stated = if is_inductive { Method::Induction } else { method_of_unlisted_scope(&bounds) };
+            assert_eq!(stated, method_of_built_in(&scope.name), "{}: {bounds}", scope.name);
         }
     }
 

@@ -4,6 +4,7 @@
 //! the result with the fields of every scope.
 
 use super::ScopeReport;
+use paxos_rules::scopes::OLDER_MODE;
 
 const COUNTED: [&str; 3] = ["replica", "slot", "ballot"];
 
@@ -24,7 +25,19 @@ pub(super) fn is_scripted(scope: &ScopeReport) -> bool {
 
 /// Whether `scope` leaves out the runs in which some kinds of messages arrive.
 pub(super) fn loses_messages(scope: &ScopeReport) -> bool {
-    scope.bounds.split(", ").any(|part| part.rsplit(' ').next() == Some("lost"))
+    scope.bounds.contains("never delivered")
+}
+
+/// Returns `bounds` with plain words in place of this project's terms.
+pub(super) fn in_plain_words(bounds: &str) -> String {
+    let terms = [
+        ("a scripted beginning", "a prepared start"),
+        ("a script", "a prepared start"),
+        ("coarse steps (whole exchanges within a group)", "whole exchanges of messages"),
+        ("coarse steps", "whole exchanges of messages"),
+        (OLDER_MODE, "only the features of release 0.3.0"),
+    ];
+    terms.into_iter().fold(bounds.into(), |bounds, (term, words)| bounds.replace(term, words))
 }
 
 /// Parses the number of `what` (replicas, slots or ballots) from the `bounds` of one scope.

@@ -1,14 +1,15 @@
 //! The verdict at the end of a run: what it showed, what it did not check, and what to try next.
 //!
 //! The last line says how the run ended. A guarantee is stated only if an exhaustive search has
-//! exercised it, and never after a failure. Seeded runs and lists of cases add to no count of
-//! states. The text of a run that has passed has at most 45 lines of 100 columns.
+//! reached its event, and never after a failure. Induction, seeded runs and lists of cases add to
+//! no count of states. The text uses no term that needs the glossary. For a run that has passed, it
+//! has at most 46 lines of 100 columns.
 
 use super::guarantees::{GUARANTEES, Guarantee};
-use super::method::{Method, count_using, exhaustive};
+use super::method::{Method, count_by_method, exhaustive, method_of, using};
 use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
 use super::{OWN, RunReport, ScopeReport, Verdict, is_violated, properties_with, ranges};
-use paxos_rules::scopes::level_2;
+use paxos_rules::scopes::{OLDER_MODE, level_2};
 use paxos_rules::store::messages;
 use std::collections::BTreeSet;
 
@@ -38,6 +39,8 @@ pub(crate) struct Context<'a> {
     /// Whether the scopes shared a total time limit, so that most of them are not expected to
     /// finish.
     pub(crate) has_total_time_limit: bool,
+    /// Whether each guarantee is followed by the event for which a scope counts.
+    pub(crate) shows_events: bool,
     /// Whether the last line has a colour.
     pub(crate) coloured: bool,
 }
@@ -50,6 +53,7 @@ pub(crate) fn summary(run: &RunReport, context: &Context<'_>) -> String {
         if run.exit_status == 0 {
             agreement(&mut text, &ended, context);
         }
+        methods(&mut text, run, &ended, context);
         add_guarantees(&mut text, run, &ended, context);
         not_checked(&mut text, &ended, context);
     }
@@ -88,35 +92,45 @@ fn agreement(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     {
         let name = &scope.name;
         let states = counted(scope.unique_states, "state");
-        let bounds = &scope.bounds;
-        let largest = format!("The largest scope without a script is `{name}` ({states}): {bounds}.");
+        let bounds = ranges::in_plain_words(&scope.bounds);
+        let largest = format!("The largest scope that starts empty is `{name}` ({states}): {bounds}.");
         text.say("", &format!("Agreement holds: at most one value is chosen in a slot. {largest}"));
+    }
+}
+
+/// Adds how many scopes have ended, and how they were checked.
+fn methods(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
+    if let ([scope], [_]) = (&exhaustive(ended)[..], &run.scopes[..]) {
+        return text.say("", &format!("Visited every state of scope `{}`. {}", scope.name, scope.description));
+    }
+    let steps = |method| {
+        let scopes = using(method, ended);
+        (!scopes.is_empty()).then(|| counted(scopes.iter().map(|scope| scope.generated_states).sum(), "step"))
+    };
+    let all = run.scopes.len() + context.skipped + context.default_left_out + context.larger_left_out;
+    let all = counted(all as u64, "scope");
+    let methods = count_by_method(ended.iter().map(|scope| method_of(&scope.name, &scope.bounds)));
+    let mut said = format!("Checked {} of {all} (small, bounded models): {methods}.", ended.len());
+    if let Some(steps) = steps(Method::Seeded) {
+        said += &format!(" The random runs checked {steps}, but not every state.");
+    }
+    text.say("", &said);
+    if let Some(steps) = steps(Method::Induction) {
+        text.say("Induction: ", &format!("every single step from every state that the invariant allows ({steps})."));
     }
 }
 
 /// Adds the guarantees that the `ended` scopes have exercised, and their bounds.
 fn add_guarantees(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], context: &Context<'_>) {
-    let searched = exhaustive(ended);
-    let coarse = count_using(Method::CoarseSteps, ended.iter().copied());
-    let mut said = match searched[..] {
-        [] => String::new(),
-        [scope] => format!("Visited every state of scope `{}`. {}", scope.name, scope.description),
-        _ if ended.len() < run.scopes.len() => {
-            format!("Visited every state of only {} of {} scopes.", searched.len(), run.scopes.len())
-        }
-        _ => format!("Visited every state of {} scopes: small, bounded models.", searched.len()),
-    };
-    if coarse > 0 && searched.len() > 1 {
-        said += &format!(" In {coarse}, steps are coarse: whole exchanges of messages.");
-    }
-    said.extend(samples(ended).map(|samples| format!(" Passed, but not exhaustive: {samples}.")));
-    text.say("", &said);
     let rows = GUARANTEES.iter().map(|guarantee| (guarantee, showing(ended, guarantee, context)));
     let rows: Vec<(&Guarantee, _)> = rows.filter(|(_, scopes)| !scopes.is_empty()).collect();
     if !rows.is_empty() {
-        text.row("What holds", "(with the exhausted scopes that exercised it, and their states)", "scopes", "states");
+        text.row("What holds", "(in the exhaustive scopes that test it; --table says how)", "scopes", "states");
         for (guarantee, scopes) in &rows {
             text.row(guarantee.topic, guarantee.sentence, &scopes.len().to_string(), &thousands(states(scopes)));
+            if context.shows_events {
+                text.say("              tested if ", guarantee.event);
+            }
         }
     }
     let held: BTreeSet<&str> = ended.iter().flat_map(|scope| properties_with(scope, Verdict::Holds)).collect();
@@ -127,7 +141,7 @@ fn add_guarantees(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], cont
         text.say(if rows.is_empty() { "Holds: " } else { "Also holds: " }, &others);
     }
     if let [scope] = ended {
-        text.say("Bounds: ", &scope.bounds);
+        text.say("Bounds: ", &ranges::in_plain_words(&scope.bounds));
     }
     if ended.len() > 1 && !context.is_other_machine {
         store_on_replicas(text, ended);
@@ -142,32 +156,19 @@ fn add_guarantees(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], cont
     }
 }
 
-/// The seeded runs and the lists of cases among `scopes`, if there are any.
-fn samples(scopes: &[&ScopeReport]) -> Option<String> {
-    let kinds = [(Method::Seeded, "set", "seeded runs"), (Method::Cases, "list", "cases")];
-    let descriptions = kinds.into_iter().filter_map(|(method, unit, what)| {
-        let count = count_using(method, scopes.iter().copied()) as u64;
-        (count > 0).then(|| format!("{} of {what}", counted(count, unit)))
-    });
-    descriptions.reduce(|first, second| format!("{first} and {second}"))
-}
-
 /// Adds how many states have replicas that run the shipped store. In most states they run the
 /// simpler store of feature level 1.
 fn store_on_replicas(text: &mut Text, ended: &[&ScopeReport]) {
-    let of = |names: Vec<&str>| {
-        states(&Vec::from_iter(ended.iter().copied().filter(|scope| names.contains(&scope.name.as_str()))))
-    };
-    let single = of(messages::scopes().iter().map(|scope| scope.name).collect());
-    let coarse = of(level_2::scopes().iter().map(|scope| scope.name).collect());
-    if single + coarse > 0 {
-        let single = thousands(single);
-        let coarse = thousands(coarse);
-        let words = format!(
-            "replicas run the store that ships in {single} states by single messages and {coarse} by coarse steps, \
-             with 2 keys, 1 lease and 2 users; elsewhere they run a simpler one"
+    let mut names: Vec<&str> = messages::scopes().iter().map(|scope| scope.name).collect();
+    names.extend(level_2::scopes().iter().map(|scope| scope.name));
+    let scopes: Vec<&ScopeReport> =
+        ended.iter().copied().filter(|scope| names.contains(&scope.name.as_str())).collect();
+    if !scopes.is_empty() {
+        let states = counted(states(&scopes), "state");
+        text.say(
+            "Store:  ",
+            &format!("{states} replicate the real one (2 keys, 1 lease, 2 users), others a simpler one"),
         );
-        text.say("Store:  ", &words);
     }
 }
 
@@ -183,7 +184,7 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         let mut missing: Vec<&str> = GUARANTEES.iter().map(|one| one.topic).filter(|topic| !is_shown(topic)).collect();
         missing.dedup();
         if !missing.is_empty() {
-            text.say("- ", &format!("Guarantees that these scopes do not exercise: {}.", missing.join(", ")));
+            text.say("- ", &format!("Guarantees that no exhaustive scope has tested: {}.", missing.join(", ")));
         }
     }
     let left_out = match (context.default_left_out, context.larger_left_out) {
@@ -192,33 +193,15 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         (default, larger) => format!("--list shows {}.", counted((default + larger) as u64, "other scope")),
     };
     text.say("- ", &format!("Anything beyond the bounds, which --table shows. {left_out}"));
-    let count = |is_so: fn(&ScopeReport) -> bool| ended.iter().filter(|scope| is_so(scope)).count();
-    let scripted = count(ranges::is_scripted);
-    let losing = count(ranges::loses_messages);
-    let older = count(|scope| scope.bounds.contains(paxos_rules::scopes::OLDER_MODE));
-    // The summary of the full check can spare only one line for these restrictions.
-    let is_brief = !context.is_other_machine && scripted.min(losing).min(older) > 1;
-    if is_brief {
-        let narrowed =
-            format!("{scripted} scopes start from a script, {losing} omit messages, {older} use 0.3.0's mode");
-        text.say("- ", &format!("Some runs within them: {narrowed}."));
-    } else if ended.len() > 1 && scripted + losing > 0 {
-        // The bounds of a single scope say this themselves.
-        let start = format!("a script sets the start of {}", counted(scripted as u64, "scope"));
-        let narrowed = match (scripted, losing) {
-            (_, 0) => start,
-            (0, _) => format!("some messages never arrive in {}", counted(losing as u64, "scope")),
-            _ => format!("{start}; some messages never arrive in {losing}"),
-        };
-        text.say("- ", &format!("Some runs within them: {narrowed}."));
+    // The bounds of a single scope say this themselves.
+    if ended.len() > 1 {
+        runs_left_out(text, ended);
     }
-    if older > 0 && !is_brief {
-        let remedy = " To check it, return `Mode::CURRENT` from `Checkable::mode_of_scopes`.";
-        let older = counted(older as u64, "scope");
-        let remedy = if context.is_other_machine { remedy } else { "" };
+    if context.is_other_machine && ended.iter().any(|scope| scope.bounds.contains(OLDER_MODE)) {
         text.say(
             "- ",
-            &format!("The current mode (shortcuts, flow control) in {older} with replicas as of 0.3.0.{remedy}"),
+            "The features since release 0.3.0 (answers in one round trip, flow control) in your own scopes. To check \
+             them, return `Mode::CURRENT` from `Checkable::mode_of_scopes`.",
         );
     }
     text.say("- ", "The code around the replica: codecs, LMDB, sockets, TLS and HTTP are tested, not model checked.");
@@ -228,6 +211,25 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         "Assumed (spec/README.md): no lying node or altered message; atomic sectors, honest syncs; a peer can tell a \
          lost or copied disk; no promise outlives its connection; for leases, no fast clock.",
     );
+}
+
+/// Adds the ways in which the `ended` scopes leave out runs that their numbers would allow.
+fn runs_left_out(text: &mut Text, ended: &[&ScopeReport]) {
+    let count = |is_so: fn(&ScopeReport) -> bool| ended.iter().filter(|scope| is_so(scope)).count();
+    let restrictions = [
+        ("starts from a prepared state", count(ranges::is_scripted)),
+        ("never delivers some messages", count(ranges::loses_messages)),
+        ("keeps messages in order", using(Method::CoarseSteps, ended).len()),
+        ("has only the features of release 0.3.0", count(|scope| scope.bounds.contains(OLDER_MODE))),
+    ];
+    let mut parts: Vec<String> = Vec::new();
+    for (restriction, count) in restrictions.into_iter().filter(|(_, count)| *count > 0) {
+        let scopes = if parts.is_empty() { counted(count as u64, "scope") } else { count.to_string() };
+        parts.push(format!("{restriction} in {scopes}"));
+    }
+    if !parts.is_empty() {
+        text.say("- ", &format!("Some runs within them: the search {}.", parts.join(", ")));
+    }
 }
 
 fn next(text: &mut Text, run: &RunReport, context: &Context<'_>) {
@@ -293,10 +295,14 @@ fn last_line(run: &RunReport, context: &Context<'_>) -> (&'static str, String) {
     let count = |is_so: fn(&ScopeReport) -> bool| all.iter().filter(|scope| is_so(scope)).count();
     let describe_checked = |scopes: &[&ScopeReport]| {
         let searched = exhaustive(scopes);
-        let checked = samples(scopes).filter(|_| searched.is_empty()).unwrap_or_else(|| {
-            format!("{} of {}", counted(states(&searched), "state"), counted(searched.len() as u64, "scope"))
-        });
-        format!("{checked} ({})", duration(run.totals.seconds))
+        let states = counted(states(&searched), "state");
+        let count = counted(scopes.len() as u64, "scope");
+        let time = duration(run.totals.seconds);
+        match searched.len() {
+            0 => format!("{count}, without an exhaustive search ({time})"),
+            exhaustive if exhaustive == scopes.len() => format!("{states} of {count} ({time})"),
+            exhaustive => format!("{count} ({exhaustive} exhaustive, with {states}; {time})"),
+        }
     };
     match (run.exit_status, context.property) {
         (0, Some(property)) => match &exercising(&all, property, context)[..] {

@@ -23,6 +23,15 @@ pub const ALL: [Alone; 7] = [
     anywhere::SCOPE_TRUNCATED,
 ];
 
+/// The scopes that take one step from every state that the proved invariant allows.
+const INDUCTIVE: [Alone; 5] = [
+    anywhere::SCOPE,
+    anywhere::SCOPE_AT_WORK,
+    anywhere::SCOPE_OF_TWO_SLOTS,
+    anywhere::SCOPE_OF_OWNERS,
+    anywhere::SCOPE_TRUNCATED,
+];
+
 /// The number of scopes at the front of [`all`] that use stateright's plain `ActorModel`.
 #[doc(hidden)]
 pub const PLAIN_COUNT: usize = super::plain::SCOPES.len();
@@ -37,7 +46,8 @@ pub fn all() -> Vec<Alone> {
 pub fn listed() -> Vec<ListedScope> {
     checked_by(Method::SingleSteps, super::plain::SCOPES)
         .chain(checked_by(Method::Seeded, [super::combinations::SCOPE]))
-        .chain(checked_by(Method::SingleSteps, ALL))
+        .chain(checked_by(Method::SingleSteps, [machine::SCOPE, comparisons::SCOPE]))
+        .chain(checked_by(Method::Induction, INDUCTIVE))
         .chain(membership::SCOPES)
         .chain(checked_by(Method::CoarseSteps, full_disks::SCOPES))
         .chain(checked_by(Method::CoarseSteps, full_node_behind::SCOPES))

@@ -23,6 +23,20 @@ fn the_scopes_that_were_left_out_are_counted() {
 }
 
 #[test]
+fn the_table_names_the_event_for_which_a_scope_counts() {
+    let event = "tested if a node votes, and a value is chosen\n";
+    assert!(check(&Fake::default(), &["--table"]).1.contains(event));
+    assert!(!check(&Fake::default(), &[]).1.contains(event));
+}
+
+#[test]
+fn the_version_and_the_verdict_count_the_same_scopes() {
+    let version = check(&Fake::default(), &["--version"]).1;
+    assert!(version.ends_with("\n2 of 3 scopes are checked by default: 2 exhaustively\n"), "{version}");
+    assert!(check(&Fake::default(), &[]).1.contains("Checked 2 of 3 scopes (small, bounded models): 2 exhaustively."));
+}
+
+#[test]
 fn json_on_the_standard_output_stands_alone() {
     for (verdict, expected) in [(Verdict::Holds, 0), (Verdict::Violated, 1), (Verdict::Incomplete, 2)] {
         for more in [&[][..], &["--table"], &["--first", "--total-seconds", "5"]] {

@@ -28,8 +28,16 @@ fn assert_fits(text: &str, lines: usize) {
     assert!(text.lines().all(|line| line.chars().count() <= 100), "{text}");
 }
 
+#[track_caller]
+fn assert_plain(text: &str) {
+    let words = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    for term in [" script", "coarse", " mode ", " mode,", "exhausted", "heartbeats lost"] {
+        assert!(!words.contains(term), "`{term}` needs the glossary:\n{text}");
+    }
+}
+
 #[test]
-fn a_pass_of_all_scopes_fits_into_45_lines_of_a_hundred_columns() {
+fn a_pass_of_all_scopes_fits_into_46_lines_of_a_hundred_columns() {
     let report = |name: &str| {
         let properties = Scopes.properties(name, true);
         let holding: Vec<_> = properties.iter().map(|name| (name.as_str(), Verdict::Holds)).collect();
@@ -40,13 +48,16 @@ fn a_pass_of_all_scopes_fits_into_45_lines_of_a_hundred_columns() {
     run.record = Some(format!("spec/record.json differs in {}", "the counts of a-scope, ".repeat(200)));
     let text = summary(&run, &Context { larger_left_out: 100, ..Context::default() });
     // `cargo run` prints two lines of its own.
-    assert_fits(&text, 43);
-    assert!(text.contains("Record: spec/record.json differs") && !text.contains("do not exercise"), "{text}");
-    assert!(text.starts_with("Agreement holds") && text.contains("The largest scope without a script"), "{text}");
+    assert_fits(&text, 44);
+    assert!(text.contains("Record: spec/record.json differs") && !text.contains("has tested"), "{text}");
+    assert!(text.starts_with("Agreement holds") && text.contains("The largest scope that starts empty"), "{text}");
     assert!(last(&text).starts_with("PASSED: "), "{text}");
+    assert_plain(&text);
     for scope in &run.scopes {
         let context = Context { default_left_out: 100, explore: Some(&scope.name), ..Context::default() };
-        assert_fits(&summary(&self::run(vec![scope.clone()], 0), &context), 40);
+        let text = summary(&self::run(vec![scope.clone()], 0), &context);
+        assert_fits(&text, 40);
+        assert_plain(&text);
     }
 }
 
@@ -75,17 +86,23 @@ fn only_scopes_that_exercise_a_guarantee_count_for_it() {
 }
 
 #[test]
-fn seeded_runs_and_cases_are_counted_apart() {
-    let of =
-        |name| ScopeReport { bounds: Scopes.bounds(name), ..scope(name, 7, &[("store-as-specified", Verdict::Holds)]) };
-    let all = ["store-seeded", "store-cases", "store-bulk", "store-leases", "store-users"].map(of);
-    let text = summary(&run(all.to_vec(), 0), &Context::default());
-    assert_eq!(counts(&text, "state machine"), Some(["2", "14"]));
-    assert!(text.replace('\n', " ").contains("not exhaustive: 1 set of seeded runs and 2 lists of cases."), "{text}");
-    assert_eq!(last(&text), "PASSED: no property is violated in 14 states of 2 scopes (1.00 s).");
-    let text = summary(&run(all[..1].to_vec(), 0), &Context::default());
-    assert!(!text.contains("every state") && !text.contains("What holds"), "{text}");
-    assert_eq!(last(&text), "PASSED: no property is violated in 1 set of seeded runs (1.00 s).");
+fn induction_seeded_runs_and_cases_are_counted_apart() {
+    let properties = [("store-as-specified", Verdict::Holds), ("refines-spec", Verdict::Holds)];
+    let of = |name| ScopeReport { bounds: Scopes.bounds(name), generated_states: 50, ..scope(name, 7, &properties) };
+    let others = ["store-seeded", "store-seeded-wide", "store-cases", "one-step-from-anywhere"].map(of);
+    let all = [&others[..], &["store-leases", "store-users"].map(of)].concat();
+    let text = summary(&run(all, 0), &Context { larger_left_out: 4, ..Context::default() });
+    assert_eq!([counts(&text, "state machine"), counts(&text, "refinement")], [Some(["2", "14"]); 2]);
+    let opening = "Checked 6 of 10 scopes (small, bounded models): 2 exhaustively, 1 by induction, 2 by random runs, \
+                   1 by lists of cases. The random runs checked 100 steps, but not every state. \
+                   Induction: every single step from every state that the invariant allows (50 steps).";
+    assert!(text.replace('\n', " ").starts_with(opening), "{text}");
+    assert_eq!(last(&text), "PASSED: no property is violated in 6 scopes (2 exhaustive, with 14 states; 1.00 s).");
+    for scope in others {
+        let text = summary(&run(vec![scope], 0), &Context::default());
+        assert!(!text.contains("Visited every state") && !text.contains("What holds"), "{text}");
+        assert_eq!(last(&text), "PASSED: no property is violated in 1 scope, without an exhaustive search (1.00 s).");
+    }
 }
 
 #[test]

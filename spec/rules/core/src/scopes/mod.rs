@@ -251,19 +251,20 @@ impl<M: Specified> ScopeOf<M> {
         let values = self.values();
         let values_min = usize::from(scripts == 0);
         let fewer_values = format!("fewer values (--values {})", values / 2);
+        let has_more_timers = self.timers.resend || self.timers.step_down || self.timers.deadline;
         let all = [
+            (self.losses == Losses::None, "no heartbeats, if reads and decisions do not matter (--lose heartbeats)"),
             (restarts, "a fixed number of restarts, not any (--crashes 1)"),
             (crashes > 0, &fewer_crashes),
-            (self.timers.resend, "no resend timer: messages may be late anyway (--timers election)"),
+            (has_more_timers, "only election timers: messages may be late anyway (--timers election)"),
             (ballots > 2, "two ballots (--ballots 1,1)"),
             (scripts > 1, "one client (--clients 1)"),
             (values > values_min, &fewer_values),
             (self.slots > 2, "fewer slots (--slots 2)"),
-            (
-                self.losses == Losses::None,
-                "heartbeats that are always lost, if reads and decisions do not matter (--lose heartbeats)",
-            ),
             (self.replicas > 3, "three replicas (--replicas 3)"),
+            (self.options.window > 1, "one undecided slot at a time (--window 1)"),
+            (self.options.snapshot_every > 0, "no snapshots (--snapshot-every 0)"),
+            (self.options.pre_vote && self.progress.is_empty(), "no pre-votes (--pre-vote false)"),
         ];
         all.into_iter().filter(|(applies, _)| *applies).map(|(_, hint)| hint.to_owned()).collect()
     }
@@ -332,7 +333,7 @@ impl<M: Specified> ScopeOf<M> {
         if !self.prefix.is_empty() {
             bounds.push("a scripted beginning".into());
         }
-        bounds.extend(self.losses.words().map(|lost| format!("{lost} lost")));
+        bounds.extend(self.losses.words().map(|lost| format!("{lost} are never delivered")));
         if !self.progress.is_empty() {
             bounds.push(format!("progress checked over {} of links", plural(self.progress.len(), "set")));
         }

@@ -9,6 +9,8 @@ pub enum Method {
     SingleSteps,
     /// An exhaustive search, in which a step is a whole exchange of messages, in order.
     CoarseSteps,
+    /// Every single step from every state that the proved invariant allows, reachable or not.
+    Induction,
     /// Random runs with fixed seeds.
     Seeded,
     /// A list of cases.

@@ -163,7 +163,7 @@ impl Coarse for Cluster {
     fn free_bounds(script: &[Step]) -> Option<String> {
         let Some(Step::Open { hosts, slots }) = script.last() else { return None };
         let hosts = listed(hosts, usize::to_string).replace(", ", "+");
-        Some(format!("single steps of hosts {hosts} in {slots} more slots, outdated messages lost"))
+        Some(format!("single steps of hosts {hosts} in {slots} more slots, outdated messages are never delivered"))
     }
 }
 
