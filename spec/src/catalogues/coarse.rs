@@ -6,8 +6,8 @@ use crate::explorer::coarse::{DescribeWorld, add_explorer_steps};
 use crate::explorer::source::Source;
 use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::stepwise;
-use crate::report::Counterexample;
 use crate::report::progress::Observer;
+use crate::report::{Counterexample, OWN};
 use paxos_rules::scopes::coarse::CoarseScope;
 use std::path::Path;
 use std::time::Duration;
@@ -50,5 +50,11 @@ impl<W: DescribeWorld> Catalogue for CoarseScope<W> {
 
     fn bounds(&self, _: &str) -> String {
         CoarseScope::bounds(self)
+    }
+
+    /// Only a wiped voter of `check run` has options, and it has only these two.
+    fn hints(&self, name: &str) -> Vec<String> {
+        let hints = ["no restarts (--crashes 0)", "three replicas (--replicas 3)"];
+        if name == OWN { hints.map(String::from).into() } else { Vec::new() }
     }
 }

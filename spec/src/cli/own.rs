@@ -5,6 +5,12 @@ use super::catalogue::Catalogue;
 use super::console::Console;
 use super::{Bounds, Events, Rejoin, check, explore};
 use crate::report::OWN;
+use crate::scopes::Scope;
+
+const DEFAULT_BOUNDS: &str =
+    "All bounds have their defaults, so heartbeats are never delivered; `run --help` lists the bounds.";
+const HEARTBEATS_DELIVERED: &str =
+    "With these bounds, heartbeats are delivered. That adds many states; --lose heartbeats avoids it.";
 
 pub(super) fn run(
     catalogue: &dyn Catalogue,
@@ -12,15 +18,24 @@ pub(super) fn run(
     console: &mut Console<'_>,
 ) -> Result<u8, String> {
     let CustomScopeArguments { mut bounds, events, address, threads, seconds, memory_mib, property, json, .. } = given;
-    // A search with the default bounds takes minutes, which is too long for a first try.
-    if bounds == Bounds::default() && events == Events::default() {
+    let is_plain = events == Events::default();
+    // With heartbeats, the default bounds take minutes, which is too long for a first try.
+    let is_default = is_plain && are_defaults(&bounds);
+    if is_default {
         bounds.lose = Some("heartbeats".into());
-        let _ = writeln!(
-            console.err,
-            "No bounds were given, so this runs `run --lose heartbeats`; `run --help` lists the bounds."
-        );
     }
     let own = catalogue.own_with(&bounds, &events)?;
+    if let Some(property) = property.as_ref().filter(|_| !given.explore)
+        && !checks_property(&*own, OWN, property)
+        && let Some(remedy) = remedy(catalogue, &bounds, &events, property)
+    {
+        return Err(format!("a scope with these bounds does not check `{property}`: {remedy}"));
+    }
+    if is_default {
+        let _ = writeln!(console.err, "{DEFAULT_BOUNDS}");
+    } else if is_plain && bounds.lose.as_deref().is_none_or(|lose| lose == "none") {
+        let _ = writeln!(console.err, "{HEARTBEATS_DELIVERED}");
+    }
     let is_unchecked = events.rejoin == Some(Rejoin::Unchecked);
     // This scope violates agreement on purpose. Print its description, which a counterexample
     // lacks, so that the violation is not mistaken for a bug.
@@ -30,12 +45,6 @@ pub(super) fn run(
     if given.explore {
         return explore::explore(&*own, OWN, &address, console);
     }
-    if let Some(property) = &property
-        && !checks_property(&*own, OWN, property)
-        && let Some(remedy) = remedy(catalogue, &bounds, &events, property)
-    {
-        return Err(format!("a scope with these bounds does not check `{property}`: {remedy}"));
-    }
     // Check only agreement: losing the disk violates other properties at once, and those violations
     // would hide the later one.
     let property = property.or_else(|| is_unchecked.then(|| "agreement".into()));
@@ -43,6 +52,14 @@ pub(super) fn run(
     let shown = CheckArguments { table: given.table, is_other_machine: !catalogue.is_recorded(), ..Default::default() };
     let arguments = CheckArguments { scopes, threads, seconds, memory_mib, property, json, ..shown };
     check::run(&*own, &arguments, console)
+}
+
+/// Whether `bounds` describe the same scope as no bounds at all. `--lose` has no fixed default, so
+/// any value of it is a choice.
+fn are_defaults(bounds: &Bounds) -> bool {
+    // The description of a scope shows every bound that differs from its default.
+    let describe = |bounds: &Bounds| Scope::own(bounds).map(|scope| scope.bounds());
+    bounds.lose.is_none() && describe(bounds) == describe(&Bounds::default())
 }
 
 fn checks_property(catalogue: &dyn Catalogue, scope: &str, property: &str) -> bool {

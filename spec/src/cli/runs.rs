@@ -8,7 +8,7 @@ use super::catalogue::{Catalogue, RunOptions, ScopeRun};
 use super::console::Console;
 use crate::engine;
 use crate::report::{
-    ScopeReport,
+    OWN, ScopeReport,
     bar::Bar,
     files,
     progress::{Progress, ProgressLine},
@@ -16,12 +16,15 @@ use crate::report::{
     violations::Violation,
 };
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::mpsc::{self, Receiver, Sender};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::thread;
 use std::time::Duration;
 
 /// The minimum time for a scope, even after the total time has run out.
 const SHARE_MIN: Duration = Duration::from_millis(10);
+
+/// How long the search of a user-defined scope runs before `check` says that it keeps growing.
+const GROWING_AFTER: Duration = Duration::from_secs(3);
 
 /// A scope to be run.
 pub(super) struct Task {
@@ -57,7 +60,7 @@ pub(super) fn run_all(
     catalogue: &dyn Catalogue,
     tasks: &[Task],
     until: Until,
-    console: &Console<'_>,
+    console: &mut Console<'_>,
 ) -> Result<(Vec<ScopeReport>, Vec<Violation>), String> {
     let mut ended: Vec<Option<Ended>> = tasks.iter().map(|_| None).collect();
     // If only the first violation is wanted, the scopes run one after the other. That way the same
@@ -95,16 +98,17 @@ pub(super) fn run_all(
         if ended[index].is_some() {
             continue;
         }
-        let mut show = |progress| bar.show(&task.name, progress);
-        show(Progress::default());
+        bar.show(&task.name, Progress::default());
         let run = if let Until::FirstViolation(Some(time)) = until {
             // Time that a scope does not use is divided among the remaining scopes.
             let left = time.saturating_sub(began.elapsed());
             let weights: u32 = tasks[index..].iter().map(|task| task.weight).sum();
             let share = (left / weights * task.weight).max(SHARE_MIN);
-            catalogue.run_for(&task.name, &task.options, share, &mut show)
+            catalogue.run_for(&task.name, &task.options, share, &mut |progress| bar.show(&task.name, progress))
+        } else if task.name == OWN {
+            run_own(catalogue, task, &mut bar, console)
         } else {
-            Some(catalogue.run(&task.name, &task.options, &mut show))
+            Some(catalogue.run(&task.name, &task.options, &mut |progress| bar.show(&task.name, progress)))
         };
         bar.end(&task.name, run.as_ref().map(|run| &run.report));
         let Some(run) = run else { continue };
@@ -117,6 +121,52 @@ pub(super) fn run_all(
     }
     let (reports, violations): (_, Vec<_>) = ended.into_iter().flatten().unzip();
     Ok((reports, violations.concat()))
+}
+
+/// Runs a user-defined scope, which may be too large to ever end. If it has not ended after
+/// [`GROWING_AFTER`], says so and names the options that make it smaller.
+fn run_own(catalogue: &dyn Catalogue, task: &Task, bar: &mut Bar, console: &mut Console<'_>) -> Option<ScopeRun> {
+    // Some searches report no progress, so this thread keeps the time.
+    let work = |_, events: &Sender<Event>| {
+        let run = catalogue.run(&task.name, &task.options, &mut |progress| _ = events.send(Event::Progress(progress)));
+        _ = events.send(Event::Ended(Box::new(run)));
+        None
+    };
+    let began = engine::now();
+    in_parallel(1, work, |events| {
+        let mut states = 0;
+        let mut has_warned = false;
+        loop {
+            match events.recv_timeout(GROWING_AFTER / 10) {
+                Ok(Event::Ended(run)) => return Some(*run),
+                Ok(Event::Progress(progress)) => {
+                    states = progress.unique_states;
+                    bar.show(&task.name, progress);
+                }
+                Err(RecvTimeoutError::Timeout) => {}
+                // The search has panicked, and `in_parallel` passes that on.
+                Err(RecvTimeoutError::Disconnected) => return None,
+            }
+            if !has_warned && began.elapsed() >= GROWING_AFTER {
+                has_warned = true;
+                let warning = growth_warning(states, &catalogue.hints(&task.name));
+                bar.suspend(|| _ = writeln!(console.err, "{warning}"));
+            }
+        }
+    })
+}
+
+fn growth_warning(states: u64, hints: &[String]) -> String {
+    let so_far = if states > 0 { format!(" ({} states so far)", table::thousands(states)) } else { String::new() };
+    let mut lines = vec![
+        format!("The search keeps growing{so_far}, and its size is unknown until it ends."),
+        "It may take minutes, or run out of time or memory. --seconds N stops it, without a pass.".into(),
+    ];
+    if !hints.is_empty() {
+        lines.push("It ends sooner with one or more of these:".into());
+        lines.extend(hints.iter().map(|hint| format!("  {hint}")));
+    }
+    lines.join("\n")
 }
 
 /// Writes the counterexamples of a scope to their files, and removes those that earlier runs wrote

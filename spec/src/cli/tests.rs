@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+mod own_bounds;
 mod verdict;
 
 /// Three scopes in which everything holds, unless a test says otherwise.

@@ -1,4 +1,7 @@
 //! The one progress bar of a run of scopes, on standard error. It vanishes when it is dropped.
+//!
+//! The bar fills by the scopes that have ended. Nobody knows how many states a scope has before its
+//! search ends, so a single scope gets only a spinner and its count of states.
 
 use super::progress::Progress;
 use super::table::thousands;
@@ -6,9 +9,6 @@ use super::{ScopeReport, is_violated};
 use indicatif::{ProgressBar, ProgressStyle};
 use std::collections::BTreeMap;
 use std::time::Duration;
-
-/// The number of positions on the bar for each scope.
-const STEPS: u64 = 1000;
 
 /// The progress of all scopes of a run.
 pub(crate) struct Bar {
@@ -24,9 +24,10 @@ pub(crate) struct Bar {
 impl Bar {
     /// A bar for this many `scopes`. It shows nothing unless standard error is a `terminal`.
     pub(crate) fn new(terminal: bool, scopes: usize) -> Bar {
-        let bar = if terminal { ProgressBar::new(scopes as u64 * STEPS) } else { ProgressBar::hidden() };
+        let bar = if terminal { ProgressBar::new(scopes as u64) } else { ProgressBar::hidden() };
         if terminal {
-            let style = ProgressStyle::with_template("[{bar:20}] {elapsed:>3} {wide_msg}");
+            let gauge = if scopes > 1 { "[{bar:20}]" } else { "{spinner}" };
+            let style = ProgressStyle::with_template(&format!("{gauge} {{elapsed:>3}} {{wide_msg}}"));
             bar.set_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()).progress_chars("=> "));
             // Some scopes report nothing until they end.
             bar.enable_steady_tick(Duration::from_millis(250));
@@ -51,20 +52,19 @@ impl Bar {
         self.draw();
     }
 
+    /// Hides the bar while `print` writes to standard error.
+    pub(crate) fn suspend(&self, print: impl FnOnce()) {
+        self.bar.suspend(print);
+    }
+
     fn draw(&self) {
-        let part = |now: &Progress| {
-            now.queue.map_or(0, |queue| now.unique_states * STEPS / now.unique_states.saturating_add(queue).max(1))
-        };
-        self.bar.set_position(self.ended as u64 * STEPS + self.running.values().map(part).sum::<u64>());
+        self.bar.set_position(self.ended as u64);
         self.bar.set_message(self.message());
     }
 
     fn message(&self) -> String {
         let states = self.states + self.running.values().map(|now| now.unique_states).sum::<u64>();
         let mut message = format!("{}/{} scopes, {} states", self.ended, self.scopes, thousands(states));
-        if let Some(queue) = self.running.values().find_map(|now| now.queue).filter(|_| self.ended + 1 == self.scopes) {
-            message += &format!(", perhaps {} more", thousands(queue));
-        }
         if self.violating > 0 {
             message += &format!(", {} VIOLATED", self.violating);
         }
@@ -79,15 +79,15 @@ mod tests {
     use crate::report::{Verdict, samples};
 
     #[test]
-    fn the_bar_sums_up_the_scopes_that_run_and_those_that_have_ended() {
+    fn the_bar_counts_the_states_of_all_scopes_and_shows_no_estimate() {
         let mut bar = Bar::new(false, 2);
         bar.show("a", Progress { unique_states: 5, ..Progress::default() });
         bar.show("b", Progress { unique_states: 100, queue: Some(300), ..Progress::default() });
-        assert_eq!((bar.message().as_str(), bar.bar.position()), ("0/2 scopes, 105 states: a, b", 250));
+        assert_eq!((bar.message().as_str(), bar.bar.position()), ("0/2 scopes, 105 states: a, b", 0));
         let mut report = samples::report("a");
         report.properties[0].verdict = Verdict::Violated;
         bar.end("a", Some(&report));
-        assert_eq!(bar.message(), "1/2 scopes, 4,508 states, perhaps 300 more, 1 VIOLATED: b");
-        assert_eq!(bar.bar.position(), 1250);
+        assert_eq!(bar.message(), "1/2 scopes, 4,508 states, 1 VIOLATED: b");
+        assert_eq!(bar.bar.position(), 1);
     }
 }

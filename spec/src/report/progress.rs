@@ -62,9 +62,8 @@ impl<'a> ProgressLine<'a> {
 
 fn described(progress: &Progress) -> String {
     let rate = if progress.seconds > 0.0 { progress.generated_states as f64 / progress.seconds } else { 0.0 };
-    let left = progress.queue.map(|queue| format!(", perhaps {} more", thousands(queue))).unwrap_or_default();
     format!(
-        "{} states{left}, {} transitions ({} k/s), longest path {}, {}",
+        "{} states, {} transitions ({} k/s), longest path {}, {}",
         thousands(progress.unique_states),
         thousands(progress.generated_states),
         thousands((rate / 1000.0) as u64),
@@ -94,7 +93,7 @@ mod tests {
         line.finish("ok: 2 properties hold");
         let expected = "\
 [2/5] one-slot: 7 states, 500,000 transitions (50 k/s), longest path 3, 10.0 s
-[2/5] one-slot: 7 states, perhaps 1,234 more, 1,000,000 transitions (50 k/s), longest path 3, 20.0 s
+[2/5] one-slot: 7 states, 1,000,000 transitions (50 k/s), longest path 3, 20.0 s
 [2/5] one-slot: ok: 2 properties hold
 ";
         assert_eq!(String::from_utf8(lines).unwrap(), expected);

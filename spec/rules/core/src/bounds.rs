@@ -41,8 +41,8 @@ pub struct Bounds {
     /// The timers that fire: election, step-down, resend, deadline [default: election]
     #[cfg_attr(feature = "clap", arg(long, value_name = "NAME,..", value_parser = parse::timers))]
     pub timers: Option<TimerNames>,
-    /// Make the scope smaller by always losing some messages: `heartbeats` loses heartbeats,
-    /// `counting` loses heartbeats and `Accepted` messages [default: none]
+    /// Make the scope smaller by never delivering some messages: `heartbeats`, or with `counting`
+    /// also `Accepted` messages [default: heartbeats if all bounds have their defaults, else none]
     #[cfg_attr(feature = "clap", arg(long, value_name = "NAME", value_parser = ["none", "heartbeats", "counting"]))]
     pub lose: Option<String>,
     /// Whether candidates ask for pre-votes first [default: false]
