@@ -302,6 +302,24 @@ def visit_stateright(browser, url):
     browser.reaches(1)
 
 
+def filter_scopes(browser, gallery):
+    """The gallery opens with a dozen scopes, and its filter finds the others."""
+    def shown():
+        script = "return [...document.querySelectorAll('#scopes li:not([hidden]) b')].map((one) => one.innerText)"
+        return browser.run(script)
+
+    browser.open(gallery)
+    featured = shown()
+    assert len(featured) == 12 and SCOPE in featured and "step-down" not in featured, featured
+    assert "scopes are checked by default" in browser.text("#counts")
+    browser.enter("#filter", "Step-Down")
+    assert "step-down" in shown() and SCOPE not in shown(), shown()
+    browser.enter("#filter", "no such scope")
+    assert not shown() and browser.text("#shown") == "No scope matches."
+    browser.enter("#filter", " ")
+    assert shown() == featured
+
+
 def read_stories(browser, index):
     """Goes through each step of each story. Returns the address of the duel."""
     browser.open(index)
@@ -533,6 +551,7 @@ def test(stack, pictures):
         with window(size, dark, place) as browser:
             walk(browser, scope)
             show_me(browser, gallery)
+            filter_scopes(browser, gallery)
             play(browser, read_stories(browser, index))
             leave_story(browser, f"{gallery}/story/duel/walk")
             look_at_trace(browser, trace)

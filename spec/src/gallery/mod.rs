@@ -20,7 +20,7 @@ mod story_walk;
 use crate::cli::Catalogue;
 use crate::explorer::stateright_page::StaterightServer;
 use crate::explorer::{embed, source::Source};
-use crate::report::method::method_of;
+use crate::report::method::{Method, describe_default_run, method_in};
 use paxos_rules::scopes::standalone;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
@@ -32,6 +32,23 @@ use story_walk::StoryWalk;
 const INDEX: &str = include_str!("../explorer/page/gallery.html");
 /// How many scopes stay in memory. A scope remembers each step that was tried in it.
 const OPEN_MAX: usize = 4;
+
+/// The scopes that the index shows until the reader types into its filter. Each is small, and shows
+/// another part of the protocol.
+const FEATURED: [&str; 12] = [
+    "actor-model",
+    "one-slot-three-owners",
+    "two-slots-two-ballots",
+    "hole",
+    "reads-by-turns",
+    "twice-in-the-log",
+    "pre-vote",
+    "snapshot-resent",
+    "members-replaced",
+    "disk-copied",
+    "transactions",
+    "leases-renewed",
+];
 
 /// The stories and the scopes of a catalogue. Each is built when it is first asked for.
 pub(crate) struct Gallery<'a> {
@@ -86,9 +103,10 @@ impl<'a> Gallery<'a> {
         Gallery { catalogue, stories, open: Mutex::default(), shown: Mutex::default() }
     }
 
-    /// Returns the numbers of stories and scopes, as text.
+    /// Returns the numbers of stories and scopes, as text. The models of the Go original are not
+    /// counted, because they are no part of the check.
     pub(crate) fn contents(&self) -> String {
-        let scopes = format!("{} scopes", self.scopes().len());
+        let scopes = format!("{} scopes", self.catalogue.scopes().len());
         if self.stories.is_empty() { scopes } else { format!("{} stories and {scopes}", self.stories.len()) }
     }
 
@@ -170,13 +188,20 @@ impl<'a> Gallery<'a> {
         });
         let scopes =
             self.scopes().into_iter().filter(|_| layout == Layout::Served).map(|ListedScope { name, description }| {
-                let ui = method_of(&name, &self.catalogue.bounds(&name)).is_exhaustive().then(|| scope_path(&name));
+                let is_search = !matches!(method_in(self.catalogue, &name), Method::Seeded | Method::Cases);
+                let ui = is_search.then(|| scope_path(&name));
                 let href = has_walk(&name).then(|| scope_path(&name) + "walk").or(ui.clone());
-                json!({"name": name, "description": description, "href": href, "stateright": ui})
+                // Another machine has only a few scopes.
+                let featured = !self.catalogue.is_recorded() || FEATURED.contains(&name.as_str());
+                json!({"name": name, "description": description, "href": href, "stateright": ui, "featured": featured})
             });
         let stories = Value::from_iter(stories);
         let scopes = Value::from_iter(scopes);
-        embed(INDEX, &json!({"stories": stories, "scopes": scopes, "static": layout == Layout::Files}))
+        let counts = describe_default_run(self.catalogue);
+        embed(
+            INDEX,
+            &json!({"stories": stories, "scopes": scopes, "counts": counts, "static": layout == Layout::Files}),
+        )
     }
 }
 

@@ -194,6 +194,21 @@ fn a_scope_without_a_page_is_listed_without_a_link() {
 }
 
 #[test]
+fn the_index_features_a_dozen_scopes_that_open() {
+    assert_eq!(GALLERY.index(Layout::Served).matches("\"featured\":true").count(), 12);
+    for name in super::FEATURED {
+        assert_eq!(Scopes.begin(name), Ok(()), "{name}");
+    }
+}
+
+#[test]
+fn the_gallery_counts_the_scopes_of_the_check() {
+    let all = Scopes.scopes().len();
+    assert!(GALLERY.contents().ends_with(&format!(" {all} scopes")));
+    assert!(GALLERY.index(Layout::Served).contains(&format!(" of {all} scopes are checked by default: ")));
+}
+
+#[test]
 fn every_search_has_a_page_of_stateright() {
     let index = GALLERY.index(Layout::Served);
     for scope in paxos_rules::scopes::standalone::all() {
