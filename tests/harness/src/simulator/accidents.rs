@@ -10,6 +10,7 @@ use super::operator::Operator;
 use super::plan::{Accident, Binary};
 use super::run::{until, write_at_each_member};
 use super::{journal, rules};
+use crate::programs::copy_data;
 use crate::workload::http::{Attempt, HttpRequest};
 use futures_util::future::join_all;
 use paxos::daemon::serve::open_store;
@@ -47,7 +48,7 @@ pub(super) async fn run(mut client: Client, accident: Accident) {
         Accident::DisksNotMounted => start_on_wrong_disks(client, &members[..count / 2 + 1]).await,
         Accident::OldCopy => {
             let member = members[0];
-            member.while_down(|| copy_directory(member.machine.directory(), &beside(member, "wrong"))).await;
+            member.while_down(|| copy_data(member.machine.directory(), &beside(member, "wrong"))).await;
             until_all_know_each_other(&mut client).await;
             start_on_wrong_disks(client, &[member]).await;
         }
@@ -66,18 +67,6 @@ async fn until_all_know_each_other(client: &mut Client) {
 /// Returns a directory next to the data directory of `member`.
 fn beside(member: &Member, name: &str) -> PathBuf {
     member.machine.directory().with_extension(name)
-}
-
-fn copy_directory(from: &Path, to: &Path) {
-    fs::create_dir(to).expect("the temporary directory is writable");
-    for entry in fs::read_dir(from).expect("the member has files").flatten() {
-        let target = to.join(entry.file_name());
-        if entry.path().is_dir() {
-            copy_directory(&entry.path(), &target);
-        } else {
-            fs::copy(entry.path(), target).expect("the temporary directory is writable");
-        }
-    }
 }
 
 /// Takes the disk out of `member`, which then starts on the directory `wrong` or on an empty one.

@@ -119,7 +119,7 @@ impl Cluster {
 
     /// Waits for `answer` from `member` through all faults, as a client without a deadline does.
     /// The connection to `member` must be new.
-    pub(super) async fn wait_patiently<T>(&self, member: &Member, answer: impl Future<Output = T>) -> Waited<T> {
+    pub(super) async fn wait_without_deadline<T>(&self, member: &Member, answer: impl Future<Output = T>) -> Waited<T> {
         let ended_before = member.state().ended_processes;
         let give_up = async {
             let mut due_since = system::elapsed();

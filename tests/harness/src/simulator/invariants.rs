@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 type Stored = StoredOf<Mvcc>;
 
-/// States are compared at every so many slots, because a comparison reads both of them whole. They
+/// States are compared only once in this many slots, because a comparison reads both whole. They
 /// are also compared after each start, and whenever a snapshot is stored.
 const SLOTS_PER_COMPARISON: Slot = 32;
 /// Entries and states are forgotten after this many slots, which bounds the memory of a run.

@@ -5,7 +5,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "a run's process is limited in real time")]
 
-use super::plan::{Capacity, Plan};
+use super::plan::Plan;
 use super::rules::{self, Violation};
 use super::{Report, journal, run, system};
 use std::process::{Command, Stdio};
@@ -14,8 +14,6 @@ use std::{env, fs, thread};
 
 /// Tells a process which seed to run.
 const SEED_VARIABLE: &str = "PAXOS_SIMULATED_SEED";
-/// Gives a process the parameters of a run that tests capacity, in place of those of its seed.
-const CAPACITY_VARIABLE: &str = "PAXOS_SIMULATED_CAPACITY";
 /// Tells a process to report the whole history.
 const VERBOSE_VARIABLE: &str = "PAXOS_SIMULATED_VERBOSE";
 /// The file in the run's directory to which its process writes the report.
@@ -38,27 +36,17 @@ pub struct Launcher {
 
 impl Launcher {
     pub fn run(&self, seed: u64) -> Report {
-        self.run_plan(&Plan::draw(seed))
-    }
-
-    /// Runs a fixed scenario. The seed only decides the delays and losses.
-    pub fn run_with_capacity(&self, seed: u64, capacity: Capacity) -> Report {
-        self.run_plan(&Plan::of_capacity(seed, capacity))
-    }
-
-    fn run_plan(&self, plan: &Plan) -> Report {
-        self.try_run(plan).unwrap_or_else(|why| {
+        self.try_run(seed).unwrap_or_else(|why| {
             let violation = Violation { rule: rules::STAYS_UP.into(), why, expected_as: None };
-            Report { seed: plan.seed, plan: plan.to_string(), violations: vec![violation], ..Report::default() }
+            Report { seed, plan: Plan::draw(seed).to_string(), violations: vec![violation], ..Report::default() }
         })
     }
 
-    fn try_run(&self, plan: &Plan) -> Result<Report, String> {
+    fn try_run(&self, seed: u64) -> Result<Report, String> {
         let cannot_start = |error| format!("the run's process cannot be started: {error}");
         let directory = tempfile::tempdir().map_err(cannot_start)?;
         let mut command = Command::new(env::current_exe().map_err(cannot_start)?);
-        command.args(self.arguments).env(SEED_VARIABLE, plan.seed.to_string()).current_dir(&directory);
-        command.env(CAPACITY_VARIABLE, serde_json::to_string(&plan.capacity).expect("a plan can be serialised"));
+        command.args(self.arguments).env(SEED_VARIABLE, seed.to_string()).current_dir(&directory);
         command.envs(self.is_verbose.then_some((VERBOSE_VARIABLE, "1"))).stdout(Stdio::null());
         let mut child = command.spawn().map_err(cannot_start)?;
         let end = Instant::now() + REAL_TIME_MAX;
@@ -82,8 +70,7 @@ impl Launcher {
 pub fn run_if_launched() {
     let Some(seed) = env::var(SEED_VARIABLE).ok().and_then(|seed| seed.parse().ok()) else { return };
     let is_verbose = env::var_os(VERBOSE_VARIABLE).is_some();
-    let capacity = env::var(CAPACITY_VARIABLE).ok().and_then(|text| serde_json::from_str(&text).ok());
-    let plan = capacity.map_or_else(|| Plan::draw(seed), |capacity| Plan::of_capacity(seed, capacity));
+    let plan = Plan::draw(seed);
     let description = plan.to_string();
     // A new thread has not seeded any generator of random numbers yet.
     let thread =

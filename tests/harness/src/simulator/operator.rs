@@ -239,10 +239,12 @@ impl Operator {
         self.remove_from_members(member).await;
         member.end_outage();
         self.expect_no_answers(member).await;
-        // A node that never finds out keeps the operator from finishing.
+        // A node that never finds out keeps the operator from finishing. `paxos-etcd` exits when it
+        // does, and is started again.
         let status = HttpRequest::new("GET", "/status", "");
-        while matches!(self.client.send(member, status, CALL_TIMEOUT).await, Attempt::Answer(200, it) if it["removed"] != true)
-        {
+        let reports_removal =
+            |answer| matches!(answer, Attempt::Answer(_, body) if body["removed"] == true || body["code"] == "removed");
+        while !reports_removal(self.client.send(member, status, CALL_TIMEOUT).await) {
             sleep(RETRY_PAUSE).await;
         }
         self.switch_off(member);

@@ -132,14 +132,14 @@ fn chunks_allowed_after(ticks: u32, is_chunk_lost: bool) -> usize {
     transfer.next_send_window(1.into(), 0, None, &pair.conditions).chunks
 }
 
-/// After an outage, a distant follower used to get one chunk per round trip, and never caught up.
+/// With one chunk per round trip, a distant follower would never catch up after an outage.
 #[test]
 fn only_a_chunk_that_the_peer_has_dropped_slows_its_catch_up() {
     assert_eq!(chunks_allowed_after(100, true), 1);
     assert_eq!(chunks_allowed_after(100, false), 2);
 }
 
-/// Over UDP, a lost read used to miss its deadline while large values were written.
+/// Over UDP, a lost read would otherwise miss its deadline while large values are written.
 #[test]
 fn the_first_repeat_of_a_read_does_not_wait_for_large_values() {
     let replica = Replica::<Kv>::new(Configuration::of_voters(2), Options::default());

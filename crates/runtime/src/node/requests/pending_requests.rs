@@ -109,6 +109,8 @@ struct PendingRequest<M: Hosted> {
     has_waited_long: bool,
     /// When the request was passed to the replica. If `None`, it was certainly not executed.
     admitted_at: Option<Instant>,
+    /// By how much the request's admission has lowered the overload counter.
+    overload_decrease: usize,
 }
 
 /// The requests that are not answered yet, by their numbers.
@@ -198,14 +200,13 @@ impl<M: Hosted> RequestTable<M> {
         self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS_MIN + self.admitted_writes));
     }
 
-    /// Counts `request`, which has timed out, as a sign of overload if it was admitted after a
-    /// longer wait than an overloaded node allows. Otherwise each write would wait until it is too
-    /// late: the links would stay busy, and no client would get an answer.
+    /// Counts `request`, which has timed out, as refused if it was admitted after a longer wait
+    /// than an overloaded node allows. Otherwise each write would wait until it is too late: the
+    /// links would stay busy, and no client would get an answer.
     fn record_missed_deadline(&mut self, request: &PendingRequest<M>) {
         let waited = request.queued_at.zip(request.admitted_at).map(|(queued, admitted)| admitted - queued);
         if waited > Some(OVERLOAD_WAIT_MAX) {
-            // Its admission has lowered the count by its weight.
-            self.add_refusals_to_overload_count(2 * overload_weight(request.bytes));
+            self.add_refusals_to_overload_count(request.overload_decrease + overload_weight(request.bytes));
         }
     }
 
@@ -355,10 +356,17 @@ impl<M: Hosted> PendingRequests<M> {
         let number = table.latest_number;
         table.queued_bytes += bytes;
         table.due.insert((deadline, number));
-        table.waiting.insert(
-            number,
-            PendingRequest { client, deadline, queued_at, bytes, waiter, has_waited_long: false, admitted_at: None },
-        );
+        let request = PendingRequest {
+            client,
+            deadline,
+            queued_at,
+            bytes,
+            waiter,
+            has_waited_long: false,
+            admitted_at: None,
+            overload_decrease: 0,
+        };
+        table.waiting.insert(number, request);
         Ok((number, answer))
     }
 
@@ -446,6 +454,7 @@ impl<M: Hosted> PendingRequests<M> {
             let _ = waiting.client.send(ClientAnswer::Outcome(Outcome::Refused(refusal)));
             return None;
         }
+        let refusals = table.refusals;
         let waiting = table.waiting.get_mut(&number)?;
         let deadline = waiting.deadline;
         let bytes = waiting.bytes;
@@ -455,13 +464,15 @@ impl<M: Hosted> PendingRequests<M> {
         waiting.has_waited_long = waited >= ABANDONED_WRITE_QUEUE_TIME_MAX;
         let due = waiting.times_out_at();
         let budgeted_bytes = waiting.budgeted_bytes();
+        let overload_decrease = overload_weight(budgeted_bytes).min(refusals);
+        waiting.overload_decrease = overload_decrease;
         let queued_bytes = table.queued_bytes + table.api_queue_bytes;
         table.queued_bytes -= bytes;
         table.admitted_bytes += budgeted_bytes;
         if budgeted_bytes > 0 {
             table.admitted_writes += 1;
             table.largest = table.largest.max(LargestWrite { bytes: budgeted_bytes, number });
-            table.refusals = table.refusals.saturating_sub(overload_weight(budgeted_bytes));
+            table.refusals -= overload_decrease;
             table.mark_overloaded_if_queue_grows(waited, queued_bytes, now);
         }
         table.due.remove(&(previous_due, number));

@@ -40,8 +40,7 @@ pub(in crate::simulator) async fn run(mut client: Client, counter: &Counter) {
 }
 
 async fn call(client: &mut Client, path: &str, request: Message) -> Result<Message, Failure> {
-    let member = client.any_member();
-    client.call(member, path, request, CALL_TIMEOUT).await
+    client.call_any_member(path, request, CALL_TIMEOUT).await
 }
 
 /// Returns a request for the oldest key of the lock, which is the holder's.
@@ -65,7 +64,7 @@ async fn acquire(client: &mut Client, path: &str, request: Message, lease: i64) 
         }
     };
     let waited = tokio::select! {
-        waited = cluster.wait_patiently(member, waiter.call_without_deadline(member, path, request)) => waited,
+        waited = cluster.wait_without_deadline(member, waiter.call_without_deadline(member, path, request)) => waited,
         () = keep_first_place => return Err(Failure::Lost),
     };
     match waited {
@@ -127,7 +126,10 @@ pub(in crate::simulator) async fn observe(mut client: Client, counter: &Counter)
             }
         };
         let is_open = member.state().ended_processes == ended_before;
-        if is_open && matches!(cluster.wait_patiently(member, shows_elected).await, Waited::Overdue) && !is_compacted {
+        if is_open
+            && matches!(cluster.wait_without_deadline(member, shows_elected).await, Waited::Overdue)
+            && !is_compacted
+        {
             let why = format!("Observe at m{} does not show the leader of revision {elected}", member.index);
             journal::violate(rules::LOCKS, why);
         }

@@ -28,7 +28,7 @@ pub(in crate::simulator) async fn run(mut client: Client) {
             write(&mut client, &path).await
         };
         let others = async { (tokio::join!(poll(short_wait), write_later).1, Instant::now()) };
-        let long_poll = async { (poller.cluster.wait_patiently(member, poll(LONG_WAIT)).await, Instant::now()) };
+        let long_poll = async { (poller.cluster.wait_without_deadline(member, poll(LONG_WAIT)).await, Instant::now()) };
         let ((waited, ended_at), (written, written_at)) = tokio::join!(long_poll, others);
         let Some(written) = written else { return };
         match waited {

@@ -90,6 +90,16 @@ impl Client {
             .await
     }
 
+    pub(super) async fn call_any_member(
+        &mut self,
+        path: &str,
+        request: Message,
+        timeout: Duration,
+    ) -> Result<Message, Failure> {
+        let member = self.any_member();
+        self.call(member, path, request, timeout).await
+    }
+
     /// Makes a call without a deadline, so that the node's own timeouts apply.
     pub(super) async fn call_without_deadline(
         &mut self,

@@ -50,7 +50,7 @@ async fn write(mut client: Client, member: &Member, key: String) -> (String, Out
     let send = async {
         if uses_grpc { put_by_grpc(client, member, &key).await } else { put_by_http(client, member, &key).await }
     };
-    let outcome = match cluster.wait_patiently(member, send).await {
+    let outcome = match cluster.wait_without_deadline(member, send).await {
         Waited::Answered(outcome) => outcome,
         Waited::MemberIsGone => Outcome::Unknown,
         Waited::Overdue => {

@@ -69,8 +69,7 @@ fn put(number: usize) -> Message {
 }
 
 async fn call(client: &mut Client, path: &str, request: Message) -> Result<Message, Failure> {
-    let member = client.any_member();
-    client.call(member, path, request, CALL_TIMEOUT).await
+    client.call_any_member(path, request, CALL_TIMEOUT).await
 }
 
 impl Trial<'_> {

@@ -12,8 +12,9 @@ use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
 use std::time::Duration;
 
-/// About 5 % of the smallest store, which is its margin between refusing values and being full.
-const VERY_LARGE_REQUEST_BYTES: usize = 400_000;
+/// A store admits values until it is 90 % full, and stores them until it is 95 % full. So a value
+/// that is larger than this share of the store can be admitted, and then not fit.
+const STORE_MARGIN_PERCENT: usize = 5;
 
 /// Sends `member` a request now and then, whenever it must answer.
 pub(in crate::simulator) async fn run(mut client: Client, member: &'static Member) {
@@ -47,8 +48,8 @@ pub(super) async fn call_in_time(
     let cluster = client.cluster;
     let began = system::elapsed();
     let was_due = cluster.must_answer_at(member);
-    // A very large value can also miss the space in a store that has freed a little since.
-    let full_since = if request.0.len() > VERY_LARGE_REQUEST_BYTES { Duration::ZERO } else { began };
+    let exceeds_margin = |mib: usize| request.0.len() > (mib << 20) / 100 * STORE_MARGIN_PERCENT;
+    let full_since = if cluster.plan.tuning.store_mib.is_some_and(exceeds_margin) { Duration::ZERO } else { began };
     let result = client.call(member, path, request, cluster.recovery_time(Speed::Normal)).await;
     let took = system::elapsed() - began;
     if !was_due || cluster.quiet_time() < took || !cluster.must_answer_at(member) {

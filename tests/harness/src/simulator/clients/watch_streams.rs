@@ -138,7 +138,7 @@ async fn use_stream(client: &mut Client, changes: &Changes) -> Result<(), String
         uncancelled.or_else(|| stream.missing(changes, |watch| if watch.is_cancelled { 0 } else { due }))
     };
     if member.state().ended_processes == ended_before {
-        match cluster.wait_patiently(member, stream.receive_until(|stream| missing(stream).is_none())).await {
+        match cluster.wait_without_deadline(member, stream.receive_until(|stream| missing(stream).is_none())).await {
             Waited::Answered(result) => result?,
             Waited::MemberIsGone => {}
             Waited::Overdue => return Err(format!("it stays behind: {}", missing(&stream).unwrap_or_default())),

@@ -4,13 +4,12 @@
 use super::ms;
 use crate::random::Random;
 use paxos_simulation::Link;
-use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// 10 Mbit/s.
 const SLOWEST_BYTES_PER_SECOND: u64 = 1_250_000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Disturbance {
     /// The whole network fails twice within this time.
     Outage {
@@ -32,7 +31,7 @@ pub enum Disturbance {
     Overload,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug)]
 pub struct Capacity {
     /// The round trip of each member to the network. A link has the longer one of its two members.
     pub round_trips_ms: Vec<u64>,

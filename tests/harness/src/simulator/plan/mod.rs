@@ -213,7 +213,7 @@ impl Plan {
     }
 
     /// Returns the plan in which nodes with default options carry the load of `capacity`.
-    pub fn of_capacity(seed: u64, capacity: Capacity) -> Plan {
+    fn of_capacity(seed: u64, capacity: Capacity) -> Plan {
         let slowest_sync = capacity.slowest_sync();
         Plan {
             seed,

@@ -59,6 +59,27 @@ fn a_write_waits_for_half_its_time_and_less_under_overload() {
 }
 
 #[test]
+fn one_large_write_that_misses_its_deadline_is_no_overload_but_two_are() {
+    let is_overloaded_after = |late_writes: u32| {
+        let clients = PendingRequests::<Kv>::default();
+        let start = Instant::now();
+        let queue = |seconds: u32, bytes| {
+            clients.insert(WaitMode::FixedDeadline, start + seconds * SECOND, Some(start), bytes).unwrap()
+        };
+        let (neighbour, _neighbour_answer) = queue(100, 1);
+        let large_writes = Vec::from_iter((1..=late_writes).map(|turn| queue(10 * turn * turn, 1 << 20)));
+        for (turn, (number, _answer)) in (1..).zip(large_writes) {
+            let deadline = 10 * turn * turn;
+            assert!(clients.try_admit(number, start + (deadline / 2 - 1) * SECOND).is_some());
+            clients.time_out_overdue_requests(start + (deadline + 1) * SECOND);
+        }
+        clients.try_admit(neighbour, start + 45 * SECOND).is_none()
+    };
+    assert!(!is_overloaded_after(1));
+    assert!(is_overloaded_after(2));
+}
+
+#[test]
 fn a_growing_queue_is_refused_long_before_its_deadlines_and_a_burst_is_not() {
     // Simulates a node that admits one write per second, and returns the second in which it first
     // refuses a write.
