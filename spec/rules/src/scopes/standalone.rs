@@ -45,7 +45,7 @@ pub fn all() -> Vec<Alone> {
 #[doc(hidden)]
 pub fn listed() -> Vec<ListedScope> {
     checked_by(Method::SingleSteps, super::plain::SCOPES)
-        .chain(checked_by(Method::Seeded, [super::combinations::SCOPE]))
+        .chain(checked_by(Method::Seeded, super::combinations::SCOPES))
         .chain(checked_by(Method::SingleSteps, [machine::SCOPE, comparisons::SCOPE]))
         .chain(checked_by(Method::Induction, INDUCTIVE))
         .chain(membership::SCOPES)

@@ -58,7 +58,7 @@ pub const SCOPE: Alone = Alone {
     name: "one-step-from-anywhere",
     description: "A replica takes every step from every state of one slot that the proved invariant allows.",
     bounds: "each of 3 replicas; 1 slot, and what a replica may learn of the next; 3 ballots, one for each replica; 2 values",
-    default: false,
+    default: true,
     property: "refines-spec",
     explore: || explore(&[Bounds::of(&OF_ALL)], &at_rest()),
 };
@@ -69,6 +69,7 @@ pub const SCOPE_AT_WORK: Alone = Alone {
     description: "As one-step-from-anywhere, while the replica fetches, was outbid, receives a snapshot, heard only some nodes, has an operation to propose, or serves a request.",
     bounds: "as in one-step-from-anywhere, but with two ballots of one replica and one of another; one of these conditions at a time",
     explore: || explore(&[Bounds::of(&OF_TWO)], &at_rest().map(|variant| Variant { is_at_work: true, ..variant })),
+    default: false,
     ..SCOPE
 };
 
@@ -84,6 +85,7 @@ pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
         let snapshots = Variant { options: Options { snapshot_every: 1, tail: 0, ..wide.options }, ..wide };
         explore(&[OF_TWO, OF_ALL].map(|ballots| Bounds::of_two_slots(&ballots)), &[snapshots, narrow])
     },
+    default: false,
     ..SCOPE
 };
 
@@ -104,6 +106,7 @@ pub const SCOPE_OF_OWNERS: Alone = Alone {
         ];
         explore(&all.map(|ballots| Bounds::of(&ballots)), &at_rest())
     },
+    default: false,
     ..SCOPE
 };
 
@@ -114,6 +117,7 @@ pub const SCOPE_TRUNCATED: Alone = Alone {
     description: "As one-step-from-anywhere, behind two slots that are decided and truncated.",
     bounds: "as in one-step-from-anywhere, two slots later",
     explore: || explore(&[Bounds::of(&OF_ALL).behind(2)], &at_rest()),
+    default: false,
     ..SCOPE
 };
 
@@ -187,9 +191,7 @@ fn explore(all: &[Bounds], variants: &[Variant]) -> Found {
     /// A prime, so that the sample does not follow the pattern in which the states are listed.
     const SAMPLE: usize = 53;
     let of_nodes = all.iter().flat_map(|bounds| (0..NODES).map(move |node| (bounds, node.into())));
-    let parts: Arc<[Part]> = of_nodes
-        .flat_map(|(bounds, node)| variants.iter().map(move |variant| Part::new(bounds, node, variant)))
-        .collect();
+    let parts: Arc<[Part]> = of_nodes.flat_map(|(bounds, node)| Part::of_variants(bounds, node, variants)).collect();
     let search = |stride| {
         SpaceModel::new(
             AllSteps { parts: parts.clone(), stride },
@@ -207,9 +209,32 @@ struct Part {
     closed: Closed,
     states: Vec<(State<Audit>, Option<Stored>)>,
     inputs: Vec<Input<Msg, Timer>>,
+    /// The replica of an earlier part that has the same states and inputs, and other options.
+    earlier: Option<Replica<Audit>>,
 }
 
 impl Part {
+    fn of_variants(bounds: &Bounds, node: Id, variants: &[Variant]) -> Vec<Part> {
+        let mut parts: Vec<Part> = Vec::new();
+        for variant in variants {
+            let part = Part::new(bounds, node, variant);
+            let earlier = parts.first().filter(|first| first.states == part.states);
+            parts.push(Part { earlier: earlier.map(|earlier| earlier.closed.replica.clone()), ..part });
+        }
+        parts
+    }
+
+    /// Whether an earlier part has checked the very same step. Most steps do not depend on the
+    /// options, and checking a step takes far longer than taking it.
+    fn repeats_earlier_step(&self, state: &State<Audit>, stored: &Option<Stored>, input: &Input<Msg, Timer>) -> bool {
+        let result = |replica| {
+            let step = trace::step(replica, self.closed.node, Some(state), stored, input);
+            (step.state, cluster::split(step.outputs, |_, _| {}))
+        };
+        let is_same = |earlier| catch_unwind(AssertUnwindSafe(|| result(earlier) == result(&self.closed.replica)));
+        self.earlier.as_ref().is_some_and(|earlier| is_same(earlier).unwrap_or(false))
+    }
+
     fn new(bounds: &Bounds, node: Id, Variant { options, is_at_work }: &Variant) -> Part {
         let sent =
             (0..NODES).map(Id::from).flat_map(|src| messages(bounds, src).into_iter().map(move |msg| (src, msg)));
@@ -224,6 +249,7 @@ impl Part {
             closed,
             states: all.into_iter().map(|(state, stored)| (state, Some(Arc::new(stored)))).collect(),
             inputs,
+            earlier: None,
         }
     }
 }
@@ -262,9 +288,11 @@ impl Space for AllSteps {
 
     fn take(&self, _: &Selection, to: &Selection, _: &mut Findings) -> Check<Next<Selection>> {
         let (Selection::State(part, state) | Selection::Input(part, state, _)) = *to else { return Ok(Next::To(*to)) };
-        let Part { closed: closed @ Closed { replica, node, .. }, states, inputs } = &self.parts[part];
+        let part = &self.parts[part];
+        let Part { closed: closed @ Closed { replica, node, .. }, states, inputs, .. } = part;
         let (state, stored) = &states[state];
         Ok(match *to {
+            Selection::Input(.., input) if part.repeats_earlier_step(state, stored, &inputs[input]) => Next::Skipped,
             Selection::Input(.., input) if take(replica, closed, *node, state, stored, &inputs[input])? => Next::End,
             Selection::State(..)
                 if is_allowed(replica.configurations.at(0), &resting(*node, state, stored, &AT_REST)) =>

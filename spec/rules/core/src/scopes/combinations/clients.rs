@@ -2,10 +2,12 @@
 //! change.
 
 use super::Draw;
-use super::cluster::{Checked, Cluster, DEADLINE};
+use super::cluster::{Checked, Cluster, DEADLINE, Envelope};
 use super::workload::Workload;
+use crate::engine::Random;
 use crate::properties::audit::Tagged;
-use crate::properties::participants::{ATTEMPTS, ItemOf, WantOf};
+use crate::properties::judge::Judge;
+use crate::properties::participants::{ATTEMPTS, ItemOf, MsgOf, WantOf};
 use crate::properties::sequential::RetOf;
 use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId};
 use stateright::actor::Id;
@@ -17,6 +19,27 @@ const UNKNOWN_MAX: usize = 3;
 /// The number of the first client. Later ones have lower numbers: `linearizable` then tries the
 /// writes without an outcome last.
 const FIRST: usize = 60;
+/// The number of requests that a search from a run's state adds.
+pub(super) const NEW_REQUESTS: usize = 3;
+/// The tag of the write among them. Clients of the run count their tags from 1.
+const NEW_WRITE_TAG: u8 = 0;
+
+/// Returns a write and two reads of new clients, one for each of `nodes`, and tells `checker` of
+/// them.
+pub(super) fn new_requests<M: Workload>(
+    checker: &mut Judge<M>,
+    random: &mut Random,
+    nodes: [usize; NEW_REQUESTS],
+) -> Vec<Envelope<M>> {
+    let write = WantOf::Command(Tagged { tag: NEW_WRITE_TAG, command: M::write(random, "new") });
+    let wants = [write, WantOf::Read(M::read(random)), WantOf::Read(M::read(random))];
+    let mut requests = Vec::new();
+    for ((client, node), want) in (FIRST + 1..).map(Id::from).zip(nodes.map(Id::from)).zip(wants) {
+        checker.scripts.insert(client, vec![ItemOf { want: want.clone(), nodes: vec![node] }]);
+        requests.push((client, node, Client::new(client.into()).request(want, 0)));
+    }
+    requests
+}
 
 /// A client with one operation at a time.
 pub(super) struct Client {
@@ -49,6 +72,11 @@ impl Client {
 
     fn attempt<M: Workload>(&mut self, cluster: &mut Cluster<M>, attempt: usize) -> Checked {
         let (index, ItemOf { want, nodes }) = self.item(cluster);
+        self.attempts = Some((attempt + 1, cluster.round));
+        cluster.deliver(self.id, nodes[attempt], self.request(want, index as u64 * ATTEMPTS + attempt as u64))
+    }
+
+    fn request<M: Workload>(&self, want: WantOf<M>, number: u64) -> MsgOf<M> {
         let session = self.session.map(|(session, sequence)| (OperationId { session, sequence }, sequence));
         let request = match want {
             WantOf::Command(command) => Request::Write { session, act: Act::Apply(command) },
@@ -56,9 +84,7 @@ impl Client {
             WantOf::LocalRead(query) => Request::LocalRead(query),
             _ => Request::Write { session: None, act: Act::OpenSession },
         };
-        self.attempts = Some((attempt + 1, cluster.round));
-        let number = index as u64 * ATTEMPTS + attempt as u64;
-        cluster.deliver(self.id, nodes[attempt], Message::Request { number, timeout_ms: 1000, request })
+        Message::Request { number, timeout_ms: 1000, request }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -96,20 +122,21 @@ impl Client {
 
 /// The clients that read and write.
 pub(super) struct Clients {
-    all: [Client; 2],
+    all: Vec<Client>,
     operations: u8,
     unknown: usize,
 }
 
 impl Clients {
-    pub(super) fn new() -> Self {
-        Clients { all: [Client::new(FIRST), Client::new(FIRST - 1)], operations: 0, unknown: 0 }
+    pub(super) fn new(count: usize) -> Self {
+        Clients { all: (0..count).map(|index| Client::new(FIRST - index)).collect(), operations: 0, unknown: 0 }
     }
 
     /// Lets one random client take a step.
     pub(super) fn act<M: Workload>(&mut self, cluster: &mut Cluster<M>) -> Checked {
         let successor = FIRST - self.all.len() - self.unknown;
-        let client = &mut self.all[cluster.random.next_below(2)];
+        let index = cluster.random.next_below(self.all.len());
+        let client = &mut self.all[index];
         client.advance(cluster)?;
         if client.is_overdue(cluster) && self.unknown < UNKNOWN_MAX {
             // The write may take effect at any later time, so its client can begin nothing else.

@@ -31,8 +31,8 @@ pub(super) type Checked = Result<(), Vec<(&'static str, String)>>;
 pub(super) const DEADLINE: u64 = 20;
 
 pub(super) struct Cluster<M: Workload> {
-    scope: ScopeInMode<M>,
-    parties: Vec<ParticipantOf<M>>,
+    pub(super) scope: ScopeInMode<M>,
+    pub(super) parties: Vec<ParticipantOf<M>>,
     /// Checks each step. Clients and the operator add their requests to it.
     pub(super) checker: Judge<M>,
     /// Checks states. It is reused because it caches facts about nodes and messages.
@@ -52,6 +52,8 @@ pub(super) struct Cluster<M: Workload> {
     /// Events other than steps, each with the index of the next step.
     pub(super) notes: Vec<(usize, String)>,
     pub(super) witnessed: BTreeSet<&'static str>,
+    /// The number of states that searches from this run have visited.
+    pub(super) searched_states: usize,
 }
 
 impl<M: Workload> Cluster<M> {
@@ -71,6 +73,7 @@ impl<M: Workload> Cluster<M> {
             measured: Vec::new(),
             notes: Vec::new(),
             witnessed: BTreeSet::new(),
+            searched_states: 0,
         };
         for node in 0..NODES {
             cluster.now.seats[node].timers.clone().into_iter().for_each(|timer| cluster.set(node, timer));
@@ -203,11 +206,15 @@ impl<M: Workload> Cluster<M> {
         self.check_state_in(system(scope, &self.checker), &[])
     }
 
-    fn check_state_in(&self, system: SystemOf<M>, late: &[Envelope<M>]) -> Checked {
+    /// The present state, without the steps that led to it. The `late` messages are in flight, too.
+    pub(super) fn present_state(&self, late: &[Envelope<M>]) -> Beginning<M> {
         let seats = self.now.seats.clone();
         let record = self.now.record.clone();
-        let now = Beginning { seats, record, network: [&self.now.network, late].concat(), steps: Vec::new() };
-        let system = system.beginning(now.into_engine());
+        Beginning { seats, record, network: [&self.now.network, late].concat(), steps: Vec::new() }
+    }
+
+    fn check_state_in(&self, system: SystemOf<M>, late: &[Envelope<M>]) -> Checked {
+        let system = system.beginning(self.present_state(late).into_engine());
         let violated = system.violated(system.start()).into_iter();
         verdict(violated.map(|name| (name, explanation::why(&system, &[], name))).collect())
     }

@@ -12,6 +12,8 @@ use std::fmt;
 
 /// The number of nodes, including non-members. This is the most that `progress` supports.
 pub(super) const NODES: usize = 8;
+/// A fault is drawn as a number below this one. Frequent kinds have several numbers.
+pub(super) const FAULT_DRAWS: usize = 20;
 
 /// The features of one run. Each feature is left out of some runs, so that those runs can explore
 /// the others more deeply.
@@ -29,6 +31,23 @@ pub(super) struct Features<M: Workload> {
     pub(super) loss: usize,
     /// A fault begins or ends in one of this many rounds.
     pub(super) fault_every: usize,
+    /// `None` in a long run.
+    pub(super) short: Option<ShortRun>,
+}
+
+/// The features that only short runs have. Such a run makes up for its length with busier clients,
+/// and with fewer kinds of faults, which then meet each other more often.
+#[derive(Clone, Copy)]
+pub(super) struct ShortRun {
+    pub(super) clients: usize,
+    /// How many times in each round some client may act.
+    pub(super) client_turns: usize,
+    /// The numbers of message hops from which each round draws its own.
+    pub(super) hops: &'static [usize],
+    /// A bit for each of the [`FAULT_DRAWS`] that has no effect in this run.
+    pub(super) faults_left_out: usize,
+    /// How many steps deep the run searches from one of its states. 0 if it does not.
+    pub(super) search_depth: usize,
 }
 
 impl<M: Workload> Features<M> {
@@ -66,14 +85,38 @@ impl<M: Workload> Features<M> {
             wipes: random.one_in(2),
             loss: random.pick(&[0, 0, 3, 15]),
             fault_every: random.pick(&[3, 6, 12]),
+            short: None,
         }
+    }
+
+    /// Draws features whose horizon is short, so that changes of members complete soon.
+    fn draw_with_short_horizon(random: &mut Random) -> Self {
+        loop {
+            let drawn = Features::draw(random);
+            if drawn.scope.options.horizon != Options::default().horizon {
+                return drawn;
+            }
+        }
+    }
+
+    pub(super) fn of_short_run(random: &mut Random) -> Self {
+        let drawn = Features::draw_with_short_horizon(random);
+        let hops: [&[usize]; 3] = [&[1], &[1, 1, 2, 3], &[1, 2, 3, 6, 12]];
+        let short = ShortRun {
+            clients: random.pick(&[2, 3, 4]),
+            client_turns: random.pick(&[1, 2, 4]),
+            hops: random.pick(&hops),
+            faults_left_out: random.next_below(1 << FAULT_DRAWS),
+            search_depth: if random.one_in(super::knob("DEEP", 4)) { 3 } else { super::knob("SHALLOW", 2) },
+        };
+        Features { short: Some(short), fault_every: random.pick(&[1, 2, 4, 12]), ..drawn }
     }
 
     /// A run with every feature at once. Its horizon is short, so that it soon exercises them all.
     pub(super) fn all(random: &mut Random) -> Self {
-        let mut drawn = Features::draw(random);
-        while drawn.scope.options.horizon == Options::default().horizon || drawn.scope.joining.len() > NODES - 3 {
-            drawn = Features::draw(random);
+        let mut drawn = Features::draw_with_short_horizon(random);
+        while drawn.scope.joining.len() > NODES - 3 {
+            drawn = Features::draw_with_short_horizon(random);
         }
         let scope = ScopeInMode { level: NEWEST_LEVEL, ..drawn.scope.scope.in_mode(Mode::CURRENT) };
         Features {

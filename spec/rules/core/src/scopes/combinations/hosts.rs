@@ -1,14 +1,21 @@
 //! Random runs in the world of the scopes of identity, where voters lose their disks and start
 //! again under the same node numbers. Any action may follow any other, and that world checks its
-//! own properties.
+//! own properties. Some runs also search every sequence of a few actions from one of their states.
 
 use super::{COMBINATIONS, Draw, Walked};
-use crate::engine::{NO_PANIC, Random, panic_text};
-use crate::scopes::identity::{Action, Founding, Seat, World, story};
+use crate::engine::Random;
+use crate::scopes::coarse::caught;
+use crate::scopes::identity::{Action, Founding, IdentityScope, Seat, World, story};
+use crate::scopes::run::RunOptions;
+use crate::verdict::ScopeRun;
+use paxos_model::mvcc::NEWEST_LEVEL;
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const ACTIONS: usize = 80;
+/// The number of actions in each sequence of a search. Each action is a whole exchange of messages.
+const SEARCH_DEPTH: u8 = 2;
+/// With more hosts, a search would take seconds.
+const SEARCHED_HOSTS_MAX: usize = 3;
 /// The random numbers whose actions lose a disk, bring one back, or declare one lost.
 const ACCIDENTS: [usize; 11] = [32, 32, 33, 33, 34, 35, 35, 35, 36, 36, 39];
 
@@ -17,25 +24,57 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
     let (hosts, file) = random.pick(&[(2, 2), (3, 1), (3, 2), (3, 3), (3, 3), (4, 3), (5, 5)]);
     // With the bootstrap mark, a membership change takes the default 129 slots.
     let is_marked = random.one_in(6);
+    let seats = Seat::cluster(hosts, file, is_marked);
     let actions = draw(random, hosts, file);
-    let mut world = World::new(&Seat::cluster(hosts, file, is_marked));
-    let mut witnessed = BTreeSet::new();
-    for (index, action) in actions.iter().enumerate() {
-        let violated = match catch_unwind(AssertUnwindSafe(|| world.apply(action))) {
-            Ok(mut findings) => {
-                witnessed.extend(findings.seen);
-                findings.violated.pop_first()
-            }
-            Err(payload) => Some((NO_PANIC, panic_text(&*payload))),
-        };
-        if let Some((property, why)) = violated {
-            let mark = if is_marked { "with" } else { "without" };
-            let explanation = format!("{why}\n{name}: {hosts} hosts, {file} in the file, {mark} the bootstrap mark.");
-            let story = story(COMBINATIONS, property, &actions[..=index], &explanation);
-            return Walked { steps: index + 1, witnessed, counterexample: Some(story) };
+    let mut walked = Walked { steps: 0, searched_states: 0, witnessed: BTreeSet::new(), counterexample: None };
+    let mut world = World::new(&seats);
+    for action in &actions {
+        let mut findings = caught(|| world.apply(action));
+        walked.steps += 1;
+        walked.witnessed.extend(findings.seen);
+        if let Some((property, why)) = findings.violated.pop_first() {
+            walked.counterexample = Some(story(COMBINATIONS, property, &actions[..walked.steps], &why));
+            break;
         }
     }
-    Walked { steps: actions.len(), witnessed, counterexample: None }
+    if walked.counterexample.is_none() && hosts <= SEARCHED_HOSTS_MAX && random.one_in(super::knob("HSEARCH", 8)) {
+        // Early states are the most useful: later on, an assumption is often broken.
+        let script = &actions[..file + 2 + random.next_below(ACTIONS / 2)];
+        let ScopeRun { report, counterexamples } = search(seats, script);
+        walked.searched_states = report.unique_states as usize;
+        walked.counterexample = counterexamples.into_iter().next();
+    }
+    if let Some(example) = &mut walked.counterexample {
+        let mark = if is_marked { "with" } else { "without" };
+        example.explanation += &format!("\n{name}: {hosts} hosts, {file} in the file, {mark} the bootstrap mark.");
+    }
+    walked
+}
+
+/// Searches every sequence of a few actions after `script`.
+fn search(seats: Vec<Seat>, script: &[Action]) -> ScopeRun {
+    let has_started = |host: &usize| script.iter().any(|action| matches!(action, Action::Empty(at, _) if at == host));
+    let hosts = Vec::from_iter((0..seats.len()).filter(has_started));
+    let mut actions = vec![Action::Listen, Action::Chores(hosts.clone())];
+    for &host in &hosts {
+        let others = Vec::from_iter(hosts.iter().copied().filter(|other| *other != host));
+        actions.extend([Action::Restart(host), Action::Empty(host, Founding::Implicit), Action::Restore(host, host)]);
+        actions.push(Action::Write(host, [&[host], &others[..]].concat()));
+        for other in others {
+            actions.extend([Action::Replace(host, other), Action::Write(host, vec![host, other])]);
+        }
+    }
+    let scope = IdentityScope {
+        name: COMBINATIONS,
+        description: "",
+        default: true,
+        seats,
+        script: script.to_vec(),
+        moves: vec![(SEARCH_DEPTH, actions)],
+        recovering: Vec::new(),
+        witnesses: Vec::new(),
+    };
+    scope.search(&RunOptions { threads: 1, ..RunOptions::default() }, None)
 }
 
 fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
@@ -45,6 +84,14 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
     if file < hosts || random.one_in(2) {
         actions.extend([Action::Raise((0..file).collect()), Action::Chores((0..file).collect())]);
     }
+    // Damaged disks are repaired only at the higher levels.
+    let has_damage = super::knob("DAMAGE", 1) == 1 && random.one_in(3);
+    if has_damage {
+        actions.push(Action::Raise((0..file).collect()));
+        actions.extend((1..NEWEST_LEVEL).map(|_| Action::RaiseAgain((0..file).collect())));
+        actions.push(Action::Chores((0..file).collect()));
+    }
+    let has_breaks = super::knob("BREAKS", 1) == 1 && random.one_in(2);
     // The number of hosts that have been started so far.
     let mut known = file;
     // Some bugs take several accidents in a row.
@@ -66,7 +113,11 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
                 actions.extend(vec![Action::Chore(all.clone()); random.pick(&[1, 6])]);
                 Action::Run(all)
             }
+            0..4 if has_breaks => Action::WriteAndBreak(group),
             0..10 => Action::Write(random.pick(&group), group),
+            15 | 16 if has_breaks => Action::ChoreAndBreak(group),
+            23 if has_breaks => Action::Stop(host),
+            24 | 32 if has_damage => Action::Damage(host),
             10..15 => Action::Read(random.pick(&group), group),
             15..19 => Action::Chore(group),
             19..23 => Action::Chores(group),

@@ -1,7 +1,8 @@
-//! Long random runs with random combinations of features. This is `check simulate` without a scope.
+//! Random runs with random combinations of features. This is `check simulate` without a scope. The
+//! default check has some hundred of them (`scopes.rs`).
 //!
 //! A scope has only the features that its author thought of combining. A run here picks its own
-//! (`features.rs`). It is then driven for thousands of steps by faults (`schedule.rs`), clients
+//! (`features.rs`). It is then driven by faults (`schedule.rs`), clients
 //! (`clients.rs`) and an operator (`operator.rs`). The nodes' measurements change from step to step
 //! (`measurements.rs`). Some runs use the production store (`workload.rs`).
 //!
@@ -9,21 +10,23 @@
 //! does not choose the steps: a uniform choice among all messages ever sent seldom decides a slot,
 //! and a membership change needs up to 129. A run depends only on its seed and its number.
 //!
-//! A bare replica must not come back without its votes. So three of four runs, which are short, put
-//! the identity code in front of the replicas, and wipe the disks of voters (`hosts.rs`).
+//! One run in four is long. Another is short, and searches every sequence of a few steps from one
+//! of its states (`nearby.rs`). A bare replica must not come back without its votes. So the other
+//! two put the identity code in front of the replicas, and wipe the disks of voters (`hosts.rs`).
 
 mod clients;
 mod cluster;
 mod features;
 mod hosts;
 mod measurements;
+mod nearby;
 mod operator;
 mod schedule;
+mod scopes;
 mod workload;
 
 use super::identity::{NEW_STORE_VOTES, SAFETY};
 use super::prefix::Broken;
-use super::standalone::scope::{Alone, Found, time_is_up};
 use super::story;
 use crate::engine::{NO_PANIC, Random, panic_text};
 use crate::properties::inputs;
@@ -36,6 +39,12 @@ use schedule::Schedule;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use workload::Workload;
+
+pub use scopes::SCOPES;
+
+fn knob(name: &str, default: usize) -> usize {
+    std::env::var(name).map_or(default, |it| it.parse().unwrap())
+}
 
 /// The name that reports show for these runs, in place of a scope's name.
 pub const COMBINATIONS: &str = "combinations";
@@ -69,6 +78,8 @@ pub fn witnesses() -> impl Iterator<Item = &'static str> {
 pub struct Walked {
     /// The number of steps in the run.
     pub steps: usize,
+    /// The number of states that a search from one of the run's states has visited.
+    pub searched_states: usize,
     /// The [`witnesses`] that the run reached.
     pub witnessed: BTreeSet<&'static str>,
     /// The whole run, if its last step or state violates a property.
@@ -80,46 +91,12 @@ pub struct Walked {
 pub fn walk(seed: u64, number: u64) -> Walked {
     let mut random = Random::new(seed, number);
     let name = format!("Run {number} of seed {seed}");
-    if !number.is_multiple_of(4) {
-        return hosts::walk(&mut random, &name);
-    }
-    if number.is_multiple_of(16) {
-        walk_with::<RaisedStore>(&Features::draw(&mut random), random, &name)
-    } else {
-        walk_with::<Kv>(&Features::draw(&mut random), random, &name)
-    }
-}
-
-/// The runs that are a part of the default check.
-pub const SCOPE: Alone = Alone {
-    name: "all-features",
-    description: "The store that ships meets faults, changes of members and settings, and any measurements at once.",
-    bounds: "up to 8 replicas at the newest feature level; seeded runs, at least 12 and until each feature was seen",
-    default: true,
-    property: "runs-keep-all-rules",
-    explore: all_features,
-};
-
-fn all_features() -> Found {
-    let mut missing = vec![CHANGED_AT_NEWEST, CHANGED_TWICE, PERMITTED, SETTINGS_CHANGED, REGISTERED, INSTALLED, LOST];
-    let mut found = Found::default();
-    for number in 0..100 {
-        if number >= 12 && missing.is_empty() || time_is_up() {
-            return found;
-        }
-        let mut random = Random::new(0, number);
-        let walked = walk_with::<RaisedStore>(&Features::all(&mut random), random, &format!("Run {number}"));
-        let steps = found.generated + walked.steps;
-        found = Found { unique: steps, generated: steps, depth: found.depth.max(walked.steps), broken: None };
-        if let Some(Counterexample { property, explanation, steps, .. }) = walked.counterexample {
-            let steps = steps.into_iter().map(|step| step.what).collect();
-            return Found { broken: Some((steps, format!("`{property}`: {explanation}"))), ..found };
-        }
-        missing.retain(|witness| !walked.witnessed.contains(witness));
-    }
-    Found {
-        broken: missing.first().map(|witness| (vec!["every run".into()], format!("no run has {witness}"))),
-        ..found
+    match number % 16 {
+        0 => walk_with::<RaisedStore>(&Features::draw(&mut random), random, &name),
+        4 | 8 | 12 => walk_with::<Kv>(&Features::draw(&mut random), random, &name),
+        2 => walk_with::<RaisedStore>(&Features::of_short_run(&mut random), random, &name),
+        6 | 10 | 14 => walk_with::<Kv>(&Features::of_short_run(&mut random), random, &name),
+        _ => hosts::walk(&mut random, &name),
     }
 }
 
@@ -146,7 +123,12 @@ fn walk_with<M: Workload>(features: &Features<M>, random: Random, name: &str) ->
         Ok(schedule) => schedule,
         Err(broken) => {
             let counterexample = Some(counterexample(&broken, &[]));
-            return Walked { steps: broken.steps.len(), witnessed: BTreeSet::new(), counterexample };
+            return Walked {
+                steps: broken.steps.len(),
+                searched_states: 0,
+                witnessed: BTreeSet::new(),
+                counterexample,
+            };
         }
     };
     let ended = catch_unwind(AssertUnwindSafe(|| schedule.run())).unwrap_or_else(|payload| {
@@ -162,7 +144,7 @@ fn walk_with<M: Workload>(features: &Features<M>, random: Random, name: &str) ->
             step.what += &inputs::in_words(measured);
         }
     }
-    Walked { steps: count, witnessed: cluster.witnessed, counterexample }
+    Walked { steps: count, searched_states: cluster.searched_states, witnessed: cluster.witnessed, counterexample }
 }
 
 /// Convenience methods for a random number generator.

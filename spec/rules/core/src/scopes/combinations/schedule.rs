@@ -6,7 +6,8 @@
 
 use super::clients::Clients;
 use super::cluster::{Checked, Cluster, Envelope};
-use super::features::{Features, NODES};
+use super::features::{FAULT_DRAWS, Features, NODES, ShortRun};
+use super::nearby;
 use super::operator::Operator;
 use super::workload::Workload;
 use super::{Draw, LOST, PROGRESS, RETURNED, WIPED};
@@ -46,7 +47,7 @@ pub(super) struct Schedule<'a, M: Workload> {
 impl<'a, M: Workload> Schedule<'a, M> {
     pub(super) fn new(features: &'a Features<M>, random: Random) -> Result<Self, Box<Broken<M>>> {
         let cluster = Cluster::new(&features.scope, random)?;
-        let clients = Clients::new();
+        let clients = Clients::new(features.short.map_or(2, |short| short.clients));
         let operator = Operator::new(&cluster);
         Ok(Schedule { features, cluster, clients, operator, cut: VecSet::new(), filtered: None, late: Vec::new() })
     }
@@ -60,6 +61,26 @@ impl<'a, M: Workload> Schedule<'a, M> {
                 self.round(HOPS_MAX, 0)?;
             }
         }
+        match self.features.short {
+            Some(short) => self.run_short(short),
+            None => self.run_long(),
+        }
+    }
+
+    fn run_short(&mut self, short: ShortRun) -> Checked {
+        self.cluster.varies = self.features.varies;
+        let rounds = 10 + self.cluster.random.next_below(super::knob("ROUNDS", 30));
+        let searched_round = self.cluster.random.next_below(rounds);
+        for round in 0..rounds {
+            self.round_of_faults()?;
+            if round == searched_round && super::knob("SEARCH", 1) == 1 {
+                nearby::search(&mut self.cluster, &self.late, short.search_depth)?;
+            }
+        }
+        if self.cluster.random.one_in(super::knob("CALM", 4)) { self.calm() } else { Ok(()) }
+    }
+
+    fn run_long(&mut self) -> Checked {
         for _ in 0..1 + self.cluster.random.next_below(2) {
             self.cluster.varies = self.features.varies;
             for _ in 0..10 + self.cluster.random.next_below(120) {
@@ -76,7 +97,8 @@ impl<'a, M: Workload> Schedule<'a, M> {
         if self.cluster.random.one_in(self.features.fault_every) {
             self.fault()?;
         }
-        if self.cluster.random.one_in(3) {
+        let short = self.features.short;
+        for _ in 0..short.map_or_else(|| self.cluster.random.one_in(3).into(), |short| short.client_turns) {
             self.clients.act(&mut self.cluster)?;
         }
         self.operator.act(&mut self.cluster, self.features)?;
@@ -85,7 +107,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
             self.cluster.deliver(src, dst, msg)?;
         }
         // With few hops the next fault finds work half done; with many the log advances.
-        let hops = self.cluster.random.pick(&[1, 2, 3, 4, 6, HOPS_MAX]);
+        let hops = self.cluster.random.pick(short.map_or(&[1, 2, 3, 4, 6, HOPS_MAX], |short| short.hops));
         self.round(hops, self.features.loss)
     }
 
@@ -139,8 +161,9 @@ impl<'a, M: Workload> Schedule<'a, M> {
         let node = leader.filter(|_| cluster.random.one_in(3)).unwrap_or(any);
         let some: BTreeSet<usize> = (0..NODES).filter(|_| cluster.random.one_in(2)).collect();
         let links = || (0..NODES).flat_map(|src| (0..NODES).map(move |dst| (src, dst))).filter(|(src, dst)| src != dst);
-        match cluster.random.next_below(20) {
+        match cluster.random.next_below(FAULT_DRAWS) {
             0..3 => self.heal(),
+            drawn if self.features.short.is_some_and(|short| short.faults_left_out >> drawn & 1 == 1) => {}
             3..6 => {
                 self.cut(links().filter(|(src, dst)| *src == node || *dst == node), format!("node {node} is cut off"))
             }
