@@ -446,8 +446,9 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub(super) fn save_decisions_before_stop(&mut self, now: Instant) {
         self.router.outbound.lock().is_closed = true;
         let durable = self.state().durable.clone();
-        if self.unsaved.must_save_before_stop(self.replica.mode(), &self.stored, &durable) && !self.space.is_full() {
-            self.step(ReplicaInput::Timer(Timer::Resend), now);
+        let is_full = self.space.is_full();
+        if let Some(timer) = self.unsaved.timer_before_stop(self.replica.mode(), &self.stored, &durable, is_full) {
+            self.step(ReplicaInput::Timer(timer), now);
         }
     }
 

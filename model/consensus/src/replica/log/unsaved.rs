@@ -11,8 +11,8 @@
 use super::durable::Durable;
 use crate::coverage::AddedCoveragePoint;
 use crate::machine::StateMachine;
-use crate::replica::Mode;
 use crate::replica::ballot::Slot;
+use crate::replica::{Mode, Timer};
 
 /// Tracks whether there are decided entries that the disk lacks, from one firing of the resend
 /// timer to the next. It is reset whenever the replica starts.
@@ -44,9 +44,21 @@ impl UnsavedDecisions {
         saves
     }
 
-    /// Returns whether a node that is shutting down has decided entries that are not on disk. If
-    /// so, the caller must fire the resend timer once more, so that the replica saves them.
-    pub fn must_save_before_stop<S: StateMachine>(
+    /// Returns the timer that a node must fire once more before it shuts down, so that the replica
+    /// saves the decided entries that are not on disk. Returns `None` if there are no such entries,
+    /// or if the disk is full (`is_full`), so that the save would fail.
+    pub fn timer_before_stop<S: StateMachine>(
+        &mut self,
+        mode: Mode,
+        stored: &Durable<S>,
+        durable: &Durable<S>,
+        is_full: bool,
+    ) -> Option<Timer> {
+        (self.must_save_before_stop(mode, stored, durable) && !is_full).then_some(Timer::Resend)
+    }
+
+    /// Returns whether a node that is shutting down has decided entries that are not on disk.
+    fn must_save_before_stop<S: StateMachine>(
         &mut self,
         mode: Mode,
         stored: &Durable<S>,

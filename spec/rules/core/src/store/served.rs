@@ -219,14 +219,20 @@ impl Coarse for SurvivorWorld {
         found.require(KEEPS_SERVED, lost.is_none(), || format!("{}, after a kill", lost.unwrap_or_default()));
 
         let mut stopped = self.clone();
-        if stopped.nodes[0].unsaved.must_save_before_stop(Mode::CURRENT, stored, &state.durable) {
-            stopped.exchange("0", Input::Timeout(Timer::Resend), RuntimeMeasurements::default(), &mut found);
+        if let Some(timer) = stopped.nodes[0].unsaved.timer_before_stop(Mode::CURRENT, stored, &state.durable, false) {
+            found.require(KEEPS_SERVED, self.has_fetched, || "a stop saves what the stored votes imply".into());
+            stopped.exchange("0", Input::Timeout(timer), RuntimeMeasurements::default(), &mut found);
             found.seen.extend(self.lost(&served).map(|_| ONLY_LEARNED));
         }
         let lost = stopped.lost(&served);
         found.require(KEEPS_SERVED, lost.is_none(), || format!("{}, after a clean stop", lost.unwrap_or_default()));
-        let older = UnsavedDecisions::default().must_save_before_stop(Mode::V0_3, stored, &state.durable);
-        found.require(KEEPS_SERVED, !older, || "a node in the mode of 0.3.0 saves at its stop".into());
+        for (what, mode, is_full) in
+            [("in the mode of 0.3.0", Mode::V0_3, false), ("with a full disk", Mode::CURRENT, true)]
+        {
+            let mut unsaved = self.nodes[0].unsaved;
+            let timer = unsaved.timer_before_stop(mode, stored, &state.durable, is_full);
+            found.require(KEEPS_SERVED, timer.is_none(), || format!("a node {what} saves at its stop"));
+        }
 
         let slot = stored.decided;
         if slot < state.durable.decided
