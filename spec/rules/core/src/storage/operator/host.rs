@@ -3,6 +3,7 @@
 
 use super::actions::{Command, Fault};
 use paxos_model::kv::Kv;
+use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::planner::{
     DataDirectoryState, EtcdFilesState, NewStoreContents, Outcome, Request, Source, Step, SurvivingStore,
@@ -20,6 +21,9 @@ pub(super) struct Disk {
     pub(super) data: Writes,
     /// The writes that are stored only as votes.
     pub(super) voted: Writes,
+    /// The number of slots after the last write that hold a vote for a proposal that was never
+    /// chosen. The next write replaces the first of these votes, in a higher ballot.
+    pub(super) open_votes: u8,
     pub(super) has_peers: bool,
     pub(super) uses_seed: bool,
     /// The ID of the new store that has replaced this one.
@@ -30,8 +34,12 @@ impl Disk {
     fn source(&self) -> Source {
         let decided = (self.data & !self.voted).count_ones().into();
         let end = self.data.count_ones().into();
+        let lower = Ballot { round: 1, ..Ballot::default() };
+        let higher = Ballot { round: 2, ..lower };
         let mut stored = Durable::<Kv> { decided, ..Durable::default() };
-        (decided..end).for_each(|slot| _ = stored.accepted.insert(slot, stored.promised));
+        for slot in decided..end + u64::from(self.open_votes) {
+            stored.accepted.insert(slot, if slot < end { higher } else { lower });
+        }
         Source::from_state(self.id.into(), &stored, self.retired_for.map(u32::from))
     }
 }
@@ -62,7 +70,7 @@ pub(super) const IN_PLACE: usize = 2;
 pub(super) struct Host {
     pub(super) store: Option<Disk>,
     pub(super) attempts: [Option<Attempt>; 3],
-    pub(super) set_aside: [Option<Disk>; 2],
+    pub(super) set_aside: [Option<Disk>; 3],
     pub(super) etcd: Option<Db>,
     pub(super) is_blocked: bool,
     /// Whether etcd's WAL exists. Next to a placeholder, it only takes up space.
@@ -130,7 +138,9 @@ impl Host {
                 self.attempts[at].as_mut()?.disk =
                     Some(Disk { ancestors: ancestors | 1 << id, data, ..self.new_disk() });
             }
-            Step::MoveOldStoreAside => self.set_aside = [Some(self.store.take()?), self.set_aside[0]],
+            Step::MoveOldStoreAside => {
+                self.set_aside = [Some(self.store.take()?), self.set_aside[0], self.set_aside[1]]
+            }
             Step::ActivateNewStore => {
                 self.store = Some(attempt?.disk.filter(|_| self.store.is_none())?);
                 self.attempts[at] = None;

@@ -1,8 +1,9 @@
 //! Checks [`paxos_model::storage::planner`] against an operator who recovers, forces, swaps and
 //! restores. The operator may do so twice, stop halfway, make mistakes, or leave a flag set.
 //!
-//! The planner is the one that nodes run. The files are abstract: a store is a set of writes. All
-//! scopes visit the same states, and each checks one property.
+//! The planner is the one that nodes run. The files are abstract: a store is a set of writes. Five
+//! scopes visit the same states, and each checks one property. The sixth allows a third operation,
+//! and checks all five.
 
 mod actions;
 mod host;
@@ -21,7 +22,7 @@ const NO_WRITE_UNDONE: &str = "no-write-undone";
 const FLAG_SPLITS_NOTHING: &str = "forgotten-flag-splits-nothing";
 const PROCEDURES_SUCCEED: &str = "procedures-succeed";
 
-pub const SCOPES: [Alone; 5] = [
+pub const SCOPES: [Alone; 6] = [
     scope(
         "storage-operator-refused",
         REFUSAL_CHANGES_NOTHING,
@@ -39,26 +40,43 @@ pub const SCOPES: [Alone; 5] = [
         "A forgotten `--force-new-cluster` makes no second cluster.",
     ),
     scope("storage-operator-succeeds", PROCEDURES_SUCCEED, "Each documented procedure succeeds, the second time too."),
+    Alone {
+        name: "storage-operator-thrice",
+        description: "The guarantees for recoveries, swaps and restores also hold for a third operation.",
+        bounds: "no replicas; 1 host in 3 conditions, 3 operations, 1 kill or full disk, 2 writes, any ordinary starts and refusals",
+        default: true,
+        property: "storage-as-specified",
+        // The first host differs from the second only in having no open votes.
+        explore: || explore(Operator { property: None, operations_max: 3 }, &World::all()[1..]),
+    },
 ];
 
 const fn scope(name: &'static str, property: &'static str, description: &'static str) -> Alone {
-    let bounds = "no replicas; 1 host in 3 conditions, 2 operations, 1 kill or full disk, 2 writes, any ordinary starts and refusals";
-    Alone { name, description, bounds, default: true, property, explore }
+    let bounds = "no replicas; 1 host in 4 conditions, 2 operations, 1 kill or full disk, 2 writes, any ordinary starts and refusals";
+    Alone { name, description, bounds, default: true, property, explore: explore_two_operations }
 }
 
-fn explore() -> Found {
-    let starts = World::all().map(|(what, world)| (vec![what.to_owned()], Ok(world)));
-    let mut model = SpaceModel::new(Operator(property()), PROCEDURES_SUCCEED, starts.into());
+fn explore_two_operations() -> Found {
+    explore(Operator { property: property(), operations_max: 2 }, &World::all())
+}
+
+fn explore(operator: Operator, hosts: &[(&str, World)]) -> Found {
+    let starts = hosts.iter().map(|&(what, world)| (vec![what.to_owned()], Ok(world)));
+    let mut model = SpaceModel::new(operator, PROCEDURES_SUCCEED, starts.collect());
     model.witnesses = WITNESSES.into();
     model.found()
 }
 
-/// The search space. The field names the property to check, or is `None` to check all.
-struct Operator(Option<&'static str>);
+/// The search space.
+struct Operator {
+    /// The property to check, or `None` to check all.
+    property: Option<&'static str>,
+    operations_max: u8,
+}
 
 impl Operator {
     fn select(&self, findings: &mut Findings) {
-        findings.violated.retain(|name, _| self.0.is_none_or(|selected| selected == *name));
+        findings.violated.retain(|name, _| self.property.is_none_or(|selected| selected == *name));
     }
 }
 
@@ -67,7 +85,7 @@ impl Space for Operator {
     type Action = Action;
 
     fn actions(&self, world: &World) -> Vec<Action> {
-        world.actions()
+        world.actions(self.operations_max)
     }
 
     fn take(&self, world: &World, action: &Action, findings: &mut Findings) -> Check<Next<World>> {

@@ -9,16 +9,15 @@ use crate::scopes::identity::Findings;
 use paxos_model::identity::{Identity, Origin, Participation, Record, View};
 use paxos_model::storage::planner::{Outcome, Precondition, Step};
 
-/// The maximum number of commands that try to replace a store. Ordinary starts are not counted.
-const OPERATIONS_MAX: u8 = 2;
 /// The first data, and two later writes.
 const ALL_WRITES: Writes = 0b111;
 
-pub(super) const WITNESSES: [&str; 4] = [FINISHED, GIVEN_UP, SECOND_TIME, FLAG_IGNORED];
+pub(super) const WITNESSES: [&str; 5] = [FINISHED, GIVEN_UP, SECOND_TIME, FLAG_IGNORED, VOTE_REPLACED];
 const FINISHED: &str = "sometimes a start without the flag finishes an interrupted recovery";
 const GIVEN_UP: &str = "sometimes the old cluster takes a write beside a store that was made from it";
 const SECOND_TIME: &str = "sometimes a second operation leads to a node that serves a later write";
 const FLAG_IGNORED: &str = "sometimes a cluster that has grown restarts with a forgotten flag";
+const VOTE_REPLACED: &str = "sometimes a write replaces a vote, and is stored only as a vote";
 
 /// The data that a process runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -53,13 +52,17 @@ pub(super) struct World {
 
 impl World {
     /// The hosts with which the search begins, each with its description.
-    pub(super) fn all() -> [(&'static str, World); 3] {
+    pub(super) fn all() -> [(&'static str, World); 4] {
         let world_with =
             |host| World { host, written: 1, of_member: 1, had_force_flag: Some(false), ..World::default() };
-        let store = Some(Disk { data: 1, has_peers: true, ..Disk::default() });
+        let member = |open_votes| {
+            let store = Some(Disk { data: 1, open_votes, has_peers: true, ..Disk::default() });
+            Host { store, is_blocked: true, ..Host::default() }
+        };
         let etcd = |has_peers| Host { etcd: Some(Db { data: 1, has_peers }), has_wal: true, ..Host::default() };
         [
-            ("a member of a cluster is stopped", world_with(Host { store, is_blocked: true, ..Host::default() })),
+            ("a member of a cluster is stopped", world_with(member(0))),
+            ("a member is stopped, with votes for two proposals that were not chosen", world_with(member(2))),
             ("the only member of etcd is stopped", world_with(etcd(false))),
             ("a snapshot is restored for three members", world_with(etcd(true))),
         ]
@@ -76,9 +79,11 @@ impl World {
         }
     }
 
-    pub(super) fn actions(&self) -> Vec<Action> {
+    /// The possible actions, if at most `operations_max` commands may try to replace a store.
+    /// Ordinary starts are not counted.
+    pub(super) fn actions(&self, operations_max: u8) -> Vec<Action> {
         let host = &self.host;
-        let may_operate = self.operations < OPERATIONS_MAX;
+        let may_operate = self.operations < operations_max;
         let recover = |into, accepts_loss, has_floor| Command::Recover { into, accepts_loss, has_floor };
         let mut commands =
             vec![Command::Start { force_new_cluster: false }, Command::Start { force_new_cluster: true }];
@@ -179,6 +184,8 @@ impl World {
             }
         };
         if let Some(disk) = disk {
+            found.seen.extend((disk.open_votes > 0 && !is_decided).then_some(VOTE_REPLACED));
+            disk.open_votes = disk.open_votes.saturating_sub(1);
             disk.data |= write;
             disk.voted = if is_decided { 0 } else { disk.voted | write };
         }
