@@ -51,6 +51,19 @@ pub enum Contact {
     Quorum,
 }
 
+/// What a node knows at one tick of its lease timers: see [`LeaseTimers::advance`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct LeaseTimerInput {
+    /// The milliseconds since the previous tick.
+    pub elapsed_ms: u64,
+    pub knows_leader: bool,
+    /// Whether a linearizable read barrier has passed since the previous tick.
+    pub has_barrier_passed: bool,
+    /// The milliseconds by which the node currently extends its timeouts for slow links and disks.
+    pub allowance_ms: u32,
+}
+
 /// The lease timers of one node. They are lost in a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LeaseTimers {
@@ -84,6 +97,24 @@ impl Hash for LeaseTimers {
 }
 
 impl LeaseTimers {
+    /// Runs one tick of a node's timers. The caller must obtain `state` before it reads the clock.
+    ///
+    /// The allowance is adopted only together with a sign of a quorum. A node's timeouts grow
+    /// during an outage, and with those the timers would count the outage against the leases.
+    #[doc(hidden)]
+    pub fn advance(&mut self, input: LeaseTimerInput, state: &Executor<Mvcc>) {
+        let has_sign_of_quorum = input.has_barrier_passed || self.applied < state.applied;
+        let contact = match (input.knows_leader, input.has_barrier_passed) {
+            (false, _) => Contact::NoLeader,
+            (true, false) => Contact::Leader,
+            (true, true) => Contact::Quorum,
+        };
+        self.observe(input.elapsed_ms, contact, state);
+        if has_sign_of_quorum {
+            self.set_latency_allowance_ms(input.allowance_ms);
+        }
+    }
+
     /// Sets the extra time, in milliseconds, that requests currently need because links or disks
     /// are slow. The lease timers extend their time limits accordingly.
     #[doc(hidden)]

@@ -89,7 +89,7 @@ pub use lease_ages::{LEASE_AGES_PER_REPORT_MAX, LeaseAge, LeaseAgeReport};
 #[doc(hidden)]
 pub use lease_owners::LeaseOwnership;
 #[doc(hidden)]
-pub use lease_timers::Contact;
+pub use lease_timers::{Contact, LeaseTimerInput};
 pub use lease_timers::{FOLLOWER_DELAY_MS, LeaseTimers, TICK_MS_MAX};
 #[doc(hidden)]
 pub use listing::Listing;

@@ -7,7 +7,7 @@ use crate::node::{Consistency, NodeHandle, Status, Timeouts};
 use crate::util::mutex::Mutex;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
-use paxos_model::mvcc::{Command, Contact, LEVEL, Lease, LeaseId, LeaseTimers, Maintenance, Mvcc};
+use paxos_model::mvcc::{Command, LEVEL, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Act;
 use std::sync::Arc;
@@ -116,21 +116,21 @@ impl Ticker {
     /// Advances the timers to `now`. `has_passed` says whether a linearizable read barrier has
     /// succeeded since the last call, which proves contact with a quorum. The caller must obtain
     /// `state` before it reads the clock for `now`.
-    pub fn observe(&mut self, now: std::time::Instant, status: &Status, has_passed: bool, state: &Executor<Mvcc>) {
-        let contact =
-            status.leader.map_or(Contact::NoLeader, |_| if has_passed { Contact::Quorum } else { Contact::Leader });
-        let elapsed_ms = self.take_elapsed_ms(now);
-        self.timers.timers.lock().observe(elapsed_ms, contact, state);
-    }
-
-    /// Tells the timers by how much the node currently extends its timeouts for slow links and
-    /// disks.
-    ///
-    /// Call this only after contact with a quorum. During an outage the timeouts grow. If the
-    /// timers were given those longer timeouts, they would count the outage against the leases'
-    /// TTLs.
-    pub fn set_timeouts(&self, timeouts: Timeouts) {
-        self.timers.timers.lock().set_latency_allowance_ms(timeouts.add_request_latency_ms(0));
+    pub fn observe(
+        &mut self,
+        now: std::time::Instant,
+        status: &Status,
+        has_passed: bool,
+        timeouts: Timeouts,
+        state: &Executor<Mvcc>,
+    ) {
+        let input = LeaseTimerInput {
+            elapsed_ms: self.take_elapsed_ms(now),
+            knows_leader: status.leader.is_some(),
+            has_barrier_passed: has_passed,
+            allowance_ms: timeouts.add_request_latency_ms(0),
+        };
+        self.timers.timers.lock().advance(input, state);
     }
 
     /// Advances the timers in the way of release 0.2: knowing a leader counts as contact with a
@@ -175,7 +175,6 @@ pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Optio
     let mut proposal: Option<BoxFuture<'_, bool>> = None;
     let mut barrier = None;
     let mut report = None;
-    let mut applied = 0;
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
     loop {
         let mut has_passed = false;
@@ -194,11 +193,7 @@ pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Optio
         // Subscribe to the applied states just long enough to get one. A permanent subscription
         // would slow down every write.
         let Ok(state) = node.applied_states().next().await else { continue };
-        ticker.observe(Instant::now().into_std(), &status, has_passed, &state);
-        let has_applied_more = std::mem::replace(&mut applied, state.applied) < state.applied;
-        if has_applied_more || has_passed {
-            ticker.set_timeouts(node.timeouts());
-        }
+        ticker.observe(Instant::now().into_std(), &status, has_passed, node.timeouts(), &state);
         timers.ticked.send_replace(Some(Instant::now()));
         if report.is_none() {
             report = ticker.take_report(&status).map(|act| propose_after_rounding_delay(node, act).boxed());

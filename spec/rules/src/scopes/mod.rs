@@ -12,8 +12,10 @@
 pub mod catalogue;
 pub mod comparisons;
 mod identity_cases;
+pub(crate) mod law;
 mod membership;
 pub(crate) mod plan_cases;
+pub(crate) mod plan_laws;
 pub(crate) mod probe;
 mod replica_cases;
 pub mod standalone;

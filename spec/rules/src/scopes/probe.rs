@@ -25,7 +25,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::Arc;
 
 /// The steps to a violation, and the reason for it.
-pub(super) type Broken = (Vec<String>, String);
+pub(crate) type Broken = (Vec<String>, String);
 /// The messages of a step, each with its receiver.
 pub(super) type Sends = Vec<(usize, Msg)>;
 /// A set of node numbers.
@@ -40,7 +40,7 @@ struct TimeIsUp;
 
 /// Counts the situations and steps of a scope.
 #[derive(Default)]
-pub(super) struct Tally {
+pub(crate) struct Tally {
     situations: Cell<usize>,
     steps: Cell<usize>,
     depth: Cell<usize>,
@@ -48,7 +48,7 @@ pub(super) struct Tally {
 
 impl Tally {
     /// Runs a scope. A panic of the replica is a violation.
-    pub(super) fn run(scope: fn(&Tally) -> Result<(), Broken>) -> Found {
+    pub(crate) fn run(scope: fn(&Tally) -> Result<(), Broken>) -> Found {
         let tally = Tally::default();
         let broken = catch_unwind(AssertUnwindSafe(|| scope(&tally).err())).unwrap_or_else(|payload| {
             let step = format!("step {} of the scope is taken", tally.steps.get());
@@ -57,12 +57,12 @@ impl Tally {
         Found { unique: tally.situations.get(), generated: tally.steps.get(), depth: tally.depth.get(), broken }
     }
 
-    pub(super) fn situation(&self) {
+    pub(crate) fn situation(&self) {
         self.situations.set(self.situations.get() + 1);
     }
 
     /// Counts a step that is the last of `depth` steps.
-    pub(super) fn step(&self, depth: usize) {
+    pub(crate) fn step(&self, depth: usize) {
         self.steps.set(self.steps.get() + 1);
         self.depth.set(self.depth.get().max(depth));
         if self.steps.get().is_multiple_of(STEPS_UNTIMED) && time_is_up() {

@@ -8,7 +8,7 @@ pub use paxos_rules_core::scopes::standalone::{Alone, Found, scope};
 pub use paxos_rules_core::scopes::standalone::{ListedScope, Method};
 
 use super::{
-    anywhere, comparisons, full_disks, full_node_behind, identity_cases, machine, membership, plan_cases,
+    anywhere, comparisons, full_disks, full_node_behind, identity_cases, machine, membership, plan_cases, plan_laws,
     replica_cases, widths,
 };
 
@@ -52,10 +52,11 @@ pub fn listed() -> Vec<ListedScope> {
         .chain(checked_by(Method::CoarseSteps, full_disks::SCOPES))
         .chain(checked_by(Method::CoarseSteps, full_node_behind::SCOPES))
         .chain(checked_by(Method::Cases, [replica_cases::SCOPE, identity_cases::SCOPE]))
-        .chain(checked_by(Method::Seeded, [widths::SCOPE]))
+        .chain(checked_by(Method::Seeded, [identity_cases::laws::SCOPE, widths::SCOPE]))
         .chain(crate::storage::SCOPES.iter().copied())
         .chain(checked_by(Method::SingleSteps, crate::storage::OPERATOR))
         .chain(checked_by(Method::Cases, [plan_cases::SCOPE]))
+        .chain(checked_by(Method::Seeded, [plan_laws::SCOPE]))
         .chain(crate::store::standalone::SCOPES.iter().copied())
         .chain(checked_by(Method::CoarseSteps, crate::store::LOST_MAJORITY))
         .collect()

@@ -11,7 +11,7 @@ pub fn scope_names() -> Vec<&'static str> {
         .chain(crate::storage::SCOPES)
         .map(|listed| &listed.scope)
         .chain(&crate::storage::OPERATOR)
-        .chain([&crate::scopes::plan_cases::SCOPE])
+        .chain([&crate::scopes::plan_cases::SCOPE, &crate::scopes::plan_laws::SCOPE])
         .chain(&LOST_MAJORITY)
         .map(|scope| scope.name);
     let messages = messages::scopes().into_iter().map(|scope| scope.name);

@@ -14,6 +14,7 @@ mod admission;
 mod counting;
 mod facts;
 mod fencing;
+pub(super) mod laws;
 mod lineage;
 mod repair;
 mod replacement;

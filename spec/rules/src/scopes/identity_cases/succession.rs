@@ -71,8 +71,8 @@ pub(super) fn cases(tables: &Tables<'_>) {
     });
     t.is("it knows none at first, and keeps eight at most", [false, true, false, true, false, true]);
     tables
-        .table("at which levels writes may be given up", |_| [1, 2].map(may_accept_lost_writes))
-        .is("1 and 2", [true, false]);
+        .table("at which levels writes may be given up", |_| [0, 1, 2, 3, 4, u32::MAX].map(may_accept_lost_writes))
+        .is("every level", [true, true, false, false, false, false]);
     let t = tables.table("from which disks a cluster descends", |c| {
         Predecessors::default()
             .with_newest_predecessor(own_predecessor(c))

@@ -6,10 +6,12 @@
 //! timer that ends the lease.
 
 use super::requests::call;
+use super::timers::with_quorum;
 use super::{Check, Commands, Found, Step, raised};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    Contact, LEASE_AGES_PER_REPORT_MAX, LeaseAge, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request,
+    Contact, LEASE_AGES_PER_REPORT_MAX, LeaseAge, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL,
+    Request,
 };
 use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
@@ -92,7 +94,7 @@ impl World {
         for (number, node) in self.nodes.iter_mut().enumerate() {
             node.unread_ms += TICK_MS;
             if !matches!(action, Action::Pass(Some(paused)) if paused == number) {
-                node.timers.observe(std::mem::take(&mut node.unread_ms), Contact::Quorum, &self.state);
+                node.timers.advance(with_quorum(std::mem::take(&mut node.unread_ms)), &self.state);
                 node.report = node.report.take().or_else(|| node.timers.take_report());
             }
         }
@@ -155,7 +157,8 @@ pub(super) fn explore() -> Found {
             Action::Pass(_) | Action::Delay { .. } => return world.pass(*action),
             Action::Restart { node, is_newest } => {
                 world.nodes[node] = TimerNode::default();
-                world.nodes[node].timers.observe(0, Contact::Leader, if is_newest { &world.state } else { &first });
+                let input = LeaseTimerInput { has_barrier_passed: false, ..with_quorum(0) };
+                world.nodes[node].timers.advance(input, if is_newest { &world.state } else { &first });
             }
             Action::Renew(index) => {
                 apply(&mut world.state, call(Request::Renew(vec![index as i64 + 1])));

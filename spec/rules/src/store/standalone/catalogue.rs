@@ -8,7 +8,7 @@ use super::requests::{
 };
 use super::search::{Distances, Search, USERS};
 use super::{
-    Questions, ages, bulk, capacity, cases, listings, locks, operators, outlier_member, owners, quotas, random,
+    Questions, ages, bulk, capacity, cases, laws, listings, locks, operators, outlier_member, owners, quotas, random,
     released, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
 };
 use crate::scopes::standalone::Method::{self, Cases, Seeded, SingleSteps};
@@ -225,6 +225,27 @@ pub(crate) static SCOPES: &[ListedScope] = &[
         || seeded_runs(0..16),
     ),
     scope(
+        Seeded,
+        "store-command-laws",
+        "What a node concludes about a command, such as that it only reads or adds no data, is true when it is applied.",
+        "no replicas; 4 stores; generated commands up to distance 2, pairs up to distance 1, and 400 seeded runs of 25",
+        laws::of_commands,
+    ),
+    scope(
+        Cases,
+        "store-repeat-laws",
+        "A command that may reach the log twice does no harm the second time, whatever comes in between.",
+        "no replicas; fixed cases: 4 stores; generated commands up to distance 2, twice, around another up to distance 1",
+        laws::of_repeats,
+    ),
+    scope(
+        Seeded,
+        "store-state-laws",
+        "What a node concludes about a store or a read, such as what a trim would free, is true.",
+        "no replicas; the stores after each generated command up to distance 1, and in 400 seeded runs; generated reads",
+        laws::of_states,
+    ),
+    scope(
         Cases,
         "store-cases",
         "Requests at and beyond each limit, long and extreme values, and odd keys act as in a naive store.",
@@ -265,6 +286,13 @@ pub(crate) static SCOPES: &[ListedScope] = &[
         "An expiry is due exactly when the TTL has passed with a quorum, also if the applied state goes back.",
         "no replicas; 3 leases, 10 states of the store; up to 5 of 15 kinds of ticks and allowances",
         timers::explore,
+    ),
+    scope(
+        Seeded,
+        "store-timers-seeded",
+        "Lease timers count, expire and report as a reference model says, whatever the node measures.",
+        "no replicas; 3 leases, reports of other nodes; not every sequence, but 2,000 seeded ones of 50 ticks",
+        timers::seeded_runs,
     ),
     scope(
         SingleSteps,

@@ -6,7 +6,8 @@ use super::{Case, Check, raised};
 use crate::scopes::sequences::lists;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{
-    EtcdDirectory, HistoryTrimScheduler, LoginAgeEstimator, LoginLifetime, Mvcc, ReadBarrierTimes, RevisionBumpOptions,
+    AutoCompaction, EtcdDirectory, EtcdWal, HistoryRetention, HistoryTrimScheduler, LoginAgeEstimator, LoginLifetime,
+    Maintenance, Mvcc, ReadBarrierTimes, Revision, RevisionBumpOptions,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
@@ -15,12 +16,15 @@ use paxos_model::replica::settings::Settings;
 use paxos_rules_core::{ensure, same};
 use std::sync::Arc;
 
-pub(super) const CASES: [Case; 5] = [
+pub(super) const CASES: [Case; 8] = [
     ("logins are aged by any four barriers, quick or slow", logins),
     ("a recovery has any floor, clock and new members", recoveries),
     ("the history is trimmed to its share of any quota", history_shares),
     ("samples of the history are forgotten at any pace", samples),
     ("a directory of etcd has any members and indexes", directories),
+    ("a WAL of etcd has any entries and indexes", wals),
+    ("the history is too large, and revisions come at any pace", trims),
+    ("a retention compacts revisions that come at any pace", retentions),
 ];
 
 /// The log grows by one slot in each tick. A barrier sees it as of its beginning or of its end.
@@ -140,6 +144,104 @@ fn directories() -> Check {
                 it.db_has_all_acked_writes() == (members == [2] && indexes.is_sorted()),
                 "`has_all_writes` is wrong for {it:?}"
             );
+        }
+    }
+    Ok(())
+}
+
+/// Only one WAL of each length is that of a restore.
+fn wals() -> Check {
+    let entries = [(1, 1, true), (1, 2, true), (1, 3, true), (2, 2, true), (1, 1, false), (1, 3, false)];
+    for entries in (1..=3).flat_map(|count| lists(&entries, count)) {
+        let count = entries.len() as u64;
+        let of_restore = Vec::from_iter((1..=count).map(|index| (1, index, true)));
+        for numbers in lists(&[count - 1, count, count + 1], 2) {
+            for term in 0..=2 {
+                let it = EtcdWal { entries: entries.clone(), committed: (term, numbers[0]), snapshot: numbers[1] };
+                let is_fresh = entries == of_restore && term == 1 && numbers == [count; 2];
+                ensure!(it.is_freshly_restored() == is_fresh, "`is_freshly_restored` is wrong for {it:?}");
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A store whose only key is written again and again, and when it reached each revision.
+struct Timeline {
+    store: Mvcc,
+    now_ms: u64,
+    revisions: Vec<(u64, Revision)>,
+}
+
+impl Timeline {
+    fn new() -> Timeline {
+        let mut store = raised();
+        store.apply(&txn([put("a", "x")]));
+        Timeline { store, now_ms: 0, revisions: Vec::new() }
+    }
+
+    fn write_after(&mut self, ms: u64) {
+        self.now_ms += ms;
+        self.store.apply(&txn([put("a", "x")]));
+        self.revisions.push((self.now_ms, self.store.revision()));
+    }
+
+    /// The last write that is at least `age_ms` old, with its time.
+    fn last_write(&self, age_ms: u64) -> Option<(u64, Revision)> {
+        self.revisions.iter().copied().rfind(|(at_ms, _)| at_ms + age_ms <= self.now_ms)
+    }
+}
+
+/// Without any memory for the history, a node trims all that watchers have had time to read.
+fn trims() -> Check {
+    for pauses in lists(&[1, 99, 100, 900, 1000], 3) {
+        let mut timeline = Timeline::new();
+        let mut schedulers = [HistoryTrimScheduler::default(), HistoryTrimScheduler::by_size_only()];
+        for pause_ms in &pauses {
+            timeline.write_after(*pause_ms);
+            let Timeline { store, now_ms, .. } = &timeline;
+            for scheduler in &mut schedulers {
+                scheduler.observe(*now_ms, store.revision());
+                for (is_low_on_memory, grace_ms) in [(false, 1000), (true, 100)] {
+                    let found = [0, 1 << 30].map(|quota| scheduler.due(*now_ms, store, quota, is_low_on_memory));
+                    let wanted = timeline.last_write(grace_ms).map(|(_, revision)| Maintenance::Trim(revision));
+                    same!(found, [wanted, None], "the trims at {now_ms} ms, with writes after {pauses:?} ms");
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+/// A retention keeps all that it promises, and at most one interval of samples more.
+fn retentions() -> Check {
+    use HistoryRetention::{Revisions, Time};
+    for (retention, interval_ms) in
+        [(Time(100), 10), (Time(7000), 700), (Revisions(1), 300_000), (Revisions(3), 300_000)]
+    {
+        for pauses in lists(&[interval_ms - 1, interval_ms, 9 * interval_ms, 10 * interval_ms], 4) {
+            let mut timeline = Timeline::new();
+            let mut compaction = AutoCompaction::new(retention);
+            let mut sampled_ms = 0;
+            for pause_ms in &pauses {
+                timeline.write_after(*pause_ms);
+                let Timeline { store, now_ms, .. } = &timeline;
+                let trim = compaction.due(*now_ms, store);
+                let oldest = compaction.oldest_revision_to_keep(*now_ms, store);
+                let revision_before = |age_ms| timeline.last_write(age_ms).map_or(0, |(_, revision)| revision);
+                let allowed = match retention {
+                    Time(ms) => {
+                        let age_ms = timeline.last_write(ms).map_or(ms, |(at_ms, _)| now_ms - at_ms);
+                        revision_before(age_ms + interval_ms)..=revision_before(ms)
+                    }
+                    Revisions(count) => store.revision() - count as i64..=store.revision() - count as i64,
+                };
+                ensure!(allowed.contains(&oldest), "{retention:?} keeps {oldest} at {now_ms} ms, after {pauses:?} ms");
+                let is_sampled = now_ms - sampled_ms >= interval_ms;
+                let wanted = (is_sampled && oldest > 1).then_some(Maintenance::Trim(oldest - 1));
+                same!(trim, wanted, "the compaction of {retention:?} at {now_ms} ms, after {pauses:?} ms");
+                sampled_ms = if is_sampled { *now_ms } else { sampled_ms };
+            }
         }
     }
     Ok(())

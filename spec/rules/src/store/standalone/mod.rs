@@ -7,6 +7,7 @@ mod capacity;
 mod cases;
 mod catalogue;
 mod generated;
+mod laws;
 mod listings;
 mod local_backups;
 mod operators;

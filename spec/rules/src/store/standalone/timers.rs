@@ -1,12 +1,29 @@
 //! Compares a node's lease timers with a reference model, which stores the age of each renewal.
+//!
+//! A search tries every short sequence of a few ticks. Seeded runs draw every input of a tick, and
+//! the log, which also has reports from other nodes.
 
+mod reference;
+
+use super::generator::Choices;
 use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
-use crate::collections::VecMap;
+use crate::scopes::probe::{Broken, Tally};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Contact, Expiry, Lease, LeaseId, LeaseTimers, Mvcc, NEWEST_LEVEL, Request};
+use paxos_model::mvcc::{
+    Command, Contact, LEVEL, LeaseAge, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request,
+};
 use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
+use reference::{LogPrefix, TimersWithReference};
+
+const RUNS: u64 = 2000;
+const TICKS_PER_RUN: usize = 50;
+
+/// The input of a tick at a node with fast links and disks, whose read barrier has passed.
+pub(super) fn with_quorum(elapsed_ms: u64) -> LeaseTimerInput {
+    LeaseTimerInput { elapsed_ms, knows_leader: true, has_barrier_passed: true, allowance_ms: 0 }
+}
 
 /// Returns the requests in the log. The timers may observe the store after any prefix of them.
 fn log() -> [Request; 9] {
@@ -35,7 +52,7 @@ enum Ticks {
     With(usize),
     /// `count` ticks of `ms` milliseconds each, during which the store does not change.
     Pass { count: usize, ms: u64, has_quorum: bool },
-    /// No tick: the node measures this allowance for slow links and disks.
+    /// A read barrier passes, and the node measures this allowance for slow links and disks.
     Allow(u32),
 }
 
@@ -45,46 +62,8 @@ impl Step for Ticks {
             Ticks::With(applied) => format!("1 ms passes, and the node has applied {:?}", &log()[..applied]),
             Ticks::Allow(ms) => format!("the allowance becomes {ms} ms"),
             Ticks::Pass { count, ms, has_quorum: true } => format!("{count} ticks of {ms} ms pass"),
-            Ticks::Pass { count, ms, has_quorum: false } => format!("{count} ticks of {ms} ms pass without a quorum"),
+            Ticks::Pass { count, ms, has_quorum: false } => format!("{count} ticks of {ms} ms pass without a leader"),
         }
-    }
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct TimersWithReference {
-    timers: LeaseTimers,
-    applied: usize,
-    allowance_ms: u64,
-    /// The highest serial number that the node has seen.
-    newest: u64,
-    /// The milliseconds that have counted since each renewal was first seen.
-    ages: VecMap<(LeaseId, Lease), u64>,
-}
-
-impl TimersWithReference {
-    fn tick(&mut self, ms: u64, has_quorum: bool, store: &Mvcc) {
-        self.timers.tick(ms, has_quorum, store);
-        // Only part of a long tick counts, because the node may have been paused for the rest.
-        self.ages.values_mut().for_each(|age| *age += if has_quorum { ms.min(500 + self.allowance_ms) } else { 0 });
-        if store.last_serial() >= self.newest {
-            self.newest = store.last_serial();
-            self.ages = store.leases().map(|it| (it, self.ages.get(&it).copied().unwrap_or(0))).collect();
-        }
-    }
-
-    fn inspect(&self, stores: &[Mvcc]) -> Check {
-        for (leads, delay) in [(true, self.allowance_ms / 2), (false, self.allowance_ms / 2 + 500)] {
-            let over = self.ages.iter().filter(|((_, lease), age)| **age >= 1000 * lease.ttl as u64 + delay);
-            let wanted = Vec::from_iter(over.map(|((id, lease), _)| Expiry { lease: *id, serial: lease.serial }));
-            let mut due = self.timers.due(leads);
-            due.sort();
-            same!(due, wanted, "the expiries that are due {delay} ms after the TTL");
-        }
-        for (id, lease) in stores.iter().flat_map(Mvcc::leases) {
-            let wanted = (1000 * lease.ttl as u64).saturating_sub(self.ages.get(&(id, lease)).copied().unwrap_or(0));
-            same!(self.timers.remaining_ms(id, lease), wanted, "what {lease:?} of lease {id} has left");
-        }
-        Ok(())
     }
 }
 
@@ -150,38 +129,121 @@ fn slow_cluster() -> Check {
 }
 
 pub(super) fn explore() -> Found {
-    let mut stores = vec![raised()];
-    // The serial numbers pass 2^32.
-    stores[0].leave_revisions_behind(0, (1 << 32) - 3);
+    let mut prefixes = vec![LogPrefix::empty(NEWEST_LEVEL)];
     for request in log() {
-        let mut next = stores[stores.len() - 1].clone();
-        next.apply(&call(request));
-        stores.push(next);
+        prefixes.push(prefixes[prefixes.len() - 1].followed_by(&call(request)));
     }
-    let mut steps = Vec::from_iter((1..stores.len()).map(Ticks::With));
+    let mut steps = Vec::from_iter((1..prefixes.len()).map(Ticks::With));
     steps.extend([
         Ticks::Pass { count: 3, ms: 500, has_quorum: true },
         Ticks::Pass { count: 1, ms: 499, has_quorum: true },
-        Ticks::Pass { count: 1, ms: 9000, has_quorum: true },
+        Ticks::Pass { count: 1, ms: 4000, has_quorum: true },
     ]);
     steps.extend([Ticks::Pass { count: 1, ms: 500, has_quorum: false }, Ticks::Allow(2000), Ticks::Allow(0)]);
-    let inspected = stores.clone();
+    let inspected = prefixes.clone();
     let apply = move |node: &mut TimersWithReference, ticks: &Ticks| {
-        match *ticks {
-            Ticks::With(applied) => {
-                node.applied = applied;
-                node.tick(1, true, &stores[applied]);
-            }
-            Ticks::Allow(ms) => {
-                node.allowance_ms = ms.into();
-                node.timers.set_latency_allowance_ms(ms);
-            }
-            Ticks::Pass { count, ms, has_quorum } => {
-                (0..count).for_each(|_| node.tick(ms, has_quorum, &stores[node.applied]));
-            }
-        }
+        let present = &prefixes[node.applied()];
+        let input = |ms| LeaseTimerInput { allowance_ms: node.allowance_ms(), ..with_quorum(ms) };
+        let (count, input, prefix) = match *ticks {
+            Ticks::With(applied) => (1, input(1), &prefixes[applied]),
+            Ticks::Allow(allowance_ms) => (1, LeaseTimerInput { allowance_ms, ..input(0) }, present),
+            Ticks::Pass { count, ms, has_quorum } => (
+                count,
+                LeaseTimerInput { knows_leader: has_quorum, has_barrier_passed: has_quorum, ..input(ms) },
+                present,
+            ),
+        };
+        (0..count).for_each(|_| node.advance(input, prefix));
         Ok(())
     };
     let start = (vec!["the node starts".into()], Ok(TimersWithReference::default()));
     Commands { steps, depth: 5, last: Vec::new() }.search(vec![start], apply, move |_, node| node.inspect(&inspected))
+}
+
+pub(super) fn seeded_runs() -> Found {
+    Tally::run(|tally| (0..RUNS).try_for_each(|seed| run(tally, seed)))
+}
+
+/// An event of a seeded run.
+enum Event {
+    Decided(Command),
+    Tick { input: LeaseTimerInput, applied: usize },
+    Reported { is_applied: bool },
+}
+
+impl Step for Event {
+    fn describe(&self) -> String {
+        match self {
+            Event::Decided(command) => format!("the log grows by {}", super::brief(command)),
+            Event::Tick { input, applied } => format!("the node has applied {applied} commands, and ticks: {input:?}"),
+            Event::Reported { is_applied: true } => "the node takes its report, which is applied".into(),
+            Event::Reported { is_applied: false } => "the node takes its report, which is lost".into(),
+        }
+    }
+}
+
+fn run(tally: &Tally, seed: u64) -> Result<(), Broken> {
+    let choose = &mut Choices::seeded(seed);
+    let level = choose.mostly(NEWEST_LEVEL, &Vec::from_iter(LEVEL..NEWEST_LEVEL));
+    let mut prefixes = vec![LogPrefix::empty(level)];
+    let mut node = TimersWithReference::default();
+    let mut events = Vec::new();
+    for tick in 1..=TICKS_PER_RUN {
+        tally.situation();
+        tally.step(tick);
+        while choose.sometimes() {
+            let newest = &prefixes[prefixes.len() - 1];
+            let command = random_command(choose, &newest.state.machine);
+            prefixes.push(newest.followed_by(&command));
+            events.push(Event::Decided(command));
+        }
+        // A node may lag, and goes back to an older state when its disk is full.
+        let applied = match choose.rarely() {
+            true => choose.below(prefixes.len(), 0),
+            false => choose.mostly(prefixes.len() - 1, &[node.applied()]),
+        };
+        let input = random_input(choose, node.allowance_ms());
+        node.advance(input, &prefixes[applied]);
+        events.push(Event::Tick { input, applied });
+        let mut result = node.inspect(&prefixes[applied..=applied]).and_then(|()| node.inspect_reports(level));
+        if result.is_ok() && !choose.sometimes() {
+            let is_applied = !choose.sometimes();
+            result = node.report(is_applied).map(|has_reported| {
+                events.extend(has_reported.then_some(Event::Reported { is_applied }));
+            });
+        }
+        let start = [format!("the node starts at feature level {level}")];
+        result.map_err(|why| (start.into_iter().chain(events.iter().map(Step::describe)).collect(), why))?;
+    }
+    Ok(())
+}
+
+fn random_command(choose: &mut Choices, store: &Mvcc) -> Command {
+    let ids = [1, 2, (1 << 32) + 1];
+    let id = choose.any(&ids);
+    match choose.below(8, 0) {
+        0..=2 => call(Request::Grant { id, ttl: choose.any(&[2, 3, 9, 60]) }),
+        3 => call(Request::Renew(vec![id, choose.any(&ids)])),
+        4 => call(Request::Revoke(id)),
+        5 => Maintenance::Sweep.into(),
+        _ => {
+            let age = |_| LeaseAge {
+                serial: store.last_serial() - choose.below(4, 0) as u64,
+                ms: choose.any(&[0, 250, 1000, 2500, 9000]),
+            };
+            Maintenance::Ages([(); 2].map(age).into()).into()
+        }
+    }
+}
+
+/// Draws the input of a tick. The times lie around the limits that the present allowance gives.
+fn random_input(choose: &mut Choices, allowance_ms: u32) -> LeaseTimerInput {
+    let limit = choose.any(&[250, 500, 1000, 2000]) + choose.any(&[0, u64::from(allowance_ms)]);
+    let usual = choose.any(&[0, 1, 100, 250]);
+    LeaseTimerInput {
+        elapsed_ms: choose.mostly(usual, &[limit - 1, limit, limit + 1, 4 * limit]),
+        knows_leader: choose.mostly(true, &[true, false]),
+        has_barrier_passed: choose.any(&[true, false]),
+        allowance_ms: choose.mostly(allowance_ms, &[0, 0, 300, 3000]),
+    }
 }

@@ -4,7 +4,7 @@ use super::action::{Ask, Group, Loss, Others, hosts};
 use super::checker::{EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, LEASE_ENDS, LEASE_LASTS, REPORTED};
 use super::serial::SerialStore;
 use super::world::{VOTERS, World};
-use paxos_model::mvcc::{Contact, LeaseId, LeaseTimers, Maintenance};
+use paxos_model::mvcc::{LeaseId, LeaseTimerInput, LeaseTimers, Maintenance};
 
 /// The ID of the lease.
 pub(super) const LEASE: LeaseId = 7;
@@ -33,12 +33,14 @@ impl World {
     }
 
     fn read_clock_with_barrier(&mut self, host: usize, passes: bool) {
-        let contact = self.state(host).following.map_or(Contact::NoLeader, |_| Contact::Leader);
+        let knows_leader = self.state(host).following.is_some();
         let state = self.state(host).executor.clone();
         let Clock { timers, unread_ms, .. } = &mut self.hosts[host].clock;
-        timers.observe(std::mem::take(unread_ms), contact, &state);
+        let elapsed_ms = std::mem::take(unread_ms);
+        let input = LeaseTimerInput { elapsed_ms, knows_leader, has_barrier_passed: false, allowance_ms: 0 };
+        timers.advance(input, &state);
         if timers.needs_read_barrier() && passes {
-            timers.observe(0, Contact::Quorum, &state);
+            timers.advance(LeaseTimerInput { elapsed_ms: 0, has_barrier_passed: true, ..input }, &state);
         }
     }
 

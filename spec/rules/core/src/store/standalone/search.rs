@@ -5,7 +5,7 @@
 //! generated command, and every pair of them, up to a distance. It is deep along a few listed
 //! steps, and applies generated commands on the way.
 
-use super::generator::{Choices, Generator, kinds};
+use super::generator::{Choices, Generator, all_reads, kinds};
 use super::requests::{call, call_by, credentials, delete, first_token, put, put_leased, set_user, txn, write};
 use super::{Case, Check, Found, Pair, Questions, Step, roles, run_cases, snapshot};
 use crate::scopes::identity::Findings;
@@ -85,7 +85,7 @@ fn remembered() -> [Command; 4] {
 /// Commands that build a store with old and deleted keys, remembered replies, and leases with zero,
 /// one and two keys. `alice` and `bob` have permissions and own the leases, `v` has roles, and `u`
 /// has both.
-pub(super) fn populate(has_users: bool) -> Vec<Command> {
+pub fn populate(has_users: bool) -> Vec<Command> {
     let mut script = vec![txn(["a", "d", "e"].map(|key| put(key, "old"))), txn([delete("d", "f")])];
     if has_users {
         let user = |name, may, hash: &str| call_by("r", set_user(name, may, TokenChange::Add(hash.into())));
@@ -221,8 +221,7 @@ impl Space for Search {
             Stage::Populated => self.distances.single.min(2),
             Stage::Changed(_) => 0,
         };
-        let reads = Choices::all(distance, |choices| Generator::new(choices, &pair.machine, &[]).read());
-        let reads = reads.into_iter().map(|(read, _)| read).collect();
+        let reads = all_reads(&pair.machine, distance);
         let callers = self.callers().iter().map(|name| credentials(&pair.machine, name)).collect();
         pair.inspect(before, &Questions { callers, reads, ..Questions::default() })
     }

@@ -7,8 +7,9 @@
 
 use serde::de::{self, DeserializeOwned, Visitor, value::Error};
 
+/// The source of the choices of a generator.
 #[derive(Default)]
-pub(in super::super) struct Choices {
+pub struct Choices {
     /// With a seed, the choices are random.
     seed: Option<u64>,
     /// The choices to replay. Every choice after them takes its first option.
@@ -21,7 +22,8 @@ pub(in super::super) struct Choices {
 }
 
 impl Choices {
-    pub(in super::super) fn seeded(seed: u64) -> Choices {
+    /// Random choices that depend only on `seed`.
+    pub fn seeded(seed: u64) -> Choices {
         Choices { seed: Some(seed), ..Choices::default() }
     }
 
@@ -39,7 +41,7 @@ impl Choices {
     }
 
     /// Chooses a number below `end`. Any number other than 0 costs `distance`.
-    pub(in super::super) fn below(&mut self, end: usize, distance: usize) -> usize {
+    pub fn below(&mut self, end: usize, distance: usize) -> usize {
         if let Some(seed) = &mut self.seed {
             // SplitMix64.
             *seed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
@@ -57,17 +59,24 @@ impl Choices {
         self.path[self.made - 1]
     }
 
-    pub(in super::super) fn sometimes(&mut self) -> bool {
+    /// Usually false. True is a near value, which a seed chooses one time in three.
+    pub fn sometimes(&mut self) -> bool {
         self.below(if self.seed.is_some() { 3 } else { 2 }, 1) == 1
     }
 
-    pub(in super::super) fn rarely(&mut self) -> bool {
+    /// Usually false. True is a rare value, which a seed chooses one time in twelve.
+    pub fn rarely(&mut self) -> bool {
         self.below(if self.seed.is_some() { 12 } else { 2 }, 2) == 1
     }
 
     /// Chooses any element of `all`, at no cost in distance.
-    pub(in super::super) fn any<T: Clone>(&mut self, all: &[T]) -> T {
+    pub fn any<T: Clone>(&mut self, all: &[T]) -> T {
         all[self.below(all.len(), 0)].clone()
+    }
+
+    /// Chooses `usual`, or sometimes one of `others`.
+    pub fn mostly<T: Clone>(&mut self, usual: T, others: &[T]) -> T {
+        if self.sometimes() { self.any(others) } else { usual }
     }
 }
 

@@ -5,7 +5,7 @@
 
 mod choices;
 
-pub(super) use choices::Choices;
+pub use choices::Choices;
 
 use super::requests::{credentials, legacy_write, password};
 use crate::properties::effect::digest;
@@ -20,6 +20,24 @@ use std::sync::Arc;
 pub fn kinds() -> Vec<&'static str> {
     let others = variants::<Command>().iter().filter(|kind| !["Call", "Maintain", "Write"].contains(kind));
     variants::<Request>().iter().chain(variants::<Maintenance>()).chain(others).copied().collect()
+}
+
+/// Every command within `distance` that `callers` may send to `store`.
+pub fn all_commands(store: &Mvcc, callers: &[&str], distance: usize) -> Vec<Command> {
+    let of_kind = |kind| Choices::all(distance, |choices| Generator::new(choices, store, callers).command(kind));
+    kinds().into_iter().flat_map(of_kind).map(|(command, _)| command).collect()
+}
+
+/// Every read of `store` within `distance`.
+pub fn all_reads(store: &Mvcc, distance: usize) -> Vec<Read> {
+    let reads = Choices::all(distance, |choices| Generator::new(choices, store, &[]).read());
+    reads.into_iter().map(|(read, _)| read).collect()
+}
+
+/// A command of any kind and distance. `choose` must have a seed.
+pub fn random_command(choose: &mut Choices, store: &Mvcc, callers: &[&str]) -> Command {
+    let kind = if choose.sometimes() { "Txn" } else { choose.any(&kinds()) };
+    Generator::new(choose, store, callers).command(kind)
 }
 
 fn missing(variant: &str) -> ! {
