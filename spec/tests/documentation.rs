@@ -27,7 +27,7 @@ pub(crate) fn read(file: &str) -> String {
     fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
 }
 
-fn files_below(path: &str) -> Vec<String> {
+pub(crate) fn files_below(path: &str) -> Vec<String> {
     if !root().join(path).is_dir() {
         return vec![path.into()];
     }
@@ -150,7 +150,8 @@ fn scopes_of(checked_in: &str) -> BTreeSet<String> {
         "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
         "scopes of replacement" => set(paxos_rules::scopes::identity::replacement::scopes().iter().map(|it| it.name)),
         "scopes of storage" => {
-            set(scope_names().into_iter().filter(|name| name.starts_with("storage-") && !name.ends_with("-cases")))
+            let is_of_journal = |name: &str| !["-cases", "-operator-", "-plan-"].iter().any(|part| name.contains(part));
+            set(scope_names().into_iter().filter(|name| name.starts_with("storage-") && is_of_journal(name)))
         }
         "scopes of level 2" => set(paxos_rules::scopes::level_2::scopes().iter().map(|scope| scope.name)),
         "scopes with a script" => with_store(those(&|scope| !scope.prefix.is_empty()), &|_| true),

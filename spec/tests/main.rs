@@ -4,6 +4,7 @@
 //! with optimisation, which takes far longer than most of them run.
 
 mod agreement;
+mod calls;
 mod clauses;
 mod documentation;
 mod engine;
