@@ -134,7 +134,7 @@ impl Answered {
     }
 }
 
-/// Answers each generated read of an administrator. Ranges have the most fields, so they go further.
+/// Answers each generated read of an administrator. Ranges have most fields, and so go further.
 pub(super) fn all_answers(state: &State) -> impl Iterator<Item = Answered> {
     let is_range = |read: &Read| matches!(read, Read::Range(_));
     let ranges = all_reads(&state.store, 3).into_iter().filter(is_range);
