@@ -46,7 +46,7 @@ pub(super) struct ShortRun {
     pub(super) hops: &'static [usize],
     /// A bit for each of the [`FAULT_DRAWS`] that has no effect in this run.
     pub(super) faults_left_out: usize,
-    /// How many steps deep the run searches from one of its states. 0 if it does not.
+    /// How many steps deep the run searches from one of its states.
     pub(super) search_depth: usize,
 }
 
@@ -107,7 +107,7 @@ impl<M: Workload> Features<M> {
             client_turns: random.pick(&[1, 2, 4]),
             hops: random.pick(&hops),
             faults_left_out: random.next_below(1 << FAULT_DRAWS),
-            search_depth: if random.one_in(super::knob("DEEP", 4)) { 3 } else { super::knob("SHALLOW", 2) },
+            search_depth: if random.one_in(4) { 3 } else { 2 },
         };
         Features { short: Some(short), fault_every: random.pick(&[1, 2, 4, 12]), ..drawn }
     }

@@ -37,7 +37,7 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
             break;
         }
     }
-    if walked.counterexample.is_none() && hosts <= SEARCHED_HOSTS_MAX && random.one_in(super::knob("HSEARCH", 8)) {
+    if walked.counterexample.is_none() && hosts <= SEARCHED_HOSTS_MAX && random.one_in(8) {
         // Early states are the most useful: later on, an assumption is often broken.
         let script = &actions[..file + 2 + random.next_below(ACTIONS / 2)];
         let ScopeRun { report, counterexamples } = search(seats, script);
@@ -85,13 +85,13 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
         actions.extend([Action::Raise((0..file).collect()), Action::Chores((0..file).collect())]);
     }
     // Damaged disks are repaired only at the higher levels.
-    let has_damage = super::knob("DAMAGE", 1) == 1 && random.one_in(3);
+    let has_damage = random.one_in(3);
     if has_damage {
         actions.push(Action::Raise((0..file).collect()));
         actions.extend((1..NEWEST_LEVEL).map(|_| Action::RaiseAgain((0..file).collect())));
         actions.push(Action::Chores((0..file).collect()));
     }
-    let has_breaks = super::knob("BREAKS", 1) == 1 && random.one_in(2);
+    let has_breaks = random.one_in(2);
     // The number of hosts that have been started so far.
     let mut known = file;
     // Some bugs take several accidents in a row.

@@ -42,10 +42,6 @@ use workload::Workload;
 
 pub use scopes::SCOPES;
 
-fn knob(name: &str, default: usize) -> usize {
-    std::env::var(name).map_or(default, |it| it.parse().unwrap())
-}
-
 /// The name that reports show for these runs, in place of a scope's name.
 pub const COMBINATIONS: &str = "combinations";
 

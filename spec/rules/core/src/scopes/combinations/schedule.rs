@@ -69,15 +69,15 @@ impl<'a, M: Workload> Schedule<'a, M> {
 
     fn run_short(&mut self, short: ShortRun) -> Checked {
         self.cluster.varies = self.features.varies;
-        let rounds = 10 + self.cluster.random.next_below(super::knob("ROUNDS", 30));
+        let rounds = 10 + self.cluster.random.next_below(30);
         let searched_round = self.cluster.random.next_below(rounds);
         for round in 0..rounds {
             self.round_of_faults()?;
-            if round == searched_round && super::knob("SEARCH", 1) == 1 {
+            if round == searched_round {
                 nearby::search(&mut self.cluster, &self.late, short.search_depth)?;
             }
         }
-        if self.cluster.random.one_in(super::knob("CALM", 4)) { self.calm() } else { Ok(()) }
+        if self.cluster.random.one_in(4) { self.calm() } else { Ok(()) }
     }
 
     fn run_long(&mut self) -> Checked {

@@ -37,9 +37,7 @@ const REPLICAS: Alone = Alone {
     bounds: "up to 8 replicas; at least 120 seeded runs, each with a search of 2 or 3 steps",
     explore: || {
         let witnesses = [CHANGED, SETTINGS_CHANGED, INSTALLED, PROGRESS].into_iter().chain(Rule::ALL.map(Rule::name));
-        check_runs(super::knob("RUNS", 120) as u64, witnesses.collect(), |index| {
-            walk(super::knob("SEED", 0) as u64, 4 * index + 2)
-        })
+        check_runs(120, witnesses.collect(), |index| walk(0, 4 * index + 2))
     },
     ..ALL_FEATURES
 };
@@ -50,9 +48,7 @@ const HOSTS: Alone = Alone {
     bounds: "up to 5 hosts; at least 300 seeded runs of 80 whole exchanges, some with a search of 2",
     explore: || {
         let witnesses = SAFETY.into_iter().chain([NEW_STORE_VOTES]);
-        check_runs(super::knob("RUNS", 300) as u64, witnesses.collect(), |index| {
-            walk(super::knob("SEED", 0) as u64, 2 * index + 1)
-        })
+        check_runs(300, witnesses.collect(), |index| walk(0, 2 * index + 1))
     },
     ..ALL_FEATURES
 };
@@ -68,15 +64,6 @@ fn check_runs(runs_min: u64, mut missing: Vec<&'static str>, run: fn(u64) -> Wal
             return found;
         }
         let walked = run(index);
-        if super::knob("SHOW", 0) == 1 {
-            eprintln!(
-                "{index} {} {} {:?}",
-                walked.steps,
-                walked.searched_states,
-                walked.counterexample.as_ref().map(|it| &it.explanation)
-            );
-            continue;
-        }
         let steps = found.generated + walked.steps + walked.searched_states;
         found = Found { unique: steps, generated: steps, depth: found.depth.max(walked.steps), broken: None };
         if let Some(Counterexample { property, explanation, beginning, steps, .. }) = walked.counterexample {

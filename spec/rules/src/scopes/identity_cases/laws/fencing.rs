@@ -3,7 +3,7 @@
 use super::super::{Case, OWN, SINCE};
 use super::{Call, Called, slot_of};
 use crate::scopes::law::Law;
-use paxos_model::identity::{Fence, History, Holder, Known, Origin, Participation, Refusal, Standing};
+use paxos_model::identity::{Fence, History, Holder, Identity, Known, Origin, Participation, Refusal, Standing};
 
 pub(super) const LAWS: &[Law<Called>] = &[
     ("a handshake stops a node only if a witness disputes its disk", |it| {
@@ -116,6 +116,26 @@ pub(super) const LAWS: &[Law<Called>] = &[
         };
         let keeps_origin = !it.is_empty() || it.after.record().origin == it.case.record.origin;
         Some(keeps_origin && if ends { it.fence_after().is_none() } else { it.keeps_fence() })
+    }),
+    ("a pause outlasts the listening period exactly if the call would have begun one", |it| {
+        let view = &it.case.view;
+        let is_paused = |identity: &Identity| identity.is_paused(view) || identity.paused_by_peer().is_some();
+        (is_paused(&it.after) && !it.may_have_lost_disk()).then(|| {
+            let mut unfenced = it.case.clone();
+            unfenced.record.fence = None;
+            let mut later = it.after.clone();
+            later.end_pause_unless_renewed(view);
+            is_paused(&later) == is_paused(&Called::new(unfenced, it.lacks_last_run, it.call).after)
+        })
+    }),
+    ("a restored disk that a witness has paused stays paused for one more listening period", |it| {
+        it.after.paused_by_peer()?;
+        let mut later = it.after.clone();
+        let mut is_paused_after_period = || {
+            later.end_pause_unless_renewed(&it.case.view);
+            later.paused_by_peer().is_some()
+        };
+        Some(is_paused_after_period() && !is_paused_after_period())
     }),
     ("`node init` lifts a fence only by force, and only if another cluster may have caused it", |it| {
         let Call::Init { force } = it.call else { return None };
