@@ -84,11 +84,22 @@ pub fn check(before: &Mvcc, machine: &Mvcc) -> Check {
         }
     }
     same!(machine.changes(before).collect::<Vec<_>>(), changes, "the changed items");
+    check_changes_back(before, machine, &items)?;
     for (place, item) in changes {
         if let Some(item) = item {
             let size = Mvcc::item_size(&place, &item);
             check_round_trip(&(place, item), size)?;
         }
     }
+    Ok(())
+}
+
+/// Checks that the changes from `machine`, which has `items`, back to `before` restore `before`.
+/// Few commands remove an item, but in this direction every new item is a removed one.
+fn check_changes_back(before: &Mvcc, machine: &Mvcc, items: &[(ItemKey, Item)]) -> Check {
+    let changes: VecMap<_, _> = before.changes(machine).collect();
+    let kept = items.iter().filter(|(place, _)| changes.get(place).is_none());
+    let written = Vec::from_iter(changes.iter().filter_map(|(place, item)| Some((place.clone(), item.clone()?))));
+    ensure!(restored(kept.chain(&written)) == *before, "the changes back to the earlier machine are incomplete");
     Ok(())
 }
