@@ -8,7 +8,7 @@
 //!
 //! Prints the number of runs and what happened in them. For a failed run it prints the plan, the
 //! last events and the broken rules. The exit status is 0 if no run failed, 1 if one did, and 2 for
-//! wrong usage.
+//! wrong usage or an unusable `TMPDIR`.
 
 use std::process::ExitCode;
 

@@ -8,6 +8,7 @@ use super::rules::KnownFault;
 use super::{Launcher, Report};
 use clap::Parser;
 use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -29,8 +30,8 @@ struct Cli {
     #[arg(long)]
     threads: Option<usize>,
     /// Start no new run after this many have failed.
-    #[arg(long, default_value_t = 1)]
-    failures: usize,
+    #[arg(long, default_value_t = NonZeroUsize::MIN)]
+    failures: NonZeroUsize,
     /// Counts a run towards --failures only if a rule that it breaks has these words.
     #[arg(long, value_name = "WORDS", default_value = "", hide_default_value = true)]
     rule: String,
@@ -92,6 +93,16 @@ impl Total {
 /// Runs the command, until a limit in its arguments is reached.
 pub fn main() -> ExitCode {
     let cli = Cli::parse();
+    // Each run needs a directory. Without one it would fail as if a node had crashed.
+    if let Err(error) = tempfile::tempdir() {
+        let parent = std::env::temp_dir();
+        eprintln!(
+            "error: cannot create a directory in {}: {}; set TMPDIR to a writable directory",
+            parent.display(),
+            error.kind()
+        );
+        return ExitCode::from(2);
+    }
     let first = cli.seed.unwrap_or_else(|| rand::random::<u32>().into());
     let threads = cli.threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     let focus = cli.focus.or(cli.costs.then_some(Focus::Capacity));
@@ -102,7 +113,7 @@ pub fn main() -> ExitCode {
     let begin = Instant::now();
     let total = Mutex::new(Total::default());
     let work = || {
-        while begin.elapsed().as_secs() < cli.seconds && lock(&total).failed_by_rule < cli.failures {
+        while begin.elapsed().as_secs() < cli.seconds && lock(&total).failed_by_rule < cli.failures.get() {
             let Some(seed) = lock(&seeds).next() else { return };
             let report = Launcher { arguments: &[], is_verbose: cli.verbose }.run(seed);
             if cli.verbose {
