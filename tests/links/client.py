@@ -92,11 +92,15 @@ class Connection(asyncio.Protocol):
             del self.input[:end]
         self._send_data()
 
-    def open(self, method: str, request: Message, deliver: Callable[[Message | Failed], object]) -> int:
+    def open(
+        self, method: str, request: Message, deliver: Callable[[Message | Failed], object], deadline_s: float = 0
+    ) -> int:
         number, self.next_stream = self.next_stream, self.next_stream + 2
         is_watch = method == "Watch/Watch"
         headers = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.{method}", ":authority": "localhost"}
         headers |= {"content-type": "application/grpc", "te": "trailers"}
+        if deadline_s:
+            headers["grpc-timeout"] = f"{round(1000 * deadline_s)}m"
         if is_watch:
             # As in Kubernetes: the watch ends if the node has no leader.
             headers["hasleader"] = "true"
@@ -179,10 +183,13 @@ class Client:
                     raise Failed(error) from None
             return self._connection
 
-    async def call(self, method: str, request: Message, timeout_s: float = TIMEOUT_S) -> Message:
+    async def call(
+        self, method: str, request: Message, timeout_s: float = TIMEOUT_S, is_deadline: bool = False
+    ) -> Message:
+        """With `is_deadline`, the node learns the timeout from the header `grpc-timeout`."""
         answers: asyncio.Queue[Message | Failed] = asyncio.Queue()
         connection = await self._connect()
-        number = connection.open(method, request, answers.put_nowait)
+        number = connection.open(method, request, answers.put_nowait, timeout_s if is_deadline else 0)
         timer = asyncio.get_running_loop().call_later(timeout_s, connection.cancel, number)
         answer = await answers.get()
         timer.cancel()

@@ -421,6 +421,27 @@ async def overloaded_links(cluster: Cluster, report: Report) -> None:
     await overload(cluster, report, size=16 * KIB, clients=24, peak_min=50, finding="slow_link")
 
 
+@scenario()
+async def short_deadlines(cluster: Cluster, report: Report) -> None:
+    """100 ms, 10 Mbit/s, three times the capacity in puts of 512 KiB that have 3 s: goodput and reads stay."""
+    cluster.hosts.set_links(100, 10)
+    await sleep(2)
+    # A link carries this many of these values a second. A lone put at a follower takes 1 to 2 s.
+    capacity = 2.3
+    put = partial(cluster.new_clients()[1].call, "KV/Put", {1: b"large", 2: random.randbytes(512 * KIB)})
+    await put()
+    puts = Load(partial(put, 3, is_deadline=True), 3 * capacity)
+    reads = Load(lambda: cluster.at[1].has(timeout_s=5), 2)
+    await sleep(30)
+    percent = 100 * puts.calls.goodput(20) / capacity
+    puts.stop()
+    reads.stop()
+    report.check(percent >= 40, f"goodput {percent:.0f} % (min 40)")
+    report.at_most("small put after", await retry(cluster.at[1].put, 10), 4, "s")
+    report.at_most("failed reads", (await reads.finish()).failures(), 0)
+    await puts.finish()
+
+
 @scenario(on_disk=True)
 async def overloaded_disks(cluster: Cluster, report: Report) -> None:
     """Disks of 8 MiB/s with syncs of 100 ms, three times the peak load: goodput, leader and leases stay."""

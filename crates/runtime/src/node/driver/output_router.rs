@@ -187,7 +187,7 @@ impl<M: Hosted> OutputRouter<M> {
         self.send(leaving);
         // Answer the clients after sending to the peers. Waking many clients takes time, and the
         // messages to the peers can travel meanwhile.
-        self.clients.send_answers(answers);
+        self.clients.send_answers(answers, now);
         to_self
     }
 }

@@ -73,18 +73,25 @@ impl<M: Hosted> ReplicaDriver<M> {
         )
     }
 
-    /// Updates the deadlines and the overload detection of the pending requests. Call this each
-    /// time the replica's resend timer fires.
-    pub(super) fn update_request_deadlines(&self, now: Instant) {
+    /// Updates the deadlines and the overload detection of the pending requests, and sends a
+    /// barrier behind overdue writes. Call this each time the replica's resend timer fires.
+    pub(super) fn update_request_deadlines(&mut self, now: Instant) {
         let can_store_entries = !self.space.is_full() && self.pressure != MemoryPressure::Exhausted;
         let is_receiving_entries_or_snapshot = can_store_entries
             && self.flow.as_ref().is_some_and(|flow| flow.is_receiving_entries_or_snapshot(self.state()));
         self.router.clients().update_progress_and_overload(
             self.timeouts(),
+            self.flow.as_ref().and_then(|flow| flow.shared_links()),
             &self.router.health_samples.write_queues,
             is_receiving_entries_or_snapshot,
             now,
         );
+        // Values that were sent to a lost leader do not occupy the links to the next one.
+        if !self.flow.as_ref().is_some_and(|flow| flow.reaches_leader(self.state())) {
+            self.router.clients().forget_overdue_writes();
+        } else if let Some(barrier) = self.router.clients().begin_barrier_if_needed(now) {
+            self.take_request(barrier, now);
+        }
     }
 
     /// Asks the cluster to raise the setting `replies_max` (the number of replies that a session

@@ -23,8 +23,8 @@ const BATCHES_IN_FLIGHT_PER_LINK: usize = 8;
 /// this many values. More would only delay the lease renewals queued behind them.
 const WRITES_ADMITTED_REGARDLESS_OF_SIZE: usize = 3;
 /// When the leader's undecided bytes reach this multiple of the links' capacity, no node may submit
-/// more writes. Writes whose clients have given up no longer count against any node's byte budget,
-/// so this is the only bound on them.
+/// more writes. The nodes' byte budgets alone are no bound: a node may exceed its budget by a few
+/// large values, and forgets its writes when it restarts.
 const OVERLOAD_FACTOR_MAX: f64 = 4.0;
 /// The upper limit on how strongly one lagging follower can throttle writes.
 ///
@@ -60,6 +60,8 @@ pub(super) struct WriteCapacity {
     pub(super) backlog: Duration,
     /// A cautious estimate of the bandwidth to a quorum, in bytes per second.
     pub(super) bandwidth: u64,
+    /// The same bandwidth as it was measured, without an allowance for packet loss.
+    pub(super) measured_bandwidth: Option<u64>,
 }
 
 /// Caps the `measured` bandwidth to `peer` at what TCP achieves on a lossy link. Small messages do
@@ -80,6 +82,7 @@ impl WriteCapacity {
             round,
             backlog: Duration::ZERO,
             bandwidth: ASSUMED_BANDWIDTH,
+            measured_bandwidth: None,
         }
     }
 
@@ -185,6 +188,7 @@ impl WriteCapacity {
             round,
             backlog: 2 * transfer_time(incoming_bytes.fold(undecided, usize::max), bandwidth),
             bandwidth: cap_bandwidth_for_packet_loss(bandwidth, peer, conditions),
+            measured_bandwidth: Some(bandwidth),
         })
     }
 
@@ -214,6 +218,7 @@ impl WriteCapacity {
             round: round.max(probe.load.round.to_duration()),
             backlog,
             bandwidth: cap_bandwidth_for_packet_loss(bandwidth, peer, conditions),
+            measured_bandwidth: Some(bandwidth),
         }
     }
 }

@@ -28,7 +28,7 @@ pub(super) use outbound::SharedOutboundFilter;
 use super::Timeouts;
 use super::health::health_samples::HealthSamples;
 use super::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_IN_FLIGHT_MIN};
-use super::requests::pending_requests::AdmittedWrites;
+use super::requests::pending_requests::{AdmittedWrites, SharedLinks};
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -178,6 +178,20 @@ impl<M: Hosted> FlowControl<M> {
         let bytes = if self.capacity.writes_min > 1 { bytes - largest } else { bytes };
         let fits = bytes < self.capacity.budget || writes < self.capacity.writes_min.into();
         fits && !self.conditions.is_disk_hung() && writes < writes_max
+    }
+
+    /// Whether this node leads, or has a route to the leader.
+    pub(super) fn reaches_leader(&self, state: &State<M>) -> bool {
+        matches!(state.role, Role::Leading(_))
+            || self.route.next_hop.is_some_and(|peer| self.conditions.is_peer_reachable(peer))
+    }
+
+    /// Returns the speed of the links to a quorum and the peers' load on them, or `None` if the
+    /// links are not measured.
+    pub(super) fn shared_links(&self) -> Option<SharedLinks> {
+        let links = self.conditions.links.iter().filter(|(peer, _)| self.conditions.is_peer_reachable(**peer));
+        let admitted = links.filter_map(|(_, link)| Some(link.last_received_probe()?.load.admitted as usize));
+        Some(SharedLinks { bandwidth: self.capacity.measured_bandwidth?, peers_admitted_bytes: admitted.sum() })
     }
 
     /// Returns a change that raises the cluster setting `replies_max`, if the default is about to

@@ -10,6 +10,10 @@
 //! A request is first *queued* for the loop and then *admitted* to the replica. If a request ends
 //! before it was admitted, it was certainly not executed. After admission, only the replica knows,
 //! so the client is told that the outcome is unknown.
+//!
+//! A write that times out after admission is *overdue*. Its value may still occupy the links, so it
+//! keeps its share of the admission budget until a *barrier* ends. That is a linearizable read,
+//! which travels behind the value, and which the replica repeats if it is lost.
 
 use super::waiter::{WaitMode, WriteQueues};
 use crate::machine::Hosted;
@@ -17,6 +21,8 @@ use crate::machine::sizes;
 use crate::memory::Gauge;
 use crate::memory::shares;
 use crate::node::Timeouts;
+use crate::node::channels::NumberedRequest;
+use crate::node::health::timeouts::transfer_time;
 use crate::util::mutex::Mutex;
 use crate::{OutcomeOf, RequestOf};
 use paxos_model::kv::Kv;
@@ -45,9 +51,15 @@ const OVERLOAD_WAIT_MAX: Duration = Duration::from_secs(2);
 /// This complements the count of refused writes, which reacts too slowly to large writes. Large
 /// writes have long deadlines, so the queue would be very long before the first one is refused.
 const OVERLOAD_QUEUE_WAIT_THRESHOLD: Duration = Duration::from_secs(8);
+/// A write is *delayed* if it was queued for longer than its timeout divided by this number.
+const DELAYED_WRITE_TIMEOUT_DIVISOR: u32 = 8;
+/// A shedding node that has admitted no write for this many of a write's timeouts tries that write.
+const SHEDDING_TIMEOUTS_WITHOUT_ADMISSION_MAX: u32 = 4;
 /// A write whose client no longer waits for the answer is dropped if it has been queued for this
 /// long. Before that, it is still passed to the replica.
 const ABANDONED_WRITE_QUEUE_TIME_MAX: Duration = Duration::from_millis(500);
+/// The timeout of a barrier on fast links and disks.
+const BARRIER_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 /// The maximum size of an urgent request: a read, lease renewal or administrative operation, which
 /// bypasses the queue of ordinary writes.
 const PRIORITY_REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -83,8 +95,8 @@ pub enum ClientAnswer<M: Hosted = Kv> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Overloaded;
 
-/// Totals of the ordinary writes that were passed to the replica and are not answered yet. Urgent
-/// requests, such as lease renewals, do not count.
+/// Totals of the ordinary writes that were passed to the replica and are not answered yet, or are
+/// overdue. Urgent requests, such as lease renewals, do not count.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct AdmittedWrites {
     pub(crate) writes: usize,
@@ -92,6 +104,15 @@ pub(crate) struct AdmittedWrites {
     /// The size of the largest of these writes, in bytes. It can be too low: once the largest write
     /// is answered, only writes that are passed to the replica later are considered.
     pub(crate) largest: usize,
+}
+
+/// The links to a quorum, which this node's writes share with those of its peers.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct SharedLinks {
+    /// The measured bandwidth, in bytes per second.
+    pub(crate) bandwidth: u64,
+    /// The size of the writes that the peers have admitted.
+    pub(crate) peers_admitted_bytes: usize,
 }
 
 /// A request that has not been answered yet.
@@ -109,8 +130,14 @@ struct PendingRequest<M: Hosted> {
     has_waited_long: bool,
     /// When the request was passed to the replica. If `None`, it was certainly not executed.
     admitted_at: Option<Instant>,
-    /// By how much the request's admission has lowered the overload counter.
-    overload_decrease: usize,
+}
+
+/// A write that has timed out after admission, and still counts as admitted.
+#[derive(Debug)]
+struct OverdueWrite {
+    number: u64,
+    bytes: usize,
+    admitted_at: Instant,
 }
 
 /// The requests that are not answered yet, by their numbers.
@@ -146,13 +173,19 @@ struct RequestTable<M: Hosted> {
     /// queue, by request number. Such a request takes memory until the loop dequeues it.
     answered_in_queue: BTreeMap<u64, usize>,
     queued_bytes: usize,
-    /// The size of the ordinary writes that were passed to the replica and are not answered yet.
-    /// Urgent requests count neither here nor in `admitted_writes`.
+    /// The size of the ordinary writes that were passed to the replica and are not answered yet,
+    /// or are overdue. Urgent requests count neither here nor in `admitted_writes`.
     admitted_bytes: usize,
     admitted_writes: usize,
     /// The largest unanswered write that was passed to the replica. Once that write is answered,
     /// this field is reset, and only later writes are considered.
     largest: LargestWrite,
+    overdue: Vec<OverdueWrite>,
+    /// The request number of the running barrier, and when it began.
+    barrier: Option<(u64, Instant)>,
+    /// Until this time, writes are refused by [`RequestTable::is_short_of_time`]. It moves forward
+    /// when a delayed write times out after admission, and with each such refusal.
+    sheds_until: Option<Instant>,
     /// The overload counter. It rises when a write is refused for waiting too long in the queue,
     /// and falls when a write is passed to the replica. See [`OVERLOAD_REFUSALS_MIN`].
     refusals: usize,
@@ -162,8 +195,12 @@ struct RequestTable<M: Hosted> {
     /// The peak size of the queue, in bytes, since writes began to wait for longer than
     /// [`OVERLOAD_WAIT_MAX`], and when that peak was reached.
     queue_peak: Option<(usize, Instant)>,
-    /// The expected duration of a request when the cluster has no backlog.
-    request_time: Duration,
+    /// The estimates of the last tick.
+    timeouts: Timeouts,
+    /// `None` if the links are not measured.
+    links: Option<SharedLinks>,
+    /// When an ordinary write was last admitted.
+    last_admitted_at: Option<Instant>,
     /// Whether a non-urgent write has completed since the last tick.
     has_written: bool,
     /// When this node last made progress, by completing a write or receiving log entries. A
@@ -185,10 +222,18 @@ impl<M: Hosted> PendingRequest<M> {
         self.waiter != WaitMode::Detached && self.client.is_closed()
     }
 
-    /// Returns how many bytes the request adds to `admitted_bytes` while the replica has it. An
-    /// urgent request adds none.
-    fn budgeted_bytes(&self) -> usize {
-        self.queued_at.map_or(0, |_| self.bytes)
+    /// Returns the time for which an ordinary write may wait, or zero for an urgent request.
+    fn write_timeout(&self) -> Duration {
+        self.queued_at.map_or(Duration::ZERO, |since| self.latest_deadline() - since)
+    }
+
+    fn latest_deadline(&self) -> Instant {
+        if let WaitMode::Sliding(sliding) = self.waiter { sliding.limit } else { self.deadline }
+    }
+
+    /// Whether this is an ordinary write that is delayed if it is admitted at `at`.
+    fn is_delayed_at(&self, at: Instant) -> bool {
+        self.queued_at.is_some_and(|since| at - since > self.write_timeout() / DELAYED_WRITE_TIMEOUT_DIVISOR)
     }
 }
 
@@ -200,13 +245,71 @@ impl<M: Hosted> RequestTable<M> {
         self.refusals = (self.refusals + count).min(2 * (OVERLOAD_REFUSALS_MIN + self.admitted_writes));
     }
 
-    /// Counts `request`, which has timed out, as refused if it was admitted after a longer wait
-    /// than an overloaded node allows. Otherwise each write would wait until it is too late: the
-    /// links would stay busy, and no client would get an answer.
-    fn record_missed_deadline(&mut self, request: &PendingRequest<M>) {
-        let waited = request.queued_at.zip(request.admitted_at).map(|(queued, admitted)| admitted - queued);
-        if waited > Some(OVERLOAD_WAIT_MAX) {
-            self.add_refusals_to_overload_count(request.overload_decrease + overload_weight(request.bytes));
+    /// Records that `request`, which was just removed, has timed out. An admitted write becomes
+    /// overdue. If its budget were free at once, writes would enter the links faster than they
+    /// leave them.
+    fn record_timeout(&mut self, number: u64, request: &PendingRequest<M>, now: Instant) {
+        let Some(admitted_at) = request.admitted_at.filter(|_| request.queued_at.is_some()) else { return };
+        self.charge_budget(number, request.bytes);
+        self.overdue.push(OverdueWrite { number, bytes: request.bytes, admitted_at });
+        if request.is_delayed_at(admitted_at) {
+            self.prolong_shedding(request.write_timeout(), now);
+        }
+    }
+
+    /// Keeps shedding until the links are empty and a write with this `timeout` has left the queue.
+    fn prolong_shedding(&mut self, timeout: Duration, now: Instant) {
+        self.sheds_until = self.sheds_until.max(Some(now + self.timeouts.request(0) + timeout));
+    }
+
+    /// Whether the node is shedding writes, and `write` may have too little time left. Otherwise
+    /// each write of an overload would wait until it is too late: the links would stay busy, and no
+    /// client would get an answer.
+    ///
+    /// The estimates are cautious, and too high on links that were idle. So they apply only after a
+    /// write has really missed its deadline, and never refuse a burst that can meet its deadlines.
+    fn is_short_of_time(&self, write: &PendingRequest<M>, now: Instant) -> bool {
+        if self.sheds_until.is_none_or(|until| until <= now) || write.queued_at.is_none() {
+            return false;
+        }
+        let time_left = write.latest_deadline() - now;
+        // A newer write has a better chance, so a delayed one must have time for the worst case.
+        if write.is_delayed_at(now) && time_left < self.timeouts.request(0) {
+            return true;
+        }
+        // A deadline can also be too short for the writes that the budgets allow ahead of this one.
+        let Some(SharedLinks { bandwidth, peers_admitted_bytes }) = self.links else { return false };
+        // One large value is no reason to refuse small writes, nor are small writes a reason to
+        // refuse a large one.
+        let bytes_ahead = self.admitted_bytes - self.largest.bytes.saturating_sub(write.bytes) + peers_admitted_bytes;
+        if bytes_ahead < write.bytes / 2 {
+            return false;
+        }
+        let needed = 2 * self.timeouts.round + transfer_time(bytes_ahead + write.bytes, bandwidth) * 5 / 4;
+        // The estimate can stay too high, for example if a lagging peer reports writes that have
+        // long been decided. That must not keep all writes out.
+        let pause_max = SHEDDING_TIMEOUTS_WITHOUT_ADMISSION_MAX * write.write_timeout();
+        time_left < needed && self.last_admitted_at.is_some_and(|at| now - at < pause_max)
+    }
+
+    fn charge_budget(&mut self, number: u64, bytes: usize) {
+        self.admitted_bytes += bytes;
+        self.admitted_writes += 1;
+        self.largest = self.largest.max(LargestWrite { bytes, number });
+    }
+
+    fn release_budget(&mut self, number: u64, bytes: usize) {
+        self.admitted_bytes -= bytes;
+        self.admitted_writes -= 1;
+        if self.largest.number == number {
+            self.largest = LargestWrite::default();
+        }
+    }
+
+    /// Releases the budget of the overdue writes for which `is_selected` holds.
+    fn release_overdue_writes(&mut self, is_selected: impl Fn(&OverdueWrite) -> bool) {
+        for write in Vec::from_iter(self.overdue.extract_if(.., |it| is_selected(it))) {
+            self.release_budget(write.number, write.bytes);
         }
     }
 
@@ -222,8 +325,12 @@ impl<M: Hosted> RequestTable<M> {
         let is_growing = now < peak_at + OVERLOAD_WAIT_MAX;
         self.bytes_at_first_long_wait =
             self.bytes_at_first_long_wait.or(Some(queued_bytes)).filter(|_| waited > OVERLOAD_WAIT_MAX);
+        // Exclude the transfer time of the values in flight. An overload lengthens that time, and
+        // so would raise the threshold for its own detection.
+        let request_time = || self.timeouts.request(0) - self.timeouts.backlog;
         if is_growing
-            && waited > OVERLOAD_QUEUE_WAIT_THRESHOLD.max(self.request_time)
+            && waited > OVERLOAD_QUEUE_WAIT_THRESHOLD
+            && waited > request_time()
             && self.bytes_at_first_long_wait.is_some_and(|before| queued_bytes > 2 * before)
         {
             self.add_refusals_to_overload_count(OVERLOAD_REFUSALS_MIN);
@@ -266,12 +373,14 @@ impl<M: Hosted> RequestTable<M> {
     fn remove(&mut self, number: u64) -> Option<PendingRequest<M>> {
         let waiting = self.waiting.remove(&number)?;
         self.due.remove(&(waiting.times_out_at(), number));
+        if let Some((_, began_at)) = self.barrier.take_if(|(barrier, _)| *barrier == number) {
+            // A barrier that has failed counts too, so that no budget is held for ever.
+            self.release_overdue_writes(|it| it.admitted_at < began_at);
+        }
         if waiting.admitted_at.is_some() {
-            self.admitted_bytes -= waiting.budgeted_bytes();
-            if self.largest.number == number {
-                self.largest = LargestWrite::default();
+            if waiting.queued_at.is_some() {
+                self.release_budget(number, waiting.bytes);
             }
-            self.admitted_writes -= usize::from(waiting.queued_at.is_some());
             if waiting.has_waited_long && waiting.is_abandoned() {
                 // The write waited long in the queue and its client has gone, so executing it was
                 // wasted work. Count that as a sign of overload.
@@ -289,8 +398,10 @@ impl<M: Hosted> RequestTable<M> {
         self.queued_bytes -= self.answered_in_queue.remove(&number).unwrap_or(0);
     }
 
-    /// Answers each request for which `is_selected` holds with "outcome unknown".
+    /// Answers each request for which `is_selected` holds with "outcome unknown", and forgets the
+    /// overdue writes.
     fn fail_matching_as_unknown(&mut self, is_selected: impl Fn(&PendingRequest<M>) -> bool) {
+        self.release_overdue_writes(|_| true);
         let numbers: Vec<u64> =
             self.waiting.iter().filter(|(_, waiting)| is_selected(waiting)).map(|(n, _)| *n).collect();
         for number in numbers {
@@ -356,16 +467,8 @@ impl<M: Hosted> PendingRequests<M> {
         let number = table.latest_number;
         table.queued_bytes += bytes;
         table.due.insert((deadline, number));
-        let request = PendingRequest {
-            client,
-            deadline,
-            queued_at,
-            bytes,
-            waiter,
-            has_waited_long: false,
-            admitted_at: None,
-            overload_decrease: 0,
-        };
+        let request =
+            PendingRequest { client, deadline, queued_at, bytes, waiter, has_waited_long: false, admitted_at: None };
         table.waiting.insert(number, request);
         Ok((number, answer))
     }
@@ -384,14 +487,14 @@ impl<M: Hosted> PendingRequests<M> {
     pub(crate) fn update_progress_and_overload(
         &self,
         timeouts: Timeouts,
+        links: Option<SharedLinks>,
         queues: &WriteQueues,
         is_receiving: bool,
         now: Instant,
     ) {
         let mut table = self.table.lock();
-        // Exclude the transfer time of the values in flight. An overload lengthens that time, and
-        // so would raise the threshold for its own detection.
-        table.request_time = timeouts.request(0) - timeouts.backlog;
+        table.timeouts = timeouts;
+        table.links = links;
         if std::mem::take(&mut table.has_written) || is_receiving {
             table.last_write_progress_time = Some(now);
             queues.last_write_progress_time.store(Some(now));
@@ -400,6 +503,27 @@ impl<M: Hosted> PendingRequests<M> {
         if let refusals @ 1.. = queues.refusals.swap(0, Relaxed) {
             table.add_refusals_to_overload_count(refusals);
         }
+    }
+
+    /// Begins a barrier if writes are overdue and none is running. Returns the request, which the
+    /// caller must pass to the replica.
+    pub(crate) fn begin_barrier_if_needed(&self, now: Instant) -> Option<NumberedRequest<M>> {
+        let table = self.table.lock();
+        if table.overdue.is_empty() || table.barrier.is_some() {
+            return None;
+        }
+        let deadline = now + table.timeouts.failover_timeout(BARRIER_TIMEOUT_MIN);
+        drop(table);
+        let read = Request::Read(M::probe());
+        let (number, _) =
+            self.insert(WaitMode::Detached, deadline, None, sizes::request_memory_bytes::<M>(&read)).ok()?;
+        self.table.lock().barrier = Some((number, now));
+        Some((number, read))
+    }
+
+    /// Releases the budget of the overdue writes without a barrier.
+    pub(crate) fn forget_overdue_writes(&self) {
+        self.table.lock().release_overdue_writes(|_| true);
     }
 
     /// The number of requests that are not answered yet.
@@ -445,8 +569,12 @@ impl<M: Hosted> PendingRequests<M> {
         };
         let wait_max = if waiting.is_abandoned() { ABANDONED_WRITE_QUEUE_TIME_MAX } else { wait_max };
         let has_waited_too_long = |since| now - since >= wait_max || table.would_miss_deadline(waiting, since, now);
-        if waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
+        let is_shed = table.is_short_of_time(waiting, now);
+        if is_shed || waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
             let waiting = table.remove(number)?;
+            if is_shed {
+                table.prolong_shedding(waiting.write_timeout(), now);
+            }
             table.add_refusals_to_overload_count(overload_weight(waiting.bytes));
             table.record_dequeued(number);
             drop(table);
@@ -454,7 +582,6 @@ impl<M: Hosted> PendingRequests<M> {
             let _ = waiting.client.send(ClientAnswer::Outcome(Outcome::Refused(refusal)));
             return None;
         }
-        let refusals = table.refusals;
         let waiting = table.waiting.get_mut(&number)?;
         let deadline = waiting.deadline;
         let bytes = waiting.bytes;
@@ -463,16 +590,13 @@ impl<M: Hosted> PendingRequests<M> {
         let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
         waiting.has_waited_long = waited >= ABANDONED_WRITE_QUEUE_TIME_MAX;
         let due = waiting.times_out_at();
-        let budgeted_bytes = waiting.budgeted_bytes();
-        let overload_decrease = overload_weight(budgeted_bytes).min(refusals);
-        waiting.overload_decrease = overload_decrease;
+        let is_ordinary_write = waiting.queued_at.is_some();
         let queued_bytes = table.queued_bytes + table.api_queue_bytes;
         table.queued_bytes -= bytes;
-        table.admitted_bytes += budgeted_bytes;
-        if budgeted_bytes > 0 {
-            table.admitted_writes += 1;
-            table.largest = table.largest.max(LargestWrite { bytes: budgeted_bytes, number });
-            table.refusals -= overload_decrease;
+        if is_ordinary_write {
+            table.charge_budget(number, bytes);
+            table.last_admitted_at = Some(now);
+            table.refusals = table.refusals.saturating_sub(overload_weight(bytes));
             table.mark_overloaded_if_queue_grows(waited, queued_bytes, now);
         }
         table.due.remove(&(previous_due, number));
@@ -490,7 +614,7 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Sends each answer to its client, unless that request is already answered. The table's lock
     /// is released first, so that other threads do not wait for it while the clients are woken.
-    pub(crate) fn send_answers(&self, answers: Vec<(u64, ClientAnswer<M>)>) {
+    pub(crate) fn send_answers(&self, answers: Vec<(u64, ClientAnswer<M>)>, now: Instant) {
         if answers.is_empty() {
             return;
         }
@@ -498,7 +622,7 @@ impl<M: Hosted> PendingRequests<M> {
         let waiting = |(number, answer)| {
             let waiting = table.remove(number)?;
             if matches!(answer, ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::Deadline))) {
-                table.record_missed_deadline(&waiting);
+                table.record_timeout(number, &waiting, now);
             }
             table.has_written |=
                 waiting.queued_at.is_some() && matches!(answer, ClientAnswer::Outcome(Outcome::Done(_)));
@@ -528,7 +652,7 @@ impl<M: Hosted> PendingRequests<M> {
             if table.extend_deadline(number, now, None).is_none()
                 && let Some(waiting) = table.remove(number)
             {
-                table.record_missed_deadline(&waiting);
+                table.record_timeout(number, &waiting, now);
                 let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
                 let _ = waiting.client.send(if waiting.admitted_at.is_some() {
                     ClientAnswer::Interrupted

@@ -96,6 +96,7 @@ impl Mutant {
             "resends-on-every-tick"
             | "election-timeout-is-fixed"
             | "admits-whatever-the-links-carry"
+            | "timed-out-writes-are-forgotten"
             | "repeated-heartbeats-renew-their-own-age" => Some("capacity"),
             "failed-checkpoint-forgets-the-stored-state" => Some("elections"),
             _ => None,

@@ -27,6 +27,8 @@ const PROPOSED_BYTES_MAX: u64 = 16 << 20;
 const PAYLOAD_PERCENT: u64 = 96;
 /// The most bytes that TCP has in flight.
 const TCP_WINDOW_BYTES: u64 = 3 << 20;
+/// Nodes learn each other's load from probes, which is too slow for much shorter deadlines.
+const SHORT_TIMEOUT_MIN: Duration = Duration::from_secs(1);
 const URGENT_REQUEST_INTERVAL: Duration = Duration::from_millis(250);
 const COMPACTION_INTERVAL: Duration = Duration::from_secs(2);
 /// The lease that the urgent requests renew.
@@ -42,6 +44,8 @@ struct Schedule {
     /// The time in which the cluster must recover: 10 s or 30 rounds, and transfers.
     recovery: Duration,
     disturbed: Range<Duration>,
+    /// The timeout of the writes that begin during the disturbance, if it is not `recovery`.
+    short_timeout: Option<Duration>,
     /// When a member that the disturbance has hit must serve again.
     caught_up_at: Duration,
     /// When the clients stop.
@@ -69,7 +73,11 @@ impl Schedule {
         // At half the capacity, catching up takes as long as the member was away.
         let caught_up_at = disturbed.end + recovery + lasts * 3 / 2;
         let end = recovery + if verdict::leaves_members_behind(plan) { caught_up_at } else { disturbed.end + recovery };
-        Schedule { bytes_per_second, value_bytes, recovery, disturbed, caught_up_at, end }
+        // A value travels to the leader, and from there to the followers.
+        let lone_write = slot_time + transfer_time(2 * value_bytes);
+        let short_timeout =
+            plan.short_deadline_percent.map(|percent| SHORT_TIMEOUT_MIN.max(lone_write * percent / 100));
+        Schedule { bytes_per_second, value_bytes, recovery, disturbed, short_timeout, caught_up_at, end }
     }
 }
 
@@ -143,9 +151,10 @@ impl Run {
     /// Makes a call, and records its outcome. `value_bytes` is 0 for an urgent request.
     async fn call(&self, mut connections: Connections, at: &Member, path: &str, request: Message, value_bytes: u64) {
         let began = self.began.elapsed();
-        let Schedule { recovery, ref disturbed, .. } = self.schedule;
+        let Schedule { recovery, ref disturbed, short_timeout, .. } = self.schedule;
         let is_large = value_bytes > self.schedule.value_bytes;
         let timeout = if is_large { recovery + (disturbed.end - disturbed.start) } else { recovery };
+        let timeout = short_timeout.filter(|_| value_bytes > 0 && disturbed.contains(&began)).unwrap_or(timeout);
         let call = Call { to: at.client_address(), path, token: None, timeout };
         let failure = connections.unary(call, request).await.err();
         let request = Request { member: at.index, value_bytes, time: began..self.began.elapsed(), failure };

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 /// Under overload, the writes that succeed use at least this share of the capacity, in percent.
 const GOODPUT_PERCENT_MIN: u64 = 70;
+/// The same for short deadlines, which leave no time for the queues that keep a link busy.
+const SHORT_DEADLINE_GOODPUT_PERCENT_MIN: u64 = 30;
 /// The allowance for heartbeats, votes and probes, on each link in each direction.
 const SMALL_MESSAGE_BYTES_PER_SECOND: u64 = 4000;
 /// The most rows in the timeline of a run.
@@ -130,7 +132,8 @@ impl Observations {
             self.require_success("of urgent requests", is_urgent);
             let possible = schedule.bytes_per_second * (end - start - recovery).as_millis() as u64 / 1000;
             let percent = 100 * self.written_bytes(start + recovery..end) / possible;
-            if percent < GOODPUT_PERCENT_MIN {
+            journal::note(format_args!("under overload, writes use {percent} % of the capacity"));
+            if percent < schedule.short_timeout.map_or(GOODPUT_PERCENT_MIN, |_| SHORT_DEADLINE_GOODPUT_PERCENT_MIN) {
                 journal::violate(
                     rules::GOODPUT,
                     format_args!("under overload, writes use {percent} % of the capacity"),

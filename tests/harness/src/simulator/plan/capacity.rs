@@ -45,6 +45,9 @@ pub struct Capacity {
     /// The member that gets all writes. `None` if they are spread.
     pub origin: Option<usize>,
     pub disturbance: Disturbance,
+    /// The deadline of the writes of an overload, in percent of the time that a lone write takes.
+    /// `None` if they have the same long deadline as all other requests.
+    pub short_deadline_percent: Option<u32>,
 }
 
 /// Returns a number from `low` to `high`. Both bounds are frequent, and each order of magnitude
@@ -90,6 +93,7 @@ impl Capacity {
             value_ms: draw_with_bounds(random, 20, 1000),
             origin: random.percent(40).then(|| random.below(members) as usize),
             disturbance,
+            short_deadline_percent: (is_overloaded && random.percent(60)).then(|| 150 + random.below(200) as u32),
         }
     }
 

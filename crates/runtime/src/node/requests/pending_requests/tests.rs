@@ -59,27 +59,6 @@ fn a_write_waits_for_half_its_time_and_less_under_overload() {
 }
 
 #[test]
-fn one_large_write_that_misses_its_deadline_is_no_overload_but_two_are() {
-    let is_overloaded_after = |late_writes: u32| {
-        let clients = PendingRequests::<Kv>::default();
-        let start = Instant::now();
-        let queue = |seconds: u32, bytes| {
-            clients.insert(WaitMode::FixedDeadline, start + seconds * SECOND, Some(start), bytes).unwrap()
-        };
-        let (neighbour, _neighbour_answer) = queue(100, 1);
-        let large_writes = Vec::from_iter((1..=late_writes).map(|turn| queue(10 * turn * turn, 1 << 20)));
-        for (turn, (number, _answer)) in (1..).zip(large_writes) {
-            let deadline = 10 * turn * turn;
-            assert!(clients.try_admit(number, start + (deadline / 2 - 1) * SECOND).is_some());
-            clients.time_out_overdue_requests(start + (deadline + 1) * SECOND);
-        }
-        clients.try_admit(neighbour, start + 45 * SECOND).is_none()
-    };
-    assert!(!is_overloaded_after(1));
-    assert!(is_overloaded_after(2));
-}
-
-#[test]
 fn a_growing_queue_is_refused_long_before_its_deadlines_and_a_burst_is_not() {
     // Simulates a node that admits one write per second, and returns the second in which it first
     // refuses a write.
@@ -87,7 +66,7 @@ fn a_growing_queue_is_refused_long_before_its_deadlines_and_a_burst_is_not() {
         let clients = PendingRequests::<Kv>::default();
         let start = Instant::now();
         let timeouts = Timeouts { round: round * SECOND, backlog: 60 * SECOND, ..Timeouts::default() };
-        clients.update_progress_and_overload(timeouts, &WriteQueues::default(), false, start);
+        clients.update_progress_and_overload(timeouts, None, &WriteQueues::default(), false, start);
         (1..30).find(|second| {
             let now = start + *second * SECOND;
             for _ in 0..if *second == 1 { burst } else { per_second } {
@@ -125,6 +104,7 @@ fn a_sliding_deadline_moves_with_each_advance_up_to_its_limit() {
             let now = start + *second * SECOND;
             clients.update_progress_and_overload(
                 Timeouts::default(),
+                None,
                 &WriteQueues::default(),
                 *second <= last_advance,
                 now,
@@ -183,23 +163,117 @@ fn a_burst_in_two_waves_is_no_overload() {
     }
 }
 
+/// A node whose links carry one write per second. Each write has a timeout of 4 s.
+struct SlowNode {
+    clients: PendingRequests<Kv>,
+    start: Instant,
+    answers: Vec<oneshot::Receiver<ClientAnswer>>,
+}
+
+impl SlowNode {
+    const WRITE_BYTES: usize = 1 << 20;
+
+    fn new() -> SlowNode {
+        let node = SlowNode { clients: PendingRequests::default(), start: Instant::now(), answers: Vec::new() };
+        node.set_writes_of_peers(0);
+        node
+    }
+
+    fn set_writes_of_peers(&self, count: usize) {
+        let timeouts = Timeouts { round: SECOND / 10, backlog: 6 * SECOND, ..Timeouts::default() };
+        let links =
+            SharedLinks { bandwidth: Self::WRITE_BYTES as u64, peers_admitted_bytes: count * Self::WRITE_BYTES };
+        self.clients.update_progress_and_overload(timeouts, Some(links), &WriteQueues::default(), false, self.start);
+    }
+
+    fn at(&self, second: u32) -> Instant {
+        self.start + second * SECOND
+    }
+
+    /// Queues a write in second `queued`, and returns whether it is admitted in second `now`.
+    fn admits(&mut self, queued: u32, now: u32) -> bool {
+        self.admits_bytes(Self::WRITE_BYTES, queued, now)
+    }
+
+    fn admits_bytes(&mut self, bytes: usize, queued: u32, now: u32) -> bool {
+        let end = self.at(queued + 4);
+        let (number, answer) = self.clients.insert(sliding_until(end), end, Some(self.at(queued)), bytes).unwrap();
+        self.answers.push(answer);
+        self.clients.try_admit(number, self.at(now)).is_some()
+    }
+
+    fn begin_barrier(&self, second: u32) -> Option<u64> {
+        let (number, _) = self.clients.begin_barrier_if_needed(self.at(second))?;
+        self.clients.try_admit(number, self.at(second)).expect("a barrier is never refused");
+        Some(number)
+    }
+
+    fn time_out(&self, second: u32) {
+        self.clients.time_out_overdue_requests(self.at(second));
+    }
+}
+
 #[test]
-fn a_large_write_that_has_waited_and_then_timed_out_shortens_the_queue() {
-    let is_next_admitted = |is_first_answered: bool| {
-        let clients = PendingRequests::<Kv>::default();
-        let start = Instant::now();
-        let insert = |at: Instant| {
-            let end = at + 14 * SECOND;
-            clients.insert(sliding_until(end), end, Some(at), 1 << 20).unwrap()
-        };
-        let first = insert(start);
-        assert!(clients.try_admit(first.0, start + 6 * SECOND).is_some());
-        let next = insert(start + 10 * SECOND);
-        if is_first_answered {
-            clients.answer(first.0, ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)));
-        }
-        clients.time_out_overdue_requests(start + 15 * SECOND);
-        clients.try_admit(next.0, start + 15 * SECOND).is_some()
+fn a_write_that_has_timed_out_keeps_its_budget_until_a_later_barrier_ends() {
+    let mut node = SlowNode::new();
+    assert!(node.admits(0, 0));
+    assert_eq!(node.begin_barrier(1), None, "no write is overdue");
+    node.time_out(5);
+    assert_eq!(node.answers[0].try_recv(), Ok(ClientAnswer::Interrupted));
+    assert_eq!(node.clients.admitted_writes().bytes, SlowNode::WRITE_BYTES);
+
+    let barrier = node.begin_barrier(5).unwrap();
+    assert!(node.admits(6, 6));
+    node.time_out(11);
+    assert_eq!(node.begin_barrier(11), None, "one barrier runs at a time");
+    assert_eq!(node.clients.admitted_writes().writes, 2);
+    node.clients.answer(barrier, ClientAnswer::Interrupted);
+    assert_eq!(node.clients.admitted_writes().writes, 1, "the second write travels behind the barrier");
+
+    node.begin_barrier(11).unwrap();
+    node.time_out(60);
+    assert_eq!(node.clients.admitted_writes().bytes, 0, "a barrier that gets no answer holds no budget for ever");
+}
+
+#[test]
+fn delayed_writes_are_refused_only_after_a_delayed_write_has_timed_out() {
+    let admits_delayed_write = |first_admitted: u32, queued: u32| {
+        let mut node = SlowNode::new();
+        assert!(node.admits(0, first_admitted));
+        node.time_out(5);
+        node.admits(queued, queued + 1)
     };
-    assert_eq!([true, false].map(is_next_admitted), [true, false]);
+    assert!(!admits_delayed_write(1, 5));
+    assert!(admits_delayed_write(0, 5), "the first write did not fail because it had waited");
+    assert!(admits_delayed_write(1, 20), "the overload is over");
+}
+
+#[test]
+fn a_shedding_node_admits_as_many_new_writes_as_can_meet_their_deadlines() {
+    let mut node = SlowNode::new();
+    assert!(node.admits(0, 1));
+    node.time_out(5);
+    node.clients.forget_overdue_writes();
+    node.set_writes_of_peers(1);
+    assert_eq!([5; 3].map(|second| node.admits(second, second)), [true, true, false]);
+}
+
+#[test]
+fn a_shedding_node_admits_small_writes_behind_one_large_value_and_the_reverse() {
+    let huge = 10 * SlowNode::WRITE_BYTES;
+    let mut node = SlowNode::new();
+    assert!(node.admits_bytes(huge, 0, 1));
+    node.time_out(5);
+    assert!(node.admits_bytes(100, 5, 5));
+    node.clients.forget_overdue_writes();
+    assert!(node.admits_bytes(huge, 5, 5));
+}
+
+#[test]
+fn the_writes_of_a_stuck_peer_do_not_keep_all_writes_out() {
+    let mut node = SlowNode::new();
+    assert!(node.admits(0, 1));
+    node.time_out(5);
+    node.set_writes_of_peers(10);
+    assert_eq!((5..60).find(|second| node.admits(*second, *second)), Some(17));
 }
