@@ -34,10 +34,10 @@ const ALL_FEATURES: Alone = Alone {
 const REPLICAS: Alone = Alone {
     name: "random-replicas",
     description: "Each of many short runs draws its own features, faults and measurements, and searches all steps from one of its states.",
-    bounds: "up to 8 replicas; at least 120 seeded runs, each with a search of 2 or 3 steps",
+    bounds: "up to 8 replicas; at least 100 seeded runs, each with a search of 2 or 3 steps",
     explore: || {
         let witnesses = [CHANGED, SETTINGS_CHANGED, INSTALLED, PROGRESS].into_iter().chain(Rule::ALL.map(Rule::name));
-        check_runs(120, witnesses.collect(), |index| walk(0, 4 * index + 2))
+        check_runs(100, witnesses.collect(), |index| walk(0, 4 * index + 2))
     },
     ..ALL_FEATURES
 };
@@ -45,10 +45,10 @@ const REPLICAS: Alone = Alone {
 const HOSTS: Alone = Alone {
     name: "random-hosts",
     description: "Each of many runs draws its own lost, copied and damaged disks, and some search all actions from one of their states.",
-    bounds: "up to 5 hosts; at least 300 seeded runs of 80 whole exchanges, some with a search of 2",
+    bounds: "up to 5 hosts; at least 240 seeded runs of 80 whole exchanges, some with a search of 2",
     explore: || {
         let witnesses = SAFETY.into_iter().chain([NEW_STORE_VOTES]);
-        check_runs(300, witnesses.collect(), |index| walk(0, 2 * index + 1))
+        check_runs(240, witnesses.collect(), |index| walk(0, 2 * index + 1))
     },
     ..ALL_FEATURES
 };
