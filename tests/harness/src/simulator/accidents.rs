@@ -15,7 +15,7 @@ use crate::workload::http::{Attempt, HttpRequest};
 use futures_util::future::join_all;
 use paxos::daemon::serve::open_store;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 use tokio::time::sleep;
 
