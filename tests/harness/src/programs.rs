@@ -103,8 +103,14 @@ pub fn send_signal(child: &Child, signal: &str) {
 
 /// Suspends a child process, and waits until all its threads have stopped.
 pub fn suspend(child: &Child) {
-    send_signal(child, "STOP");
-    let threads = format!("/proc/{}/task", child.id());
+    suspend_process(child.id());
+}
+
+/// Like [`suspend`], for the child process with the ID `pid`.
+pub fn suspend_process(pid: u32) {
+    let sent = Command::new("kill").args(["-STOP", &pid.to_string()]).status();
+    assert!(sent.expect("there is a kill command").success());
+    let threads = format!("/proc/{pid}/task");
     let stopped = |thread: std::io::Result<std::fs::DirEntry>| {
         let stat = std::fs::read_to_string(thread.ok()?.path().join("stat")).ok()?;
         stat.rsplit_once(')')?.1.trim_start().starts_with('T').then_some(())

@@ -12,7 +12,7 @@ mod rotation;
 mod save_load;
 
 use paxos_harness::background::until_idle;
-use paxos_harness::programs::program;
+use paxos_harness::programs::{program, suspend_process};
 use paxos_harness::{Cluster, kv, text, until, wait};
 use proxy::{ProxyAction, is_write, start_lossy_proxy, start_proxy};
 use serde_json::{Value, json};
@@ -164,11 +164,11 @@ fn a_write_at_a_hanging_node_is_retried_at_the_next_in_the_same_session_and_appl
     let hangs = (leader + 1) % 3;
     let session_headers = SessionHeaders::default();
     let hanging = session_headers.clone();
-    let pid = cluster.pid(hangs).to_string();
+    let pid = cluster.pid(hangs);
     // The first node opens the session. It is made to hang just before it receives the write.
     let first = start_proxy(&cluster.http_addresses[hangs], move |request| {
         if is_write(request) {
-            assert!(Command::new("kill").args(["-STOP", &pid]).status().expect("the program runs").success());
+            suspend_process(pid);
         }
         record_session_headers(&hanging, request);
         ProxyAction::Forward

@@ -7,7 +7,7 @@ use crate::node::{Consistency, NodeHandle, Status, Timeouts};
 use crate::util::mutex::Mutex;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture};
-use paxos_model::mvcc::{Command, LEVEL, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
+use paxos_model::mvcc::{Command, Contact, LEVEL, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Act;
 use std::sync::Arc;
@@ -116,7 +116,7 @@ impl Ticker {
     /// Advances the timers to `now`. `has_passed` says whether a linearizable read barrier has
     /// succeeded since the last call, which proves contact with a quorum. The caller must obtain
     /// `state` before it reads the clock for `now`.
-    pub fn observe(
+    fn advance(
         &mut self,
         now: std::time::Instant,
         status: &Status,
@@ -133,8 +133,23 @@ impl Ticker {
         self.timers.timers.lock().advance(input, state);
     }
 
+    /// Advances the timers for programs written against releases 0.3 to 0.5. After contact with a
+    /// quorum, they must also call [`Ticker::set_timeouts`].
+    pub fn observe(&mut self, now: std::time::Instant, status: &Status, has_passed: bool, state: &Executor<Mvcc>) {
+        let contact =
+            status.leader.map_or(Contact::NoLeader, |_| if has_passed { Contact::Quorum } else { Contact::Leader });
+        let elapsed_ms = self.take_elapsed_ms(now);
+        self.timers.timers.lock().observe(elapsed_ms, contact, state);
+    }
+
+    /// Tells the timers by how much the node currently extends its timeouts for slow links and
+    /// disks.
+    pub fn set_timeouts(&self, timeouts: Timeouts) {
+        self.timers.timers.lock().set_latency_allowance_ms(timeouts.add_request_latency_ms(0));
+    }
+
     /// Advances the timers in the way of release 0.2: knowing a leader counts as contact with a
-    /// quorum, without a read barrier. [`Ticker::observe`] is the current way.
+    /// quorum, without a read barrier.
     pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
         let elapsed_ms = self.take_elapsed_ms(now);
         self.timers.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
@@ -193,7 +208,7 @@ pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Optio
         // Subscribe to the applied states just long enough to get one. A permanent subscription
         // would slow down every write.
         let Ok(state) = node.applied_states().next().await else { continue };
-        ticker.observe(Instant::now().into_std(), &status, has_passed, node.timeouts(), &state);
+        ticker.advance(Instant::now().into_std(), &status, has_passed, node.timeouts(), &state);
         timers.ticked.send_replace(Some(Instant::now()));
         if report.is_none() {
             report = ticker.take_report(&status).map(|act| propose_after_rounding_delay(node, act).boxed());

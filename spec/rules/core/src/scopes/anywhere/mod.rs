@@ -381,9 +381,9 @@ pub fn take(
         return if is_allowed(configuration, &offered) { Err("it panics".into()) } else { Ok(false) };
     };
     let (saved, sends) = cluster::split(step.outputs, |_, _| {});
+    let is_other = step.state.as_ref().is_some_and(|after| after != state) || saved.is_some() && saved != *stored;
     let stored_now = saved.or_else(|| stored.clone());
     let after = step.state.as_ref().unwrap_or(state);
-    let is_other = after != state || stored_now != *stored;
     if !is_other && sends.is_empty() {
         return Ok(false);
     }
