@@ -15,6 +15,7 @@
 //! keeps its share of the admission budget until a *barrier* ends. That is a linearizable read,
 //! which travels behind the value, and which the replica repeats if it is lost.
 
+use super::shedding::{Shedding, WriteClass};
 use super::waiter::{WaitMode, WriteQueues};
 use crate::machine::Hosted;
 use crate::machine::sizes;
@@ -53,8 +54,6 @@ const OVERLOAD_WAIT_MAX: Duration = Duration::from_secs(2);
 const OVERLOAD_QUEUE_WAIT_THRESHOLD: Duration = Duration::from_secs(8);
 /// A write is *delayed* if it was queued for longer than its timeout divided by this number.
 const DELAYED_WRITE_TIMEOUT_DIVISOR: u32 = 8;
-/// A shedding node that has admitted no write for this many of a write's timeouts tries that write.
-const SHEDDING_TIMEOUTS_WITHOUT_ADMISSION_MAX: u32 = 4;
 /// A write whose client no longer waits for the answer is dropped if it has been queued for this
 /// long. Before that, it is still passed to the replica.
 const ABANDONED_WRITE_QUEUE_TIME_MAX: Duration = Duration::from_millis(500);
@@ -183,9 +182,8 @@ struct RequestTable<M: Hosted> {
     overdue: Vec<OverdueWrite>,
     /// The request number of the running barrier, and when it began.
     barrier: Option<(u64, Instant)>,
-    /// Until this time, writes are refused by [`RequestTable::is_short_of_time`]. It moves forward
-    /// when a delayed write times out after admission, and with each such refusal.
-    sheds_until: Option<Instant>,
+    /// Selects the writes that [`RequestTable::is_short_of_time`] may refuse.
+    shedding: Shedding,
     /// The overload counter. It rises when a write is refused for waiting too long in the queue,
     /// and falls when a write is passed to the replica. See [`OVERLOAD_REFUSALS_MIN`].
     refusals: usize,
@@ -199,8 +197,6 @@ struct RequestTable<M: Hosted> {
     timeouts: Timeouts,
     /// `None` if the links are not measured.
     links: Option<SharedLinks>,
-    /// When an ordinary write was last admitted.
-    last_admitted_at: Option<Instant>,
     /// Whether a non-urgent write has completed since the last tick.
     has_written: bool,
     /// When this node last made progress, by completing a write or receiving log entries. A
@@ -225,6 +221,10 @@ impl<M: Hosted> PendingRequest<M> {
     /// Returns the time for which an ordinary write may wait, or zero for an urgent request.
     fn write_timeout(&self) -> Duration {
         self.queued_at.map_or(Duration::ZERO, |since| self.latest_deadline() - since)
+    }
+
+    fn class(&self) -> WriteClass {
+        WriteClass { bytes: self.bytes, timeout: self.write_timeout() }
     }
 
     fn latest_deadline(&self) -> Instant {
@@ -253,13 +253,8 @@ impl<M: Hosted> RequestTable<M> {
         self.charge_budget(number, request.bytes);
         self.overdue.push(OverdueWrite { number, bytes: request.bytes, admitted_at });
         if request.is_delayed_at(admitted_at) {
-            self.prolong_shedding(request.write_timeout(), now);
+            self.shedding.record_timeout(request.class(), now);
         }
-    }
-
-    /// Keeps shedding until the links are empty and a write with this `timeout` has left the queue.
-    fn prolong_shedding(&mut self, timeout: Duration, now: Instant) {
-        self.sheds_until = self.sheds_until.max(Some(now + self.timeouts.request(0) + timeout));
     }
 
     /// Whether the node is shedding writes, and `write` may have too little time left. Otherwise
@@ -269,7 +264,7 @@ impl<M: Hosted> RequestTable<M> {
     /// The estimates are cautious, and too high on links that were idle. So they apply only after a
     /// write has really missed its deadline, and never refuse a burst that can meet its deadlines.
     fn is_short_of_time(&self, write: &PendingRequest<M>, now: Instant) -> bool {
-        if self.sheds_until.is_none_or(|until| until <= now) || write.queued_at.is_none() {
+        if write.queued_at.is_none() || !self.shedding.applies_to(write.class(), now) {
             return false;
         }
         let time_left = write.latest_deadline() - now;
@@ -286,10 +281,7 @@ impl<M: Hosted> RequestTable<M> {
             return false;
         }
         let needed = 2 * self.timeouts.round + transfer_time(bytes_ahead + write.bytes, bandwidth) * 5 / 4;
-        // The estimate can stay too high, for example if a lagging peer reports writes that have
-        // long been decided. That must not keep all writes out.
-        let pause_max = SHEDDING_TIMEOUTS_WITHOUT_ADMISSION_MAX * write.write_timeout();
-        time_left < needed && self.last_admitted_at.is_some_and(|at| now - at < pause_max)
+        time_left < needed
     }
 
     fn charge_budget(&mut self, number: u64, bytes: usize) {
@@ -572,9 +564,6 @@ impl<M: Hosted> PendingRequests<M> {
         let is_shed = table.is_short_of_time(waiting, now);
         if is_shed || waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
             let waiting = table.remove(number)?;
-            if is_shed {
-                table.prolong_shedding(waiting.write_timeout(), now);
-            }
             table.add_refusals_to_overload_count(overload_weight(waiting.bytes));
             table.record_dequeued(number);
             drop(table);
@@ -595,7 +584,6 @@ impl<M: Hosted> PendingRequests<M> {
         table.queued_bytes -= bytes;
         if is_ordinary_write {
             table.charge_budget(number, bytes);
-            table.last_admitted_at = Some(now);
             table.refusals = table.refusals.saturating_sub(overload_weight(bytes));
             table.mark_overloaded_if_queue_grows(waited, queued_bytes, now);
         }
@@ -624,8 +612,12 @@ impl<M: Hosted> PendingRequests<M> {
             if matches!(answer, ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::Deadline))) {
                 table.record_timeout(number, &waiting, now);
             }
-            table.has_written |=
-                waiting.queued_at.is_some() && matches!(answer, ClientAnswer::Outcome(Outcome::Done(_)));
+            if let (Some(_), Some(admitted_at), ClientAnswer::Outcome(Outcome::Done(_))) =
+                (waiting.queued_at, waiting.admitted_at, &answer)
+            {
+                table.has_written = true;
+                table.shedding.record_success(waiting.class(), now - admitted_at, now);
+            }
             Some((waiting.client, answer))
         };
         let woken: Vec<_> = answers.into_iter().filter_map(waiting).collect();

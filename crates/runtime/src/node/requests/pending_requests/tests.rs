@@ -2,6 +2,7 @@
 //! tests supply the time themselves.
 
 use super::*;
+use paxos_model::replica::message::Done;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -245,7 +246,7 @@ fn delayed_writes_are_refused_only_after_a_delayed_write_has_timed_out() {
     };
     assert!(!admits_delayed_write(1, 5));
     assert!(admits_delayed_write(0, 5), "the first write did not fail because it had waited");
-    assert!(admits_delayed_write(1, 20), "the overload is over");
+    assert!(admits_delayed_write(1, 25), "the overload is over");
 }
 
 #[test]
@@ -275,5 +276,32 @@ fn the_writes_of_a_stuck_peer_do_not_keep_all_writes_out() {
     assert!(node.admits(0, 1));
     node.time_out(5);
     node.set_writes_of_peers(10);
-    assert_eq!((5..60).find(|second| node.admits(*second, *second)), Some(17));
+    assert_eq!((5..60).find(|second| node.admits(*second, *second)), Some(21));
+}
+
+#[test]
+fn a_timeout_sheds_no_writes_that_are_much_smaller_or_have_more_time() {
+    let mut node = SlowNode::new();
+    assert!(node.admits(0, 1));
+    node.time_out(5);
+    assert!(!node.admits(5, 6));
+    assert!(node.admits_bytes(100, 5, 6));
+    let end = node.at(11);
+    let (patient, _answer) =
+        node.clients.insert(sliding_until(end), end, Some(node.at(5)), SlowNode::WRITE_BYTES).unwrap();
+    assert!(node.clients.try_admit(patient, node.at(6)).is_some());
+}
+
+#[test]
+fn a_quick_write_ends_the_shedding_and_a_slow_one_does_not() {
+    let admits_delayed_write_after = |seconds: u32| {
+        let mut node = SlowNode::new();
+        assert!(node.admits(0, 1));
+        node.time_out(5);
+        assert!(node.admits(5, 5));
+        node.clients.send_answers(vec![(2, ClientAnswer::Outcome(Outcome::Done(Done::Expired)))], node.at(5 + seconds));
+        node.admits(8, 9)
+    };
+    assert!(admits_delayed_write_after(1));
+    assert!(!admits_delayed_write_after(2));
 }

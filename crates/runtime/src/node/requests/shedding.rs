@@ -1,0 +1,51 @@
+//! Remembers which writes have recently missed their deadlines, after a wait in the queue.
+//!
+//! A node refuses similar writes early if they seem to have too little time left. Its estimates are
+//! cautious, so they must apply to as few writes as possible, and for a short time. Only a real
+//! timeout begins or prolongs the shedding: if refusals did, it would keep itself going.
+
+use std::time::{Duration, Instant};
+
+/// Shedding lasts for this many timeouts of the write that has begun it.
+const DURATION_IN_TIMEOUTS: u32 = 4;
+/// A write is *quick* if it takes at most its timeout divided by this number, once it is admitted.
+const QUICK_WRITE_TIMEOUT_DIVISOR: u32 = 3;
+
+/// The size and the timeout of a write.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WriteClass {
+    pub(super) bytes: usize,
+    pub(super) timeout: Duration,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Shedding {
+    /// The write that has timed out, and when the shedding ends.
+    cause: Option<(WriteClass, Instant)>,
+}
+
+impl Shedding {
+    /// Whether `write` is about as likely to miss its deadline as the one that did: it is not much
+    /// smaller, and has not much more time.
+    pub(super) fn applies_to(&self, write: WriteClass, now: Instant) -> bool {
+        self.cause.is_some_and(|(missed, until)| {
+            now < until && write.bytes >= missed.bytes / 2 && write.timeout <= missed.timeout * 5 / 4
+        })
+    }
+
+    /// Records that `write` has timed out after a wait. It does not replace a much larger write,
+    /// because the larger ones fill the links.
+    pub(super) fn record_timeout(&mut self, write: WriteClass, now: Instant) {
+        if self.cause.is_none_or(|(missed, until)| until <= now || write.bytes >= missed.bytes / 2) {
+            self.cause = Some((write, now + DURATION_IN_TIMEOUTS * write.timeout));
+        }
+    }
+
+    /// Records that `write` was done, `took` after its admission. A quick write ends the shedding:
+    /// the timeout then had another cause, such as an outage.
+    pub(super) fn record_success(&mut self, write: WriteClass, took: Duration, now: Instant) {
+        if self.applies_to(write, now) && took <= write.timeout / QUICK_WRITE_TIMEOUT_DIVISOR {
+            self.cause = None;
+        }
+    }
+}
