@@ -10,7 +10,7 @@ use paxos_rules::properties::specified::Specified;
 use paxos_rules::scopes::prefix::BEGINNING;
 use paxos_rules::scopes::run::Search;
 use paxos_rules::scopes::standalone::Alone;
-use paxos_rules::scopes::{ScopeInMode, ScopeOf};
+use paxos_rules::scopes::{Losses, ScopeInMode, ScopeOf};
 use std::path::Path;
 use std::time::Duration;
 
@@ -72,6 +72,13 @@ impl<M: Specified> Catalogue for Single<M> {
             // Drop the hints for options that a script depends on, as that of a membership change
             // does.
             hints.retain(|hint| !["--slots", "--lose", "--values 0"].iter().any(|option| hint.contains(option)));
+            // `--replicas` does not count the nodes that join.
+            if self.scope.replicas - self.scope.joining.len() <= 3 {
+                hints.retain(|hint| !hint.contains("--replicas"));
+            }
+            if self.scope.replicas > 3 && self.scope.losses == Losses::None {
+                hints.insert(0, "node 2 cut off, if no quorum needs it (leave out --lose)".into());
+            }
         }
         hints
     }

@@ -136,6 +136,9 @@ fn run_own(catalogue: &dyn Catalogue, task: &Task, bar: &mut Bar, console: &mut 
     in_parallel(1, work, |events| {
         let mut states = 0;
         let mut has_warned = false;
+        let hints = catalogue.hints(&task.name);
+        // A scope that cannot be made smaller takes a few seconds on a busy machine.
+        let warns_after = if hints.is_empty() { 5 * GROWING_AFTER } else { GROWING_AFTER };
         loop {
             match events.recv_timeout(GROWING_AFTER / 10) {
                 Ok(Event::Ended(run)) => return Some(*run),
@@ -147,9 +150,9 @@ fn run_own(catalogue: &dyn Catalogue, task: &Task, bar: &mut Bar, console: &mut 
                 // The search has panicked, and `in_parallel` passes that on.
                 Err(RecvTimeoutError::Disconnected) => return None,
             }
-            if !has_warned && began.elapsed() >= GROWING_AFTER {
+            if !has_warned && began.elapsed() >= warns_after {
                 has_warned = true;
-                let warning = growth_warning(states, &catalogue.hints(&task.name));
+                let warning = growth_warning(states, &hints);
                 bar.suspend(|| _ = writeln!(console.err, "{warning}"));
             }
         }

@@ -83,3 +83,10 @@ fn conflicting_options_are_refused_in_one_line() {
         assert!(error.contains(why) && !error.contains('\n'), "{options}: {error}");
     }
 }
+
+#[test]
+fn the_hints_for_a_new_member_name_only_options_that_change_the_scope() {
+    let hints = |options| own(options).unwrap().hints(OWN).concat();
+    assert_eq!(hints("--add 3 --lose none"), "node 2 cut off, if no quorum needs it (leave out --lose)");
+    assert_eq!(hints("--replicas 4 --add 4"), "three replicas (--replicas 3)");
+}
