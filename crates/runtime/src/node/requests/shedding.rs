@@ -8,8 +8,12 @@ use std::time::{Duration, Instant};
 
 /// Shedding lasts for this many timeouts of the write that has begun it.
 const DURATION_IN_TIMEOUTS: u32 = 4;
+/// If an overload outlasts the shedding, the links fill up again, and take seconds to drain.
+const DURATION_MIN: Duration = Duration::from_secs(15);
+/// If timeouts return as soon as the shedding has ended, it lasts this many times as long.
+const LASTING_OVERLOAD_FACTOR: u32 = 4;
 /// A write is *quick* if it takes at most its timeout divided by this number, once it is admitted.
-const QUICK_WRITE_TIMEOUT_DIVISOR: u32 = 3;
+const QUICK_WRITE_TIMEOUT_DIVISOR: u32 = 6;
 
 /// The size and the timeout of a write.
 #[derive(Clone, Copy, Debug)]
@@ -33,12 +37,17 @@ impl Shedding {
         })
     }
 
-    /// Records that `write` has timed out after a wait. It does not replace a much larger write,
-    /// because the larger ones fill the links.
+    /// Records that `write` has timed out after a wait.
     pub(super) fn record_timeout(&mut self, write: WriteClass, now: Instant) {
-        if self.cause.is_none_or(|(missed, until)| until <= now || write.bytes >= missed.bytes / 2) {
-            self.cause = Some((write, now + DURATION_IN_TIMEOUTS * write.timeout));
-        }
+        let duration = DURATION_MIN.max(DURATION_IN_TIMEOUTS * write.timeout);
+        let until = match self.cause {
+            // The larger writes are the ones that fill the links.
+            Some((missed, until)) if now < until && write.bytes < missed.bytes / 2 => return,
+            Some((_, until)) if now < until => until.max(now + duration),
+            Some((_, until)) if now < until + duration => now + LASTING_OVERLOAD_FACTOR * duration,
+            _ => now + duration,
+        };
+        self.cause = Some((write, until));
     }
 
     /// Records that `write` was done, `took` after its admission. A quick write ends the shedding:

@@ -302,6 +302,21 @@ fn a_quick_write_ends_the_shedding_and_a_slow_one_does_not() {
         node.clients.send_answers(vec![(2, ClientAnswer::Outcome(Outcome::Done(Done::Expired)))], node.at(5 + seconds));
         node.admits(8, 9)
     };
-    assert!(admits_delayed_write_after(1));
-    assert!(!admits_delayed_write_after(2));
+    assert!(admits_delayed_write_after(0));
+    assert!(!admits_delayed_write_after(1));
+}
+
+#[test]
+fn shedding_lasts_longer_if_timeouts_return_soon_after_it() {
+    let sheds_long_after_second_timeout = |second: u32| {
+        let mut node = SlowNode::new();
+        for queued in [0, second] {
+            assert!(node.admits(queued, queued + 1));
+            node.time_out(queued + 5);
+            node.clients.forget_overdue_writes();
+        }
+        !node.admits(second + 40, second + 41)
+    };
+    assert!(sheds_long_after_second_timeout(25));
+    assert!(!sheds_long_after_second_timeout(60));
 }
