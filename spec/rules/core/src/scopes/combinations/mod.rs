@@ -2,9 +2,9 @@
 //! default check has some hundred of them (`scopes.rs`).
 //!
 //! A scope has only the features that its author thought of combining. A run here picks its own
-//! (`features.rs`). It is then driven by faults (`schedule.rs`), clients
-//! (`clients.rs`) and an operator (`operator.rs`). The nodes' measurements change from step to step
-//! (`measurements.rs`). Some runs use the production store (`workload.rs`).
+//! (`features.rs`). It is then driven by faults (`schedule.rs`), clients (`clients.rs`) and an
+//! operator (`operator.rs`). The nodes' measurements change from step to step (`measurements.rs`).
+//! Some runs use the production store (`workload.rs`).
 //!
 //! The properties are those of the scopes, and the same code checks them (`cluster.rs`). The engine
 //! does not choose the steps: a uniform choice among all messages ever sent seldom decides a slot,
