@@ -21,8 +21,8 @@ use stateright::Model;
 /// The number of delayed messages that a search may deliver, beside those in flight.
 const LATE_MESSAGES: usize = 4;
 
-/// Searches every sequence of up to `depth` steps. The cluster stays in its state, unless a sequence
-/// violates a property: its steps are then appended to those of the run.
+/// Searches every sequence of up to `depth` steps. The cluster stays in its state, unless a
+/// sequence violates a property: its steps are then appended to those of the run.
 pub(super) fn search<M: Workload>(cluster: &mut Cluster<M>, late: &[Envelope<M>], depth: usize) -> Checked {
     let system = system(cluster, late);
     let is_at_running_node = |action: &Action| match *action {
