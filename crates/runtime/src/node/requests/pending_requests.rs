@@ -261,8 +261,8 @@ impl<M: Hosted> RequestTable<M> {
     /// each write of an overload would wait until it is too late: the links would stay busy, and no
     /// client would get an answer.
     ///
-    /// The estimates are cautious, and too high on links that were idle. So they apply only after a
-    /// write has really missed its deadline, and never refuse a burst that can meet its deadlines.
+    /// The estimates are cautious, and too high on links that were idle: they can refuse a write
+    /// that would have met its deadline. So they apply only after a write has really missed one.
     fn is_short_of_time(&self, write: &PendingRequest<M>, now: Instant) -> bool {
         if write.queued_at.is_none() || !self.shedding.applies_to(write.class(), now) {
             return false;

@@ -10,6 +10,8 @@ use std::time::{Duration, Instant};
 const DURATION_IN_TIMEOUTS: u32 = 4;
 /// If an overload outlasts the shedding, the links fill up again, and take seconds to drain.
 const DURATION_MIN: Duration = Duration::from_secs(15);
+/// A write with a long timeout must not cause refusals long after its overload has ended.
+const DURATION_MAX: Duration = Duration::from_secs(60);
 /// If timeouts return as soon as the shedding has ended, it lasts this many times as long.
 const LASTING_OVERLOAD_FACTOR: u32 = 4;
 /// A write is *quick* if it takes at most its timeout divided by this number, once it is admitted.
@@ -39,12 +41,12 @@ impl Shedding {
 
     /// Records that `write` has timed out after a wait.
     pub(super) fn record_timeout(&mut self, write: WriteClass, now: Instant) {
-        let duration = DURATION_MIN.max(DURATION_IN_TIMEOUTS * write.timeout);
+        let duration = (DURATION_IN_TIMEOUTS * write.timeout).clamp(DURATION_MIN, DURATION_MAX);
         let until = match self.cause {
             // The larger writes are the ones that fill the links.
             Some((missed, until)) if now < until && write.bytes < missed.bytes / 2 => return,
             Some((_, until)) if now < until => until.max(now + duration),
-            Some((_, until)) if now < until + duration => now + LASTING_OVERLOAD_FACTOR * duration,
+            Some((_, until)) if now < until + duration => now + DURATION_MAX.min(LASTING_OVERLOAD_FACTOR * duration),
             _ => now + duration,
         };
         self.cause = Some((write, until));
@@ -55,6 +57,24 @@ impl Shedding {
     pub(super) fn record_success(&mut self, write: WriteClass, took: Duration, now: Instant) {
         if self.applies_to(write, now) && took <= write.timeout / QUICK_WRITE_TIMEOUT_DIVISOR {
             self.cause = None;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn shedding_ends_a_minute_after_the_last_timeout_however_long_the_timeouts_are() {
+        let seconds = Duration::from_secs;
+        let write = WriteClass { bytes: 100_000, timeout: seconds(300) };
+        let mut shedding = Shedding::default();
+        let start = crate::host::now();
+        for timed_out_at in [start, start + seconds(61)] {
+            shedding.record_timeout(write, timed_out_at);
+            assert!(shedding.applies_to(write, timed_out_at + seconds(59)));
+            assert!(!shedding.applies_to(write, timed_out_at + seconds(60)));
         }
     }
 }
