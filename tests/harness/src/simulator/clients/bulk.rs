@@ -24,7 +24,8 @@ pub(in crate::simulator) async fn run(mut client: Client, bulk: Bulk) {
         if client.load.has_ended() {
             break;
         }
-        let member = client.any_member();
+        let leader = client.cluster.leader().filter(|_| bulk.writes_at_leader);
+        let member = leader.unwrap_or_else(|| client.any_member());
         let put = message().with(1, format!("{prefix}{}", number % keys)).with(2, &value);
         match call_in_time(&mut client, member, PUT, put).await {
             Ok(_) => journal::count("large values written"),

@@ -187,3 +187,18 @@ pub(super) fn draw_long_ones(random: &mut Random, duration: Duration) -> Vec<Fau
     }
     faults
 }
+
+/// Draws an outage during which a follower falls behind. The follower comes back over a slow link,
+/// and the leader dies before it has caught up. Independent faults rarely meet in this order.
+pub(super) fn draw_failover_beside_lagging_member(random: &mut Random, duration: Duration) -> Vec<Fault> {
+    let follower = Target::Follower(random.below(4) as usize);
+    let cut = FaultKind::Cut { outgoing: true, incoming: true, only_one_peer: false };
+    let outage = *random.pick(&[cut, FaultKind::Pause, FaultKind::Crash(Moment::Now)]);
+    let returns_at = ms(random.within(4000..12_000));
+    let leader_dies_at = returns_at + ms(random.below(3000));
+    vec![
+        Fault::new(Duration::ZERO, duration, draw_slow_link(random), follower),
+        Fault::new(Duration::ZERO, returns_at, outage, follower),
+        Fault::new(leader_dies_at, duration - leader_dies_at, FaultKind::Crash(Moment::Now), Target::Leader),
+    ]
+}

@@ -15,6 +15,23 @@ pub struct Bulk {
     pub fills_store: bool,
     /// The chance in percent that a client deletes its keys after the store has refused one.
     pub delete_percent: u64,
+    /// Whether they write at the leader. Otherwise they soon all wait for a slow member, which
+    /// then does not fall behind.
+    pub writes_at_leader: bool,
+}
+
+impl Bulk {
+    /// Draws clients that write faster than a slow link carries, and do not fill the store.
+    pub(super) fn draw_overwriting(random: &mut Random) -> Bulk {
+        Bulk {
+            clients: *random.pick(&[1, 6]),
+            value_bytes: *random.pick(&[4_000, 30_000, 200_000]),
+            bytes_per_second: 400_000,
+            fills_store: false,
+            delete_percent: 0,
+            writes_at_leader: true,
+        }
+    }
 }
 
 /// A step of the operator.
@@ -109,6 +126,7 @@ impl Features {
                 bytes_per_second: if fills_store { random.within(500_000..2_000_000) } else { 400_000 },
                 fills_store,
                 delete_percent: *random.pick(&[0, 10]),
+                writes_at_leader: false,
             }
         });
         Features {

@@ -197,7 +197,7 @@ impl Plan {
         let plan = Plan::draw_features(seed, random);
         let duration = ms(random.within(30_000..60_000));
         let changes = plan.features.changes;
-        Plan {
+        let mut plan = Plan {
             members: *random.pick(&[3, 3, 3, 5]),
             tuning: Tuning { store_mib: None, ..plan.tuning },
             features: Features {
@@ -209,7 +209,14 @@ impl Plan {
             duration,
             faults: faults::draw_long_ones(random, duration),
             ..plan
+        };
+        if random.percent(20) {
+            // Large values need a high feature level, which cannot be raised during the outage.
+            plan.binary = Binary::PaxosEtcd;
+            plan.features.bulk = Some(Bulk::draw_overwriting(random));
+            plan.faults = faults::draw_failover_beside_lagging_member(random, duration);
         }
+        plan
     }
 
     /// Returns the plan in which nodes with default options carry the load of `capacity`.
