@@ -1,6 +1,5 @@
 //! Runs fixed seeds of the simulator. `cargo simulate` runs new ones.
 
-use paxos_harness::simulator::rules::KnownFault;
 use paxos_harness::simulator::{Launcher, Report, run_if_launched};
 
 paxos_harness::replace_c_library!();
@@ -37,8 +36,6 @@ const REQUIRED_COUNTS: &[&str] = &[
 ];
 const REPEATED_SEED: u64 = 9;
 const OTHER_SEED: u64 = 6;
-/// Each known fault must show in one of the seeds up to this one.
-const SEEDS_FOR_KNOWN_FAULTS: u64 = 500;
 
 #[test]
 #[ignore = "the other tests run this in a process of its own for each seed"]
@@ -48,7 +45,7 @@ fn launched_run() {
 
 fn run_passing(seed: u64) -> Report {
     let report = LAUNCHER.run(seed);
-    assert!(report.failures().next().is_none(), "{report}");
+    assert!(report.violations.is_empty(), "{report}");
     report
 }
 
@@ -66,18 +63,4 @@ fn a_seed_repeats_in_another_process() {
     let [first, again, other] = [REPEATED_SEED, REPEATED_SEED, OTHER_SEED].map(run).map(|it| it.join().unwrap());
     assert_eq!((first.digest, first.simulated, &first.counts), (again.digest, again.simulated, &again.counts));
     assert_ne!(first.digest, other.digest);
-}
-
-#[test]
-#[ignore = "takes long: `.ci/run slow`"]
-fn random_seeds_find_each_known_fault() {
-    let mut missing = Vec::from(KnownFault::ALL);
-    for seed in 1..=SEEDS_FOR_KNOWN_FAULTS {
-        let report = run_passing(seed);
-        missing.retain(|fault| report.violations.iter().all(|violation| violation.expected_as != Some(*fault)));
-        if missing.is_empty() {
-            return;
-        }
-    }
-    panic!("no run shows {missing:?}: if that is fixed, remove it from `KnownFault`");
 }

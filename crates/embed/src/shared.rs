@@ -255,6 +255,8 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
         fn deduplicate_snapshot_item(&self, item: &mut M::Item) = self.0.deduplicate_snapshot_item(item);
         fn history_bytes(&self) -> u64 = self.0.history_bytes();
         fn state_bytes(&self) -> Option<u64> = self.0.state_bytes();
+        fn data_etcd_bytes(&self) -> u64 = self.0.data_etcd_bytes();
+        fn free_memory_bytes(state: &Executor<Self>) -> u64 = Self::unwrap_state_if_built_in(state).as_ref().map_or(u64::MAX, M::free_memory_bytes);
         fn tombstones(&self) -> usize = self.0.tombstones();
         fn collect(keep: u64) -> Option<Self::Command> = M::collect(keep).map(SizedCommand::from);
         fn floor(&self) -> u64 = self.0.floor();

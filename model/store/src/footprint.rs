@@ -51,6 +51,12 @@ impl MemoryFootprint {
         self.add_memory_of_keys(KeyCountAndSize::of_record(record));
     }
 
+    /// Adds the memory of `count` leases to the estimate.
+    #[doc(hidden)]
+    pub fn add_memory_of_leases(&mut self, count: usize) {
+        self.data += MEMORY_BYTES_PER_LEASE * count as u64;
+    }
+
     /// Returns the most memory that the keys and leases may use under this memory `quota`, in
     /// bytes. The limit is half of the quota, because a node holds two copies of the store while it
     /// receives a snapshot. The limit is lower if too little memory would remain to delete all keys
@@ -97,7 +103,8 @@ impl Mvcc {
     /// 2 are not included.
     #[doc(hidden)]
     pub fn memory_footprint(&self) -> MemoryFootprint {
-        let mut footprint = MemoryFootprint { data: MEMORY_BYTES_PER_LEASE * self.leases.len() as u64, deletion: 0 };
+        let mut footprint = MemoryFootprint::default();
+        footprint.add_memory_of_leases(self.leases.len());
         footprint.add_memory_of_keys(self.keyspace.totals);
         footprint
     }

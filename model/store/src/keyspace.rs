@@ -120,7 +120,7 @@ impl KeyCountAndSize {
 }
 
 /// Returns the approximate memory that `record` uses, in bytes.
-fn record_memory_bytes(record: &Record) -> u64 {
+pub(super) fn record_memory_bytes(record: &Record) -> u64 {
     record.size() as u64 + RECORD_OVERHEAD_BYTES
 }
 

@@ -30,6 +30,7 @@ pub mod delegation;
 pub mod dispatcher;
 mod draft;
 mod error;
+mod etcd_units;
 mod footprint;
 mod history;
 mod idempotency;

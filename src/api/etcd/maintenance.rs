@@ -44,15 +44,14 @@ pub(super) async fn status(call: &Call, _: Empty) -> Result<StatusResponse, Stat
     let summary = service.monitor.status_summary(&call.context()).await?;
     let members = client_visible_members(call, Consistency::Local).await?;
     let replica = summary.replica;
-    let size = summary.size;
     let describe = |alarm: Alarm| format!("memberID:{} alarm:{} ", alarm.member, ALARM_KINDS[alarm.kind as usize].name);
     let alarm = active_alarms(call).await?.1.into_iter().map(describe);
     let no_leader = replica.leader.is_none().then(|| "etcdserver: no leader".to_owned());
     Ok(StatusResponse {
         header: call.response_header(summary.revision),
         version: VERSION.into(),
-        db_size: size.total as i64,
-        db_size_in_use: size.in_use as i64,
+        db_size: summary.database_bytes as i64,
+        db_size_in_use: summary.database_bytes as i64,
         leader: replica.leader.map_or(0, |leader| member_id(usize::from(leader) as u64)),
         raft_index: replica.decided,
         raft_applied_index: replica.applied,

@@ -87,6 +87,7 @@ fn status_body(status: NodeStatus) -> Value {
         "too_full_to_vote": status.is_too_full_to_vote,
         "file_system": status.file_system,
         "memory": status.memory,
+        "restore_limits": status.restore_limits,
         "sizes": {
             "log_slots": replica.log_slots,
             "sessions": replica.sessions,

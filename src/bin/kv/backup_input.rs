@@ -8,9 +8,12 @@
 #![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
 use flate2::read::MultiGzDecoder;
+use paxos::backup::Head;
+use paxos::backup::format2::{Line, Reader, State};
 use paxos::etcd_snapshot;
 use paxos::text_file::Utf8Reader;
 use sha2::{Digest, Sha256};
+use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek};
 use std::os::unix::fs::FileExt;
@@ -46,6 +49,63 @@ pub(crate) struct BackupInput {
     /// How many bytes at the start of the file are the backup's text. For a snapshot, this excludes
     /// the hash at the end. For a plain backup it is `u64::MAX`.
     text_bytes: u64,
+}
+
+/// Where a line is in the text of a backup, and what it was when it was first read.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LinePlace {
+    offset: u64,
+    length: u32,
+    checksum: u32,
+}
+
+/// The position of a [`TrackingReader`], and the checksum of what it has read since the last call
+/// of [`ReadPosition::take_place`].
+#[derive(Default)]
+struct ReadPosition {
+    start: u64,
+    end: u64,
+    hasher: crc32fast::Hasher,
+}
+
+impl ReadPosition {
+    fn take_place(&mut self) -> LinePlace {
+        let offset = std::mem::replace(&mut self.start, self.end);
+        let length = u32::try_from(self.end - offset).unwrap_or(u32::MAX);
+        LinePlace { offset, length, checksum: std::mem::take(&mut self.hasher).finalize() }
+    }
+}
+
+/// Records how far its user has read.
+struct TrackingReader<'a, R> {
+    input: R,
+    position: &'a RefCell<ReadPosition>,
+}
+
+impl<R: BufRead> Read for TrackingReader<'_, R> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(buffer)?;
+        self.consume(count);
+        Ok(count)
+    }
+}
+
+impl<R: BufRead> BufRead for TrackingReader<'_, R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        self.input.fill_buf()
+    }
+
+    fn consume(&mut self, count: usize) {
+        // The consumed bytes are still buffered, so this reads nothing.
+        if count > 0
+            && let Ok(buffered) = self.input.fill_buf()
+        {
+            let mut position = self.position.borrow_mut();
+            position.hasher.update(&buffered[..count]);
+            position.end += count as u64;
+        }
+        self.input.consume(count);
+    }
 }
 
 impl From<File> for BackupInput {
@@ -120,6 +180,46 @@ impl BackupInput {
     pub(crate) fn text_reader(&mut self) -> Result<impl BufRead, String> {
         self.file.rewind().map_err(read_error_message)?;
         Ok(BufReader::new(CarriageReturnFilter(Utf8Reader::new((&self.file).take(self.text_bytes)))))
+    }
+
+    /// Reads and verifies the whole backup, and calls `each` for every line. Afterwards
+    /// [`BackupInput::read_line`] can read the lines in any order.
+    pub(super) fn for_each_line(
+        &mut self,
+        mut each: impl FnMut(Line, LinePlace),
+    ) -> Result<(Head, Option<State>), String> {
+        let position = RefCell::new(ReadPosition::default());
+        let beginning = {
+            let mut reader = Reader::new(TrackingReader { input: self.text_reader()?, position: &position })?;
+            position.borrow_mut().take_place();
+            for line in &mut reader {
+                each(line?, position.borrow_mut().take_place());
+            }
+            (reader.head, reader.state)
+        };
+        self.undo_conversions(position.into_inner().end)?;
+        Ok(beginning)
+    }
+
+    /// Replaces a file that an editor has converted with a temporary copy of the original text, in
+    /// which the places of the lines are valid. `text_bytes` is the length of that text.
+    fn undo_conversions(&mut self, text_bytes: u64) -> Result<(), String> {
+        let length = self.file.metadata().map_err(read_error_message)?.len().min(self.text_bytes);
+        let mut first = [0; 2];
+        self.file.read_exact_at(&mut first, 0).map_err(read_error_message)?;
+        if length != text_bytes || first != *b"{\"" {
+            let copy = copy_to_temporary_file(self.text_reader()?);
+            *self = copy.map_err(|error| format!("cannot be converted in a temporary file: {error}"))?.into();
+        }
+        Ok(())
+    }
+
+    /// Reads the line at `place` again, without the white space around it.
+    pub(super) fn read_line(&self, place: LinePlace) -> Result<String, String> {
+        let mut bytes = vec![0; place.length as usize];
+        self.file.read_exact_at(&mut bytes, place.offset).map_err(read_error_message)?;
+        let text = str::from_utf8(bytes.trim_ascii()).ok().filter(|_| crc32fast::hash(&bytes) == place.checksum);
+        text.map(str::to_owned).ok_or_else(|| format!("has another line at byte {}", place.offset))
     }
 }
 

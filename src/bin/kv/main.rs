@@ -30,6 +30,7 @@ mod records;
 mod refusals;
 mod requirements;
 mod restore;
+mod restore_order;
 mod resume;
 mod rotation;
 mod save;

@@ -5,9 +5,11 @@ use super::output;
 use super::restore::{fetch_users, is_below_feature_level};
 use super::status::query_every_node;
 use paxos::backup::format2::Line;
-use paxos::model::mvcc::{Account, FEATURE_LEVEL_3, Required, Roles};
+use paxos::model::mvcc::{Account, FEATURE_LEVEL_3, Record, Required, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
+use paxos_runtime::storage::{LimitUse, RestoreLimit, RestoreLimits, RestoreSize, RestoreSizeCounter};
+use serde::Deserialize;
 use serde_json::Value;
 
 /// The upper limit, in bytes, of the safety margin that a node leaves unused on its file system.
@@ -21,22 +23,27 @@ const EMPTY_DATA_DIRECTORY_BYTES: u64 = 12 << 20;
 /// The requirements that a backup places on a cluster.
 #[derive(Default)]
 pub(super) struct RestoreRequirements {
-    /// The minimum space that the backup's keys take in a store.
-    bytes: u64,
+    size: RestoreSizeCounter,
     accounts: Vec<Account>,
     roles: Roles,
 }
 
 impl RestoreRequirements {
     pub(super) fn add_backup_line(&mut self, line: &Line) {
-        let bytes = match line {
-            Line::Entry(entry) => entry.key.len() + entry.val.len(),
-            Line::Key(key) => key.record().key.len() + key.record().value.len(),
-            Line::User(user) => return self.accounts.push(user.clone().into()),
-            Line::Roles(roles) => return self.roles = roles.clone().try_into().unwrap_or_default(),
-            _ => return,
-        };
-        self.bytes += paxos_runtime::storage::estimate_record_disk_bytes(bytes).start();
+        match line {
+            Line::Entry(entry) => self.size.add_record(&Record {
+                key: entry.key.clone().into(),
+                value: entry.val.clone().into(),
+                version: i64::from(!entry.val.is_empty()),
+                ver: entry.ver,
+                ..Record::default()
+            }),
+            Line::Key(key) => self.size.add_record(key.record()),
+            Line::Lease(_) => self.size.add_leases(1),
+            Line::User(user) => self.accounts.push(user.clone().into()),
+            Line::Roles(roles) => self.roles = roles.clone().try_into().unwrap_or_default(),
+            _ => {}
+        }
     }
 
     /// Fails with a list of all requirements that the cluster does not meet.
@@ -45,15 +52,16 @@ impl RestoreRequirements {
     /// `--resume` was given. A resumed restore goes on with the keys even if the caller may not add
     /// the backup's users.
     pub(super) fn check_against_cluster(
-        &self,
+        mut self,
         client: &Client,
         is_enforced: bool,
         resumes: bool,
     ) -> Result<(), Failure> {
         let statuses: Vec<Value> = query_every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
+        let size = std::mem::take(&mut self.size).finish();
         let mut problems: Vec<String> =
-            statuses.iter().filter_map(|status| self.node_space_shortage_message(status)).collect();
-        problems.extend(self.shared_disk_shortage_message(&statuses).filter(|_| problems.is_empty()));
+            statuses.iter().filter_map(|status| node_shortage_message(size, status)).collect();
+        problems.extend(shared_disk_shortage_message(size.page_bytes, &statuses).filter(|_| problems.is_empty()));
         if self.roles != Roles::default() && is_below_feature_level(client, FEATURE_LEVEL_3) {
             problems.push(format!("roles and passwords need feature level {FEATURE_LEVEL_3}: run `kv upgrade finish`"));
         }
@@ -69,47 +77,6 @@ impl RestoreRequirements {
         } else {
             Err(Failure::Refused(format!("nothing was written: {}", problems.join("; "))))
         }
-    }
-
-    /// Returns an error message if the keys do not fit into the store of the node that reported
-    /// `status`. Prints a warning if they nearly fill it.
-    fn node_space_shortage_message(&self, status: &Value) -> Option<String> {
-        let node = &status["node"];
-        let limit = status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9;
-        let why = format!(
-            "the backup's keys take at least {} MiB, and node {node} has space for {} MiB. Raise its \
-             `store_max_mib`, or free space on its file system",
-            self.bytes.div_ceil(1 << 20),
-            limit >> 20
-        );
-        if (limit / 3 * 2..limit).contains(&self.bytes) {
-            output::print_to_stderr(&format!("warning: the cluster may become full: {why}"));
-        }
-        (self.bytes >= limit).then_some(why)
-    }
-
-    /// Returns an error message if several nodes share a file system that cannot hold a copy of the
-    /// keys for each of them. The check of a single node misses this, since each node counts all
-    /// the free space as its own.
-    fn shared_disk_shortage_message(&self, statuses: &[Value]) -> Option<String> {
-        statuses.iter().map(|status| &status["file_system"]).find_map(|disk| {
-            let sharing = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]);
-            // Count the space that an interrupted restore has already used as available.
-            let written = sharing
-                .clone()
-                .filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_DATA_DIRECTORY_BYTES));
-            let nodes = sharing.count() as u64;
-            let free = disk["free_bytes"].as_u64()?.saturating_add(written.sum());
-            let usable = free - (free / 10).min(FREE_SPACE_MARGIN_BYTES_MAX);
-            (nodes > 1 && nodes * self.bytes >= usable).then(|| {
-                format!(
-                    "the backup's keys take at least {} MiB at each of {nodes} nodes on one file system, which has \
-                     space for {} MiB. Free some space on that file system",
-                    self.bytes.div_ceil(1 << 20),
-                    usable >> 20
-                )
-            })
-        })
     }
 
     /// Returns an error message if the caller may not add the backup's users, or if no
@@ -146,4 +113,58 @@ impl RestoreRequirements {
             "nobody could administer the cluster, since {why}. Set `tls.client_ca`, or run `node token` first"
         ))
     }
+}
+
+/// Returns an error message if a backup of this `size` exceeds a limit of the node that reported
+/// `status`. Prints a warning if it nearly fills one.
+fn node_shortage_message(size: RestoreSize, status: &Value) -> Option<String> {
+    let node = &status["node"];
+    // Earlier releases stop a restore where they refuse other values.
+    let page_bytes = status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9;
+    let of_earlier_release = RestoreLimits { page_bytes, quota_bytes: None, memory_bytes: None };
+    let limits = RestoreLimits::deserialize(&status["restore_limits"]).unwrap_or(of_earlier_release);
+    let describe = |it: &LimitUse| {
+        let (what, available_bytes, remedy) = match it.limit {
+            RestoreLimit::Pages => ("", page_bytes, "its `store_max_mib`, or free space on its file system"),
+            RestoreLimit::EtcdQuota => ("", it.available_bytes, "its --quota-backend-bytes"),
+            RestoreLimit::Memory => (" of memory", it.available_bytes, "the memory of the nodes, or --memory-max-mib"),
+        };
+        let text = format!(
+            "the backup's keys take at least {} MiB{what}, and node {node} has space for {} MiB. Raise {remedy}",
+            it.needed_bytes.div_ceil(1 << 20),
+            available_bytes >> 20
+        );
+        (it.needed_bytes >= available_bytes / 10 * 9).then_some(text)
+    };
+    if let Some(exceeded) = size.compare_with(limits).find(|it| !it.fits) {
+        return describe(&exceeded);
+    }
+    for why in size.compare_with(limits).filter_map(|it| describe(&it)) {
+        output::print_to_stderr(&format!("warning: the cluster may become full: {why}"));
+    }
+    None
+}
+
+/// Returns an error message if several nodes share a file system that cannot hold a copy of the
+/// keys for each of them. The check of a single node misses this, since each node counts all
+/// the free space as its own.
+fn shared_disk_shortage_message(bytes: u64, statuses: &[Value]) -> Option<String> {
+    statuses.iter().map(|status| &status["file_system"]).find_map(|disk| {
+        let sharing = statuses.iter().filter(|other| other["file_system"]["id"] == disk["id"]);
+        // Count the space that an interrupted restore has already used as available.
+        let written = sharing
+            .clone()
+            .filter_map(|it| it["sizes"]["store_bytes"].as_u64()?.checked_sub(EMPTY_DATA_DIRECTORY_BYTES));
+        let nodes = sharing.count() as u64;
+        let free = disk["free_bytes"].as_u64()?.saturating_add(written.sum());
+        let usable = free - (free / 10).min(FREE_SPACE_MARGIN_BYTES_MAX);
+        (nodes > 1 && nodes * bytes >= usable).then(|| {
+            format!(
+                "the backup's keys take at least {} MiB at each of {nodes} nodes on one file system, which has \
+                 space for {} MiB. Free some space on that file system",
+                bytes.div_ceil(1 << 20),
+                usable >> 20
+            )
+        })
+    })
 }

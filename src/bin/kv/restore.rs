@@ -3,6 +3,7 @@
 use super::backup_input::BackupInput;
 use super::refusals::RejectionReason;
 use super::requirements::RestoreRequirements;
+use super::restore_order::{RestoreOrder, RestoreStage, request_bodies};
 use super::resume::{self, EarlierRestoreState, RestoreSource};
 use super::{backup, output, process};
 use paxos::RESTORE_MAX;
@@ -10,12 +11,12 @@ use paxos::backup::Head;
 use paxos::backup::format2::{Line, Reader, State, Users};
 use paxos::join_command::shell_quote;
 use paxos::model::mvcc;
-use paxos::model::mvcc::RequestLimits;
 use paxos::model::mvcc::limits::{HISTORY_BYTES, LEASE_BATCH_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX};
+use paxos::model::mvcc::{FEATURE_LEVEL_3, RequestLimits};
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::Client;
 use serde_json::{Value, json};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::BufReader;
 use std::panic::resume_unwind;
 use std::path::Path;
@@ -23,52 +24,10 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-/// The target size of one restore request, in bytes of keys and values.
-const RESTORE_BATCH_TARGET_BYTES: usize = 256 << 10;
 /// The maximum number of attempts to send a request. Each attempt tries all nodes in turn.
 const RETRY_ROUNDS_MAX: u64 = 10;
 /// The pause between two attempts to send a request.
 const RESTORE_REQUEST_RETRY_PAUSE: Duration = Duration::from_millis(500);
-
-/// The stages of a restore, in order. Each stage writes one kind of line of the backup. After the
-/// last stage, the restore sets the version floor (the version that absent keys report), the
-/// settings and the users.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum RestoreStage {
-    Values,
-    /// Leases are restored after the keys without a lease, since a lease's TTL starts to run as
-    /// soon as it is restored.
-    Leases,
-    LeasedValues,
-    /// Tombstones (deleted keys) come last. The cluster may garbage-collect them during the
-    /// restore, and then rejects entries with older versions. A rejected value would be lost,
-    /// whereas a rejected tombstone is harmless: the key reads as deleted either way.
-    Tombstones,
-}
-
-/// When a line of a backup is restored, and how large it is.
-struct StageAndSize {
-    stage: RestoreStage,
-    /// The line's approximate size.
-    bytes: usize,
-}
-
-/// Returns the stage in which a line is restored, and its approximate size in bytes. Returns `None`
-/// for users and roles.
-fn restore_stage_and_size(line: &Line) -> Option<StageAndSize> {
-    let (exists, lease, bytes) = match line {
-        Line::Entry(entry) => (!entry.val.is_empty(), 0, entry.key.len() + entry.val.len()),
-        Line::Key(key) => (key.record().exists(), key.record().lease, key.record().size()),
-        Line::Lease(_) => return Some(StageAndSize { stage: RestoreStage::Leases, bytes: 0 }),
-        _ => return None,
-    };
-    let stage = match (exists, lease) {
-        (true, 0) => RestoreStage::Values,
-        (true, _) => RestoreStage::LeasedValues,
-        (false, _) => RestoreStage::Tombstones,
-    };
-    Some(StageAndSize { stage, bytes })
-}
 
 /// What the first pass over a backup file has found.
 struct BackupContents {
@@ -76,7 +35,6 @@ struct BackupContents {
     /// The backup's revision, settings and authentication state. A backup of format 1 has none.
     state: Option<State>,
     users: Vec<Line>,
-    stages: BTreeSet<RestoreStage>,
 }
 
 /// Restores the backup in `path`, and returns a summary.
@@ -115,17 +73,17 @@ pub(super) fn restore_from_input(
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
     let mut users = Vec::new();
-    let mut stages = BTreeSet::new();
+    let mut order = RestoreOrder::default();
     let mut requirements = RestoreRequirements::default();
-    let (head, state) = for_each_line(&mut input, &bad_file, |line| {
-        requirements.add_backup_line(&line);
-        match restore_stage_and_size(&line) {
-            Some(StageAndSize { stage, .. }) => drop(stages.insert(stage)),
-            None => users.push(line),
-        }
-        Ok(())
-    })?;
-    let contents = BackupContents { head, state, users, stages };
+    let (head, state) = input
+        .for_each_line(|line, place| {
+            requirements.add_backup_line(&line);
+            if !order.try_add(&line, place) {
+                users.push(line);
+            }
+        })
+        .map_err(&bad_file)?;
+    let contents = BackupContents { head, state, users };
     let earlier = match resume {
         Some(input_kind) => input
             .text_reader()
@@ -137,7 +95,7 @@ pub(super) fn restore_from_input(
         EarlierRestoreState::Resumable => {
             let is_enforced = contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced);
             requirements.check_against_cluster(client, is_enforced, resume.is_some())?;
-            write_to_cluster(client, &mut input, &contents, resume_command, progress)
+            write_to_cluster(client, &input, &contents, order, resume_command, progress)
         }
         EarlierRestoreState::Complete { keys, floor } => {
             if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
@@ -157,8 +115,9 @@ pub(super) fn restore_from_input(
 
 fn write_to_cluster(
     client: &Client,
-    input: &mut BackupInput,
+    input: &BackupInput,
     contents: &BackupContents,
+    order: RestoreOrder,
     resume_command: &str,
     progress: &mut dyn FnMut(u64),
 ) -> Result<Value, Failure> {
@@ -169,7 +128,7 @@ fn write_to_cluster(
     let _interrupt_message = process::InterruptMessageGuard::install(interrupted);
     let mut restore =
         RestoreSession { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
-    let floor = restore.run(input, contents);
+    let floor = restore.run(input, contents, order);
     client.end_session(&restore.session);
     let RestoreSession { restored, present, has_written, .. } = restore;
     let entries_were = if restored == 1 { "entry was" } else { "entries were" };
@@ -264,44 +223,6 @@ pub(super) fn warn_if_access_control_is_off(client: &Client, cause: &str) {
     }
 }
 
-/// Reads the whole file from its beginning and calls `each` for every line.
-fn for_each_line(
-    input: &mut BackupInput,
-    bad_file: impl Fn(String) -> Failure,
-    mut each: impl FnMut(Line) -> Result<(), Failure>,
-) -> Result<(Head, Option<State>), Failure> {
-    let mut reader = input.text_reader().and_then(Reader::new).map_err(&bad_file)?;
-    reader.by_ref().try_for_each(|line| each(line.map_err(&bad_file)?))?;
-    Ok((reader.head, reader.state))
-}
-
-/// Reads the whole file again, and calls `each` for every batch of the lines of `stage`.
-fn for_each_batch_of_stage(
-    input: &mut BackupInput,
-    stage: RestoreStage,
-    count_max: usize,
-    mut each: impl FnMut(&[Line]) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    let changed = |why| Failure::Refused(format!("the file changed during the restore: the backup {why}"));
-    let mut batch = Vec::new();
-    let mut bytes = 0;
-    for_each_line(input, changed, |line| {
-        let Some(StageAndSize { bytes: size, .. }) = restore_stage_and_size(&line).filter(|it| it.stage == stage)
-        else {
-            return Ok(());
-        };
-        if batch.len() >= count_max || !batch.is_empty() && bytes + size > RESTORE_BATCH_TARGET_BYTES {
-            each(&batch)?;
-            batch.clear();
-            bytes = 0;
-        }
-        bytes += size;
-        batch.push(line);
-        Ok(())
-    })?;
-    each(&batch)
-}
-
 /// Fails unless the cluster is empty, meaning that no key was ever written or deleted. To find out,
 /// this starts a backup of the cluster. The backup must have no entries, and its version floor,
 /// which rises when deleted keys are garbage-collected, must be 0.
@@ -352,8 +273,9 @@ impl RestoreSession<'_> {
     /// restore began stay valid until its end.
     fn run(
         &mut self,
-        input: &mut BackupInput,
-        BackupContents { head, state, users, stages }: &BackupContents,
+        input: &BackupInput,
+        BackupContents { head, state, users }: &BackupContents,
+        mut order: RestoreOrder,
     ) -> Result<u64, Failure> {
         let begin = json!({"begin": {"revision": state.as_ref().map_or(0, |state| state.revision)}});
         let has_revisions = match self.send_restore_request(begin, |body| body["revision"].is_i64()) {
@@ -364,14 +286,18 @@ impl RestoreSession<'_> {
             Err(Failure::Usage(_)) if state.is_none() => false,
             Err(failure) => return Err(failure),
         };
-        for stage in stages {
+        // From feature level 3 on, no lease expires during a restore into an empty cluster.
+        let status = self.client.read(self.client.request("GET", "/status", answer::is_status)).unwrap_or_default();
+        let level = status["level"]["present"].as_u64().unwrap_or(0);
+        let do_leases_wait = level >= FEATURE_LEVEL_3.into() && status["restoring"] == true;
+        for (stage, lines) in order.stages(do_leases_wait) {
             let (name, count_max) = match (stage, state) {
                 (RestoreStage::Leases, _) => ("leases", LEASE_BATCH_MAX),
                 (_, Some(_)) => ("records", RESTORE_BATCH_MAX),
                 (_, None) if has_revisions => ("entries", RESTORE_BATCH_MAX),
                 (_, None) => ("entries", RESTORE_MAX),
             };
-            self.write_stage(input, *stage, name, count_max)?;
+            self.write_stage(request_bodies(input, lines, name, count_max))?;
         }
         let floor = self.send_restore_request(json!({"floor": head.floor}), |body| body["floor"].is_u64())?;
         if let Some(state) = state {
@@ -386,25 +312,18 @@ impl RestoreSession<'_> {
         Ok(floor["floor"].as_u64().unwrap_or_default())
     }
 
-    /// Sends the lines of one stage in batches of up to `count_max`, each in the JSON field `name`.
-    /// A thread reads the next batch while the cluster writes the current one.
+    /// Sends the requests of one stage. A thread reads the next one from the backup while the
+    /// cluster writes the current one.
     fn write_stage(
         &mut self,
-        input: &mut BackupInput,
-        stage: RestoreStage,
-        name: &str,
-        count_max: usize,
+        mut requests: impl Iterator<Item = Result<String, String>> + Send,
     ) -> Result<(), Failure> {
+        let changed = |why| Failure::Refused(format!("the file changed during the restore: the backup {why}"));
         thread::scope(|scope| {
             let (sender, bodies) = mpsc::sync_channel(0);
             let read = move || {
-                for_each_batch_of_stage(input, stage, count_max, |batch| {
-                    // Serialize directly: converting to `Value` first would take longer than
-                    // reading the lines.
-                    let body = serde_json::to_string(&BTreeMap::from([(name, batch)]));
-                    let sent = sender
-                        .send(body.expect("backup lines should serialize as JSON, because they were parsed from it"));
-                    sent.map_err(|_| {
+                requests.try_for_each(|body| {
+                    sender.send(body.map_err(changed)?).map_err(|_| {
                         Failure::Refused("stopped reading the backup, since a write to the cluster failed".into())
                     })
                 })

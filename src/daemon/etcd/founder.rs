@@ -6,8 +6,9 @@ use super::flags::Flags;
 use super::options::NodeLimits;
 use super::urls::{self, Url};
 use crate::daemon::directory::EtcdData;
-use crate::etcd_snapshot::{EtcdSnapshot, SnapshotDigestAndSizes};
+use crate::etcd_snapshot::{EtcdSnapshot, SnapshotDigestAndSize};
 use crate::model::identity::lineage;
+use paxos_runtime::storage::RestoreLimit;
 use std::fs::File;
 
 /// An initial member of a cluster that is restored from an etcd snapshot.
@@ -38,20 +39,18 @@ pub(crate) fn initial_member_from_etcd_data(
             "is not the db file that `etcdutl snapshot restore` wrote together with the WAL in this directory".into(),
         ));
     }
-    let SnapshotDigestAndSizes { digest, stored_bytes, disk_bytes, footprint } =
-        snapshot.compute_digest_and_sizes(limits.requests).map_err(unusable)?;
-    for (flag, needed, available) in [
-        ("quota-backend-bytes", stored_bytes, ((limits.store_mib as u64) << 20) / 10 * 9),
-        ("memory-max-mib", footprint.required_memory_quota(), limits.memory_quota_bytes),
-    ] {
-        if needed >= available {
-            let needed = needed.div_ceil(1 << 20);
-            let available = available >> 20;
-            return Err(unusable(format!(
-                "needs more than {needed} MiB, and --{flag} allows {available} MiB: that limit is too low, so \
-                 raise it to import this database"
-            )));
-        }
+    let SnapshotDigestAndSize { digest, size } = snapshot.compute_digest_and_size(limits.requests).map_err(unusable)?;
+    if let Some(exceeded) = size.compare_with(limits.restore).find(|it| !it.fits) {
+        let flag = match exceeded.limit {
+            RestoreLimit::Pages | RestoreLimit::EtcdQuota => "quota-backend-bytes",
+            RestoreLimit::Memory => "memory-max-mib",
+        };
+        let needed = exceeded.needed_bytes.div_ceil(1 << 20);
+        let available = exceeded.available_bytes >> 20;
+        return Err(unusable(format!(
+            "needs more than {needed} MiB, and --{flag} allows {available} MiB: that limit is too low, so \
+             raise it to import this database"
+        )));
     }
     let left_out = members.extract_if(.., |member| is_alone && member.id != data.cluster.own);
     let left_out = left_out.flat_map(|member| &member.peer_urls).flat_map(|url| Url::parse("initial-cluster", url));
@@ -87,5 +86,5 @@ pub(crate) fn initial_member_from_etcd_data(
         snapshot_digest: Some(digest),
         ..BootstrapIdentity::default()
     };
-    Ok(InitialMember { bootstrap, left_out, disk_bytes })
+    Ok(InitialMember { bootstrap, left_out, disk_bytes: size.page_bytes })
 }

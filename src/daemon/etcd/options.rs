@@ -17,11 +17,9 @@ use paxos_runtime::options::{
     Listen, NamedPeer, NodeConfig, Options, PasswordLogin, RequestLimitOverrides, ServingOptions,
 };
 use paxos_runtime::storage::ETCD_SUBDIRECTORY;
+use paxos_runtime::storage::{EtcdQuota, RestoreLimits, restore_limit_bytes};
 use std::path::Path;
 use std::time::Duration;
-
-/// The minimum size of a store, in MiB. A smaller store has no space for its log.
-const STORE_MIB_MIN: u64 = 8;
 
 /// Reads the flag `name`, which sets a limit on requests, and caps its value at `max`. Returns
 /// `None` if the flag is absent or 0.
@@ -77,8 +75,7 @@ fn set_timeouts_and_quota(flags: &Flags, config: &mut Options) -> Result<Option<
         flags.parse_u64("quota-backend-bytes")?
     };
     if quota > 0 {
-        // A store rejects writes once it is 90% full, so make it larger than the quota.
-        let mib = (quota / 9).saturating_mul(10).div_ceil(1 << 20).max(STORE_MIB_MIN);
+        let mib = EtcdQuota::new(quota).store_limit_bytes().div_ceil(1 << 20);
         config.store_max_mib = mib.min(crate::storage::STORE_MIB_MAX as u64) as usize;
     }
     Ok(Some(quota).filter(|quota| *quota > 0))
@@ -205,8 +202,7 @@ fn advertises_ip_of_srv_target(flags: &Flags, bootstrap: &BootstrapIdentity, adv
 /// A node's limits on requests, disk space and memory.
 pub(crate) struct NodeLimits {
     pub(crate) requests: RequestLimits,
-    pub(crate) store_mib: usize,
-    pub(crate) memory_quota_bytes: u64,
+    pub(crate) restore: RestoreLimits,
 }
 
 /// The configuration that follows from the flags alone, before the member's identity is known.
@@ -291,8 +287,11 @@ impl<'a> ConfigFromFlags<'a> {
     pub(crate) fn limits(&self) -> NodeLimits {
         NodeLimits {
             requests: self.config.own_limits.effective_limits(RequestLimits::default()),
-            store_mib: self.config.store_max_mib,
-            memory_quota_bytes: self.config.memory.quota_bytes(),
+            restore: RestoreLimits {
+                page_bytes: restore_limit_bytes((self.config.store_max_mib as u64) << 20),
+                quota_bytes: self.config.serving.quota_bytes,
+                memory_bytes: Some(self.config.memory.quota_bytes()),
+            },
         }
     }
 

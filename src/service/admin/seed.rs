@@ -104,6 +104,9 @@ pub(crate) async fn restore_bootstrap_snapshot(cluster: Arc<ClusterAdmin>, backu
 
 /// Sends the snapshot's records that `store` lacks to the channel `parts`, in batches.
 ///
+/// They are sent in the order of their revisions, in which the store keeps them. That fills its
+/// pages completely.
+///
 /// Deleted keys are sent last, because garbage-collecting their tombstones raises the version that
 /// absent keys report. That version could then exceed the version of a record that is not restored
 /// yet, and writing that record would fail with a conflict.
@@ -120,7 +123,6 @@ fn send_missing_records(
     };
     let mut batch = Vec::new();
     let mut bytes = 0;
-    let mut deleted = Vec::new();
     let mut add = |record: Record| {
         bytes += record.size();
         if batch.len() == RESTORE_BATCH_MAX || bytes > bytes_max && !batch.is_empty() {
@@ -130,15 +132,8 @@ fn send_missing_records(
         batch.push(record);
         Ok::<(), String>(())
     };
-    snapshot.for_each_record(|record| match record.exists() {
-        _ if store.get(&record.key) == record => Ok(()),
-        true => add(record),
-        false => {
-            deleted.push(record);
-            Ok(())
-        }
-    })?;
-    deleted.into_iter().try_for_each(&mut add)?;
+    snapshot
+        .for_each_record_by_revision(|record| if store.get(&record.key) == record { Ok(()) } else { add(record) })?;
     send(batch)
 }
 

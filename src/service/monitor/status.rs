@@ -1,6 +1,6 @@
 //! Reports this node's readiness, status and metrics.
 
-use super::database_size::{DatabaseSize, RecordSizeCache};
+use super::database_size::{RecordSizeCache, database_bytes};
 use super::diagnosis::Diagnosis;
 use super::diagnosis::status::{MemoryUsage, ReportedHealth};
 use super::sampler::HealthSampler;
@@ -19,6 +19,7 @@ use paxos_runtime::host::{self, PerProcess};
 use paxos_runtime::machine::OperationTotals;
 use paxos_runtime::memory;
 use paxos_runtime::node::{Consistency, Status, gauges};
+use paxos_runtime::storage::RestoreLimits;
 use paxos_runtime::telemetry::metrics;
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -48,6 +49,7 @@ pub(crate) struct StoreStats {
     leases: usize,
     data_bytes: u64,
     data_limit_bytes: Option<u64>,
+    cluster_memory_quota_bytes: Option<u64>,
     quota_needed_bytes: u64,
     is_outgrown: bool,
 }
@@ -79,6 +81,7 @@ pub(crate) struct NodeStatus {
     /// The maximum size of the database, in bytes: the option `store_max_mib`, or less if the file
     /// system is smaller.
     pub(crate) store_limit_bytes: u64,
+    pub(crate) restore_limits: RestoreLimits,
     /// Whether this node has stopped voting because its disk has no space for the log entries that
     /// it needs to catch up.
     pub(crate) is_too_full_to_vote: bool,
@@ -101,7 +104,7 @@ pub(crate) struct EtcdMetrics {
     pub(crate) members: Vec<u64>,
     pub(crate) has_leader: bool,
     pub(crate) is_learner: bool,
-    pub(crate) size: DatabaseSize,
+    pub(crate) database_bytes: u64,
     /// The database size at which new values are refused.
     pub(crate) quota_bytes: u64,
     /// The number of keys. `None` if the store has no revisions, or if the node loop did not
@@ -263,6 +266,11 @@ impl Monitor {
                 other_clusters: others.nodes(),
                 store_bytes,
                 store_limit_bytes: self.node.health_samples().disk_space().0.limit,
+                restore_limits: RestoreLimits {
+                    page_bytes: self.node.health_samples().data_space().restore_limit_bytes,
+                    quota_bytes: self.node.deployment.serving.quota_bytes,
+                    memory_bytes: revisions.and_then(|it| it.cluster_memory_quota_bytes),
+                },
                 is_too_full_to_vote: self.node.health_samples().is_too_full_to_vote(),
                 file_system,
                 memory: MemoryUsage {
@@ -299,6 +307,7 @@ impl Monitor {
             leases: store.leases().len(),
             data_bytes: store.data_memory_bytes(),
             data_limit_bytes: Mvcc::data_bytes_at_full_quota(state),
+            cluster_memory_quota_bytes: Mvcc::cluster_memory_quota(state),
             quota_needed_bytes: store.memory_footprint().required_memory_quota(),
             is_outgrown: Mvcc::is_node_short_of_memory(state, self.node.about.node),
         }))
@@ -385,9 +394,9 @@ impl Monitor {
         host::spawn_blocking(count).await.ok()
     }
 
-    fn database_size(&self, revisions: Option<StoreStats>) -> DatabaseSize {
+    fn database_bytes(&self, revisions: Option<StoreStats>) -> u64 {
         let used = self.node.health_samples().disk_space().0.used;
-        DatabaseSize::new(&self.node, revisions.and_then(|it| it.record_bytes), used.max(1))
+        database_bytes(revisions.and_then(|it| it.record_bytes), used.max(1))
     }
 
     /// Returns the database size at which new values are refused.
@@ -399,11 +408,13 @@ impl Monitor {
         // happen, report the database size at which writes will be refused, instead of the
         // configured quota.
         let memory_share = revisions.and_then(|it| Some(it.data_bytes as f64 / it.data_limit_bytes?.max(1) as f64));
-        let used_fraction = if self.is_out_of_disk_or_memory() { 1.0 } else { memory_share.unwrap_or(0.0) };
+        let page_share = self.node.health_samples().data_space().live_bytes as f64 / (limit - limit / 10).max(1) as f64;
+        let used_fraction =
+            if self.is_out_of_disk_or_memory() { 1.0 } else { memory_share.unwrap_or(0.0).max(page_share) };
         if used_fraction < 0.9 {
             return disk_quota;
         }
-        disk_quota.min((self.database_size(revisions).total as f64 / used_fraction) as u64)
+        disk_quota.min((self.database_bytes(revisions) as f64 / used_fraction) as u64)
     }
 
     fn etcd_metrics(&self, status: &NodeStatus, keys: Option<u64>) -> EtcdMetrics {
@@ -412,7 +423,7 @@ impl Monitor {
             members: status.members.keys().copied().collect(),
             has_leader: status.replica.leader.is_some() && !self.is_removed_or_fenced(),
             is_learner: self.is_learner(),
-            size: self.database_size(status.revisions),
+            database_bytes: self.database_bytes(status.revisions),
             quota_bytes: self.quota_bytes(status.revisions),
             keys,
             operations: self.node.health_samples().operations.totals(),

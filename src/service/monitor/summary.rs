@@ -1,7 +1,7 @@
 //! Answers the status requests of client libraries about a node and its cluster. These requests
 //! need no particular permission.
 
-use super::database_size::{DatabaseSize, PAGE_BYTES};
+use super::database_size::{PAGE_BYTES, database_bytes};
 use super::status::{Monitor, bytes_on_disk};
 use crate::service::node::AppliedState;
 use crate::service::request::{Context, Error};
@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub(crate) struct NodeStatusSummary {
     pub(crate) replica: Status,
     pub(crate) revision: Revision,
-    pub(crate) size: DatabaseSize,
+    pub(crate) database_bytes: u64,
     /// The database size at which new values are refused.
     pub(crate) quota_bytes: u64,
 }
@@ -66,12 +66,9 @@ impl Monitor {
         let quota_bytes = self.quota_bytes(self.store_stats().await.ok().flatten());
         let store = &self.state_for_authenticated_caller(context, Consistency::Local).await?.machine;
         let replica = self.node.status().borrow().clone();
-        let size = DatabaseSize::new(
-            &self.node,
-            self.record_size_cache.measure_keys_and_history_bytes(&self.node, store).await,
-            store_bytes,
-        );
-        Ok(NodeStatusSummary { replica, revision: store.revision(), size, quota_bytes })
+        let database_bytes =
+            database_bytes(self.record_size_cache.measure_keys_and_history_bytes(&self.node, store).await, store_bytes);
+        Ok(NodeStatusSummary { replica, revision: store.revision(), database_bytes, quota_bytes })
     }
 
     /// Checks that the caller may request a hash of the store. A user who has only etcd-style roles

@@ -146,7 +146,8 @@ impl MachineHandle for NodeHandle<Mvcc> {
             Some(number),
             config.serving.history_retention,
             (config.store_max_mib as u64) << 20,
-        );
+        )
+        .like_etcd_if(config.serving.is_like_etcd);
         Box::pin(async move {
             let declarations = join(quotas::run(&node, number, own_limits), labels::run(node.clone(), number, labels));
             tokio::join!(leases::run_lease_expiry(&node, &timers), history::run(&node, policy, limits), declarations);

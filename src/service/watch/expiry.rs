@@ -5,8 +5,8 @@
 //! it is halfway to one of the limits in `docs/reference/limits.md`, "History".
 
 use crate::service::node::{AppliedState, INTERNAL_OPERATION_TIMEOUT, Node};
-use paxos_model::mvcc::limits::HISTORY_BYTES;
-use paxos_model::mvcc::{HistoryRetention, Mvcc, RETAIN_BY_AGE, Revision};
+use paxos_model::mvcc::{HistoryRetention, HistoryTrimScheduler, Mvcc, RETAIN_BY_AGE, Revision};
+use paxos_runtime::cluster::history::history_bytes_max_on_disk;
 use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::options::WATCH_PROGRESS;
@@ -32,10 +32,9 @@ fn estimate_expiring_revision(node: &Node, state: &AppliedState, aging_revision:
     let retention = node.deployment.serving.history_retention;
     let history_bytes = store.history_bytes();
     let current = store.revision();
-    let (usage, free_space) = node.health_samples().disk_space();
+    let (_, free_space) = node.health_samples().disk_space();
     let uses_default_retention = retention.is_none() && store.history_bytes_max() == RETAIN_BY_AGE;
-    let lacks_space = free_space.is_some_and(|free_space| free_space.is_tight)
-        || uses_default_retention && history_bytes > usage.limit / 6;
+    let lacks_space = free_space.is_some_and(|free_space| free_space.is_tight);
     if history_bytes > 0 && (lacks_space || node.memory_gauge().pressure() >= MemoryPressure::Short) {
         return current;
     }
@@ -43,17 +42,18 @@ fn estimate_expiring_revision(node: &Node, state: &AppliedState, aging_revision:
         Mvcc::cluster_memory_quota(state).unwrap_or(node.memory_gauge().quota_bytes()),
         retention.is_some(),
     );
-    let limit = memory_share
-        .min(store.history_bytes_max())
-        .min(usage.limit.saturating_sub(store.current_keys_disk_bytes()) / 2);
+    let limit =
+        memory_share.min(store.history_bytes_max()).min(history_bytes_max_on_disk(node.health_samples(), store));
     let by_size = if history_bytes > limit / 2 {
         store.compaction_revision_for_bytes(history_bytes - limit / 2, current)
     } else {
         0
     };
+    let scheduler =
+        if node.deployment.serving.is_like_etcd { HistoryTrimScheduler::like_etcd() } else { Default::default() };
     let by_age = match retention {
         Some(HistoryRetention::Revisions(count)) => current.saturating_sub_unsigned(count / 2),
-        None if !uses_default_retention || history_bytes <= HISTORY_BYTES / 2 => 0,
+        None if !uses_default_retention || history_bytes <= scheduler.old_history_bytes() / 2 => 0,
         Some(HistoryRetention::Time(_)) | None => aging_revision,
     };
     // Include automatic compactions that were not predicted. Another member may have proposed one

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | retention | the leader | what the operator's retention no longer covers |
 //! | memory | the leader, and any node short of memory | by age and size: see [`HistoryTrimScheduler`] |
-//! | space | any node short of space | all history; with a retention, only the oldest part |
+//! | space | any node short of space | the oldest revisions; on a full disk, all history |
 //! | deleted values | the leader | the revision that a client compacted to, if it deleted much |
 //!
 //! The leader also frees the records of compacted revisions (a *sweep*), and makes the store forget
@@ -16,6 +16,7 @@ use super::maintenance::{CounterSamples, Limits, submit_in_shared_session, wait_
 use crate::host;
 use crate::memory::{MemoryHeadroom, MemoryPressure};
 use crate::node::NodeHandle;
+use crate::node::health::health_samples::HealthSamples;
 use crate::telemetry::log_throttle;
 use paxos_model::mvcc::{
     AutoCompaction, HistoryRetention, HistoryTrimScheduler, LEVEL, Maintenance, Mvcc, RETAIN_BY_AGE, Revision,
@@ -40,6 +41,7 @@ const COMPACTION_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 /// How long the policy waits before it compacts a nearly full store. In this time the store may
 /// free enough space by truncating its log or by finishing the last compaction.
 const NEARLY_FULL_COMPACTION_DELAY: Duration = Duration::from_secs(1);
+const TRIM_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// After a client has compacted to a revision, the node waits this long before it may compact that
 /// revision too, to free the values that were deleted in it.
 const DELETED_VALUES_COMPACTION_DELAY: Duration = Duration::from_secs(5);
@@ -130,6 +132,15 @@ impl CompactionPolicy {
         }
     }
 
+    /// If `is_like_etcd` and no retention is configured, leaves old revisions for the clients to
+    /// compact, as long as there is space for them.
+    pub fn like_etcd_if(mut self, is_like_etcd: bool) -> CompactionPolicy {
+        if is_like_etcd && self.auto_compaction.is_none() {
+            self.ages = HistoryTrimScheduler::like_etcd();
+        }
+        self
+    }
+
     /// Returns the compaction that the configured history retention requires, if one is due and
     /// this node leads. Also tells the node's health monitoring the oldest revision that should
     /// stay readable.
@@ -180,30 +191,41 @@ impl CompactionPolicy {
         due.inspect(|_| self.freed_memory_at = Some(Instant::now())).map(|due| (due, shortage))
     }
 
-    /// Returns the compaction that frees disk space, if one is due: when space is low (deleted keys
-    /// take space until they are compacted), or when the history takes too much of the store's size
-    /// limit.
-    fn compaction_for_disk_space(&mut self, node: &NodeHandle<Mvcc>, store: &Mvcc, now: Instant) -> DueMaintenance {
-        let (usage, reserve) = node.health_samples().disk_space();
+    /// Returns the compaction that frees disk space, if one is due.
+    async fn compaction_for_disk_space(
+        &mut self,
+        node: &NodeHandle<Mvcc>,
+        state: AppliedState,
+        now: Instant,
+    ) -> DueMaintenance {
+        let store = &state.machine;
+        let health_samples = node.health_samples();
+        let (usage, room) = health_samples.disk_space();
         let is_full = node.status().borrow().full;
-        let is_tight = is_full || reserve.is_some_and(|reserve| reserve.is_tight);
         let is_full_follower = is_full && !self.is_leader;
-        // Compacting cannot help a follower whose store is too small even for the current keys.
+        // A follower whose limit is too low even for the current keys must not empty the history of
+        // all nodes.
+        let quota = health_samples.etcd_quota();
+        let is_outgrown = store.current_keys_disk_bytes() > usage.limit
+            || quota.is_some_and(|quota| store.current_keys_etcd_bytes() > quota.restore_limit_bytes());
         let may_help = self.throttle.try_admit_compaction(is_full_follower, store.current_keys_disk_bytes(), now)
-            && !(is_full_follower && store.current_keys_disk_bytes() > usage.limit);
+            && !(is_full_follower && is_outgrown);
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
+        let is_only_quota_full = quota.is_some_and(|quota| store.current_keys_etcd_bytes() >= quota.bytes());
+        let is_tight = room.is_some_and(|room| room.is_tight);
         let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
-        let revision = if node.health_samples().has_oldest_revision_to_keep() && !is_full && !lacks_disk {
-            // A nearly full store may free enough space by truncating its log, so wait for that
-            // unless the size limit is already exceeded. Then compact enough history to leave a
-            // fifth of the size limit free.
-            self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
-            self.nearly_full_since
-                .take_if(|since| now >= *since + NEARLY_FULL_COMPACTION_DELAY || usage.used > usage.limit)?;
-            (!store.needs_sweep())
-                .then(|| store.compaction_revision_for_bytes(usage.used - usage.limit / 5 * 4, last))?
+        let revision = if lacks_disk || is_full && !is_only_quota_full {
+            last
         } else {
-            (is_tight || store.history_bytes() > self.store_bytes_max.min(usage.limit) / 3).then_some(last)?
+            // A nearly full store may free enough space by truncating its log, so wait for that
+            // unless the size limit is already exceeded. Then leave a fifth of the limit free.
+            self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
+            let is_due = |since: &mut Instant| now >= *since + NEARLY_FULL_COMPACTION_DELAY || usage.used > usage.limit;
+            let beyond_limit = self.nearly_full_since.take_if(is_due).map_or(0, |_| usage.used - usage.limit / 5 * 4);
+            let beyond_share = store.history_bytes().saturating_sub(history_bytes_max_on_disk(&health_samples, store));
+            let excess = Some(beyond_limit.max(beyond_share)).filter(|bytes| *bytes > 0 && !store.needs_sweep())?;
+            let state = state.clone();
+            host::spawn_blocking(move || state.machine.compaction_revision_for_bytes(excess, last)).await.ok()?
         };
         (revision >= store.compacted() || store.needs_sweep())
             .then_some((Maintenance::Trim(revision), Some(ResourceShortage::Space)))
@@ -227,6 +249,13 @@ impl CompactionPolicy {
     }
 }
 
+/// Returns how much history a node has disk space for beside the keys of `store`, in the units of
+/// [`Mvcc::history_bytes`].
+pub fn history_bytes_max_on_disk(health_samples: &HealthSamples, store: &Mvcc) -> u64 {
+    let in_pages = health_samples.data_space().history_bytes_max(store.current_keys_disk_bytes());
+    health_samples.etcd_quota().map_or(in_pages, |quota| quota.history_bytes_max(store).min(in_pages))
+}
+
 /// Periodically proposes the compactions and other maintenance commands that are due under
 /// `policy`. Runs until the task is aborted or the node stops.
 pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: Limits) -> Option<()> {
@@ -236,6 +265,7 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: 
     let mut memory_checked_at = begun;
     let mut space_checked_at = begun;
     let mut has_swept = false;
+    let mut logged_at = None;
     loop {
         if !has_swept {
             sleep(COMPACTION_CHECK_INTERVAL.min(CounterSamples::check_interval(&limits))).await;
@@ -263,7 +293,9 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: 
                 serials.record_and_get_value_one_timeout_ago(now, store.last_serial(), &limits).filter(is_remembered);
             due.extend(forgotten.map(|serial| (Maintenance::Forget(serial), None)));
             due.extend(policy.compaction_for_deleted_values(state.clone(), now).await);
-            due.extend(if has_swept { None } else { policy.compaction_for_disk_space(node, store, now) });
+            if !has_swept {
+                due.extend(policy.compaction_for_disk_space(node, state.clone(), now).await);
+            }
         }
         let should_sweep = (has_swept || space_checked_at == now) && policy.is_leader && store.needs_sweep();
         drop(state);
@@ -272,15 +304,21 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: 
             if let (true, Maintenance::Trim(revision), Some(shortage)) = (is_applied, command, shortage) {
                 node.health_samples().record_forced_compaction(revision, shortage == ResourceShortage::Memory);
                 if shortage == ResourceShortage::Space {
-                    tracing::info!(
-                        revision,
-                        "the store is nearly full: compacted the history of old revisions to free space"
-                    );
+                    log_trim_for_space(&mut logged_at, revision);
                 }
             }
         }
         has_swept =
             should_sweep && submit_in_shared_session(node, Act::Apply(Maintenance::Sweep.into())).await.is_some();
+    }
+}
+
+/// Logs a compaction for disk space, unless one was logged recently. A store whose history fills
+/// its space is trimmed every second.
+fn log_trim_for_space(logged_at: &mut Option<Instant>, revision: Revision) {
+    if logged_at.is_none_or(|at| at.elapsed() >= TRIM_LOG_INTERVAL) {
+        *logged_at = Some(Instant::now());
+        tracing::info!(revision, "the store is nearly full: compacted the history of old revisions to free space");
     }
 }
 

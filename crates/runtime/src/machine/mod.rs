@@ -279,6 +279,19 @@ pub trait Hosted: StateMachine {
         None
     }
 
+    /// Returns the size of the current data as `--quota-backend-bytes` counts it.
+    #[doc(hidden)]
+    fn data_etcd_bytes(&self) -> u64 {
+        0
+    }
+
+    /// Returns how many more bytes of data the cluster's memory quota allows, including those that
+    /// are set aside for writes in flight. This is called often, so it must be cheap.
+    #[doc(hidden)]
+    fn free_memory_bytes(_state: &Executor<Self>) -> u64 {
+        u64::MAX
+    }
+
     /// Returns the number of tombstones: the records that the machine keeps of deleted entries.
     #[cfg_attr(not(feature = "server"), doc(hidden))]
     fn tombstones(&self) -> usize {

@@ -7,6 +7,7 @@
 
 use super::users::peer_token;
 use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shorten_key};
+use crate::storage::space::restore_size::restore_memory_ceiling;
 use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
@@ -98,9 +99,17 @@ impl Hosted for Mvcc {
     }
 
     fn request_constraints(state: &Executor<Mvcc>) -> RequestConstraints {
+        let awaits_restore = state.machine.check_no_unfinished_restore().is_err();
+        let lacks_memory = if awaits_restore {
+            let footprint = state.machine.memory_footprint();
+            let exceeds = |quota| footprint.is_at_data_memory_limit(restore_memory_ceiling(quota));
+            Mvcc::cluster_memory_quota(state).is_some_and(exceeds)
+        } else {
+            Mvcc::is_memory_quota_exhausted(state)
+        };
         RequestConstraints {
-            awaits_restore: state.machine.check_no_unfinished_restore().is_err(),
-            lacks_memory: Mvcc::is_memory_quota_exhausted(state),
+            awaits_restore,
+            lacks_memory,
             lacks_headroom: state.machine.has_pre_quota_data()
                 && Mvcc::cluster_memory_quota(state).is_none_or(|quota| {
                     state.machine.memory_footprint().is_at_data_memory_limit(quota.saturating_add(quota / 16))
@@ -175,6 +184,15 @@ impl Hosted for Mvcc {
     fn state_bytes(&self) -> Option<u64> {
         let tombstone_bytes = TOMBSTONE_BYTES * Mvcc::tombstones(self) as u64;
         self.released().is_none().then(|| self.current_keys_disk_bytes() + Mvcc::history_bytes(self) + tombstone_bytes)
+    }
+
+    fn data_etcd_bytes(&self) -> u64 {
+        self.current_keys_etcd_bytes()
+    }
+
+    fn free_memory_bytes(state: &Executor<Mvcc>) -> u64 {
+        let free = |limit: u64| (limit + limit / 16).saturating_sub(state.machine.data_memory_bytes());
+        Mvcc::data_bytes_at_full_quota(state).map_or(u64::MAX, free)
     }
 
     fn tombstones(&self) -> usize {

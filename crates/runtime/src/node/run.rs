@@ -54,8 +54,10 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
     configured: Option<replica::Options>,
     NodeIo { mut store, stored, peers, trace }: NodeIo<M>,
     admission: watch::Receiver<ParticipationStatus>,
-    &Options { memory, pipeline, .. }: &Options,
+    options: &Options,
 ) -> Result<LaunchedNode<M, E>, String> {
+    let &Options { memory, pipeline, .. } = options;
+    let quota = options.etcd_quota();
     settings.options.validate()?;
     store.allow_compaction(Configurations::new(settings.configuration.clone()));
     let stored = stored.or_else(|| Some(store.identity().initial_durable_state()));
@@ -84,6 +86,7 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
     let actor = spawn_thread("actor", async move {
         let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
         pipeline.into_iter().for_each(|_| driver.use_fixed_pipeline());
+        driver.set_etcd_quota(quota);
         let lock = || shared.event_loop.lock().expect("the node loop's mutex should not be poisoned");
         let channels = LoopChannels { inbox, publish, signals: shared.signals.clone(), jobs, completions };
         *lock() = Some(EventLoop::new(driver, router, &settings, configured, channels));

@@ -30,9 +30,9 @@ pub use transport::Kind;
 use crate::TIMEOUT_MS_MAX;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::storage::STORE_MIB_MAX;
 use crate::storage::disk::DiskStoreOptions;
 use crate::storage::process_limits::{SmallerStore, largest_mappable_store, store_mib_max};
+use crate::storage::{EtcdQuota, STORE_MIB_MAX};
 use crate::util::strict_json::{Object, present};
 use node::{NodeInFile, NodeOptions};
 use paxos_model::replica::ballot::Slot;
@@ -465,6 +465,8 @@ impl Options {
     pub fn replica_options(&self) -> replica::Options {
         let [start, end] = self.election_timeout_ms.map(Duration::from_millis);
         let defaults = replica::Options::default();
+        let store_bytes = self.store_max_mib << 20;
+        let data_limit_bytes = self.etcd_quota().map_or(store_bytes, |quota| store_bytes.min(quota.bytes() as usize));
         let resends = |ms| u32::try_from(ms / self.resend_ms.max(1)).unwrap_or(u32::MAX).max(1);
         replica::Options {
             election: start..end,
@@ -484,13 +486,18 @@ impl Options {
             // `kept_bytes` limits the entries that a peer will need after receiving a snapshot: at
             // most a quarter of the store. The replica extends this limit by the number of snapshot
             // bytes that the peer has received.
-            tail_bytes: defaults.tail_bytes.min(self.store_max_mib << 20 >> 3),
-            kept_bytes: defaults.kept_bytes.min(self.store_max_mib << 20 >> 2),
+            tail_bytes: defaults.tail_bytes.min(data_limit_bytes / 8),
+            kept_bytes: defaults.kept_bytes.min(data_limit_bytes / 4),
             requests_max: self.requests_max,
             patience: resends(SNAPSHOT_RECEIVER_TIMEOUT_MS),
             source_patience: resends(SNAPSHOT_SENDER_TIMEOUT_MS),
             ..defaults
         }
+    }
+
+    /// Returns `--quota-backend-bytes`, if it is set.
+    pub fn etcd_quota(&self) -> Option<EtcdQuota> {
+        self.serving.quota_bytes.map(EtcdQuota::new)
     }
 
     /// Returns the size limits of the journal (the write-ahead log), and the gauge that tracks

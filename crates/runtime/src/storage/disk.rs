@@ -14,7 +14,7 @@ use super::lmdb::LmdbStore;
 use super::lmdb::peek;
 use super::scrub::Scrubber;
 use super::space::reserve::free_reserve_and_retry_if_full;
-use super::{CommitError, OpenError, Store, Usage, journal};
+use super::{CommitError, DataSpace, OpenError, Store, Usage, journal};
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::util::mutex::Mutex;
@@ -156,6 +156,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
 
     fn room(&self) -> Option<Room> {
         Some(self.files.free_space(self.storage.journal_records_and_bytes()))
+    }
+
+    fn data_space(&self) -> DataSpace {
+        self.files.lmdb.budget.data_space()
     }
 
     fn compacts(&self) -> bool {

@@ -57,8 +57,11 @@ pub(crate) use paxos_model::storage::{SpaceClass, delta::changes_snapshots};
 pub(crate) use space::class::classify_commit_by_space_use;
 #[doc(hidden)]
 pub use space::{
-    estimates::{estimate_record_disk_bytes, free_bytes_required_for_store},
+    budget::{DataSpace, restore_limit_bytes},
+    estimates::free_bytes_required_for_store,
+    etcd_quota::EtcdQuota,
     full_disk::free_disk_bytes,
+    restore_size::{LimitUse, RestoreLimit, RestoreLimits, RestoreSize, RestoreSizeCounter},
 };
 use std::path::Path;
 
@@ -106,6 +109,12 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     #[doc(hidden)]
     fn room(&self) -> Option<Room> {
         None
+    }
+
+    /// Returns how the store's space is divided between the data and its history.
+    #[doc(hidden)]
+    fn data_space(&self) -> DataSpace {
+        DataSpace::default()
     }
 
     /// Whether the store compacts its log with each commit, so that deletes free space at once.
@@ -174,8 +183,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// The limit for commits that add client data, in bytes: 95% of `limit`. The rest is kept for
-    /// deletes, and for the snapshots that free space.
+    /// The size that one more value may bring the store to, in bytes: 95% of `limit`.
     fn limit_for_client_data(self) -> u64 {
         self.limit - self.limit / 20
     }

@@ -11,9 +11,8 @@ use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounte
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{BackupPreamble, Writer};
 use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
-use paxos_model::mvcc::{
-    Account, LeaseId, MemoryFootprint, Record, Request, RequestLimits, Restore, Revision, RevisionBumpOptions,
-};
+use paxos_model::mvcc::{Account, LeaseId, Record, Request, RequestLimits, Restore, Revision, RevisionBumpOptions};
+use paxos_runtime::storage::{RestoreSize, RestoreSizeCounter};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -41,24 +40,27 @@ pub struct EtcdSnapshot {
 }
 
 /// The digest of a snapshot, and the disk space and memory that restoring it takes.
-#[derive(Default)]
-pub struct SnapshotDigestAndSizes {
+pub struct SnapshotDigestAndSize {
     /// A hash of the snapshot's contents.
     pub digest: u64,
-    /// A lower estimate of the disk space that the restored records need, in bytes.
-    pub stored_bytes: u64,
-    /// An upper bound on the disk space that the restored records need, in bytes, including the
-    /// overhead of database pages.
-    pub disk_bytes: u64,
-    /// The memory that the restored records need, as the memory quota counts it.
-    pub footprint: MemoryFootprint,
+    /// What the restored data takes of a node's limits.
+    pub size: RestoreSize,
+}
+
+/// The place of a record in the snapshot's file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct RecordLocation {
+    /// The revision under which etcd has stored the record.
+    revision: u64,
+    offset: u64,
+    length: usize,
 }
 
 /// The location of one key's latest record in the snapshot, and the key's version in the HTTP API.
 #[derive(Default, PartialEq, Eq)]
 struct KeyLocationAndVersion {
-    /// The file offset and the length of the key's latest record. `None` if the key is deleted.
-    location: Option<(u64, usize)>,
+    /// `None` if the key is deleted.
+    location: Option<RecordLocation>,
     /// The key's version in this store's HTTP API ([`Record::ver`]), if it differs from etcd's
     /// `version` of the key.
     ver: Option<u64>,
@@ -187,6 +189,36 @@ impl EtcdSnapshot {
     /// Calls `visit` for each existing key, in key order. Also visits each deleted key for which
     /// the snapshot records a version of this store's HTTP API ([`Record::ver`]).
     pub(crate) fn for_each_record(&self, mut visit: impl FnMut(Record) -> Result<(), String>) -> Result<(), String> {
+        self.for_each_key(|key, found| visit(self.read_record(key, found)?))
+    }
+
+    /// Visits the same records as [`Self::for_each_record`]: first the existing keys in the order of
+    /// their revisions, and then the deleted keys.
+    pub(crate) fn for_each_record_by_revision(
+        &self,
+        mut visit: impl FnMut(Record) -> Result<(), String>,
+    ) -> Result<(), String> {
+        let mut existing = Vec::new();
+        let mut deleted = Vec::new();
+        self.for_each_key(|key, found| {
+            if found.location.is_some() {
+                existing.push(found)
+            } else {
+                deleted.push((key, found))
+            }
+            Ok(())
+        })?;
+        existing.sort_unstable_by_key(|found| found.location);
+        // An existing key is read from its record, so that only its location had to be kept.
+        let mut all = existing.into_iter().map(|found| (Vec::new(), found)).chain(deleted);
+        all.try_for_each(|(key, found)| visit(self.read_record(key, found)?))
+    }
+
+    /// Calls `visit` for each key of [`Self::for_each_record`], without reading its value.
+    fn for_each_key(
+        &self,
+        mut visit: impl FnMut(Vec<u8>, KeyLocationAndVersion) -> Result<(), String>,
+    ) -> Result<(), String> {
         let mut next = Some(Vec::new());
         while let Some(start) = next {
             let mut sorted = KeySortPass {
@@ -196,7 +228,9 @@ impl EtcdSnapshot {
                 end: None,
             };
             self.file.for_each_entry("key", &mut |revision, value, at| {
-                let location = revision.get(17..).is_none_or(|mark| mark != b"t").then_some((at, value.len()));
+                let location =
+                    RecordLocation { revision: read_big_endian_u64(revision)?, offset: at, length: value.len() };
+                let location = revision.get(17..).is_none_or(|mark| mark != b"t").then_some(location);
                 let KeyWithoutValue { key } = decode(value, "a record")?;
                 (!value.is_empty()).then(|| sorted.update_key(key, |found| found.location = location));
                 Ok(())
@@ -210,20 +244,22 @@ impl EtcdSnapshot {
             })?;
             for (key, found) in sorted.keys.into_iter().filter(|(_, found)| *found != KeyLocationAndVersion::default())
             {
-                visit(self.read_record(key, found)?)?;
+                visit(key, found)?;
             }
             next = sorted.end;
         }
         Ok(())
     }
 
+    /// Reads the record of an existing key, or builds that of `deleted_key`.
     fn read_record(
         &self,
-        key: Vec<u8>,
+        deleted_key: Vec<u8>,
         KeyLocationAndVersion { location, ver }: KeyLocationAndVersion,
     ) -> Result<Record, String> {
-        let bytes = location.map(|(at, length)| self.file.read_bytes(at, length)).transpose()?.unwrap_or_default();
-        let KeyValue { value, create_revision, mod_revision, version, lease, .. } = decode(&bytes, "a record")?;
+        let bytes = location.map(|it| self.file.read_bytes(it.offset, it.length)).transpose()?.unwrap_or_default();
+        let KeyValue { key, value, create_revision, mod_revision, version, lease } = decode(&bytes, "a record")?;
+        let key = if location.is_some() { key } else { deleted_key };
         // etcd keeps a key even if the key's lease no longer exists. Import such a key without a
         // lease.
         let lease = if self.leases.contains_key(&lease) { lease } else { 0 };
@@ -233,18 +269,12 @@ impl EtcdSnapshot {
 
     /// Computes the snapshot's digest, and the disk space and memory that restoring it needs. Fails
     /// if a key or a value exceeds these `limits`.
-    pub fn compute_digest_and_sizes(&self, limits: RequestLimits) -> Result<SnapshotDigestAndSizes, String> {
+    pub fn compute_digest_and_size(&self, limits: RequestLimits) -> Result<SnapshotDigestAndSize, String> {
         let mut sum = HashingWriter(Sha256::new());
-        let mut measure = SnapshotDigestAndSizes::default();
-        self.write_backup_within_limits(BufWriter::new(&mut sum), limits, |record| {
-            measure.stored_bytes += record.size() as u64;
-            measure.disk_bytes +=
-                paxos_runtime::storage::estimate_record_disk_bytes(record.key.len() + record.value.len()).end();
-            if record.exists() {
-                measure.footprint.add_memory_of_record(record);
-            }
-        })?;
-        Ok(SnapshotDigestAndSizes { digest: read_big_endian_u64(&sum.0.finalize())?, ..measure })
+        let mut size = RestoreSizeCounter::default();
+        size.add_leases(self.leases.len());
+        self.write_backup_within_limits(BufWriter::new(&mut sum), limits, |record| size.add_record(record))?;
+        Ok(SnapshotDigestAndSize { digest: read_big_endian_u64(&sum.0.finalize())?, size: size.finish() })
     }
 
     /// Converts the snapshot to this store's backup format, and writes it to `output`.

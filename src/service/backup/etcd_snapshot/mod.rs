@@ -23,7 +23,7 @@ mod wal;
 
 pub use crate::service::backup::bbolt::MAGIC;
 pub(crate) use export::EtcdSnapshotExport;
-pub use import::{EtcdSnapshot, SnapshotDigestAndSizes};
+pub use import::{EtcdSnapshot, SnapshotDigestAndSize};
 pub use users::check_users_are_restorable;
 pub use wal::{RestoredCluster, RestoredMember, wal_files};
 

@@ -172,8 +172,6 @@ pub(super) struct Cluster {
     pub(super) invariants: Mutex<Invariants>,
     /// How many faults cut the link from one machine to another.
     pub(super) cuts: Mutex<BTreeMap<(usize, usize), u32>>,
-    /// When a member was last seen to be out of space.
-    pub(super) store_full_at: Mutex<Option<Duration>>,
     disturbed_at: Mutex<Duration>,
 }
 
@@ -226,7 +224,6 @@ impl Cluster {
             client_machine,
             invariants,
             cuts: Mutex::default(),
-            store_full_at: Mutex::default(),
             disturbed_at: Mutex::default(),
         };
         // Tasks borrow the cluster until the process ends.

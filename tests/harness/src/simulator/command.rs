@@ -4,7 +4,6 @@
 
 use super::cluster::lock;
 use super::plan::Focus;
-use super::rules::KnownFault;
 use super::{Launcher, Report};
 use clap::Parser;
 use std::collections::BTreeMap;
@@ -56,21 +55,15 @@ struct Total {
     simulated: Duration,
     cpu: Duration,
     counts: BTreeMap<String, u64>,
-    /// The seeds that have shown each known fault.
-    expected: BTreeMap<KnownFault, Vec<u64>>,
 }
 
 impl Total {
     fn add(&mut self, report: Report, rule: &str) {
         self.runs += 1;
-        self.failed += usize::from(report.failures().next().is_some());
-        self.failed_by_rule += usize::from(report.failures().any(|violation| violation.rule.contains(rule)));
+        self.failed += usize::from(!report.violations.is_empty());
+        self.failed_by_rule += usize::from(report.violations.iter().any(|violation| violation.rule.contains(rule)));
         self.simulated += report.simulated;
         self.cpu += report.cpu;
-        for fault in KnownFault::ALL {
-            let is_shown = report.violations.iter().any(|violation| violation.expected_as == Some(fault));
-            self.expected.entry(fault).or_default().extend(is_shown.then_some(report.seed));
-        }
         for (what, count) in report.counts {
             *self.counts.entry(what).or_default() += count;
         }
@@ -78,10 +71,6 @@ impl Total {
 
     fn print(&self, took: Duration) {
         self.counts.iter().for_each(|(what, count)| println!("{count:10} {what}"));
-        for (fault, seeds) in &self.expected {
-            let example = seeds.first().map(|seed| format!(", such as seed {seed}")).unwrap_or_default();
-            println!("{:10} runs with the expected failure {}{example}", seeds.len(), fault.name());
-        }
         print!("{} runs in {:.1} s: {:.0} s simulated", self.runs, took.as_secs_f64(), self.simulated.as_secs_f64());
         if !self.cpu.is_zero() {
             print!(", {:.0} for each second of CPU time", self.simulated.div_duration_f64(self.cpu));
@@ -118,7 +107,7 @@ pub fn main() -> ExitCode {
             let report = Launcher { arguments: &[], is_verbose: cli.verbose }.run(seed);
             if cli.verbose {
                 println!("{report}\n\ndigest {:016x}", report.digest);
-            } else if report.failures().next().is_some() {
+            } else if !report.violations.is_empty() {
                 println!("{report}\n");
             }
             lock(&total).add(report, &cli.rule);

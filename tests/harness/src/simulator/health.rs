@@ -5,8 +5,7 @@
 
 use super::cluster::{Cluster, Member, lock};
 use super::plan::FaultKind;
-use super::rules::{self, KnownFault};
-use super::{journal, system};
+use super::{journal, rules, system};
 use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::sleep;
@@ -124,7 +123,7 @@ impl Cluster {
         let give_up = async {
             let mut due_since = system::elapsed();
             while member.is_current() && member.machine.is_running() && member.state().ended_processes == ended_before {
-                if !self.must_answer_at(member) || has_lagging_candidate(self) {
+                if !self.must_answer_at(member) {
                     due_since = system::elapsed();
                 }
                 if system::elapsed() - due_since >= self.recovery_time(Speed::Normal) {
@@ -149,9 +148,6 @@ pub(super) async fn watch(cluster: &'static Cluster) {
     let mut late_heartbeats_at = Duration::ZERO;
     loop {
         sleep(CHECK_INTERVAL).await;
-        if cluster.members.iter().filter_map(Member::status).any(|status| status.full) {
-            *lock(&cluster.store_full_at) = Some(system::elapsed());
-        }
         let leading = cluster.leader().and_then(Member::status).map(|status| status.ballot);
         if leading > ballot {
             ballot = leading;
@@ -183,40 +179,17 @@ pub(super) async fn watch(cluster: &'static Cluster) {
             // A needed vote may also wait behind large values on a slow link.
             let may_wait_for_values = cluster.plan.features.bulk.is_some()
                 && leaderless < election_time + 2 * LINK_DRAIN_TIME
-                && !cluster.is_in_healthy_quorum(member, Speed::Normal)
-                && !has_lagging_candidate(cluster);
+                && !cluster.is_in_healthy_quorum(member, Speed::Normal);
             if is_due
                 && !may_wait_for_values
                 && cluster.is_in_healthy_quorum(member, Speed::Any)
                 && !cluster.is_cut_from_working_leader(member)
             {
                 let why = format!("m{} has had no leader for {leaderless:?}: {}", member.index, describe(cluster));
-                journal::violate_as(
-                    has_lagging_candidate(cluster).then_some(KnownFault::LaggingCandidate),
-                    rules::LEADER,
-                    why,
-                );
+                journal::violate(rules::LEADER, why);
             }
         }
     }
-}
-
-/// Returns the known fault that has kept puts waiting at some time after `since`, if there is one.
-pub(super) fn known_cause_of_waiting_put(cluster: &Cluster, since: Duration) -> Option<KnownFault> {
-    let was_full = cluster.plan.tuning.store_mib.is_some() && *lock(&cluster.store_full_at) >= Some(since);
-    was_full.then_some(KnownFault::FullStoreLeavesPutsOpen)
-}
-
-/// Whether a candidate is fetching what others have decided, over a slow link or to a slow disk.
-pub(super) fn has_lagging_candidate(cluster: &Cluster) -> bool {
-    let members = || cluster.current_members().filter_map(|member| Some((member, member.status()?)));
-    let decided = members().map(|(_, status)| status.decided).max().unwrap_or(0);
-    let has_slow_source = members().any(|(member, status)| status.decided == decided && member.state().slow_links > 0);
-    members().any(|(member, status)| {
-        let state = member.state();
-        let is_slowed = has_slow_source || state.slow_links + state.slow_disks > 0;
-        status.role == "candidate" && status.decided < decided && is_slowed
-    })
 }
 
 /// Describes the running members in one line.

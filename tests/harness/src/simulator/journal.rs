@@ -1,7 +1,7 @@
 //! Records what happens in a run: faults, the operator's steps, the nodes' logs, counts and
 //! violations.
 
-use super::rules::{KnownFault, Violation};
+use super::rules::Violation;
 use super::system;
 use paxos_runtime::host;
 use std::collections::BTreeMap;
@@ -21,7 +21,7 @@ pub(super) struct Journal {
     pub(super) lines: Vec<String>,
     pub(super) counts: BTreeMap<String, u64>,
     pub(super) violations: Vec<Violation>,
-    /// How many lines there were at the first unexpected violation.
+    /// How many lines there were at the first violation.
     pub(super) failed_at_line: Option<usize>,
 }
 
@@ -53,22 +53,17 @@ pub(super) fn add(what: &str, count: u64) {
     *journal().counts.entry(what.into()).or_default() += count;
 }
 
-/// Records that `rule` is broken.
+/// Records that `rule` is broken. Only the first such case is kept.
 pub(super) fn violate(rule: &str, why: impl Display) {
-    violate_as(None, rule, why);
-}
-
-/// Records that `rule` is broken, perhaps by a known fault. Only the first such case is kept.
-pub(super) fn violate_as(expected_as: Option<KnownFault>, rule: &str, why: impl Display) {
-    if journal().violations.iter().any(|known| known.rule == rule && known.expected_as == expected_as) {
+    if journal().violations.iter().any(|known| known.rule == rule) {
         return;
     }
     let why = format!("{:.LINE_CHARS_MAX$}", why.to_string());
-    let violation = Violation { rule: rule.into(), why, expected_as };
+    let violation = Violation { rule: rule.into(), why };
     note(&violation);
     let mut journal = journal();
     journal.violations.push(violation);
-    if expected_as.is_none() && journal.failed_at_line.is_none() {
+    if journal.failed_at_line.is_none() {
         journal.failed_at_line = Some(journal.lines.len());
     }
 }

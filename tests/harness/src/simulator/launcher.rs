@@ -37,7 +37,7 @@ pub struct Launcher {
 impl Launcher {
     pub fn run(&self, seed: u64) -> Report {
         self.try_run(seed).unwrap_or_else(|why| {
-            let violation = Violation { rule: rules::STAYS_UP.into(), why, expected_as: None };
+            let violation = Violation { rule: rules::STAYS_UP.into(), why };
             Report { seed, plan: Plan::draw(seed).to_string(), violations: vec![violation], ..Report::default() }
         })
     }

@@ -49,15 +49,8 @@ pub struct Report {
     pub counts: BTreeMap<String, u64>,
     /// The first violation of each rule, in the order of time.
     pub violations: Vec<Violation>,
-    /// What happened before the first unexpected violation, or in the whole run.
+    /// What happened before the first violation, or in the whole run.
     pub history: Vec<String>,
-}
-
-impl Report {
-    /// Returns the violations that fail the run.
-    pub fn failures(&self) -> impl Iterator<Item = &Violation> {
-        self.violations.iter().filter(|violation| violation.expected_as.is_none())
-    }
 }
 
 impl fmt::Display for Report {

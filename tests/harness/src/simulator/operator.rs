@@ -5,7 +5,7 @@ use super::clients::Client;
 use super::cluster::{Arguments, Cluster, Member, lock};
 use super::health::{self, Speed};
 use super::plan::{Change, Fault, FaultKind, LEVEL_OF_REVISIONS, Moment, Target};
-use super::rules::{self, KnownFault};
+use super::rules;
 use super::{faults, journal, system};
 use crate::workload::grpc::Failure;
 use crate::workload::http::{Attempt, HttpRequest, Sender};
@@ -218,7 +218,7 @@ impl Operator {
             }
             if system::elapsed() - waiting_since > PROMOTION_TIME_MAX {
                 let why = format!("m{} is still a learner: {}", new.index, health::describe(cluster));
-                journal::violate_as(status.full.then_some(KnownFault::FullLearnerStaysLearner), rules::VOTES, why);
+                journal::violate(rules::VOTES, why);
                 return false;
             }
         }

@@ -71,10 +71,6 @@ async fn check(client: &mut Client) -> Result<(), String> {
         compare("recovery", &expected, &read_keys(client, source).await?)?;
         journal::count("recoveries");
     }
-    // Whether a nearly full store can restore its own backup is a question of its own.
-    if cluster.plan.tuning.store_mib.is_some() {
-        return Ok(());
-    }
     source.set_arguments(None);
     source.machine.kill();
     let new = &cluster.members[MACHINES - *client.random.pick(&[1, 3])..];

@@ -1,5 +1,4 @@
-//! The rules that the simulator adds to those of the [checker](crate::checker), and the known
-//! faults that break some of them.
+//! The rules that the simulator adds to those of the [checker](crate::checker).
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -39,52 +38,15 @@ pub const SYNCED: &str = "synced before applied";
 pub const STORED: &str = "what was committed is stored";
 pub const ONE_CLUSTER: &str = "no second cluster";
 
-/// A fault of the product that is known and not fixed yet. Its violations are counted, and fail no
-/// run.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum KnownFault {
-    /// A watch begins only after a round trip to a quorum, and skips the writes until then.
-    WatchSkipsWrites,
-    /// A voter that is far behind wins the election, and leads only once it has caught up.
-    LaggingCandidate,
-    /// A put that just misses the space in the store waits until its deadline.
-    FullStoreLeavesPutsOpen,
-    /// A new member whose store is full is not promoted.
-    FullLearnerStaysLearner,
-}
-
-impl KnownFault {
-    pub const ALL: [KnownFault; 4] = [
-        KnownFault::WatchSkipsWrites,
-        KnownFault::LaggingCandidate,
-        KnownFault::FullStoreLeavesPutsOpen,
-        KnownFault::FullLearnerStaysLearner,
-    ];
-
-    pub fn name(self) -> &'static str {
-        match self {
-            KnownFault::WatchSkipsWrites => "watch-skips-writes",
-            KnownFault::LaggingCandidate => "lagging-candidate",
-            KnownFault::FullStoreLeavesPutsOpen => "full-store-leaves-puts-open",
-            KnownFault::FullLearnerStaysLearner => "full-learner-stays-learner",
-        }
-    }
-}
-
 /// A broken rule.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Violation {
     pub rule: String,
     pub why: String,
-    /// The known fault that explains the violation, if any.
-    pub expected_as: Option<KnownFault>,
 }
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.expected_as {
-            Some(fault) => write!(f, "expected failure {}: {}: {}", fault.name(), self.rule, self.why),
-            None => write!(f, "violated: {}: {}", self.rule, self.why),
-        }
+        write!(f, "violated: {}: {}", self.rule, self.why)
     }
 }

@@ -71,7 +71,7 @@ impl<M: Hosted> DiskSpace<M> {
 
     /// Returns the size of the largest value that this node accepts from a client, in bytes.
     pub(crate) fn free_bytes(&self) -> u64 {
-        if self.is_full() { 0 } else { self.space_credit.grant.report.free }
+        if self.is_full() { 0 } else { self.space_credit.own_report().free }
     }
 
     /// Whether saving the durable state `value` is expected to fail: the store is full, and `value`

@@ -1,7 +1,7 @@
 //! Gathers what the replica must know about its links, memory and disk space before it handles an
 //! input.
 
-use super::{ReplicaDriver, ReplicaInput, is_learner};
+use super::{ReplicaDriver, ReplicaInput};
 use crate::machine::Hosted;
 use crate::memory::MemoryPressure;
 use crate::node::Common;
@@ -65,14 +65,11 @@ impl<M: Hosted> ReplicaDriver<M> {
                 // Sending or receiving a snapshot keeps a whole old state in memory. So while
                 // memory is exhausted, do not wait longer than usual for a slow transfer.
                 measured.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !measured.lacks_memory);
-                self.router.lock_space_credit().is_full_learner =
-                    (measured.is_full || measured.lacks_memory) && is_learner(state, self.id);
-                self.router.lock_space_credit().grant.report.free_at_quorum =
-                    self.reports.quorum_free_space(&self.replica, state);
+                self.update_space_on_tick(self.reports.quorum_free_space(&self.replica, state));
             }
             ReplicaInput::Timer(Timer::Election) => {
                 self.reports.forget_silent_nodes();
-                self.reports.record_report(self.id, self.space.space_credit.grant.report);
+                self.reports.record_report(self.id, self.space.space_credit.own_report());
             }
             ReplicaInput::Message(src, message) => {
                 if matches!(message, Message::KnownLevel { decided: Some(_), .. }) {

@@ -14,6 +14,7 @@ pub(crate) mod output_router;
 mod own_messages;
 pub(super) mod quick;
 mod requests;
+mod space_admission;
 pub(crate) mod space_credit;
 mod status;
 pub(crate) mod timers;
@@ -40,6 +41,7 @@ use paxos_model::replica::room::{self, SpaceReports};
 use paxos_model::replica::unsaved::UnsavedDecisions;
 use paxos_model::replica::{Options, Replica, State, Timer};
 use paxos_model::trace::Input;
+use space_admission::SpaceAdmission;
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
 use std::ops::Range;
@@ -94,6 +96,7 @@ pub struct ReplicaDriver<M: Hosted = Kv> {
     to_self: SelfMessageQueue<M>,
     awaits_disk: bool,
     space: DiskSpace<M>,
+    space_admission: SpaceAdmission,
     /// The latest free-space report of each node.
     reports: SpaceReports,
     /// The free disk space at a quorum, in bytes: a cache of [`SpaceReports::quorum_free_space`].
@@ -168,6 +171,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             to_self: SelfMessageQueue::default(),
             awaits_disk: false,
             space: DiskSpace::new(space_credit, now),
+            space_admission: SpaceAdmission::default(),
             reports: SpaceReports::default(),
             free_at_quorum: None,
             retained: RetainedState::default(),
@@ -306,9 +310,9 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Adopts the disk thread's latest information about the store's free space.
     fn update_free_space(&mut self, usage: Usage) {
         self.space.space_credit = *self.router.lock_space_credit();
-        self.reports.record_report(self.id, self.space.space_credit.grant.report);
+        self.reports.record_report(self.id, self.space.space_credit.own_report());
         self.free_at_quorum = None;
-        self.router.health_samples.set_disk_space(usage, self.space.space_credit.room);
+        self.router.health_samples.set_disk_space(usage, &self.space.space_credit);
     }
 
     /// Sets the replica's `mode`, which selects the protocol variant. Tests use this to reproduce a
@@ -402,6 +406,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub(super) fn take_state_changed_flag(&mut self) -> bool {
         if self.has_progressed {
             self.publish_request_constraints();
+            self.measure_applied_state();
         }
         std::mem::take(&mut self.has_progressed)
     }
@@ -534,6 +539,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         } else if !self.step(ReplicaInput::Timer(timer.clone()), now) {
             self.timers.set(timer.clone(), TIMER_DELAY_WHILE_STORE_FULL..TIMER_DELAY_WHILE_STORE_FULL, now);
         } else if *timer == Timer::Resend {
+            self.update_learner_space();
             self.update_request_deadlines(now);
         }
         true
@@ -609,8 +615,6 @@ impl<M: Hosted> ReplicaDriver<M> {
         // decides whether a snapshot is worth its cost.
         self.store_wants_applied = completion.wants_applied && (M::IS_BUILT_IN || !M::IS_EMBEDDED);
         self.flow.iter_mut().for_each(|flow| flow.record_commit_end(completion.at));
-        let was_refusing = self.space.free_bytes() == 0;
-        let was_full = self.space.is_full();
         self.update_free_space(completion.usage.unwrap_or_else(|| self.router.health_samples.disk_space().0));
         match completion.outcome {
             Outcome::Committed(to_self, stored) => {
@@ -627,12 +631,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             Outcome::Probed { has_room } => self.space.record_probe(has_room, now),
             Outcome::Failed(why) => return Err(why),
         }
-        let Usage { used, limit } = self.router.health_samples.disk_space().0;
-        if self.space.free_bytes() > 0 && was_refusing {
-            tracing::info!("the store has free space again");
-        } else if self.space.free_bytes() == 0 && (!was_refusing || was_full && !self.space.is_full()) {
-            tracing::warn!(used, limit, "the store is nearly full: writes are refused, except deletes");
-        }
+        self.log_change_of_fullness();
         Ok(())
     }
 

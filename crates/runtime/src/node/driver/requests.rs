@@ -1,7 +1,6 @@
 //! Decides which client requests the driver hands to the replica, and manages their deadlines.
 
 use super::{CLIENT_SENDER_ID, ReplicaDriver, ReplicaInput};
-use crate::RequestOf;
 use crate::machine::Hosted;
 use crate::memory::MemoryPressure;
 use crate::node::channels::NumberedRequest;
@@ -19,9 +18,10 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Whether the driver accepts another client write now. Reads are always accepted.
     pub fn admits(&self) -> bool {
         self.router.clients().can_admit_write(|admitted| {
-            self.flow.as_ref().map_or(admitted.bytes < UNMEASURED_LINK_BUDGET_BYTES, |flow| {
-                flow.can_admit_write(self.state(), admitted)
-            })
+            self.has_space_in_flight(admitted.bytes as u64)
+                && self.flow.as_ref().map_or(admitted.bytes < UNMEASURED_LINK_BUDGET_BYTES, |flow| {
+                    flow.can_admit_write(self.state(), admitted)
+                })
         })
     }
 
@@ -36,7 +36,7 @@ impl<M: Hosted> ReplicaDriver<M> {
             self.router.clients().answer(number, ClientAnswer::Outcome(outcome));
             return;
         }
-        if self.lacks_space_for_request(&request) {
+        if !self.try_admit_value(&request) {
             self.router.clients().answer(number, ClientAnswer::Full);
             return;
         }
@@ -48,17 +48,6 @@ impl<M: Hosted> ReplicaDriver<M> {
         } else if !self.step(ReplicaInput::Message(Id::from(CLIENT_SENDER_ID), message), now) {
             self.router.clients().answer(number, ClientAnswer::Full);
         }
-    }
-
-    /// Whether `request` writes a value for which this node or a quorum lacks space or memory.
-    fn lacks_space_for_request(&mut self, request: &RequestOf<M>) -> bool {
-        let Request::Write { act: Act::Apply(command), .. } = request else { return false };
-        let at_quorum =
-            self.free_at_quorum.unwrap_or_else(|| self.reports.quorum_free_space(&self.replica, self.state()));
-        self.free_at_quorum = Some(at_quorum);
-        let free = self.space.free_bytes().min(at_quorum);
-        let lacks_memory = self.request_constraints.lacks_memory || self.pressure == MemoryPressure::Exhausted;
-        M::brings_values(command) && (lacks_memory || M::size(command) as u64 >= free)
     }
 
     /// Extends the expired deadline of the pending write with the replica's request number

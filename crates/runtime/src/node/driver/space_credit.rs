@@ -6,7 +6,7 @@ use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::memory::MemoryHeadroom;
 use crate::memory::MemoryPressure;
-use crate::storage::{Store, Usage};
+use crate::storage::{DataSpace, Store, Usage};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::{GrantedSpaceCredit, Report, Room};
 
@@ -22,8 +22,22 @@ pub(crate) struct SpaceCredit {
     /// The size of the largest possible entry, in bytes. The store must reserve at least this much
     /// space.
     pub(crate) entry_bytes: usize,
-    /// Whether the node is a learner whose disk or memory is full.
-    pub(crate) is_full_learner: bool,
+    pub(crate) data_space: DataSpace,
+    /// The size of the largest value that `--quota-backend-bytes` has space for, in bytes.
+    pub(crate) free_in_quota: u64,
+    /// What the node reports instead of its free space, because it is a learner.
+    pub(crate) learner_space: Option<LearnerSpace>,
+}
+
+/// The space of a learner that refuses values. The leader promotes a learner unless it reports no
+/// free space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LearnerSpace {
+    /// The learner has not stored the whole state, or has less space than a quorum.
+    TooSmall,
+    /// The learner has stored the whole state, and is full only because the cluster is. Its vote
+    /// may be needed for the deletes.
+    AsFullAsQuorum,
 }
 
 /// The durable state that a store held before a commit, and the state that it holds afterwards.
@@ -39,7 +53,9 @@ impl Default for SpaceCredit {
             compacts: false,
             grant: GrantedSpaceCredit { report: Report::UNLIMITED, ..GrantedSpaceCredit::default() },
             entry_bytes: 0,
-            is_full_learner: false,
+            data_space: DataSpace::default(),
+            free_in_quota: u64::MAX,
+            learner_space: None,
         }
     }
 }
@@ -64,6 +80,7 @@ impl SpaceCredit {
     ) {
         store.expect_entries(self.entry_bytes);
         self.room = store.room();
+        self.data_space = store.data_space();
         self.compacts = store.compacts();
         match (self.room, change) {
             (Some(room), Some(DurableStateChange { before, after })) => {
@@ -85,18 +102,27 @@ impl SpaceCredit {
         }
     }
 
+    /// Returns the node's credit, and its free space within all limits on disk.
+    pub(crate) fn own_report(&self) -> Report {
+        Report { free: self.grant.report.free.min(self.free_in_quota), ..self.grant.report }
+    }
+
     /// Returns the report of free space to send to the peers.
     pub(crate) fn free_space_report(&self, memory: Gauge) -> Report {
-        let mut report = self.grant.report;
+        let mut report = self.own_report();
         // A node that is out of memory drops proposed values. If such a value needed this node's
         // vote, its slot would stay undecided and block later deletes, which could free memory. So
         // tell the leader that this node can accept no more bytes.
         if memory.headroom() != MemoryHeadroom::Enough && memory.pressure() == MemoryPressure::Exhausted {
             report.credit.bytes = 0;
         }
-        // A learner whose disk or memory is full reports no free space. Its store may look nearly
-        // empty, because the learner may have caught up only in memory.
-        Report { free: if self.is_full_learner { 0 } else { report.free }, ..report }
+        match self.learner_space {
+            // The store may look nearly empty, because the learner may have caught up only in
+            // memory.
+            Some(LearnerSpace::TooSmall) => Report { free: 0, ..report },
+            Some(LearnerSpace::AsFullAsQuorum) => Report { free: report.free.max(1), ..report },
+            None => report,
+        }
     }
 
     /// Whether free space is so low that the node must drop old revisions and truncate its log.

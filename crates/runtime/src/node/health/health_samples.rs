@@ -6,9 +6,10 @@ use super::retention::RetentionMonitor;
 use super::timeouts::Timeouts;
 use crate::host::now;
 use crate::machine::{OperationCounts, RequestConstraints};
+use crate::node::driver::space_credit::SpaceCredit;
 use crate::node::kept_log::SnapshotFailure;
 use crate::node::requests::waiter::WriteQueues;
-use crate::storage::Usage;
+use crate::storage::{DataSpace, EtcdQuota, Usage};
 use crate::util::mutex::Mutex;
 use crossbeam_utils::atomic::AtomicCell;
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -92,6 +93,8 @@ struct LockedMeasurements {
     is_too_full_to_vote: bool,
     full_learners: Vec<Id>,
     space: Option<(Usage, Option<Room>)>,
+    data_space: DataSpace,
+    etcd_quota: Option<EtcdQuota>,
     round_trips: BTreeMap<(Id, RoundTripKind), DurationSamples>,
     loop_sample: EventLoopHealthSample,
     /// Samples of the first undecided slot, each with its time, from [`APPLY_LAG_THRESHOLD`] ago up
@@ -311,8 +314,24 @@ impl HealthSamples {
         self.measured.lock().full_learners.contains(&learner)
     }
 
-    pub(crate) fn set_disk_space(&self, usage: Usage, room: Option<Room>) {
-        self.measured.lock().space = Some((usage, room));
+    pub(crate) fn set_disk_space(&self, usage: Usage, credit: &SpaceCredit) {
+        let mut measured = self.measured.lock();
+        measured.space = Some((usage, credit.room));
+        measured.data_space = credit.data_space;
+    }
+
+    pub(crate) fn set_etcd_quota(&self, quota: Option<EtcdQuota>) {
+        self.measured.lock().etcd_quota = quota;
+    }
+
+    /// Returns `--quota-backend-bytes`, if it is set.
+    pub fn etcd_quota(&self) -> Option<EtcdQuota> {
+        self.measured.lock().etcd_quota
+    }
+
+    /// Returns how the store's space is divided between the data and its history.
+    pub fn data_space(&self) -> DataSpace {
+        self.measured.lock().data_space
     }
 
     /// Returns the store's used bytes and size limit. The second value describes the store's free
@@ -324,10 +343,6 @@ impl HealthSamples {
     /// Sets the `oldest` revision that the operator has asked to keep, if any.
     pub(crate) fn set_oldest_revision_to_keep(&self, oldest: Option<i64>) {
         self.measured.lock().retention.oldest = oldest;
-    }
-
-    pub(crate) fn has_oldest_revision_to_keep(&self) -> bool {
-        self.measured.lock().retention.oldest.is_some()
     }
 
     /// Notes that this node has dropped the history up to `revision` for lack of memory or space.

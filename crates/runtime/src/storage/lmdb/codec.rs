@@ -5,7 +5,7 @@ use crate::machine::{append_encoded, decode_exact};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-const CHECKSUM_BYTES: usize = 4;
+pub(crate) const CHECKSUM_BYTES: usize = 4;
 /// The initial buffer capacity. Most records then need no reallocation.
 const RECORD_BUFFER_INITIAL_BYTES: usize = 256;
 

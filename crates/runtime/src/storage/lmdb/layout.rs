@@ -16,7 +16,7 @@ const LMDB_DATA_VERSION: u32 = 1;
 /// The page size of new stores on every platform. All estimates of disk space assume it.
 pub(crate) const PAGE_BYTES: usize = 4096;
 pub(crate) const PAGE_HEADER_BYTES: usize = 16;
-const NODE_HEADER_BYTES: usize = 8;
+pub(crate) const NODE_HEADER_BYTES: usize = 8;
 const META_PAGE_BODY_BYTES: usize = 152;
 const TREE_HEADER_BYTES: usize = 48;
 /// The byte offset, within a meta page's body, of the field with the number of the last used page.

@@ -17,6 +17,7 @@ pub(crate) mod file_names;
 pub(crate) mod layout;
 pub(crate) mod map;
 pub(crate) mod open_check;
+pub(crate) mod page_count;
 pub(crate) mod peek;
 pub(crate) mod schema;
 pub(crate) mod split_table;
@@ -27,7 +28,7 @@ pub(crate) mod verify;
 
 use super::directory::{self, Lock};
 use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_for_feature_level};
-use super::space::budget::{SpaceBudget, SpaceShortage};
+use super::space::budget::{SnapshotSummary, SpaceBudget, SpaceShortage};
 use super::space::reserve::{SMALL_COMMIT_BYTES, free_reserve_and_retry_if_full};
 use super::{OpenError, SpaceClass};
 use crate::StoredOf;
@@ -259,7 +260,8 @@ impl<M: Hosted> LmdbStore<M> {
             tables.read_journal_start(&txn).map_err(|why| OpenError::Damaged(self.path.clone(), why))?;
         drop(txn);
         self.journal_start = journal_start;
-        self.budget.set_history_bytes(committed.as_ref().map_or(0, |value| value.snapshot.machine.history_bytes()));
+        self.budget
+            .set_snapshot(committed.as_ref().map(|value| SnapshotSummary::of(&value.snapshot)).unwrap_or_default());
         self.committed = committed.map(Arc::new);
         self.snapshot_uses_second_pair = uses_second_pair.unwrap_or_default();
         Ok(self.committed.clone())
@@ -370,7 +372,7 @@ impl<M: Hosted> LmdbStore<M> {
         &mut self,
         CommittedState { value, uses_second_pair, format, journal, used }: CommittedState<M>,
     ) {
-        self.budget.set_history_bytes(value.snapshot.machine.history_bytes());
+        self.budget.set_snapshot(SnapshotSummary::of(&value.snapshot));
         self.committed = Some(value);
         self.snapshot_uses_second_pair = uses_second_pair;
         self.has_failed = false;

@@ -8,10 +8,14 @@
 //!
 //! The checksum of a record covers both parts. So it detects a rest that is missing or that belongs
 //! to another record.
+//!
+//! Most new records go to the end of their table. LMDB is told so, because it then begins a new
+//! page when the last one is full. Otherwise it would move a record to the new page, which leaves a
+//! third of each page empty if the records have 1 KiB.
 
 use super::layout::{PAGE_BYTES, PAGE_HEADER_BYTES};
 use heed::types::Bytes;
-use heed::{Database, RoTxn, RwTxn, WithoutTls};
+use heed::{Database, MdbError, PutFlags, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use std::borrow::Cow;
@@ -46,11 +50,23 @@ struct SplitRecord<'r> {
     rest: &'r [u8],
 }
 
-/// Splits off the last bytes of `record` if they would leave their page mostly empty.
+/// Returns how many bytes are cut off a record of length `bytes`, because they would leave their
+/// page mostly empty.
+pub(crate) fn rest_bytes(bytes: usize) -> usize {
+    bytes_on_last_page(bytes).filter(|rest| *rest <= PAGE_BYTES / 4).unwrap_or(0)
+}
+
 fn split_off_record_tail(record: &[u8]) -> SplitRecord<'_> {
-    let rest = bytes_on_last_page(record.len()).filter(|bytes| *bytes <= PAGE_BYTES / 4);
-    let (main_part, rest) = record.split_at(record.len() - rest.unwrap_or(0));
+    let (main_part, rest) = record.split_at(record.len() - rest_bytes(record.len()));
     SplitRecord { main_part, rest }
+}
+
+/// Writes a record, and fills the last page completely if its key is the highest in `table`.
+fn append_or_put(table: Table, txn: &mut RwTxn<'_>, key: &[u8], record: &[u8]) -> heed::Result<()> {
+    match table.put_with_flags(txn, PutFlags::APPEND, key, record) {
+        Err(heed::Error::Mdb(MdbError::KeyExist)) => table.put(txn, key, record),
+        appended => appended,
+    }
 }
 
 impl SplitTable {
@@ -75,10 +91,10 @@ impl SplitTable {
         } else {
             SplitRecord { main_part: record, rest: &[] }
         };
-        self.records.put(txn, key, main_part)?;
+        append_or_put(self.records, txn, key, main_part)?;
         match self.rests {
             Some(rests) if rest.is_empty() => drop(rests.delete(txn, key)?),
-            Some(rests) => rests.put(txn, key, rest)?,
+            Some(rests) => append_or_put(rests, txn, key, rest)?,
             None => {}
         }
         Ok((key.len() + record.len()) as u64)

@@ -6,10 +6,15 @@
 //!
 //! | what a commit adds | the commit fails if the store would then hold more than |
 //! |---|---|
-//! | client data beyond the credit | 95 % of the limit, or nearly the disk's whole *capacity* |
+//! | client data beyond the credit | the *ceiling*, or nearly the disk's whole *capacity* |
 //! | a part of a peer's snapshot | the disk's capacity minus the *margin* |
 //! | a snapshot, or other entries | twice the limit, or twice its size when it was opened |
 //! | only ballots, slot numbers and counters | LMDB's memory map: four times the limit |
+//!
+//! The node refuses new values once the data takes 90 % of the limit. Values that a node has already
+//! admitted cannot be refused, so the store takes them up to its *ceiling*: 95 % of the limit, plus
+//! 35 % or 32 MiB, whichever is less. Nodes keep the values in flight well below that difference. A
+//! restore may fill the store up to the ceiling, too.
 //!
 //! The history of old revisions and the log are *reclaimable*: the node frees them by itself. So
 //! they never cause a write to be refused. They only delay writes, by lowering the node's
@@ -32,8 +37,10 @@
 
 use super::full_disk::{self, probe_free_space};
 use super::reserve::{self, IN_FLIGHT_ENTRY_BYTES_MIN, SMALL_COMMIT_BYTES};
+use crate::machine::Hosted;
 use crate::storage::lmdb::schema::TableSizes;
 use crate::storage::{SpaceClass, Usage};
+use paxos_model::replica::executor::Executor;
 use paxos_model::replica::room::Room;
 use paxos_model::storage::Limits;
 use std::path::{Path, PathBuf};
@@ -61,14 +68,91 @@ const COMPACTION_STEP_BYTES_MIN: u64 = 1 << 20;
 /// The maximum number of bytes of log entries that one LMDB transaction applies to the stored
 /// snapshot. It is bounded because the node sends no messages during that transaction.
 const COMPACTION_STEP_BYTES_MAX: u64 = 32 << 20;
+/// The most that admitted writes may add beyond 95 % of the limit, in bytes.
+const OVERSHOOT_BYTES_MAX: u64 = 32 << 20;
+/// On a nearly full disk, a value is admitted only if this many of its size still fit. Other nodes
+/// may admit one at the same time, and a disk has no space beyond its end.
+const CONCURRENT_VALUES: u64 = 3;
+/// The data and its history may fill this percentage of the limit before the history is trimmed.
+const HISTORY_FILL_PERCENT: u64 = 80;
+/// The same on a disk that is smaller than the limit. Free pages need more space there.
+const HISTORY_FILL_PERCENT_OF_DISK: u64 = 66;
+/// The pages of an almost empty store say nothing about how densely records are stored. So this
+/// many bytes are added to both sides of that ratio.
+const DENSITY_SMOOTHING_BYTES: u64 = 1 << 20;
+
+/// Returns how far admitted writes may fill a store beyond 95 % of its configured `limit`.
+fn overshoot_bytes(limit: u64) -> u64 {
+    (limit / 20 * 7).min(OVERSHOOT_BYTES_MAX)
+}
+
+/// Returns the size in bytes of the largest backup that is accepted by a store with this configured
+/// `limit`. Clients cannot fill a store further, and the restore's log still fits below the
+/// ceiling.
+pub fn restore_limit_bytes(limit: u64) -> u64 {
+    Usage { used: 0, limit }.limit_for_client_data() + overshoot_bytes(limit) / 4 * 3
+}
+
+/// What the budget needs to know about the stored snapshot.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct SnapshotSummary {
+    /// See [`Hosted::state_bytes`].
+    state_bytes: Option<u64>,
+    /// The part of `state_bytes` that is the history of old revisions.
+    history_bytes: u64,
+    is_restoring: bool,
+}
+
+impl SnapshotSummary {
+    pub(crate) fn of<M: Hosted>(snapshot: &Executor<M>) -> SnapshotSummary {
+        SnapshotSummary {
+            state_bytes: snapshot.machine.state_bytes(),
+            history_bytes: snapshot.machine.history_bytes(),
+            is_restoring: M::request_constraints(snapshot).awaits_restore,
+        }
+    }
+}
+
+/// How a store's space is divided between the data and its history, as of the stored snapshot.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct DataSpace {
+    /// The pages that hold neither history nor log, in bytes.
+    pub live_bytes: u64,
+    /// The limit on the pages of a backup, in bytes.
+    pub restore_limit_bytes: u64,
+    /// The size of the state from which its history is trimmed, in the units of
+    /// [`Hosted::state_bytes`].
+    pub(crate) state_bytes_to_trim: u64,
+    /// The size of the state at which the store is full, in the same units.
+    pub(crate) state_bytes_max: u64,
+}
+
+impl Default for DataSpace {
+    fn default() -> DataSpace {
+        DataSpace {
+            live_bytes: 0,
+            restore_limit_bytes: u64::MAX,
+            state_bytes_to_trim: u64::MAX,
+            state_bytes_max: u64::MAX,
+        }
+    }
+}
+
+impl DataSpace {
+    /// Returns how much history the store has space for beside data of `data_bytes`. Data that
+    /// leaves less than is usually kept free shares the rest with its history.
+    pub(crate) fn history_bytes_max(self, data_bytes: u64) -> u64 {
+        self.state_bytes_to_trim.saturating_sub(data_bytes).max(self.state_bytes_max.saturating_sub(data_bytes) / 2)
+    }
+}
 
 /// Tracks the used and the free space of one store.
 pub(crate) struct SpaceBudget {
     path: PathBuf,
     /// The size of the store in bytes.
     used: u64,
-    /// The part of `used` that holds the history of old revisions.
-    history: u64,
+    snapshot: SnapshotSummary,
     /// The part of `used` that holds the log.
     log: u64,
     /// The configured limit for `used`.
@@ -162,7 +246,7 @@ impl SpaceBudget {
         SpaceBudget {
             path: path.into(),
             used: used.all,
-            history: 0,
+            snapshot: SnapshotSummary::default(),
             log: used.log,
             limit,
             counts_log,
@@ -195,6 +279,45 @@ impl SpaceBudget {
         Usage { used: self.used, limit: self.limit.min((without_margin / 9).saturating_mul(10)) }
     }
 
+    /// Returns the ratio of the snapshot's pages to its `state_bytes`.
+    fn page_bytes_per_state_byte(&self) -> f64 {
+        let pages = self.used.saturating_sub(self.log) + DENSITY_SMOOTHING_BYTES;
+        self.snapshot.state_bytes.map_or(1.0, |bytes| pages as f64 / (bytes + DENSITY_SMOOTHING_BYTES) as f64)
+    }
+
+    /// Estimates the part of the store's pages that holds the history of old revisions, in bytes.
+    fn history_page_bytes(&self) -> u64 {
+        (self.snapshot.history_bytes as f64 * self.page_bytes_per_state_byte()) as u64
+    }
+
+    fn live_bytes(&self) -> u64 {
+        self.used.saturating_sub(self.history_page_bytes() + self.log)
+    }
+
+    /// Returns how far admitted writes and a restore may fill the store, if the disk allows.
+    fn ceiling_bytes(&self) -> u64 {
+        Usage { used: 0, limit: self.limit }.limit_for_client_data() + overshoot_bytes(self.limit)
+    }
+
+    /// Returns how far admitted writes and a restore may fill the disk. New writes are refused once
+    /// only the safety margin is free, which leaves half of it for these.
+    fn disk_ceiling_bytes(&self) -> u64 {
+        self.capacity - self.safety_margin_bytes() / 2
+    }
+
+    pub(crate) fn data_space(&self) -> DataSpace {
+        let limit = self.usage().limit;
+        let percent = if limit < self.limit { HISTORY_FILL_PERCENT_OF_DISK } else { HISTORY_FILL_PERCENT };
+        let to_state_bytes = |page_bytes: u64| (page_bytes as f64 / self.page_bytes_per_state_byte()) as u64;
+        let on_disk = self.capacity - self.safety_margin_bytes() / 8 * 5;
+        DataSpace {
+            live_bytes: self.live_bytes(),
+            restore_limit_bytes: restore_limit_bytes(self.limit).min(on_disk),
+            state_bytes_to_trim: to_state_bytes(limit / 100 * percent),
+            state_bytes_max: to_state_bytes(limit - limit / 10),
+        }
+    }
+
     /// Returns how much space the store has for new data. The node uses the result to tell the
     /// leader how many bytes of log entries it can accept. `usage` must include the size of the
     /// journal.
@@ -206,14 +329,18 @@ impl SpaceBudget {
     /// refused, because the space of deleted keys is freed only when the log is compacted.
     pub(crate) fn must_compact_on_commit(&self, usage: Usage) -> bool {
         let SpaceAssessment { space, refuses_large_values } = self.assess_remaining_space(usage);
-        space.is_tight || refuses_large_values
+        // The values in the log may take twice their size in the snapshot. If that could fill the
+        // store, move them there, so that the node refuses new values in time.
+        let with_log_applied = usage.used.saturating_sub(self.history_page_bytes()) + self.log;
+        let may_be_full = !self.counts_log && Usage { used: with_log_applied, ..usage }.is_nearly_full();
+        space.is_tight || refuses_large_values || may_be_full
     }
 
     /// Computes how much space is left for new log entries and client data, and whether a large
     /// value would be refused.
     fn assess_remaining_space(&self, usage: Usage) -> SpaceAssessment {
         let guaranteed_log_space_bytes = self.guaranteed_log_space_bytes();
-        let live = Usage { used: self.used.saturating_sub(self.history + self.log), ..usage };
+        let live = Usage { used: self.live_bytes(), ..usage };
         let below_hard_limit = (self.limit + self.limit / 5 * 2).saturating_sub(usage.used);
         // Cap the size of a single value at the most space that this node could ever offer the
         // leader. A larger value is then refused at once, instead of waiting for space that never
@@ -223,25 +350,30 @@ impl SpaceBudget {
         } else {
             below_hard_limit.max(self.limit / 2)
         };
-        let below_limit = live.limit_for_client_data().saturating_sub(live.used);
+        let below_disk_ceiling = self.disk_ceiling_bytes().saturating_sub(live.used);
+        let below_ceiling = self.ceiling_bytes().saturating_sub(live.used).min(below_disk_ceiling);
+        let below_limit = if self.snapshot.is_restoring {
+            below_ceiling
+        } else if live.is_nearly_full() {
+            0
+        } else {
+            (live.limit_for_client_data() - live.used).min(below_disk_ceiling / CONCURRENT_VALUES)
+        };
         let fits = below_limit.min(largest);
-        let free_with_log = usage.limit_for_client_data().saturating_sub(usage.used.saturating_sub(self.history));
+        let with_log = usage.used.saturating_sub(self.history_page_bytes());
         // Report at least 1 byte, because 0 means that the store is full.
-        let fits_now = if self.counts_log { fits.min(free_with_log.max(1)) } else { fits };
-        let free = if live.is_nearly_full() { 0 } else { fits_now };
-        // New writes are refused once only the safety margin is free. Keep offering space to the
-        // leader until half of the margin is used, so that writes admitted just before the refusals
-        // began can finish.
-        let has_disk_space = usage.used < self.capacity - self.safety_margin_bytes() / 2;
+        let free_with_log = usage.limit_for_client_data().saturating_sub(with_log).max(1);
+        let free = if self.counts_log && !self.snapshot.is_restoring { fits.min(free_with_log) } else { fits };
+        let has_disk_space = usage.used < self.disk_ceiling_bytes();
         let is_tight = usage.is_nearly_full() || guaranteed_log_space_bytes < IN_FLIGHT_ENTRY_BYTES_MIN as u64;
         let refuses_large_values = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
         let space = Room {
-            held: if has_disk_space { guaranteed_log_space_bytes.min(fits).min(below_hard_limit) } else { 0 },
+            held: if has_disk_space { guaranteed_log_space_bytes.min(below_ceiling).min(below_hard_limit) } else { 0 },
             held_max: self.limit.min(reserve::in_flight_entry_bytes(Limits::PRODUCTION.ring_max) as u64),
             free,
             is_tight,
         };
-        let is_limited_by_log = fits_now < fits.min(self.entry_bytes as u64);
+        let is_limited_by_log = free < fits.min(self.entry_bytes as u64);
         SpaceAssessment { space, refuses_large_values: refuses_large_values || is_limited_by_log }
     }
 
@@ -321,10 +453,9 @@ impl SpaceBudget {
     pub(crate) fn size_limit_for_commit_class(&self, class: SpaceClass, history: u64) -> u64 {
         match class {
             SpaceClass::Values => {
-                let configured = Usage { used: self.used, limit: self.limit }.limit_for_client_data();
                 // Even above the limit, allow a commit that shrinks the store: a commit may contain
                 // both puts and deletes, and the deletes may free more space than the puts use.
-                self.size_limit_for_client_data(configured, history).max(self.used.saturating_sub(1))
+                self.size_limit_for_client_data(history).max(self.used.saturating_sub(1))
             }
             SpaceClass::Snapshot | SpaceClass::Entries => self.limit_without_values,
             SpaceClass::Marks => u64::MAX,
@@ -337,24 +468,21 @@ impl SpaceBudget {
         self.used.max(self.capacity - self.safety_margin_bytes())
     }
 
-    /// Returns the maximum size of the store after a commit that adds client data. `bytes` is the
-    /// limit for current data. `history` is the size of the old revisions, which is allowed on top
-    /// of that.
-    fn size_limit_for_client_data(&self, bytes: u64, history: u64) -> u64 {
-        // Let old revisions add at most half of the configured limit. Commits that add no client
-        // data may use twice the limit, so at least half of the limit always remains for those
-        // commits.
+    /// Returns the maximum size of the store after a commit that adds client data. `history` is the
+    /// size of the old revisions, which is allowed on top of the ceiling.
+    fn size_limit_for_client_data(&self, history: u64) -> u64 {
         let on_disk = if self.guaranteed_log_space_bytes() == 0 {
             0
         } else {
             self.capacity - self.safety_margin_bytes() / IN_FLIGHT_MARGIN_DIVISOR
         };
-        (bytes + history.min(self.limit / 2)).min(on_disk)
+        // Commits that add no client data may use twice the limit, so more than half of the limit
+        // always remains for them.
+        (self.ceiling_bytes() + history).min(self.limit / 20 * 29).min(on_disk)
     }
 
-    /// Records how many bytes of the stored snapshot are old revisions of keys.
-    pub(crate) fn set_history_bytes(&mut self, bytes: u64) {
-        self.history = bytes;
+    pub(crate) fn set_snapshot(&mut self, snapshot: SnapshotSummary) {
+        self.snapshot = snapshot;
     }
 
     /// Records the size of the tables after a commit.
@@ -463,7 +591,7 @@ impl SpaceBudget {
             // space.
             Some(SpaceShortage::Values) => {
                 let min_free = (SMALL_COMMIT_BYTES as u64).min(self.limit / 40);
-                self.used + min_free <= self.size_limit_for_client_data(self.limit, self.history)
+                self.used + min_free <= self.size_limit_for_client_data(self.snapshot.history_bytes)
             }
             // There is enough space if the data file has gained enough free pages for the failed
             // commit, or if the disk can hold that commit.

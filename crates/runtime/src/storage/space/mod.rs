@@ -3,5 +3,7 @@
 pub(crate) mod budget;
 pub(crate) mod class;
 pub(crate) mod estimates;
+pub(crate) mod etcd_quota;
 pub(crate) mod full_disk;
 pub(crate) mod reserve;
+pub(crate) mod restore_size;

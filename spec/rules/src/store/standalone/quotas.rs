@@ -24,7 +24,7 @@ use paxos_model::replica::settings::Settings;
 use paxos_rules_core::{ensure, same};
 use std::sync::Arc;
 
-pub(super) const CASES: [Case; 9] = [
+pub(super) const CASES: [Case; 11] = [
     ("requests reach the limits of a node, and the ceiling", requests),
     ("a put meets any three deletions", puts_among_deletions),
     ("a store that was in use is raised", upgrades),
@@ -33,6 +33,8 @@ pub(super) const CASES: [Case; 9] = [
     ("a reply is too large for a session", abridged_replies),
     ("a revision and a range have many pages", pages),
     ("time passes between writes and trims", retention),
+    ("old history stays in etcd's place", retention_like_etcd),
+    ("keys and history are measured in etcd's units", etcd_units),
     ("a write visits all keys of a large store", visits),
 ];
 
@@ -411,6 +413,38 @@ fn retention() -> Check {
     same!(retention.due(1000, &store, 0, false), later, "the trim after another");
     store.apply(&Maintenance::Trim(4).into());
     same!(retention.due(1000, &store, 0, false), None, "the trim once only the newest revision is left");
+    Ok(())
+}
+
+fn retention_like_etcd() -> Check {
+    // A value weighs 8 MiB in the history, and all writes share it.
+    let value = Bytes::from(vec![0; (8 << 20) - 185]);
+    let mut store = raised();
+    store.apply(&call(Request::SetHistory(RETAIN_BY_AGE)));
+    let mut retention = HistoryTrimScheduler::like_etcd();
+    same!(retention.old_history_bytes(), 2 << 30, "the history that stays however old it is");
+    for (writes, quota, is_trimmed) in [(257, 1 << 40, false), (0, (8 << 30) - 4, true), (1, 1 << 40, true)] {
+        (0..writes).for_each(|_| drop(store.apply(&txn([put_bytes("a", &value)]))));
+        retention.observe(0, store.revision());
+        let due = retention.due(86_400_000, &store, quota, false);
+        same!(due.is_some(), is_trimmed, "whether {} bytes are trimmed in a quota of {quota}", store.history_bytes());
+    }
+    Ok(())
+}
+
+fn etcd_units() -> Check {
+    let mut store = raised();
+    let steps = [
+        (txn([put("key", "value")]), [56, 0]),
+        (txn([put("key", "v"), put("b", "")]), [52 + 49, 56]),
+        (txn([delete("b", "")]), [52, 56 + 2 * 49]),
+        (Maintenance::Trim(i64::MAX).into(), [52, 0]),
+    ];
+    for (command, wanted) in steps {
+        store.apply(&command);
+        same!([store.current_keys_etcd_bytes(), store.history_etcd_bytes()], wanted, "the sizes after {command:?}");
+    }
+    same!(store.get(&"key".into()).etcd_bytes(), 52, "the size of one record");
     Ok(())
 }
 

@@ -85,7 +85,6 @@ pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant, joined_
     simulate.args(["--seed", "1", "--rule", rule, "--seconds"]).arg(cli.seconds().to_string());
     let output = simulate.output().map_err(|error| format!("NOT CHECKED: {error}"))?;
     let printed = String::from_utf8_lossy(&output.stdout);
-    // An expected failure refutes no mutant.
     let failures = Vec::from_iter(printed.lines().filter(|it| it.starts_with("seed ") && it.contains(": violated: ")));
     let summary =
         printed.lines().find_map(|line| Some(line.split_once(" in ").filter(|_| line.contains(" runs in "))?.0));

@@ -1,8 +1,7 @@
 //! Checks that a watch of `paxos-etcd` misses no write that is sent after its request has arrived.
 
 use super::Client;
-use crate::simulator::rules::{self, KnownFault};
-use crate::simulator::{journal, system};
+use crate::simulator::{journal, rules, system};
 use crate::workload::grpc::{Failure, PUT, WATCH};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::message;
@@ -47,7 +46,7 @@ async fn watch_and_write(client: &mut Client) -> Result<(), Failure> {
             watched.index,
             created.revision()
         );
-        journal::violate_as(Some(KnownFault::WatchSkipsWrites), rules::NEW_WATCH, why);
+        journal::violate(rules::NEW_WATCH, why);
         return Ok(());
     }
     loop {

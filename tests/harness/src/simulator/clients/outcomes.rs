@@ -5,7 +5,7 @@ use super::Client;
 use crate::simulator::cluster::Member;
 use crate::simulator::health::{self, Waited};
 use crate::simulator::plan::LEVEL_OF_REVISIONS;
-use crate::simulator::{journal, rules, system};
+use crate::simulator::{journal, rules};
 use crate::workload::grpc::{Failure, PUT, TXN};
 use crate::workload::http::{Attempt, HttpRequest, Timeouts};
 use crate::workload::keys::FILLER_PREFIX;
@@ -45,7 +45,6 @@ pub(in crate::simulator) async fn run(mut client: Client) -> Outcomes {
 
 async fn write(mut client: Client, member: &Member, key: String) -> (String, Outcome) {
     let cluster = client.cluster;
-    let began = system::elapsed();
     let uses_grpc = cluster.level() >= LEVEL_OF_REVISIONS && client.random.percent(60);
     let send = async {
         if uses_grpc { put_by_grpc(client, member, &key).await } else { put_by_http(client, member, &key).await }
@@ -55,11 +54,7 @@ async fn write(mut client: Client, member: &Member, key: String) -> (String, Out
         Waited::MemberIsGone => Outcome::Unknown,
         Waited::Overdue => {
             let why = format!("the put of {key} at m{} gets no answer: {}", member.index, health::describe(cluster));
-            journal::violate_as(
-                health::known_cause_of_waiting_put(cluster, began).filter(|_| uses_grpc),
-                rules::ANSWERED,
-                why,
-            );
+            journal::violate(rules::ANSWERED, why);
             Outcome::Unknown
         }
     };

@@ -4,17 +4,11 @@ use super::Client;
 use crate::simulator::cluster::Member;
 use crate::simulator::health::{self, Speed};
 use crate::simulator::plan::LEVEL_OF_REVISIONS;
-use crate::simulator::rules::{self, KnownFault};
-use crate::simulator::{journal, system};
+use crate::simulator::{journal, rules, system};
 use crate::workload::grpc::{DELETE_RANGE, Failure, LEASE_GRANT, PUT, RANGE};
 use crate::workload::http::{Attempt, HttpRequest};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
-use std::time::Duration;
-
-/// A store admits values until it is 90 % full, and stores them until it is 95 % full. So a value
-/// that is larger than this share of the store can be admitted, and then not fit.
-const STORE_MARGIN_PERCENT: usize = 5;
 
 /// Sends `member` a request now and then, whenever it must answer.
 pub(in crate::simulator) async fn run(mut client: Client, member: &'static Member) {
@@ -48,8 +42,6 @@ pub(super) async fn call_in_time(
     let cluster = client.cluster;
     let began = system::elapsed();
     let was_due = cluster.must_answer_at(member);
-    let exceeds_margin = |mib: usize| request.0.len() > (mib << 20) / 100 * STORE_MARGIN_PERCENT;
-    let full_since = if cluster.plan.tuning.store_mib.is_some_and(exceeds_margin) { Duration::ZERO } else { began };
     let result = client.call(member, path, request, cluster.recovery_time(Speed::Normal)).await;
     let took = system::elapsed() - began;
     if !was_due || cluster.quiet_time() < took || !cluster.must_answer_at(member) {
@@ -59,17 +51,9 @@ pub(super) async fn call_in_time(
     if let Err(failure) = &result
         && !(failure.says("space exceeded") && cluster.plan.may_lack_space())
     {
-        let expected = if health::has_lagging_candidate(cluster) {
-            Some(KnownFault::LaggingCandidate)
-        } else {
-            // Puts that wait for space time out, or fill the queue for the writes behind them.
-            let has_waited =
-                failure.is_outcome_unknown() || failure.says("timed out") || failure.says("too many requests");
-            health::known_cause_of_waiting_put(cluster, full_since).filter(|_| path != RANGE && has_waited)
-        };
         let why =
             format!("{path} at m{} ends after {took:?} with {failure:?}: {}", member.index, health::describe(cluster));
-        journal::violate_as(expected, rules::ANSWERED, why);
+        journal::violate(rules::ANSWERED, why);
     }
     result
 }

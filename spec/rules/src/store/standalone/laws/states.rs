@@ -21,7 +21,11 @@ pub(super) const LAWS: &[Law<State>] = &[
     }),
     ("the memory of a store is that of its records and leases", |State { store, .. }| {
         let all = records(store);
-        let mut sum = MemoryFootprint { data: 448 * store.leases().len() as u64, deletion: 0 };
+        let mut sum = MemoryFootprint::default();
+        sum.add_memory_of_leases(store.leases().len());
+        if sum.data != 448 * store.leases().len() as u64 {
+            return Some(false);
+        }
         all.iter().for_each(|record| sum.add_memory_of_record(record));
         let found = store.memory_footprint();
         let deletion: u64 = all.iter().map(|record| 448 + extra_memory_to_delete_key(&record.key)).sum();

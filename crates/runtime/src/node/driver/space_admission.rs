@@ -1,0 +1,160 @@
+//! Admits a write that adds data only if it is sure to find space.
+//!
+//! A write that has reached the replica can no longer be refused. If it did not fit, it would wait
+//! until its deadline, and its client would not learn the outcome. So a node refuses values well
+//! before the stores stop taking them, and the nodes together keep less in flight than fits in
+//! between. They do not coordinate: each member uses its own share of the free space.
+
+use super::space_credit::LearnerSpace;
+use super::{ReplicaDriver, is_learner};
+use crate::RequestOf;
+use crate::machine::Hosted;
+use crate::memory::MemoryPressure;
+use crate::storage::{EtcdQuota, Usage};
+use paxos_model::replica::message::{Act, Request};
+
+/// All members together keep at most the free space divided by this number in flight. A value may
+/// take twice its size on disk, and the free space is measured a commit late.
+const FREE_SPACE_PER_BYTE_IN_FLIGHT: u64 = 4;
+
+/// What the driver remembers in order to admit values.
+pub(super) struct SpaceAdmission {
+    pub(super) quota: Option<EtcdQuota>,
+    /// See [`Hosted::free_memory_bytes`].
+    free_memory_bytes: u64,
+    /// The number of nodes that admit writes.
+    members: u64,
+    /// The size of the values that were admitted since the resend timer last fired.
+    admitted_since_tick: u64,
+    /// Whether the log last said that values are refused.
+    has_logged_refusal: bool,
+}
+
+impl Default for SpaceAdmission {
+    fn default() -> SpaceAdmission {
+        SpaceAdmission {
+            quota: None,
+            free_memory_bytes: u64::MAX,
+            members: 1,
+            admitted_since_tick: 0,
+            has_logged_refusal: false,
+        }
+    }
+}
+
+impl<M: Hosted> ReplicaDriver<M> {
+    /// Makes the node refuse values once the keys fill `quota`.
+    pub(in crate::node) fn set_etcd_quota(&mut self, quota: Option<EtcdQuota>) {
+        self.space_admission.quota = quota;
+        self.router.health_samples.set_etcd_quota(quota);
+    }
+
+    /// Whether this node's share of the free space allows another write, beside `in_flight` bytes
+    /// of unanswered ones. A full node admits all writes, since it refuses values at once.
+    pub(super) fn has_space_in_flight(&self, in_flight: u64) -> bool {
+        let SpaceAdmission { free_memory_bytes, members, admitted_since_tick, .. } = self.space_admission;
+        let own = self.space.free_bytes();
+        let at_quorum = self.space.space_credit.grant.report.free_at_quorum;
+        // If other nodes have much less space, this node learns of its use only once per tick.
+        let uncounted = if at_quorum < own / 2 { in_flight.max(admitted_since_tick) } else { in_flight };
+        let free = own.min(at_quorum).min(free_memory_bytes);
+        free == 0 || uncounted <= free / (FREE_SPACE_PER_BYTE_IN_FLIGHT * members)
+    }
+
+    /// Returns false if `request` writes a value for which this node or a quorum lacks space or
+    /// memory. Otherwise counts the value as admitted.
+    pub(super) fn try_admit_value(&mut self, request: &RequestOf<M>) -> bool {
+        let Request::Write { act: Act::Apply(command), .. } = request else { return true };
+        if !M::brings_values(command) {
+            return true;
+        }
+        let at_quorum =
+            self.free_at_quorum.unwrap_or_else(|| self.reports.quorum_free_space(&self.replica, self.state()));
+        self.free_at_quorum = Some(at_quorum);
+        let lacks_memory = self.request_constraints.lacks_memory || self.pressure == MemoryPressure::Exhausted;
+        let bytes = M::size(command) as u64;
+        let fits = !lacks_memory && bytes < self.space.free_bytes().min(at_quorum);
+        if fits {
+            self.space_admission.admitted_since_tick += bytes;
+        }
+        fits
+    }
+
+    /// Call this each time the resend timer fires, with the free space of a quorum.
+    pub(super) fn update_space_on_tick(&mut self, free_at_quorum: u64) {
+        self.space_admission.admitted_since_tick = 0;
+        self.space.space_credit.grant.report.free_at_quorum = free_at_quorum;
+        self.router.lock_space_credit().grant.report.free_at_quorum = free_at_quorum;
+    }
+
+    /// Measures the applied state against the quotas. Call this when that state has changed.
+    pub(super) fn measure_applied_state(&mut self) {
+        let state = self.state();
+        let members =
+            state.executor.configurations(&self.replica.configurations).at(state.durable.decided).members.len();
+        self.space_admission.members = members.max(1) as u64;
+        self.space_admission.free_memory_bytes = M::free_memory_bytes(self.applied());
+        if let Some(quota) = self.space_admission.quota {
+            let is_restoring = self.request_constraints.awaits_restore;
+            let free = quota.free_bytes(self.applied().machine.data_etcd_bytes(), is_restoring);
+            self.space.space_credit.free_in_quota = free;
+            self.router.lock_space_credit().free_in_quota = free;
+            self.reports.record_report(self.id, self.space.space_credit.own_report());
+            self.free_at_quorum = None;
+            self.log_change_of_fullness();
+        }
+        self.update_learner_space();
+    }
+
+    /// Decides whether this node, if it is a learner, has the space to become a voter.
+    pub(super) fn update_learner_space(&mut self) {
+        let learner_space = is_learner(self.state(), self.id).then(|| self.learner_space()).flatten();
+        if std::mem::replace(&mut self.space.space_credit.learner_space, learner_space) != learner_space {
+            self.router.lock_space_credit().learner_space = learner_space;
+        }
+    }
+
+    /// Returns `None` if the node accepts values.
+    fn learner_space(&self) -> Option<LearnerSpace> {
+        if self.space.is_full() || self.pressure == MemoryPressure::Exhausted {
+            return Some(LearnerSpace::TooSmall);
+        }
+        if self.space.free_bytes() > 0 {
+            return None;
+        }
+        // Nodes do not know each other's limits. But clients can fill a store only a little beyond
+        // its limit, so this node's limit is lower than a quorum's if the data is far beyond it, or
+        // if a quorum is far from full.
+        let credit = &self.space.space_credit;
+        let quota = self.space_admission.quota;
+        let exceeds_limit = credit.data_space.live_bytes > credit.data_space.restore_limit_bytes
+            || quota.is_some_and(|quota| self.applied().machine.data_etcd_bytes() > quota.restore_limit_bytes());
+        let store_limit = self.router.health_samples.disk_space().0.limit;
+        let limit = quota.map_or(store_limit, |quota| quota.bytes().min(store_limit));
+        let is_quorum_nearly_full = credit.grant.report.free_at_quorum <= limit / 12;
+        Some(if is_quorum_nearly_full && !exceeds_limit {
+            LearnerSpace::AsFullAsQuorum
+        } else {
+            LearnerSpace::TooSmall
+        })
+    }
+
+    /// Logs when the node begins or ceases to refuse values.
+    pub(super) fn log_change_of_fullness(&mut self) {
+        let is_refusing = self.space.free_bytes() == 0;
+        if std::mem::replace(&mut self.space_admission.has_logged_refusal, is_refusing) == is_refusing {
+            return;
+        }
+        if !is_refusing {
+            tracing::info!("the store has free space again");
+            return;
+        }
+        let Usage { used, limit } = match self.space_admission.quota {
+            Some(quota) if self.space.space_credit.free_in_quota == 0 => {
+                Usage { used: self.applied().machine.data_etcd_bytes(), limit: quota.bytes() }
+            }
+            _ => self.router.health_samples.disk_space().0,
+        };
+        tracing::warn!(used, limit, "the store is nearly full: writes are refused, except deletes");
+    }
+}

@@ -1,0 +1,154 @@
+//! Computes, before a restore begins, how much of each of a node's limits the backup will use.
+//!
+//! A store keeps its records in the order of their revisions, and a restore writes them in that
+//! order. So each page is filled before the next one is begun, and the number of pages follows from
+//! the sizes of the records. No store with the same records can have fewer pages.
+
+use crate::machine::Hosted;
+use crate::storage::lmdb::page_count::PageCounter;
+use crate::storage::lmdb::{codec, split_table};
+use paxos_model::mvcc::{Item, ItemKey, MemoryFootprint, Mvcc, Position, Record, Revision, TableItem};
+use serde::{Deserialize, Serialize};
+
+/// The disk space that a lease takes, in bytes.
+const LEASE_DISK_BYTES: u64 = 64;
+
+/// Returns the memory quota that a backup is checked against, in a cluster that has `quota`. Writes
+/// in flight let the data pass its limit a little, and such a store must restore too.
+fn restore_memory_limit(quota: u64) -> u64 {
+    quota.saturating_add(quota / 8)
+}
+
+/// Returns the memory quota at which a restore is stopped. It is above the limit of the check, so
+/// that a restore that has passed the check can finish.
+pub(crate) fn restore_memory_ceiling(quota: u64) -> u64 {
+    quota.saturating_add(quota / 4)
+}
+
+/// What the data of a backup takes once it is restored.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RestoreSize {
+    /// The size of the database's pages, in bytes.
+    pub page_bytes: u64,
+    /// The size in etcd's units, in bytes.
+    etcd_bytes: u64,
+    footprint: MemoryFootprint,
+}
+
+/// How far a restore may fill a node. `GET /status` reports this.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct RestoreLimits {
+    /// The limit on [`RestoreSize::page_bytes`].
+    pub page_bytes: u64,
+    /// `--quota-backend-bytes`, if it is set.
+    pub quota_bytes: Option<u64>,
+    /// The cluster's memory quota, if it has one.
+    pub memory_bytes: Option<u64>,
+}
+
+/// One of the [`RestoreLimits`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RestoreLimit {
+    /// `store_max_mib`, or the file system.
+    Pages,
+    /// `--quota-backend-bytes`.
+    EtcdQuota,
+    /// The memory quota.
+    Memory,
+}
+
+/// How much of one limit a backup needs.
+#[derive(Clone, Copy, Debug)]
+pub struct LimitUse {
+    /// The limit in whose units the sizes are given.
+    pub limit: RestoreLimit,
+    /// What the backup takes.
+    pub needed_bytes: u64,
+    /// The value of the limit.
+    pub available_bytes: u64,
+    /// Whether the restore can finish. A backup may fit although it leaves the node full.
+    pub fits: bool,
+}
+
+impl RestoreSize {
+    /// Compares this size with each of the `limits` that is set.
+    pub fn compare_with(self, limits: RestoreLimits) -> impl Iterator<Item = LimitUse> {
+        let quota = limits.quota_bytes.map(super::etcd_quota::EtcdQuota::new).map(|quota| LimitUse {
+            limit: RestoreLimit::EtcdQuota,
+            needed_bytes: self.etcd_bytes,
+            available_bytes: quota.bytes(),
+            fits: self.etcd_bytes <= quota.restore_limit_bytes(),
+        });
+        let pages = LimitUse {
+            limit: RestoreLimit::Pages,
+            needed_bytes: self.page_bytes,
+            available_bytes: limits.page_bytes,
+            fits: self.page_bytes <= limits.page_bytes,
+        };
+        let memory = limits.memory_bytes.map(|quota| LimitUse {
+            limit: RestoreLimit::Memory,
+            needed_bytes: self.footprint.required_memory_quota(),
+            available_bytes: quota,
+            fits: !self.footprint.is_at_data_memory_limit(restore_memory_limit(quota)),
+        });
+        [quota, Some(pages), memory].into_iter().flatten()
+    }
+}
+
+/// The length of a record's key and value in the database.
+#[derive(Clone, Copy)]
+struct StoredRecord {
+    revision: Revision,
+    key_bytes: u32,
+    value_bytes: u32,
+}
+
+/// Adds up the contents of a backup, in any order.
+#[derive(Default)]
+pub struct RestoreSizeCounter {
+    size: RestoreSize,
+    records: Vec<StoredRecord>,
+    buffer: Vec<u8>,
+}
+
+impl RestoreSizeCounter {
+    /// Adds a key, or the tombstone of a deleted key.
+    pub fn add_record(&mut self, record: &Record) {
+        let (place, item) = if record.exists() {
+            self.size.etcd_bytes += record.etcd_bytes();
+            self.size.footprint.add_memory_of_record(record);
+            let position = Position { revision: record.mod_revision, index: 0 };
+            (ItemKey::Record(position), TableItem::Record(record.clone().into()))
+        } else {
+            (ItemKey::Deleted(record.key.clone()), TableItem::Deleted(record.ver))
+        };
+        self.buffer.clear();
+        self.buffer = Mvcc::write_item(&place, &Item::Table(item), std::mem::take(&mut self.buffer));
+        self.records.push(StoredRecord {
+            revision: record.mod_revision,
+            key_bytes: Mvcc::key(&place).map_or(0, |key| key.len() as u32),
+            value_bytes: (codec::CHECKSUM_BYTES + self.buffer.len()) as u32,
+        });
+    }
+
+    /// Adds `count` leases.
+    pub fn add_leases(&mut self, count: usize) {
+        self.size.page_bytes += LEASE_DISK_BYTES * count as u64;
+        self.size.footprint.add_memory_of_leases(count);
+    }
+
+    /// Returns the total.
+    pub fn finish(mut self) -> RestoreSize {
+        self.records.sort_by_key(|record| record.revision);
+        let mut main_parts = PageCounter::default();
+        let mut rests = PageCounter::default();
+        for StoredRecord { key_bytes, value_bytes, .. } in self.records {
+            let rest_bytes = split_table::rest_bytes(value_bytes as usize);
+            main_parts.append(key_bytes as usize, value_bytes as usize - rest_bytes);
+            if rest_bytes > 0 {
+                rests.append(key_bytes as usize, rest_bytes);
+            }
+        }
+        RestoreSize { page_bytes: self.size.page_bytes + main_parts.bytes() + rests.bytes(), ..self.size }
+    }
+}
