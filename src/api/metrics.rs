@@ -141,6 +141,8 @@ pub const METRICS: &[Metric] = &[
     define_metric("paxos_memory_quota_bytes", Kind::Gauge, "node", "memory that the process may use"),
     define_metric("paxos_data_bytes", Kind::Gauge, "node", "memory used by the current keys and the leases"),
     define_metric("paxos_data_limit_bytes", Kind::Gauge, "node", "data size at which the cluster rejects puts"),
+    define_metric("paxos_limit_used", Kind::Gauge, "node, limit", "use of a limit that all clients share"),
+    define_metric("paxos_limit_max", Kind::Gauge, "node, limit", "size of a shared limit"),
     define_metric("paxos_store_bytes", Kind::Gauge, "node", "bytes that the data directory takes on the disk"),
     define_metric(
         "paxos_store_damaged",

@@ -12,6 +12,7 @@
 
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::shares::{self, MEMORY_BUDGET_PERMITS, permits_for_bytes};
+use paxos_runtime::node::shared_limits::LimitUse;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
@@ -110,6 +111,11 @@ impl MemoryPools {
     /// Returns the number of bytes that all connections together may reserve.
     pub(super) fn reservable_bytes(&self) -> usize {
         self.memory.share(shares::STREAMS, 1 << 30)
+    }
+
+    /// Returns how much of [`Self::reservable_bytes`] the connections have reserved.
+    pub(super) fn reservation_use(&self) -> LimitUse {
+        LimitUse::of_count(self.reserved_bytes.load(Relaxed), self.reservable_bytes())
     }
 
     /// Returns the maximum total size, in bytes, of the large requests that are received at the

@@ -65,7 +65,7 @@ pub(crate) use backup::{
 #[doc(hidden)]
 pub use backup::{DirectoryBackup, backup_from_data_directory as backup_of_directory};
 pub(crate) use lifecycle::LifecyclePhase;
-pub(crate) use monitor::{EtcdMetrics, NodeStatus};
+pub(crate) use monitor::{ApiLimits, EtcdMetrics, NodeStatus};
 pub use monitor::{checked_build, diagnosis};
 pub use node::About;
 pub(crate) use node::{NodeLoopLink, queue_deadline};

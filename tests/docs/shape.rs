@@ -25,7 +25,8 @@ fn alerts() -> Vec<String> {
 
 /// The codes of the doctor's findings. In its source, each follows a severity.
 fn findings() -> Vec<String> {
-    let source: String = read("src/service/monitor/diagnosis/findings.rs").split_whitespace().collect();
+    let files = ["findings", "near_limits"].map(|name| read(&format!("src/service/monitor/diagnosis/{name}.rs")));
+    let source: String = files.concat().split_whitespace().collect();
     let starts = ["(Critical,\"", "(Warning,\"", "(Note,\""].into_iter().flat_map(|it| source.split(it).skip(1));
     let codes: Vec<String> = starts.filter_map(|rest| rest.split('"').next()).map(String::from).collect();
     assert!(codes.len() >= source.matches(":Kind=").count().max(1), "the code of some finding was not recognised");

@@ -7,7 +7,7 @@ use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
 use paxos_runtime::cluster::maintenance::submit_in_shared_session;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
-use paxos_runtime::node::gauges;
+use paxos_runtime::node::{gauges, shared_limits};
 use paxos_runtime::running::Running;
 use paxos_runtime::telemetry::{group, metrics};
 use std::convert::Infallible;
@@ -204,8 +204,11 @@ impl<M: Hosted> HealthMonitor<M> {
             status.role = "follower";
             status.leader = None;
         }
+        let settings = node.common().borrow().settings.clone();
+        let limits = shared_limits::measure(&status, settings.as_deref(), &node.health_samples(), None);
         group::within(Some(self.group.clone()), || {
             gauges::set_node_gauges(number, &status, node.queued(), Some(node.health_samples().disk_space().0.used));
+            shared_limits::set_gauges(number, &limits);
             metrics::tell_fenced(number, node.fenced().is_some());
         });
         self.health.send_if_modified(|published| {

@@ -56,6 +56,8 @@ pub const VALUE_MAX: usize = 1 << 20;
 pub const RESTORE_MAX: usize = 32;
 /// The maximum timeout of a request, in milliseconds.
 pub const TIMEOUT_MS_MAX: u32 = 600_000;
+/// The maximum number of members in a cluster.
+pub(crate) const CLUSTER_MEMBERS_MAX: usize = 64;
 
 /// The default state machine of this crate's generic types: [`Kv`], the key-value store of feature
 /// levels 0 and 1. The binaries replicate [`Mvcc`](paxos_model::mvcc::Mvcc) instead, and pass it as

@@ -60,7 +60,9 @@ pub(super) use response::{
 pub use routes::{ROUTES, Route};
 pub(super) use routes::{RequestCounterLabels, request_counter_labels};
 
-use super::listener;
+use super::listener::{self, ClientConnections};
+use super::shares::MemoryPools;
+use crate::service::ApiLimits;
 use paxos_runtime::addresses::Listeners;
 use paxos_runtime::memory::connections::ConnectionLimit;
 use std::sync::Arc;
@@ -71,9 +73,21 @@ pub async fn serve(service: Service, listeners: impl Into<Listeners>, connection
     serve_with_connection_limit(service, listeners.into(), ConnectionLimit::fixed(connections_max)).await;
 }
 
+fn report_limits_to_monitor(service: &Service, connections: ClientConnections) {
+    let watches = service.watches.clone();
+    let pools = MemoryPools::shared_for_memory_gauge(service.memory_gauge());
+    service.monitor.shared_limits.include_api_limits(move || ApiLimits {
+        connections: connections.limit_use(),
+        http_watches: watches.long_lived_request_use(),
+        streams: pools.reservation_use(),
+    });
+}
+
 /// Like [`serve`], but with a connection `limit` that may depend on the memory quota.
 pub(crate) async fn serve_with_connection_limit(mut service: Service, listeners: Listeners, limit: ConnectionLimit) {
     service.watches.limit_long_lived_requests(limit);
+    let connections = ClientConnections::new(limit);
+    report_limits_to_monitor(&service, connections.clone());
     let routes = routes::routes(service.clone());
     let etcd = Arc::new(service.clone());
     let api = move |connection| connection::serve_connection(routes.clone(), etcd.clone(), connection);
@@ -85,7 +99,7 @@ pub(crate) async fn serve_with_connection_limit(mut service: Service, listeners:
         let is_excluded = || service.monitor.is_removed_or_fenced();
         listener::accept_connections(
             listeners,
-            limit,
+            connections,
             service.memory_gauge(),
             service.tls(),
             is_excluded,

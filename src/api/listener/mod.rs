@@ -24,6 +24,7 @@ use paxos_runtime::host;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
+use paxos_runtime::node::shared_limits::LimitUse;
 use paxos_runtime::options::EndpointTraffic;
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::tls::{AcceptOutcome, ClientCertificate, MaybeTlsStream, Tls, describe_io_error};
@@ -83,18 +84,35 @@ pub(super) struct ClientConnection {
     pub(super) stop: watch::Receiver<bool>,
 }
 
+/// The limit on client connections, and the permits that the open ones hold. Clones share them.
+#[derive(Clone)]
+pub(super) struct ClientConnections {
+    limit: ConnectionLimit,
+    permits: ConnectionPermits,
+}
+
+impl ClientConnections {
+    pub(super) fn new(limit: ConnectionLimit) -> ClientConnections {
+        ClientConnections { limit, permits: ConnectionPermits::default() }
+    }
+
+    pub(super) fn limit_use(&self) -> LimitUse {
+        LimitUse::of_count(self.permits.in_use(), self.limit.current())
+    }
+}
+
 /// Passes each accepted connection to `api` until `stop` becomes true. It then stops accepting, and
 /// returns when all open connections have closed.
 pub(super) async fn accept_connections<F: Future<Output = ()> + Send + 'static>(
     listeners: Listeners,
-    limit: ConnectionLimit,
+    connections: ClientConnections,
     memory: Gauge,
     tls: Option<Arc<Tls>>,
     prefers_http1: impl Fn() -> bool,
     mut stop: watch::Receiver<bool>,
     api: impl Fn(ClientConnection) -> F + Clone + Send + 'static,
 ) {
-    let permits = ConnectionPermits::default();
+    let ClientConnections { limit, permits } = connections;
     let over_limit_permits = Arc::new(Semaphore::new(OVER_LIMIT_CONNECTIONS_MAX));
     let open = OpenConnections::new(MemoryPools::shared_for_memory_gauge(memory), Instant::now());
     let mut background = JoinSet::new();

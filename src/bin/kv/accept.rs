@@ -11,7 +11,7 @@ const POSSIBLY_INTENDED_FINDINGS: [&str; 7] =
     ["admits_everybody", "even_voters", "implicit_certificate_login", "no_tls", "no_users", "slow_link", "upgrade"];
 /// The codes of the remaining findings that `--accept` allows. `kv doctor` prints no hint about
 /// `--accept` for these.
-const OTHER_ACCEPTABLE_FINDINGS: [&str; 28] = [
+const OTHER_ACCEPTABLE_FINDINGS: [&str; 29] = [
     "broken_link",
     "certificate",
     "certificate_files",
@@ -26,6 +26,7 @@ const OTHER_ACCEPTABLE_FINDINGS: [&str; 28] = [
     "long_revisions",
     "memory_full",
     "memory_too_small",
+    "near_limit",
     "removed",
     "repaired",
     "restore_unfinished",

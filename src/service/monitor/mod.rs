@@ -7,9 +7,11 @@ mod database_size;
 pub mod diagnosis;
 mod leader;
 mod sampler;
+mod shared_limits;
 mod status;
 mod summary;
 mod survey;
 
 pub(crate) use leader::LeaderTracker;
+pub(crate) use shared_limits::ApiLimits;
 pub(crate) use status::{EtcdMetrics, Monitor, NodeStatus};

@@ -5,6 +5,7 @@ use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use paxos_model::replica::registration::Promotion;
 use paxos_runtime::host;
+use paxos_runtime::node::shared_limits::LimitUse;
 use paxos_runtime::options::CertificateLogin;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
@@ -93,7 +94,7 @@ impl HealthSampler {
         replacements.collect()
     }
 
-    pub(super) fn health_report(&self) -> ReportedHealth {
+    pub(super) fn health_report(&self, limits: &[(&str, LimitUse)]) -> ReportedHealth {
         let deployment = &self.node.deployment;
         let serving = &deployment.serving;
         let expiries =
@@ -121,6 +122,7 @@ impl HealthSampler {
             keys: deployment.refused_stores.other_clusters.own_data_summary().map(|extent| extent.keys),
             setup: deployment.refused_stores.setup.get().cloned(),
             can_unfence: deployment.transport.as_ref().map(|(_, pins)| pins.can_unfence()),
+            limits: limits.iter().map(|(name, limit)| ((*name).to_owned(), *limit)).collect(),
             traffic: RequestTotals {
                 uptime_ms: host::now().duration_since(self.node.about.started).as_millis() as u64,
                 requests: self.requests.load(Relaxed),

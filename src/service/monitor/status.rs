@@ -4,6 +4,7 @@ use super::database_size::{RecordSizeCache, database_bytes};
 use super::diagnosis::Diagnosis;
 use super::diagnosis::status::{MemoryUsage, ReportedHealth};
 use super::sampler::HealthSampler;
+use super::shared_limits::{SharedLimits, StoreLimits};
 use crate::service::auth::Authorizer;
 use crate::service::level::FeatureLevelRouter;
 use crate::service::node::{About, Node};
@@ -18,7 +19,7 @@ use paxos_runtime::cluster::Member;
 use paxos_runtime::host::{self, PerProcess};
 use paxos_runtime::machine::OperationTotals;
 use paxos_runtime::memory;
-use paxos_runtime::node::{Consistency, Status, gauges};
+use paxos_runtime::node::{Consistency, Status, gauges, shared_limits};
 use paxos_runtime::storage::RestoreLimits;
 use paxos_runtime::telemetry::metrics;
 use std::collections::BTreeMap;
@@ -52,6 +53,7 @@ pub(crate) struct StoreStats {
     cluster_memory_quota_bytes: Option<u64>,
     quota_needed_bytes: u64,
     is_outgrown: bool,
+    limits: StoreLimits,
 }
 
 /// A snapshot of a node's state, from which the response to `GET /status` is built.
@@ -129,6 +131,7 @@ pub(crate) struct Monitor {
     watches: Watches,
     metrics: PrometheusHandle,
     sampler: HealthSampler,
+    pub(crate) shared_limits: SharedLimits,
     pub(super) record_size_cache: RecordSizeCache,
     /// The most recent diagnosis of the cluster. The lock is held while the members are queried, so
     /// that concurrent callers share one diagnosis.
@@ -154,6 +157,7 @@ impl Monitor {
         let sampler = HealthSampler::new(node.clone(), auth.clone());
         Monitor {
             record_size_cache: RecordSizeCache::default(),
+            shared_limits: SharedLimits::new(node.clone(), auth.clone(), gate.clone()),
             node,
             auth,
             gate,
@@ -250,6 +254,7 @@ impl Monitor {
             let members = self.node.members.of(Some(&settings));
             let votes = |node: &u64| settings.latest().is_voter((*node as usize).into());
             let others = &self.node.deployment.refused_stores.other_clusters;
+            let measure_limits = || self.shared_limits.measure(revisions.map(|it| it.limits));
             NodeStatus {
                 about: self.node.about.clone(),
                 replica,
@@ -258,7 +263,7 @@ impl Monitor {
                 allowance_ms: self.node.timeouts().add_request_latency_ms(0),
                 highest_level: self.node.highest_supported_level(),
                 cluster_id: self.cluster_id(),
-                health_samples: probed.map(|()| self.sampler.health_report()),
+                health_samples: probed.map(|()| self.sampler.health_report(&measure_limits())),
                 refuses: self.node.deployment.refused_stores.refused_peers_with_advice(self.node.about.node),
                 refused_by: self.peers_refusing_disk_id(),
                 removed: self.node.is_removed(),
@@ -310,6 +315,7 @@ impl Monitor {
             cluster_memory_quota_bytes: Mvcc::cluster_memory_quota(state),
             quota_needed_bytes: store.memory_footprint().required_memory_quota(),
             is_outgrown: Mvcc::is_node_short_of_memory(state, self.node.about.node),
+            limits: StoreLimits::of_state(state),
         }))
     }
 
@@ -375,6 +381,7 @@ impl Monitor {
         gauges::set_node_gauges(about.node, &replica, self.node.queue_lengths(), store_bytes);
         self.set_store_gauges((!has_state_timed_out).then(|| revisions.unwrap_or_default()));
         self.set_quorum_gauges(&replica, &voters);
+        shared_limits::set_gauges(about.node, &self.shared_limits.measure(revisions.map(|it| it.limits)));
         self.sampler.set_link_gauges(members.keys().copied());
         metrics::tell_fenced(about.node, fenced.is_some());
         // Include all peers that this node has ever refused, so that the gauge of a removed peer is

@@ -14,6 +14,7 @@ use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
 use paxos_runtime::host;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::node::Consistency;
+use paxos_runtime::node::shared_limits::LimitUse;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -180,11 +181,20 @@ impl Watches {
         Ok(WithRevision { revision, repeated: false, value: watcher })
     }
 
+    fn long_lived_requests_max(&self) -> usize {
+        let connections_max = self.connection_limit.current();
+        connections_max - connections_max / 4
+    }
+
+    /// Returns the number of requests that hold a connection open indefinitely, and its limit.
+    pub(crate) fn long_lived_request_use(&self) -> LimitUse {
+        LimitUse::of_count(self.connections.in_use(), self.long_lived_requests_max())
+    }
+
     /// Acquires a permit to hold a connection open indefinitely. Fails if too few connections would
     /// remain for other requests.
     pub(crate) fn acquire_connection_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
-        let connections_max = self.connection_limit.current();
-        let watches_max = connections_max - connections_max / 4;
+        let watches_max = self.long_lived_requests_max();
         let why = || {
             format!(
                 "the node has {watches_max} watches, which is its limit: try another node, or raise connections_max"

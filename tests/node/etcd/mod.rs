@@ -20,6 +20,7 @@ mod proxies;
 mod range_stream;
 mod resize;
 mod roles;
+mod shared_limits;
 mod streams;
 pub(crate) mod swap;
 mod unix_sockets;

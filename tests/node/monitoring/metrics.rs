@@ -128,7 +128,7 @@ fn the_dashboard_and_the_alerts_use_only_metrics_and_labels_of_the_node() {
     let rules = include_str!("../../../packaging/monitoring/alerts.yml").split("expr:").skip(1);
     let of_rules = rules.map(|rule| rule.split("labels:").next().unwrap().to_owned());
     let of_prometheus = "and by count changes for group_left histogram_quantile ignoring increase instance job le max \
-        min offset on rate sum up without";
+        min offset on or rate sum unless up without";
     for query in of_panels.chain(of_rules) {
         let unquoted =
             query.split('"').step_by(2).flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && c != '_'));
@@ -145,7 +145,7 @@ fn the_dashboard_and_the_alerts_use_only_metrics_and_labels_of_the_node() {
 }
 
 /// Returns the rows of the first table after a heading.
-fn rows(page: &'static str, heading: &str) -> Vec<&'static str> {
+pub(super) fn rows(page: &'static str, heading: &str) -> Vec<&'static str> {
     let section = page.lines().skip_while(|line| *line != heading);
     section.skip_while(|line| !line.starts_with("|--")).skip(1).take_while(|line| line.starts_with('|')).collect()
 }

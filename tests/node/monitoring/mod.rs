@@ -4,5 +4,6 @@ pub(crate) mod doctor;
 pub(crate) mod idle_memory;
 pub(crate) mod log;
 pub(crate) mod metrics;
+pub(crate) mod shared_limits;
 pub(crate) mod trace;
 pub(crate) mod usage;

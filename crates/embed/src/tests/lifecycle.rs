@@ -6,6 +6,7 @@ use crate::{Backup, Config, Error, Node, NodeState, StartError, Ticket, Warning}
 use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
 use std::fs;
 use std::sync::Arc;
+use std::time::Duration;
 
 #[tokio::test]
 async fn a_lost_disk_is_refused_and_then_replaced_at_its_address() {
@@ -173,4 +174,16 @@ async fn every_metric_names_its_group() {
     for name in ["leader", "fenced", "commit_seconds", "peer_sent_bytes_total"] {
         assert!(text.contains(&format!("paxos_{name}{{group=\"measured/shapes\"")), "{name}: {text}");
     }
+    let value = |part: &str, limit: &str| {
+        let series = format!("paxos_limit_{part}{{group=\"measured/shapes\",node=\"0\",limit=\"{limit}\"}} ");
+        recorder.render().lines().find_map(|line| line.strip_prefix(&series)?.parse::<f64>().ok())
+    };
+    within_timeout(async {
+        while value("max", "members").is_none() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    })
+    .await;
+    assert_eq!([value("used", "members"), value("max", "sessions")], [Some(2.0), Some(4096.0)]);
+    assert!(value("used", "disk").unwrap() < value("max", "disk").unwrap() / 2.0);
 }

@@ -50,16 +50,17 @@ impl ConnectionLimit {
     }
 }
 
-/// A resizable semaphore with one permit for each connection.
+/// A resizable semaphore with one permit for each connection. Clones share the permits.
+#[derive(Clone)]
 pub struct ConnectionPermits {
     free: Arc<Semaphore>,
     /// The total number of permits, whether free or in use.
-    total: Mutex<usize>,
+    total: Arc<Mutex<usize>>,
 }
 
 impl Default for ConnectionPermits {
     fn default() -> ConnectionPermits {
-        ConnectionPermits { free: Arc::new(Semaphore::new(0)), total: Mutex::new(0) }
+        ConnectionPermits { free: Arc::new(Semaphore::new(0)), total: Arc::default() }
     }
 }
 
@@ -78,9 +79,16 @@ impl ConnectionPermits {
         self.free.clone()
     }
 
+    /// Returns the number of permits that connections hold.
+    pub fn in_use(&self) -> usize {
+        let total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
+        total.saturating_sub(self.free.available_permits())
+    }
+
     /// Resolves when the last connection has ended.
     pub async fn wait_until_all_returned(self) {
-        let total = self.total.into_inner().unwrap_or_else(PoisonError::into_inner);
+        // Reset the total, so that the permits which this wait takes do not count as in use.
+        let total = std::mem::take(&mut *self.total.lock().unwrap_or_else(PoisonError::into_inner));
         let _ =
             self.free
                 .acquire_many(u32::try_from(total).expect(
@@ -103,6 +111,7 @@ mod tests {
         assert_eq!(open.len(), 4);
         open.truncate(2);
         assert!(connect(2).is_none());
+        assert_eq!(permits.in_use(), 2);
         open.truncate(1);
         assert!(connect(2).is_some());
         open.extend(std::iter::from_fn(|| connect(6)));

@@ -77,6 +77,8 @@ pub use health::gauges;
 #[doc(hidden)]
 pub use health::health_samples;
 #[doc(hidden)]
+pub use health::shared_limits;
+#[doc(hidden)]
 pub use health::timeouts::Timeouts;
 #[doc(hidden)]
 pub use requests::applied_state::AppliedStates;

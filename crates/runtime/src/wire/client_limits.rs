@@ -6,6 +6,7 @@
 //! A message is refused if this module has no check for its kind of [`Payload`]. Commands are
 //! checked by the state machine: see [`Hosted::is_allowed`].
 
+use crate::CLUSTER_MEMBERS_MAX;
 use crate::machine::Hosted;
 use paxos_model::replica::message::{Act, MessageOf, Operation, Payload, Properties};
 use paxos_model::replica::registration::Registration;
@@ -37,8 +38,6 @@ pub(crate) fn is_allowed_from_peer<M: Hosted>(message: &MessageOf<M>) -> bool {
         }
 }
 
-/// The maximum number of members in a cluster.
-const CLUSTER_MEMBERS_MAX: usize = 64;
 /// The maximum number of settings that one operation changes.
 const SETTINGS_PER_OPERATION_MAX: usize = 16;
 

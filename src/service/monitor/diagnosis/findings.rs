@@ -243,7 +243,7 @@ pub(super) fn describe_cluster(status: &Status) -> String {
 }
 
 /// Formats a list of nodes, as in "node 0" or "nodes 0, 1 and 2".
-fn format_node_list(nodes: &[u64]) -> String {
+pub(super) fn format_node_list(nodes: &[u64]) -> String {
     match nodes.iter().map(u64::to_string).collect::<Vec<_>>().as_slice() {
         [] => "no node".into(),
         [one] => format!("node {one}"),
@@ -291,6 +291,7 @@ pub(super) fn collect_findings(overview: &ClusterOverview) -> Vec<Finding> {
     } else {
         rules.report_no_active_node_answers();
     }
+    rules.found.extend(super::near_limits::check_shared_limits(overview));
     rules.check_saturated_links();
     rules.check_slow_links();
     rules.found.extend(super::far_leader::check_leader_distance(overview));

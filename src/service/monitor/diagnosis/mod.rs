@@ -8,6 +8,7 @@ mod clusters;
 mod far_leader;
 mod findings;
 mod long_revisions;
+mod near_limits;
 mod replacements;
 mod small_members;
 pub(super) mod status;

@@ -3,7 +3,9 @@
 
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::node::health_samples::{Contact, HealthMeasurements};
+use paxos_runtime::node::shared_limits::LimitUse;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -107,6 +109,8 @@ pub(crate) struct ReportedHealth {
     pub(crate) keys: Option<u64>,
     pub(crate) setup: Option<NodeSetup>,
     pub(crate) can_unfence: Option<bool>,
+    /// The use of each limit that all clients share, by name.
+    pub(crate) limits: BTreeMap<String, LimitUse>,
     pub(crate) traffic: RequestTotals,
 }
 

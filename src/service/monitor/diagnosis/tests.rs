@@ -67,6 +67,10 @@ fn each_fault_has_its_finding_and_no_other() {
         (1, "vitals certificate", json!({"days": 31, "file": "ca"}), "", 1),
         (1, "vitals certificate", json!({"days": 30, "file": "ca"}), "certificate", 1),
         (1, "vitals certificate_error", json!("why"), "certificate_files", 1),
+        (1, "vitals limits", json!({"leases": {"used": 800, "max": 1000}}), "", 1),
+        (1, "vitals limits", json!({"leases": {"used": 801, "max": 1000}}), "near_limit", 1),
+        (1, "vitals limits", json!({"of_a_newer_release": {"used": 9, "max": 10}}), "near_limit", 1),
+        (1, "vitals limits", json!({"memory": {"used": 801, "max": null}}), "", 1),
         (1, "vitals events", losses(5), "", 1),
         (1, "vitals events", losses(6), "elections", 1),
     ] {
@@ -74,6 +78,28 @@ fn each_fault_has_its_finding_and_no_other() {
         assert_eq!((&*codes(&found), found.survives), (wanted, Some(survives)), "{path}: {value}");
         assert_eq!(found.healthy, matches!(wanted, "" | "unchecked" | "repaired"));
     }
+}
+
+#[test]
+fn a_limit_is_reported_once_for_all_nodes_and_not_beside_the_finding_that_it_is_full() {
+    let near = |name: &str, fault: fn(&mut [Value])| {
+        diagnose(3, |all| {
+            for (status, used) in all.iter_mut().zip([10, 95, 85]) {
+                status["vitals"]["limits"][name] = json!({"used": used, "max": 100});
+            }
+            fault(all);
+        })
+    };
+    let found = near("leases", |_| ());
+    assert_eq!((&*codes(&found), &*found.findings[0].nodes), ("near_limit", &[1, 2][..]));
+    assert_eq!(found.findings[0].title, "95% of the limit on leases is used");
+    let one_full = near("disk", |all| all[1]["full"] = true.into());
+    assert_eq!((&*codes(&one_full), &*one_full.findings[1].nodes), ("store_full near_limit", &[2][..]));
+    let at_limit =
+        near("memory", |all| all[1]["memory"] = json!({"full": true, "data_bytes": 9, "data_limit_bytes": 9}));
+    assert_eq!(codes(&at_limit), "memory_full");
+    let short = near("memory", |all| all[1]["memory"] = json!({"full": true, "data_bytes": 8, "data_limit_bytes": 9}));
+    assert_eq!(codes(&short), "memory_full near_limit");
 }
 
 #[test]

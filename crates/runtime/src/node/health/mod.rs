@@ -13,4 +13,6 @@ pub(crate) mod member_events;
 pub(crate) mod peer_contact;
 mod retention;
 pub(crate) mod round_trips;
+#[doc(hidden)]
+pub mod shared_limits;
 pub(crate) mod timeouts;
