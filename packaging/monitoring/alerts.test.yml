@@ -1,4 +1,4 @@
-# Each rule must fire for the job paxos-bad, and not for paxos-good.
+# Each rule must fire for the jobs paxos-bad*, and not for paxos-good*.
 # `packaging/monitoring/test` runs this.
 rule_files: [alerts.yml]
 tests:
@@ -93,6 +93,27 @@ tests:
         exp_samples: [{labels: '{job="paxos-bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'paxos_limit_used{job="paxos-bad",limit="leases"}', values: '81x90'}
+      - {series: 'paxos_limit_max{job="paxos-bad",limit="leases"}', values: '100x90'}
+      - {series: 'paxos_store_full{job="paxos-bad"}', values: '1x90'}
+      - {series: 'paxos_limit_used{job="paxos-bad-disk",limit="disk"}', values: '81x90'}
+      - {series: 'paxos_limit_max{job="paxos-bad-disk",limit="disk"}', values: '100x90'}
+      - {series: 'paxos_store_full{job="paxos-bad-disk"}', values: '0x90'}
+      - {series: 'paxos_limit_used{job="paxos-good",limit="leases"}', values: '80x90'}
+      - {series: 'paxos_limit_max{job="paxos-good",limit="leases"}', values: '100x90'}
+      - {series: 'paxos_limit_used{job="paxos-good",limit="memory"}', values: '81x90'}
+      - {series: 'paxos_limit_max{job="paxos-good",limit="memory"}', values: '100x90'}
+      - {series: 'paxos_limit_used{job="paxos-good",limit="sessions"}', values: '81x90'}
+      - {series: 'paxos_limit_max{job="paxos-good",limit="sessions"}', values: '100x90'}
+      - {series: 'paxos_limit_used{job="paxos-good",limit="disk"}', values: '100x90'}
+      - {series: 'paxos_limit_max{job="paxos-good",limit="disk"}', values: '100x90'}
+      - {series: 'paxos_store_full{job="paxos-good"}', values: '1x90'}
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="PaxosLimitNearlyReached",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{labels: '{job="paxos-bad"}', value: 1}, {labels: '{job="paxos-bad-disk"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'paxos_store_damaged{job="paxos-bad"}', values: '1x90'}
       - {series: 'paxos_store_damaged{job="paxos-good"}', values: '0x90'}
     promql_expr_test:
@@ -157,10 +178,16 @@ tests:
     input_series:
       - {series: 'paxos_sessions{job="paxos-bad"}', values: '3501x90'}
       - {series: 'paxos_sessions{job="paxos-good"}', values: '3500x90'}
+      - {series: 'paxos_sessions{job="paxos-bad-low-limit"}', values: '820x90'}
+      - {series: 'paxos_limit_used{job="paxos-bad-low-limit",limit="sessions"}', values: '820x90'}
+      - {series: 'paxos_limit_max{job="paxos-bad-low-limit",limit="sessions"}', values: '1024x90'}
+      - {series: 'paxos_sessions{job="paxos-good-high-limit"}', values: '4000x90'}
+      - {series: 'paxos_limit_used{job="paxos-good-high-limit",limit="sessions"}', values: '4000x90'}
+      - {series: 'paxos_limit_max{job="paxos-good-high-limit",limit="sessions"}', values: '8192x90'}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="PaxosManySessions",alertstate="firing"})
         eval_time: 10m
-        exp_samples: [{labels: '{job="paxos-bad"}', value: 1}]
+        exp_samples: [{labels: '{job="paxos-bad"}', value: 1}, {labels: '{job="paxos-bad-low-limit"}', value: 1}]
   - interval: 1m
     input_series:
       - {series: 'process_open_fds{job="paxos-bad"}', values: '91x90'}
@@ -169,6 +196,13 @@ tests:
       - {series: 'process_open_fds{job="paxos-good"}', values: '90x90'}
       - {series: 'process_max_fds{job="paxos-good"}', values: '100x90'}
       - {series: 'paxos_build_info{job="paxos-good"}', values: '1x90'}
+      - {series: 'paxos_limit_used{job="paxos-bad",limit="connections"}', values: '10x90'}
+      - {series: 'paxos_limit_max{job="paxos-bad",limit="connections"}', values: '80x90'}
+      - {series: 'process_open_fds{job="paxos-good-connections"}', values: '91x90'}
+      - {series: 'process_max_fds{job="paxos-good-connections"}', values: '100x90'}
+      - {series: 'paxos_build_info{job="paxos-good-connections"}', values: '1x90'}
+      - {series: 'paxos_limit_used{job="paxos-good-connections",limit="connections"}', values: '75x90'}
+      - {series: 'paxos_limit_max{job="paxos-good-connections",limit="connections"}', values: '80x90'}
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="PaxosFewFilesLeft",alertstate="firing"})
         eval_time: 10m

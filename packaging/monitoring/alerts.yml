@@ -69,6 +69,16 @@ groups:
         annotations:
           summary: "The data at {{ $labels.instance }} has four fifths of the memory that it may have."
           description: "Delete keys, or give the voters more memory."
+      # Memory and sessions have alerts of their own, and so has a disk that is already full.
+      - alert: PaxosLimitNearlyReached
+        expr: >-
+          max by (job, limit) (paxos_limit_used{limit!~"memory|sessions"} / paxos_limit_max > 0.8
+          unless (paxos_limit_max{limit="disk"} and on (job, instance, node) paxos_store_full == 1))
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Clients use {{ $value | humanizePercentage }} of the shared limit `{{ $labels.limit }}`."
+          description: "At the limit, other clients are refused too. `kv doctor` has the nodes and the remedy."
       - alert: PaxosStoreDamaged
         expr: paxos_store_damaged == 1
         labels: {severity: critical}
@@ -111,15 +121,21 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} keeps denying requests."
           description: "The audit trail in its log names the users and their hosts."
+      # Nodes of older releases do not export their limit, which is 4096 by default.
       - alert: PaxosManySessions
-        expr: max by (job) (paxos_sessions) > 3500
+        expr: >-
+          max by (job) (paxos_limit_used{limit="sessions"} / paxos_limit_max) > 0.8
+          or (max by (job) (paxos_sessions) > 3500 unless on (job) paxos_limit_max)
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "Sessions will soon be ended early."
           description: "Find the client that leaves sessions open, or lower `session_timeout_ms`."
+      # If client connections take the files, PaxosLimitNearlyReached has already fired.
       - alert: PaxosFewFilesLeft
-        expr: process_open_fds / process_max_fds > 0.9 and on (job, instance) paxos_build_info
+        expr: >-
+          process_open_fds / process_max_fds > 0.9 and on (job, instance) paxos_build_info
+          unless on (job, instance) paxos_limit_used{limit="connections"} / paxos_limit_max > 0.8
         for: 1m
         labels: {severity: warning}
         annotations:
