@@ -8,7 +8,7 @@ use paxos::backup::format2::Line;
 use paxos::model::mvcc::{Account, FEATURE_LEVEL_3, Record, Required, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
-use paxos_runtime::storage::{LimitUse, RestoreLimit, RestoreLimits, RestoreSize, RestoreSizeCounter};
+use paxos_runtime::storage::{RestoreLimit, RestoreLimits, RestoreNeed, RestoreSize, RestoreSizeCounter};
 use serde::Deserialize;
 use serde_json::Value;
 
@@ -123,7 +123,7 @@ fn node_shortage_message(size: RestoreSize, status: &Value) -> Option<String> {
     let page_bytes = status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9;
     let of_earlier_release = RestoreLimits { page_bytes, quota_bytes: None, memory_bytes: None };
     let limits = RestoreLimits::deserialize(&status["restore_limits"]).unwrap_or(of_earlier_release);
-    let describe = |it: &LimitUse| {
+    let describe = |it: &RestoreNeed| {
         let (what, available_bytes, remedy) = match it.limit {
             RestoreLimit::Pages => ("", page_bytes, "its `store_max_mib`, or free space on its file system"),
             RestoreLimit::EtcdQuota => ("", it.available_bytes, "its --quota-backend-bytes"),

@@ -79,7 +79,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     flag_group(
         Honoured,
         "auto-compaction-mode=periodic auto-compaction-retention=0",
-        "with --auto-compaction-retention=0, at least five minutes of history are kept",
+        "with --auto-compaction-retention=0, up to 2 GiB of history are kept, however old",
     ),
     flag_group(
         Honoured,

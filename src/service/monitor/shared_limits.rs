@@ -31,7 +31,7 @@ pub(crate) struct ApiLimits {
 #[derive(Clone, Copy, Default)]
 pub(super) struct StoreLimits {
     /// The size of the current keys, without their history.
-    key_bytes: u64,
+    key_bytes: shared_limits::KeyBytes,
     memory: LimitUse,
     leases: LimitUse,
 }
@@ -39,7 +39,7 @@ pub(super) struct StoreLimits {
 impl StoreLimits {
     pub(super) fn of_state(state: &AppliedState) -> StoreLimits {
         StoreLimits {
-            key_bytes: state.machine.current_keys_disk_bytes(),
+            key_bytes: shared_limits::KeyBytes::of(&state.machine),
             memory: LimitUse::of_bytes(state.machine.data_memory_bytes(), Mvcc::data_bytes_at_full_quota(state)),
             leases: LimitUse::of_count(state.machine.leases().len(), LEASES_MAX),
         }

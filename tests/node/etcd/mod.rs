@@ -8,6 +8,7 @@ mod calls;
 mod containers;
 mod discovery;
 mod faults;
+mod full_store;
 mod gateway;
 mod grpc;
 mod lifecycle;

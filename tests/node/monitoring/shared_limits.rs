@@ -128,9 +128,7 @@ fn assert_warned_before_full(
 #[test]
 fn the_disk_quota_is_reported_before_puts_are_refused() {
     for (count, bytes) in [(1, 200_000), (100, 1024), (100, 1500)] {
-        // Keys get their pages at a snapshot. As in a store of ordinary size, the writes between
-        // two snapshots must be a small part of the quota.
-        let cluster = one_node(&[("store_max_mib", json!(16)), ("snapshot_every", json!(2))], &[]);
+        let cluster = one_node(&[("store_max_mib", json!(16))], &[]);
         assert_warned_before_full(&cluster, "disk", "`store_max_mib`", "store_full", count, bytes);
     }
 }

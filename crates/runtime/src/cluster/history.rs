@@ -212,15 +212,15 @@ impl CompactionPolicy {
             && !(is_full_follower && is_outgrown);
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let is_only_quota_full = quota.is_some_and(|quota| store.current_keys_etcd_bytes() >= quota.bytes());
-        let is_tight = room.is_some_and(|room| room.is_tight);
-        let lacks_disk = is_tight && (usage.limit < self.store_bytes_max || !usage.is_nearly_full());
-        let revision = if lacks_disk || is_full && !is_only_quota_full {
+        let lacks_reserve = room.is_some_and(|room| room.is_tight) && !usage.is_nearly_full();
+        let revision = if lacks_reserve || is_full && !is_only_quota_full {
             last
         } else {
-            // A nearly full store may free enough space by truncating its log, so wait for that
-            // unless the size limit is already exceeded. Then leave a fifth of the limit free.
+            // A nearly full store may free enough space by truncating its log, so wait for that if
+            // it can grow meanwhile. Then leave a fifth of the limit free.
+            let can_grow = usage.used <= usage.limit && usage.limit == self.store_bytes_max;
             self.nearly_full_since = usage.is_nearly_full().then(|| self.nearly_full_since.unwrap_or(now));
-            let is_due = |since: &mut Instant| now >= *since + NEARLY_FULL_COMPACTION_DELAY || usage.used > usage.limit;
+            let is_due = |since: &mut Instant| now >= *since + NEARLY_FULL_COMPACTION_DELAY || !can_grow;
             let beyond_limit = self.nearly_full_since.take_if(is_due).map_or(0, |_| usage.used - usage.limit / 5 * 4);
             let beyond_share = store.history_bytes().saturating_sub(history_bytes_max_on_disk(&health_samples, store));
             let excess = Some(beyond_limit.max(beyond_share)).filter(|bytes| *bytes > 0 && !store.needs_sweep())?;

@@ -143,7 +143,8 @@ impl Ticker {
     }
 
     /// Tells the timers by how much the node currently extends its timeouts for slow links and
-    /// disks.
+    /// disks. Call this only after contact with a quorum: timeouts grow during an outage, and the
+    /// timers would then count the outage against the leases.
     pub fn set_timeouts(&self, timeouts: Timeouts) {
         self.timers.timers.lock().set_latency_allowance_ms(timeouts.add_request_latency_ms(0));
     }

@@ -61,7 +61,7 @@ pub use space::{
     estimates::free_bytes_required_for_store,
     etcd_quota::EtcdQuota,
     full_disk::free_disk_bytes,
-    restore_size::{LimitUse, RestoreLimit, RestoreLimits, RestoreSize, RestoreSizeCounter},
+    restore_size::{RestoreLimit, RestoreLimits, RestoreNeed, RestoreSize, RestoreSizeCounter},
 };
 use std::path::Path;
 

@@ -52,7 +52,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 // are refused.
                 let is_value = |act: &Act<M::Command>| matches!(act, Act::Apply(it) if M::brings_values(it));
                 measured.lacks_memory =
-                    measured.lacks_memory && !state.gateway.writes.values().any(|write| is_value(&write.act));
+                    self.holds_back_values() && !state.gateway.writes.values().any(|write| is_value(&write.act));
             }
             ReplicaInput::Timer(Timer::Resend) => {
                 let admitted = self.router.clients().admitted_writes();
@@ -65,7 +65,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 // Sending or receiving a snapshot keeps a whole old state in memory. So while
                 // memory is exhausted, do not wait longer than usual for a slow transfer.
                 measured.flow.iter_mut().for_each(|flow| flow.awaits_chunk &= !measured.lacks_memory);
-                self.update_space_on_tick(self.reports.quorum_free_space(&self.replica, state));
+                self.update_space_on_tick(state);
             }
             ReplicaInput::Timer(Timer::Election) => {
                 self.reports.forget_silent_nodes();

@@ -9,9 +9,10 @@ use super::space_credit::LearnerSpace;
 use super::{ReplicaDriver, is_learner};
 use crate::RequestOf;
 use crate::machine::Hosted;
-use crate::memory::MemoryPressure;
+use crate::memory::{MemoryHeadroom, MemoryPressure};
 use crate::storage::{EtcdQuota, Usage};
 use paxos_model::replica::message::{Act, Request};
+use paxos_model::replica::{Role, State};
 
 /// All members together keep at most the free space divided by this number in flight. A value may
 /// take twice its size on disk, and the free space is measured a commit late.
@@ -80,8 +81,17 @@ impl<M: Hosted> ReplicaDriver<M> {
         fits
     }
 
-    /// Call this each time the resend timer fires, with the free space of a quorum.
-    pub(super) fn update_space_on_tick(&mut self, free_at_quorum: u64) {
+    /// Whether this node, if it leads, proposes no values of other nodes. Beyond its quota it still
+    /// does, as it would still vote for them: they were admitted, and can no longer be refused.
+    pub(super) fn holds_back_values(&self) -> bool {
+        self.pressure == MemoryPressure::Exhausted && self.router.memory.headroom() != MemoryHeadroom::Enough
+    }
+
+    /// Updates what a leader reports as the free space of a quorum. Call this each time the resend
+    /// timer fires.
+    pub(super) fn update_space_on_tick(&mut self, state: &State<M>) {
+        let must_refuse = matches!(state.role, Role::Leading(_)) && self.holds_back_values();
+        let free_at_quorum = if must_refuse { 0 } else { self.reports.quorum_free_space(&self.replica, state) };
         self.space_admission.admitted_since_tick = 0;
         self.space.space_credit.grant.report.free_at_quorum = free_at_quorum;
         self.router.lock_space_credit().grant.report.free_at_quorum = free_at_quorum;

@@ -6,6 +6,7 @@ use crate::CLUSTER_MEMBERS_MAX;
 use crate::node::channels::Status;
 use crate::telemetry::group;
 use metrics::gauge;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::settings::Settings;
 use serde::{Deserialize, Serialize};
 
@@ -31,13 +32,27 @@ impl LimitUse {
     }
 }
 
+/// The size of the current keys in the units of each limit on disk space.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct KeyBytes {
+    state_bytes: u64,
+    etcd_bytes: u64,
+}
+
+impl KeyBytes {
+    /// Measures the current keys of `store`.
+    pub fn of(store: &Mvcc) -> KeyBytes {
+        KeyBytes { state_bytes: store.current_keys_disk_bytes(), etcd_bytes: store.current_keys_etcd_bytes() }
+    }
+}
+
 /// Returns the limits that every node has, by name. `settings` are the cluster's settings, and
 /// `key_bytes` is the size of the current keys. Either is `None` if the caller does not know it.
 pub fn measure(
     status: &Status,
     settings: Option<&Settings>,
     samples: &HealthSamples,
-    key_bytes: Option<u64>,
+    key_bytes: Option<KeyBytes>,
 ) -> Vec<(&'static str, LimitUse)> {
     let mut limits = vec![("disk", disk_use(samples, key_bytes))];
     if let Some(configuration) = settings.map(Settings::latest) {
@@ -49,15 +64,19 @@ pub fn measure(
 
 /// Returns the disk space of the current keys, and the space at which the quota or the file system
 /// makes the node refuse puts. The history and the log don't count, because the node frees them.
-fn disk_use(samples: &HealthSamples, key_bytes: Option<u64>) -> LimitUse {
-    let (usage, room) = samples.disk_space();
-    // The free space is what the stored keys leave of 95 % of the limit.
-    let free = room.map_or(0, |room| room.free);
-    let stored = (usage.limit - usage.limit / 20).saturating_sub(free).min(usage.used);
-    // The stored keys are those of the last snapshot, so they miss recent puts and deletes. Their
-    // pages take one to three times the size of the keys.
-    let used = key_bytes.map_or(stored, |bytes| stored.clamp(bytes, 3 * bytes));
-    LimitUse::of_bytes(used, Some(usage.limit - usage.limit / 10))
+fn disk_use(samples: &HealthSamples, key_bytes: Option<KeyBytes>) -> LimitUse {
+    let (usage, _) = samples.disk_space();
+    let space = samples.data_space();
+    let pages_max = usage.limit - usage.limit / 10;
+    let Some(KeyBytes { state_bytes, etcd_bytes }) = key_bytes else {
+        return LimitUse::of_bytes(space.live_bytes, Some(pages_max));
+    };
+    // The stored keys are those of the last snapshot. The current ones will fill pages as densely.
+    let page_share = state_bytes as f64 / space.state_bytes_max.max(1) as f64;
+    match samples.etcd_quota().map(|quota| quota.bytes()) {
+        Some(quota) if etcd_bytes as f64 / quota as f64 >= page_share => LimitUse::of_bytes(etcd_bytes, Some(quota)),
+        _ => LimitUse::of_bytes((pages_max as f64 * page_share) as u64, Some(pages_max)),
+    }
 }
 
 /// Sets the gauges `paxos_limit_used` and `paxos_limit_max` of `node` for each of the `limits`.

@@ -59,7 +59,7 @@ pub enum RestoreLimit {
 
 /// How much of one limit a backup needs.
 #[derive(Clone, Copy, Debug)]
-pub struct LimitUse {
+pub struct RestoreNeed {
     /// The limit in whose units the sizes are given.
     pub limit: RestoreLimit,
     /// What the backup takes.
@@ -72,20 +72,20 @@ pub struct LimitUse {
 
 impl RestoreSize {
     /// Compares this size with each of the `limits` that is set.
-    pub fn compare_with(self, limits: RestoreLimits) -> impl Iterator<Item = LimitUse> {
-        let quota = limits.quota_bytes.map(super::etcd_quota::EtcdQuota::new).map(|quota| LimitUse {
+    pub fn compare_with(self, limits: RestoreLimits) -> impl Iterator<Item = RestoreNeed> {
+        let quota = limits.quota_bytes.map(super::etcd_quota::EtcdQuota::new).map(|quota| RestoreNeed {
             limit: RestoreLimit::EtcdQuota,
             needed_bytes: self.etcd_bytes,
             available_bytes: quota.bytes(),
             fits: self.etcd_bytes <= quota.restore_limit_bytes(),
         });
-        let pages = LimitUse {
+        let pages = RestoreNeed {
             limit: RestoreLimit::Pages,
             needed_bytes: self.page_bytes,
             available_bytes: limits.page_bytes,
             fits: self.page_bytes <= limits.page_bytes,
         };
-        let memory = limits.memory_bytes.map(|quota| LimitUse {
+        let memory = limits.memory_bytes.map(|quota| RestoreNeed {
             limit: RestoreLimit::Memory,
             needed_bytes: self.footprint.required_memory_quota(),
             available_bytes: quota,

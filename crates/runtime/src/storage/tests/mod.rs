@@ -15,6 +15,7 @@ mod mvcc;
 mod opening;
 mod other_process;
 mod record_sizes;
+mod restore_size;
 mod scrub;
 mod snapshots;
 
