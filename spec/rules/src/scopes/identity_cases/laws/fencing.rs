@@ -79,7 +79,8 @@ pub(super) const LAWS: &[Law<Called>] = &[
         Some(it.fence_after().is_none() == it.is_admitted_despite(fence))
     }),
     ("a disk that is admitted takes over the floor, and no handshake changes the floor otherwise", |it| {
-        let (before, after) = (&it.case.record, it.after.record());
+        let before = &it.case.record;
+        let after = it.after.record();
         let is_admitted =
             before.fence.is_some() && after.fence.is_none() || before.is_replacement != after.is_replacement;
         (it.call == Call::Meet).then(|| match it.case.evidence.of_receiver {

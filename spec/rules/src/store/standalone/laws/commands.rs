@@ -80,7 +80,8 @@ pub(super) const LAWS: &[Law<Rc<Applied>>] = &[
         Some(covers(&request.required(), &shown))
     }),
     ("a request that changes users, alarms or limits requires an administrator", |it| {
-        let (old, new) = (&it.before.store, &it.after);
+        let old = &it.before.store;
+        let new = &it.after;
         let has_administered = old.users() != new.users()
             || old.alarms() != new.alarms()
             || old.request_limits() != new.request_limits()
@@ -92,7 +93,8 @@ pub(super) const LAWS: &[Law<Rc<Applied>>] = &[
         Some(call.request.required().iter().all(|required| it.before.store.authorize(&call.caller, required).is_ok()))
     }),
     ("a change of the users raises the version of the permissions", |it| {
-        let (old, new) = (&it.before.store, &it.after);
+        let old = &it.before.store;
+        let new = &it.after;
         (old.users() != new.users()).then(|| new.permissions_version() > old.permissions_version())
     }),
     ("a command that is refused for the store's level is said to need a higher one", |it| {
@@ -113,7 +115,8 @@ pub(super) const LAWS: &[Law<Rc<Applied>>] = &[
             .then(|| !it.has_changed())
     }),
     ("no revision, serial number or floor goes back", |it| {
-        let (old, new) = (&it.before.store, &it.after);
+        let old = &it.before.store;
+        let new = &it.after;
         Some(
             old.revision() <= new.revision()
                 && old.compacted() <= new.compacted()
@@ -126,7 +129,8 @@ pub(super) const LAWS: &[Law<Rc<Applied>>] = &[
 
 impl Applied {
     fn has_grown(&self) -> bool {
-        let (old, new) = (&self.before.store, &self.after);
+        let old = &self.before.store;
+        let new = &self.after;
         new.current_keys_disk_bytes() > old.current_keys_disk_bytes() || new.leases().len() > old.leases().len()
     }
 
