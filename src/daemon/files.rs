@@ -4,8 +4,12 @@
 
 use crate::private_files::{NewFile, create_directory};
 use std::fs::{self, File};
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind, Read, Write};
+use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+
+/// The unit in which a file is copied, in bytes. A chunk of zeros becomes a hole in the copy.
+const COPY_CHUNK_BYTES: usize = 64 << 10;
 
 /// Syncs the directory that holds `path`.
 fn sync_parent(path: &Path) -> io::Result<()> {
@@ -49,17 +53,42 @@ pub fn remove(path: &Path) -> io::Result<()> {
     sync_parent(path)
 }
 
-/// Hard-links a file, or all files of a directory, to the path `to`, which must be unused. Copies
-/// the files if the file system cannot link them.
-pub fn hard_link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
-    if from.is_dir() {
-        create_directory_durably(to)?;
-        return fs::read_dir(from)?
-            .try_for_each(|it| it.and_then(|it| hard_link_or_copy(&it.path(), &to.join(it.file_name()))));
+/// Calls `visit` with the offset and the bytes of each chunk of the file `path` that is not all
+/// zeros. Returns the length of the file.
+fn for_each_chunk_with_data(path: &Path, mut visit: impl FnMut(u64, &[u8]) -> io::Result<()>) -> io::Result<u64> {
+    let file = File::open(path)?;
+    let zeros = vec![0; COPY_CHUNK_BYTES];
+    let mut chunk = Vec::with_capacity(COPY_CHUNK_BYTES);
+    let mut offset = 0;
+    while (&file).take(COPY_CHUNK_BYTES as u64).read_to_end(&mut chunk)? > 0 {
+        if !zeros.starts_with(&chunk) {
+            visit(offset, &chunk)?;
+        }
+        offset += chunk.len() as u64;
+        chunk.clear();
     }
+    Ok(offset)
+}
+
+/// Returns the disk space, in bytes, that [`hard_link_or_copy`] needs to copy the file `path`.
+pub(super) fn bytes_of_copy(path: &Path) -> io::Result<u64> {
+    let mut bytes = 0;
+    for_each_chunk_with_data(path, |_, chunk| {
+        bytes += chunk.len() as u64;
+        Ok(())
+    })?;
+    Ok(bytes)
+}
+
+/// Hard-links the file `from` to the unused path `to`, and creates the missing parents of `to`.
+/// Copies the file if the file system cannot link it. The copy is sparse, because etcd preallocates
+/// 64 MB for each segment of its WAL.
+pub fn hard_link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
+    to.parent().map_or(Ok(()), create_directory_durably)?;
     fs::hard_link(from.canonicalize()?, to).or_else(|_| {
-        let mut copy = NewFile::in_data_directory(to)?;
-        io::copy(&mut File::open(from)?, &mut copy)?;
+        let copy = NewFile::in_data_directory(to)?;
+        let length = for_each_chunk_with_data(from, |offset, chunk| copy.as_file().write_all_at(chunk, offset))?;
+        copy.as_file().set_len(length)?;
         copy.finish(false)
     })?;
     File::open(to)?.sync_all().and_then(|()| sync_parent(to))
@@ -68,5 +97,8 @@ pub fn hard_link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
 /// Returns an unused path in `folder`: `name`, or else `name-2`, `name-3` and so on.
 pub fn find_unused_path(folder: &Path, name: &str) -> PathBuf {
     let numbered = (2..u32::MAX).map(|number| folder.join(format!("{name}-{number}")));
-    std::iter::once(folder.join(name)).chain(numbered).find(|path| !path.exists()).unwrap_or_default()
+    std::iter::once(folder.join(name))
+        .chain(numbered)
+        .find(|path| !path.exists() && !path.is_symlink())
+        .unwrap_or_default()
 }

@@ -4,13 +4,13 @@
 //! *retires* the survivor's directory: it writes a marker file that prevents any node from starting
 //! there. Only then does it save the file that the new node needs to start (its ticket). So an
 //! interruption never leaves two directories that can both start. If the survivor's disk is
-//! read-only, its directory cannot be retired, and a warning is logged.
+//! read-only, its directory cannot be retired, and a warning is logged. If the new directory cannot
+//! be completed, for example on a full disk, it is removed again.
 
 use crate::node::{
     bind_node_sockets, refuse_retired_directory, start_error_from_inspection_error, start_error_from_open_error,
 };
 use crate::shared::SharedMachine;
-use crate::ticket::replace_file_with_line;
 use crate::{Backup, Config, Node, StartError, Ticket};
 use paxos_model::identity::lineage;
 use paxos_model::identity::succession::must_retire_survivor_directory;
@@ -21,15 +21,20 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
 use paxos_model::storage::planner::{DataDirectoryState, Refusal, Request, plan};
 use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
+use paxos_runtime::cluster::retirement::write_retirement_marker;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::disk::DiskStore;
+use paxos_runtime::storage::location::{
+    check_can_create_store, check_no_broken_link, check_writable_directory, is_read_only,
+};
+use paxos_runtime::storage::unused_directory::UnusedDirectory;
 use paxos_runtime::storage::{OpenError, STORE_FILE, Store, has_no_earlier_store_files, is_in_use, refuse_network};
 use paxos_runtime::tls;
 use paxos_runtime::transport::pins::{Pins, joined_existing_cluster, last_configured_peer_address};
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use stateright::actor::Id;
-use std::io::{self, ErrorKind};
+use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -75,6 +80,7 @@ impl<M: Hosted> Node<M> {
         directory: impl Into<PathBuf>,
     ) -> Result<Node<M>, StartError> {
         let survivor = survivor.as_ref();
+        check_no_broken_link(survivor).map_err(StartError::Storage)?;
         let is_in_use = is_in_use(survivor);
         if !survivor.join(STORE_FILE).exists() {
             return Err(StartError::Storage(format!("{} contains no node's data", survivor.display())));
@@ -90,7 +96,7 @@ impl<M: Hosted> Node<M> {
             survivor: old.as_ref().map(|old| old.facts.clone()),
             ..DataDirectoryState::default()
         };
-        let old = match (plan(Request::Recover { accepts_loss: true }, &facts), old) {
+        let old = match (plan(Request::Recover { accepts_loss: true, allows_retired: false }, &facts), old) {
             (Ok(_), Some(old)) => old,
             (Err(Refusal::InUse), _) => return Err(start_error_from_open_error(OpenError::InUse(survivor.into()))),
             _ => {
@@ -152,8 +158,14 @@ impl<M: Hosted> Node<M> {
             )));
         }
         refuse_network(directory, false).map_err(StartError::Storage)?;
-        SharedMachine::check_snapshot(&state.snapshot, &Executor::default())
-            .map_err(|why| StartError::Storage(format!("nothing was changed: {why}")))?;
+        let refuse = |why: String| StartError::Storage(format!("nothing was changed: {why}"));
+        check_can_create_store(directory).map_err(refuse)?;
+        let to_retire = old.as_ref().filter(|old| must_retire(old, address)).map(|old| old.data.as_path());
+        // A failing disk may never become writable again, and that should not block the recovery.
+        let read_only = to_retire.filter(|data| is_read_only(data));
+        let to_retire = to_retire.filter(|_| read_only.is_none());
+        to_retire.map_or(Ok(()), check_writable_directory).map_err(refuse)?;
+        SharedMachine::check_snapshot(&state.snapshot, &Executor::default()).map_err(refuse)?;
         options
             .tls
             .iter()
@@ -161,46 +173,57 @@ impl<M: Hosted> Node<M> {
             .map_err(StartError::Launch)?;
         let sockets = bind_node_sockets(config, &options, 0).await?;
 
+        let unused = UnusedDirectory::record(directory);
+        let mut building = None;
+        let mut marker = None;
         let build = || -> Result<(), Box<dyn std::error::Error>> {
-            let mut store = DiskStore::<SharedMachine<M>>::of_machine(
+            let bytes_max = options.store_max_mib << 20;
+            let store = building.insert(DiskStore::<SharedMachine<M>>::of_machine(
                 directory,
                 &ticket.cluster,
                 number,
-                options.store_max_mib << 20,
-            )?;
+                bytes_max,
+            )?);
             store.load()?;
             Pins::open(Some(directory), 0, false)?;
             old.iter().try_for_each(|old| PredecessorFile::write(directory, &old.predecessors()))?;
             store.commit(&Arc::new(state))?;
-            old.into_iter().try_for_each(|old| retire_old_data_directory(&old, address, directory))?;
+            if let Some(data) = to_retire {
+                let path = marker.insert(data.join(RETIREMENT_MARKER_FILE));
+                write_retirement_marker(data, &format!("{}\n", std::path::absolute(directory)?.display()))
+                    .map_err(|error| format!("{} cannot be written: {error}", path.display()))?;
+            }
             Ok(ticket.save(directory)?)
         };
-        build()
-            .map_err(|why| StartError::Storage(format!("{why}. Move {} aside, and try again", directory.display())))?;
+        if let Err(why) = build() {
+            // The new directory goes before the marker, so that at most one of the two can start.
+            let undone = unused.restore(building, None);
+            let undone = undone.and_then(|()| marker.filter(|it| it.is_file()).map_or(Ok(()), fs::remove_file));
+            let directory = directory.display();
+            return Err(match undone {
+                Ok(()) => {
+                    refuse(format!("{why}. Check the free space and the permissions of {directory}, and try again"))
+                }
+                Err(_) => StartError::Storage(format!("{why}. Move {directory} aside, and try again")),
+            });
+        }
+        drop(building);
+        if let Some(data) = read_only {
+            tracing::warn!(data = %data.display(), "the surviving node's old data directory is read-only, so it cannot \
+                                                    be marked as replaced: do not start a node on it");
+        }
+        drop(old);
         Node::launch(config, options, 0, sockets, Some(&ticket))
     }
 }
 
-/// Writes a marker file into the surviving node's directory, so that the old cluster cannot start
-/// again at `address`. Does nothing if that node had another address, as in a recovery drill.
-fn retire_old_data_directory<M: Hosted>(old: &OldStore<M>, address: &str, successor: &Path) -> io::Result<()> {
+/// Whether a recovery at `address` must mark the surviving node's directory, so that the old
+/// cluster cannot start again. It must not if that node had another address, as in a drill.
+fn must_retire<M: Hosted>(old: &OldStore<M>, address: &str) -> bool {
     let registration =
         old.voted.settings.as_ref().and_then(|settings| settings.registration(Id::from(old.identity.node as usize)));
     let old_addresses = last_configured_peer_address(&old.data, old.identity.node)
         .into_iter()
         .chain(registration.map(|member| member.rpc.to_string()));
-    let successor = std::path::absolute(successor).unwrap_or_else(|_| successor.into());
-    if !must_retire_survivor_directory(address, &Vec::from_iter(old_addresses)) {
-        return Ok(());
-    }
-    match replace_file_with_line(&old.data.join(RETIREMENT_MARKER_FILE), successor.display()) {
-        // Continue without the marker file if the old disk is read-only. A failing disk may never
-        // become writable again, and that should not block the recovery.
-        Err(why) if why.kind() == ErrorKind::ReadOnlyFilesystem => {
-            tracing::warn!(%why, "the surviving node's old data directory is read-only, so it cannot be marked as \
-                                  replaced: do not start a node on it");
-            Ok(())
-        }
-        written => written,
-    }
+    must_retire_survivor_directory(address, &Vec::from_iter(old_addresses))
 }

@@ -6,7 +6,8 @@ use crate::{Config, Error, Handle, Session, Ticket};
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::Member;
-use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, retirement_marker_checksum};
+use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
+use paxos_runtime::cluster::retirement::Successor;
 use paxos_runtime::host;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
@@ -249,12 +250,12 @@ fn refuse_undecodable_data<M: Hosted>(directory: &Path) -> Result<(), StartError
 /// Fails if `directory` is retired, that is, if [`Node::recover`] has replaced its cluster with a
 /// new one.
 pub(crate) fn refuse_retired_directory(directory: &Path) -> Result<(), StartError> {
-    let Some(_) = retirement_marker_checksum(directory) else { return Ok(()) };
+    let Some(successor) = Successor::find(directory) else { return Ok(()) };
     Err(StartError::Storage(format!(
-        "`Node::recover` has replaced the cluster of {}: use the new directory, whose path is in the old directory's \
-         file `{RETIREMENT_MARKER_FILE}`. To return to the old cluster instead, stop the new cluster permanently, and move \
-         `{RETIREMENT_MARKER_FILE}` aside. If the recovery was interrupted and the new directory does not open, move both the \
-         new directory and `{RETIREMENT_MARKER_FILE}` aside, and recover again",
+        "`Node::recover` has replaced the cluster of {}. {successor}. To return to the old cluster and lose the later \
+         writes, stop the new cluster permanently, and move the old directory's file `{RETIREMENT_MARKER_FILE}` aside. \
+         If the recovery was interrupted and the new directory does not open, move both the new directory and \
+         `{RETIREMENT_MARKER_FILE}` aside, and recover again",
         directory.display()
     )))
 }

@@ -9,6 +9,7 @@ use paxos::backup::Parts;
 use paxos::backup::format2::{Line, Reader, Users};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, with};
+use paxos_runtime::cluster::retirement::Successor;
 use serde_json::{Value, json};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek, Write};
@@ -51,14 +52,23 @@ impl BackupSource<'_> {
                 Ok(Box::new(stream))
             }
             BackupSource::Directory(data) => {
+                let data = paxos_runtime::storage::resolve_data_directory(data);
                 let paxos::DirectoryBackup { parts, undecided_entries: votes } =
-                    paxos::backup_of_directory(&paxos_runtime::storage::resolve_data_directory(data))
-                        .map_err(Failure::Refused)?;
+                    paxos::backup_of_directory(&data).map_err(Failure::Refused)?;
                 let entries = if votes == 1 { "entry" } else { "entries" };
                 output::print_to_stderr(&format!(
                     "warning: this is a backup of one node's disk. {staleness_warning}. It includes {votes} {entries} that the \
                      node has only voted for, so it may contain a write for which the client got a conflict or a refusal"
                 ));
+                // Only warn: a backup replaces nothing, and it is how an operator keeps the data of
+                // a directory before moving it aside.
+                if let Some(successor) = Successor::find(&data) {
+                    output::print_to_stderr(&format!(
+                        "warning: {} is retired: a recovery has replaced its cluster, so this backup lacks all later \
+                         writes. {successor}",
+                        data.display()
+                    ));
+                }
                 Ok(Box::new(BackupChunkReader { parts, part: io::Cursor::default() }))
             }
         }
@@ -157,7 +167,11 @@ fn write_to_stream(source: BackupSource<'_>, output: impl Write) -> Result<Value
 /// Writes a backup to a temporary file, verifies it by reading it back, and only then renames it.
 fn write_to_file(source: BackupSource<'_>, mut staged: StagedFile) -> Result<Value, Failure> {
     let copied = io::copy(&mut source.open_stream()?, staged.file());
-    copied.map_err(|error| Failure::Refused(format!("the backup was interrupted: {error}")))?;
+    copied.map_err(|error| {
+        let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        let remedy = if is_full { ". Free some space, or write the backup to another file system" } else { "" };
+        Failure::Refused(format!("the backup was interrupted: {error}{remedy}"))
+    })?;
     let summary = verify_file(staged.file()).map_err(|why| Failure::Refused(format!("the received backup {why}")))?;
     staged.commit()?;
     Ok(summary)

@@ -255,6 +255,10 @@ enum NodeCommand {
         /// writes that were rejected or reported as conflicts may take effect.
         #[arg(long)]
         accept_lost_writes: bool,
+        /// Recovers from a directory that an earlier recovery has replaced. All writes since that
+        /// recovery are lost.
+        #[arg(long)]
+        allow_retired: bool,
         /// Adds a voter at this address for peers, and prints the command that starts it. An
         /// address for clients may follow after a comma. Repeat the option for each new node.
         #[arg(long, value_name = "HOST:PORT")]
@@ -345,8 +349,9 @@ fn run(cli: Cli) -> Result<(), String> {
         Some(NodeCommand::Replace { from, index, peer, accept_lost_writes, config }) => {
             replace::replace(&from, config.as_deref(), index, peer, accept_lost_writes)
         }
-        Some(NodeCommand::Recover { from, index, into, config, accept_lost_writes, add }) => {
-            recover::RecoverArguments { from, index, into, config, accept_lost_writes, add }.run(revision_jump)
+        Some(NodeCommand::Recover { from, index, into, config, accept_lost_writes, allow_retired, add }) => {
+            recover::RecoverArguments { from, index, into, config, accept_lost_writes, allow_retired, add }
+                .run(revision_jump)
         }
         Some(NodeCommand::Join {
             cluster,

@@ -3,9 +3,11 @@
 //! An empty data directory can mean either a first start or a lost disk. By running this command,
 //! the operator declares that it is a first start; see [`crate::model::identity`].
 
+use crate::daemon::directory::nothing_changed;
 use crate::daemon::output::print_line;
 use crate::daemon::serve::SafetyOverrides;
 use crate::daemon::serve::{LocalNodeId, open_store};
+use paxos_runtime::storage::location::{check_can_create_store, check_no_broken_link};
 use paxos_runtime::storage::{STORE_FILE, identity_in, resolve_data_directory};
 use paxos_runtime::transport::pins::unfence_directory;
 use std::path::Path;
@@ -18,7 +20,11 @@ pub fn init(file: &Path, index: usize, force: bool, overrides: SafetyOverrides) 
         return Err(super::token::unexpected_directory_error(file));
     }
     let mut config = crate::daemon::config_file::read(file).map_err(|error| error.to_string())?;
-    config.node(index).map_err(|error| error.to_string())?;
+    let data = &config.node(index).map_err(|error| error.to_string())?.data;
+    if !data.join(STORE_FILE).exists() {
+        check_can_create_store(data)
+            .map_err(|why| nothing_changed(format!("{}: {why}", config.field(index, "data"))))?;
+    }
     config.limit_store(1)?;
     let (_store, pins) = open_store(&config, LocalNodeId::InFile(index), overrides.allow_network_disk)?;
     if pins.init(force)? {
@@ -35,6 +41,7 @@ pub fn init(file: &Path, index: usize, force: bool, overrides: SafetyOverrides) 
 /// it detected another cluster with the same name. This function takes a directory because nodes
 /// that joined later, and members of `paxos-etcd`, are not listed in any configuration file.
 pub fn unfence(from: &Path) -> Result<(), String> {
+    check_no_broken_link(from)?;
     let data = resolve_data_directory(from);
     let with_path = |why: String| format!("{}: {why}", data.display());
     if !data.join(STORE_FILE).exists() {

@@ -19,6 +19,7 @@ use futures_util::FutureExt;
 use paxos_model::mvcc::RevisionBumpOptions;
 use paxos_model::storage::planner::{Outcome, Refusal, Request, plan};
 use paxos_runtime::options::{Options, split_host_port};
+use paxos_runtime::storage::location::{check_no_broken_link, is_same_file};
 use paxos_runtime::storage::{BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, resolve_data_directory};
 use stateright::actor::Id;
 use std::path::{Path, PathBuf};
@@ -36,6 +37,8 @@ pub struct RecoverArguments {
     pub config: Option<PathBuf>,
     /// Whether the operator accepts that acknowledged writes may be lost.
     pub accept_lost_writes: bool,
+    /// Whether the operator insists on a directory that an earlier recovery has replaced.
+    pub allow_retired: bool,
     /// The values of `--add`: the addresses of additional voters for the new cluster.
     pub add: Vec<String>,
 }
@@ -63,6 +66,7 @@ impl RecoverArguments {
     /// Finds the configuration and the data directory of the node to recover, and the options with
     /// which it was last started.
     fn locate_survivor(&self) -> Result<SurvivingNode, String> {
+        check_no_broken_link(&self.from)?;
         match self.index {
             None if self.from.is_dir() => {
                 let data = resolve_data_directory(&self.from);
@@ -105,7 +109,7 @@ impl RecoverArguments {
     pub fn run(&self, jump: RevisionBumpOptions) -> Result<(), String> {
         let SurvivingNode { config, data, started } = self.locate_survivor()?;
         let target = self.resolve_recovery_target(&data)?;
-        if target.new_data.canonicalize().is_ok_and(|into| data.canonicalize().is_ok_and(|from| from == into)) {
+        if is_same_file(&target.new_data, &data) {
             return Err(
                 "nothing was changed: --into names the survivor's own directory. Give --into an unused directory for the recovered data"
                     .into(),
@@ -117,7 +121,7 @@ impl RecoverArguments {
             jump: RevisionBumpOptions { prefers_14_digits: jump.prefers_14_digits || target.is_etcd_member, ..jump },
             ..Settings::default()
         };
-        let request = Request::Recover { accepts_loss: self.accept_lost_writes };
+        let request = Request::Recover { accepts_loss: self.accept_lost_writes, allows_retired: self.allow_retired };
         let found = inspect_data_directory(
             request,
             StorePaths { store: data, new: target.new_data.clone(), etcd: None },
@@ -177,6 +181,7 @@ impl RecoverArguments {
         next.extend(self.config.as_ref().map(|config| option("config", &path(config))));
         next.extend(jump.prefers_14_digits.then_some(" --etcd-revisions"));
         next.extend((jump.floor > 0).then(|| option("revision-floor", &jump.floor.to_string())));
+        next.extend(self.allow_retired.then_some(" --allow-retired"));
         next += " --accept-lost-writes";
         next.extend(added.iter().map(|Addresses { rpc, http }| option("add", &format!("{rpc},{http}"))));
         let add_hint = ". Each --add has the addresses of a new node; change them as needed";
@@ -213,9 +218,10 @@ fn print_survivor_summary(old: &OldStore, found: &DataDirectoryInspection) -> Re
             "This node was removed from the cluster or is fenced (barred from voting and serving), so other nodes may have newer data"
         ));
     }
-    if found.facts.is_retired {
+    if let Some(successor) = &found.successor {
         print_line(format_args!(
-            "A recovered cluster has replaced this node in an earlier recovery, so the nodes of the recovered cluster have newer data"
+            "A recovered cluster has replaced this node in an earlier recovery, so this node lacks that cluster's \
+             writes. Keep that cluster stopped if you recover from this node. {successor}"
         ));
     }
     Ok(())

@@ -71,7 +71,14 @@ pub fn host(address: &str) -> &str {
     split_host_port(address).map_or(address, |(host, _)| host)
 }
 
-/// Creates certificates for the `added` nodes of `cluster`, if the CA's key is in the same
+/// Whether `directory` has a CA that this process may read, and can take new certificates. The new
+/// store is complete by now, so a read-only directory must not make the recovery fail.
+fn can_issue_certificates(directory: &Path) -> bool {
+    ["ca.key", "ca.pem"].iter().all(|name| std::fs::read(directory.join(name)).is_ok())
+        && paxos_runtime::storage::location::check_writable_directory(directory).is_ok()
+}
+
+/// Creates certificates for the `added` nodes of `cluster`, if the CA's key is in the same writable
 /// directory as its certificate. Otherwise prints the command that creates them. `file` is the path
 /// from which `config` was read.
 pub fn create_certificates(
@@ -84,7 +91,7 @@ pub fn create_certificates(
     let directory = tls.certificate.parent().unwrap_or(Path::new("."));
     if !tls.certificate.ends_with("node{node}.pem") {
         print_line(format_args!("Each new node needs a certificate for its host, in {}", tls.certificate.display()));
-    } else if directory.join("ca.key").exists() && directory.join("ca.pem").exists() {
+    } else if can_issue_certificates(directory) {
         let authority = Authority::open(directory, cluster)?;
         for (node, addresses) in added {
             authority.certify(

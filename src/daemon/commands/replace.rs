@@ -5,6 +5,7 @@
 //! nodes to check that no acknowledged write would be lost. The node does a check of its own when
 //! the peer connects with the new store; see [`crate::replacement`].
 
+use crate::daemon::directory::{has_store, nothing_changed, origin};
 use crate::daemon::output::print_line;
 use crate::daemon::serve::{LocalNodeId, open_store};
 use crate::daemon::started_with::LastStartOptions;
@@ -13,6 +14,7 @@ use crate::replacement::StoppedNode;
 use crate::storage::{Store, identity_in};
 use crate::transport::pins::joined_existing_cluster;
 use paxos_runtime::options::{Listen, NodeConfig, Options};
+use paxos_runtime::storage::location::{check_no_broken_link, check_writable_store};
 use std::path::Path;
 
 /// Builds the configuration of node `index`, which was started with `node join` and has the data
@@ -72,8 +74,19 @@ pub fn replace(
     }
     if !data.is_dir() {
         peer_in_file?;
+        check_no_broken_link(data).map_err(|why| format!("{field}: {why}"))?;
         return Err(format!("{field}: there is no directory {}", data.display()));
     }
+    // Opening an empty directory, such as a mount point without its disk, would create a store.
+    if !has_store(data) {
+        peer_in_file?;
+        return Err(nothing_changed(format!(
+            "{field}: {} holds no store. Mount the disk of node {index}, or run this command at another node",
+            data.display()
+        )));
+    }
+    origin::refuse_retired_directory(data)?;
+    check_writable_store(data).map_err(|why| nothing_changed(format!("{field}: {why}")))?;
     // The node must be stopped, because a running node would not notice this command's change.
     // Opening the node's store enforces that: it fails if the node is running, and it keeps the
     // node from starting until this command ends.

@@ -1,35 +1,35 @@
 //! Executes the steps of a plan from [`paxos_model::storage::planner`] on the file system.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
-use super::inspect::{
-    DataDirectoryInspection, FORCE_NEW_CLUSTER_MARKER_FILE, REPLACED_STORE_DIRECTORY_PREFIX, StorePaths,
-};
+use super::inspect::{DataDirectoryInspection, FORCE_NEW_CLUSTER_MARKER_FILE, StorePaths};
 use super::origin::{ORIGIN_FILE, RecoveryOrigin};
+use super::permissions::{check_permissions, nothing_changed};
+use super::rollback::{Rollback, store_files_in_removal_order};
+use super::space::{check_space_for_import, check_space_for_recovery};
 use super::survivor::RecoveredClusterState;
 use crate::addresses::NodeSockets;
 use crate::daemon::{files, placeholders};
 use crate::service::revision_jump;
-use crate::storage::Store;
 use crate::storage::disk::DiskStore;
+use crate::storage::{CommitError, Store};
 use crate::transport::pins::Pins;
 use futures_util::future::LocalBoxFuture;
 use paxos_model::mvcc::Mvcc;
-use paxos_model::storage::planner::{DataDirectoryPlan, Precondition, Step};
-use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
+use paxos_model::storage::planner::{DataDirectoryPlan, Outcome, Precondition, Step};
+use paxos_runtime::cluster::retirement::{REPLACED_STORE_DIRECTORY_PREFIX, write_retirement_marker};
 use paxos_runtime::options::Options;
-use paxos_runtime::storage::{
-    BOOTSTRAP_FILE, NEW_TOKEN_HASH_FILE, STORE_FILE, free_bytes_required_for_store, free_disk_bytes,
-};
+use paxos_runtime::storage::location::check_removable;
+use paxos_runtime::storage::unused_directory::UnusedDirectory;
+use paxos_runtime::storage::{BOOTSTRAP_FILE, free_bytes_required_for_store};
 use paxos_runtime::transport::joining::find_running_member;
 use paxos_runtime::transport::predecessors::PredecessorFile;
-use rustix::fs::{Access, AtFlags, CWD, accessat};
 use std::error::Error;
-use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
 /// The directory to which the files of an earlier recovery attempt are moved.
 const ABANDONED_RECOVERY_DIRECTORY: &str = "abandoned-recovery";
+const WRITE_FAILURE_REMEDY: &str = "Check the free space and the permissions of that directory and those in it";
 
 /// A future that fails if the node would be unable to start. It yields the node's bound sockets,
 /// unless the caller has already bound them.
@@ -47,6 +47,8 @@ pub struct DirectoryPlanInputs<'a> {
     /// The disk space, in bytes, that the keys imported from etcd's database or snapshot may need.
     pub seed_bytes: u64,
     pub solo_restore: Option<SingleMemberRestore<'a>>,
+    /// The directories in which the start creates files after the plan has been executed.
+    pub other_directories: Vec<PathBuf>,
 }
 
 /// Describes a start with `--force-new-cluster` on a restored etcd snapshot. This member then forms
@@ -67,6 +69,7 @@ struct PlanExecution<'a> {
     sockets: Option<NodeSockets>,
     /// The new store, while it is being built.
     building: Option<DiskStore<Mvcc>>,
+    rollback: Rollback,
 }
 
 /// Executes the steps of `plan`. `found` describes the contents of the data directory from which
@@ -76,20 +79,19 @@ pub async fn apply(
     found: DataDirectoryInspection,
     inputs: DirectoryPlanInputs<'_>,
 ) -> Result<(), String> {
-    let mut operation = PlanExecution { found, inputs, sockets: None, building: None };
-    for step in plan.steps.iter().copied() {
+    let mut operation = PlanExecution { found, inputs, sockets: None, building: None, rollback: Rollback::default() };
+    for (index, step) in plan.steps.iter().copied().enumerate() {
         if let Step::Check(need) = step {
-            operation.check_precondition(need).await?;
+            operation.check_precondition(need, plan).await?;
         } else if let Err(error) = operation.execute_step(step) {
             let place = if step == Step::Retire { &operation.found.paths.store } else { operation.target_directory() };
             let why = format!("{} cannot be written: {error}", place.display());
             if !plan.may_fail(step) {
-                let is_before_activation = matches!(step, Step::CreateNewStore | Step::FillNewStore | Step::LinkSeed);
-                operation.remove_unfinished_store();
-                return Err(if is_before_activation { format!("{why}. The old data is unchanged") } else { why });
+                let why = if error.is::<io::Error>() { format!("{why}. {WRITE_FAILURE_REMEDY}") } else { why };
+                return Err(operation.end_after_failure(plan.result, &plan.steps[..=index], why));
             }
             let effect = if step == Step::Retire {
-                "The old data directory could not be marked as retired: do not start a node on it"
+                "The old data directory could not be marked as retired: do not start a node on it, or recover from it"
             } else {
                 "Some unused files could not be cleaned up, but the operation continues"
             };
@@ -97,21 +99,6 @@ pub async fn apply(
         }
     }
     Ok(())
-}
-
-/// Returns `path` if it exists, or else its nearest ancestor that does.
-fn nearest_existing_ancestor(path: &Path) -> &Path {
-    path.ancestors().find(|it| it.exists()).unwrap_or(Path::new("."))
-}
-
-/// Lists the files of the store in `data`, in a safe order for removal. The database comes first,
-/// since no node starts without it. The origin file comes last, since it marks the remaining files
-/// as leftovers of a recovery.
-fn store_files_in_removal_order(data: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = fs::read_dir(data)?.map(|file| Ok(file?.path())).collect::<io::Result<Vec<_>>>()?;
-    paths.retain(|path| path.is_file());
-    paths.sort_by_key(|path| (!path.ends_with(STORE_FILE), path.ends_with(ORIGIN_FILE)));
-    Ok(paths)
 }
 
 impl PlanExecution<'_> {
@@ -132,7 +119,7 @@ impl PlanExecution<'_> {
         self.found.etcd.as_ref().expect("etcd's data should have been found, because the plan has steps that use it")
     }
 
-    async fn check_precondition(&mut self, need: Precondition) -> Result<(), String> {
+    async fn check_precondition(&mut self, need: Precondition, plan: &DataDirectoryPlan) -> Result<(), String> {
         match need {
             Precondition::Start => {
                 self.sockets = self
@@ -143,42 +130,18 @@ impl PlanExecution<'_> {
                     .await?
             }
             Precondition::Permission => {
-                let StorePaths { new, etcd, .. } = &self.found.paths;
-                let of_etcd = etcd.iter().filter(|_| self.found.etcd.is_some());
-                let mut paths = Vec::from_iter(of_etcd.flat_map(|it| [it.member.join("snap"), it.wal.clone()]));
-                paths.extend([nearest_existing_ancestor(self.target_directory()).into(), new.join(STORE_FILE)]);
-                for path in paths.iter().filter(|path| path.exists()) {
-                    accessat(CWD, path, Access::WRITE_OK, AtFlags::empty()).map_err(|error| {
-                        format!("nothing was changed: {} cannot be written: {error}", path.display())
-                    })?;
-                }
+                check_permissions(plan, &self.found, &self.inputs.other_directories).map_err(nothing_changed)?
             }
             Precondition::Space => {
-                let (bytes, freed) = match &self.inputs.new {
-                    // The size of the current keys and values is only a lower bound for the new
-                    // store. `Step::FillNewStore` checks the real size, before the new store is
-                    // activated.
-                    Some(new) => (new.state.snapshot.machine.current_keys_disk_bytes(), self.unfinished_store_bytes()),
+                let paths = &self.found.paths;
+                let checked = match &self.inputs.new {
+                    Some(new) => check_space_for_recovery(paths, new.state.snapshot.machine.current_keys_disk_bytes()),
                     None => {
-                        (self.inputs.seed_bytes, self.etcd_data().bytes_freed_by_deleting_wal(self.etcd_directory()))
+                        let to_link = plan.steps.contains(&Step::LinkSeed).then(|| self.etcd_data());
+                        check_space_for_import(self.etcd_directory(), &paths.store, self.inputs.seed_bytes, to_link)
                     }
                 };
-                let needed = free_bytes_required_for_store(bytes);
-                let free = free_disk_bytes(nearest_existing_ancestor(self.target_directory())).saturating_add(freed);
-                if needed >= free {
-                    let upper_bound_mib =
-                        self.inputs.new.as_ref().map(|_| free_bytes_required_for_store(3 * bytes).div_ceil(1 << 20));
-                    let upper_bound_note = upper_bound_mib
-                        .map(|mib| format!(". The new store may need up to {mib} MiB"))
-                        .unwrap_or_default();
-                    let needed = needed.div_ceil(1 << 20);
-                    let folder = self.target_directory().display();
-                    let free = free >> 20;
-                    return Err(format!(
-                        "nothing was changed: the new store needs more than {needed} MiB, and the file system of {folder} has \
-                         {free} MiB of free space{upper_bound_note}"
-                    ));
-                }
+                checked.map_err(nothing_changed)?
             }
             Precondition::NoOtherInitialMember => {
                 let known = self.inputs.solo_restore.as_ref().zip(self.sockets.as_ref());
@@ -196,12 +159,27 @@ impl PlanExecution<'_> {
         Ok(())
     }
 
-    /// Returns the size of the unfinished store that `--force-new-cluster` deletes before it starts
-    /// over.
-    fn unfinished_store_bytes(&self) -> u64 {
-        let StorePaths { new, etcd, .. } = &self.found.paths;
-        let is_discarded = etcd.is_some() && !new.join(BOOTSTRAP_FILE).exists();
-        new.join(STORE_FILE).metadata().ok().filter(|_| is_discarded).map_or(0, |file| file.len())
+    /// Ends an operation after the last of the steps `begun` has failed for the reason `why`.
+    /// Undoes those steps unless the operation is committed. Returns the message for the operator.
+    fn end_after_failure(self, result: Outcome, begun: &[Step], why: String) -> String {
+        let StorePaths { store, etcd, .. } = &self.found.paths;
+        // A step that commits may fail after its rename, so ask the files whether it took effect.
+        let is_committed = begun.iter().any(|step| match step {
+            Step::MoveOldStoreAside => !store.exists(),
+            Step::BlockEtcd => !self.rollback.has_linked || etcd.as_ref().is_some_and(EtcdDirectory::is_blocked),
+            _ => false,
+        });
+        if result == Outcome::Unchanged {
+            return why;
+        }
+        if is_committed || result == Outcome::Resumed {
+            return format!("{why}. The next start finishes the operation");
+        }
+        match self.rollback.run(&self.found.paths, self.building) {
+            Ok(true) => nothing_changed(why),
+            Ok(false) => format!("{why}. The old data is unchanged"),
+            Err(error) => format!("{why}. The old data is unchanged, but the new files cannot be removed: {error}"),
+        }
     }
 
     /// Executes one step that changes files.
@@ -209,7 +187,12 @@ impl PlanExecution<'_> {
         let StorePaths { store, new, etcd } = &self.found.paths;
         match step {
             Step::Check(_) => {}
-            Step::DeleteNewStore => files::remove(new)?,
+            Step::DeleteNewStore => {
+                // Deleting a mount point would fail only after it has been emptied.
+                check_removable(new)?;
+                self.rollback.has_deleted = true;
+                files::remove(new)?
+            }
             Step::MoveNewStoreAside => self.move_earlier_attempt_aside()?,
             Step::CreateNewStore => self.create_new_store()?,
             Step::FillNewStore => {
@@ -219,11 +202,15 @@ impl PlanExecution<'_> {
                     .take()
                     .zip(self.building.as_mut())
                     .expect("the new store should be open, because `CreateNewStore` precedes `FillNewStore`");
-                building.commit(&cluster.state)?;
+                building.commit(&cluster.state).map_err(|error| match error {
+                    CommitError::Full(_) => format!("{error}. Free some space there, or raise the store's size limit"),
+                    CommitError::Failed(_) => error.to_string(),
+                })?;
                 let usage = building.usage();
                 if usage.is_nearly_full() && usage.limit < (cluster.config.store_max_mib as u64) << 20 {
                     let needed = free_bytes_required_for_store(usage.used).div_ceil(1 << 20);
-                    return Err(format!("the new store needs more than {needed} MiB of free space").into());
+                    let why = format!("the new store needs more than {needed} MiB of free space");
+                    return Err(format!("{why}. Free some space there, or enlarge that file system").into());
                 }
                 if etcd.is_some() {
                     files::write(&new.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
@@ -233,7 +220,9 @@ impl PlanExecution<'_> {
             }
             Step::MoveOldStoreAside => {
                 let aside = files::find_unused_path(self.target_directory(), REPLACED_STORE_DIRECTORY_PREFIX);
-                files::rename_durably(store, &aside)?;
+                files::rename_durably(store, &aside).map_err(|error| {
+                    io::Error::new(error.kind(), format!("{} cannot be renamed: {error}", store.display()))
+                })?;
                 tracing::warn!(
                     old_files = %aside.display(),
                     "--force-new-cluster has created a new cluster with this node as its only member. Writes that only other members had are lost"
@@ -247,15 +236,18 @@ impl PlanExecution<'_> {
                 files::remove(&store.join(ORIGIN_FILE))?;
             }
             Step::Retire => {
-                files::write(
-                    &store.join(RETIREMENT_MARKER_FILE),
-                    RecoveryOrigin::read(new).unwrap_or_default().command.as_bytes(),
-                )?;
+                write_retirement_marker(store, &RecoveryOrigin::update_command(new))?;
                 tracing::info!(data = %store.display(), "the old data directory is retired: nodes will refuse to start on that directory");
                 files::remove(&new.join(ORIGIN_FILE))?;
             }
             Step::ForgetSurvivor => files::remove(&new.join(ORIGIN_FILE))?,
-            Step::LinkSeed => self.etcd_data().link_db_into_restore_directory(self.etcd_directory())?,
+            Step::LinkSeed => {
+                self.rollback.has_linked = true;
+                self.etcd_data().link_db_into_restore_directory(self.etcd_directory())?;
+                // Even within a mount, a file may have been copied: some file systems have no hard
+                // links, and Linux lets a user link only files that the user may write.
+                check_space_for_import(self.etcd_directory(), store, self.inputs.seed_bytes, None)?
+            }
             Step::BlockEtcd => placeholders::prevent_etcd_start(self.target_directory())?,
             Step::ClearEtcd => self.etcd_data().remove_original_files(self.etcd_directory())?,
             Step::DiscardSeed => {
@@ -272,9 +264,10 @@ impl PlanExecution<'_> {
         Ok(())
     }
 
-    fn move_earlier_attempt_aside(&self) -> io::Result<()> {
+    fn move_earlier_attempt_aside(&mut self) -> io::Result<()> {
         let new = &self.found.paths.new;
         let aside = files::find_unused_path(self.target_directory(), ABANDONED_RECOVERY_DIRECTORY);
+        self.rollback.moved_to = Some(aside.clone());
         if self.found.paths.etcd.is_some() {
             files::rename_durably(new, &aside)?;
         } else {
@@ -297,29 +290,12 @@ impl PlanExecution<'_> {
             .as_mut()
             .expect("the caller should supply the recovered state, because only a recovery creates a new store");
         new.config.limit_store(1)?;
+        self.rollback.created_in = Some(UnusedDirectory::record(data));
         let store = DiskStore::of_machine(data, &new.name, new.node, new.config.store_max_mib << 20)?;
         self.building.insert(store).load()?;
         new.origin.write_to_directory(data)?;
         Pins::open(Some(data), 0, false)?;
         new.started.save_if_changed(data);
         Ok(PredecessorFile::write(data, &new.predecessors)?)
-    }
-
-    /// Deletes the store that this operation failed to build, since the old store may need the
-    /// space.
-    fn remove_unfinished_store(&mut self) {
-        let StorePaths { new, etcd, .. } = &self.found.paths;
-        let removed = match self.building.take() {
-            None => Ok(()),
-            Some(_) if etcd.is_some() => files::remove(new),
-            // Delete everything but the file that `node token` wrote: the operator expects that
-            // token to take effect at the next attempt.
-            Some(_) => store_files_in_removal_order(new).and_then(|all| {
-                all.iter().filter(|file| !file.ends_with(NEW_TOKEN_HASH_FILE)).try_for_each(|file| files::remove(file))
-            }),
-        };
-        if let Err(error) = removed {
-            tracing::warn!(%error, "the unfinished store in {} cannot be removed", new.display());
-        }
     }
 }

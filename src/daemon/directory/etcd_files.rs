@@ -12,11 +12,11 @@ use crate::daemon::{files, placeholders};
 use crate::etcd_snapshot::{RestoredCluster, wal_files};
 use paxos_model::storage::planner::EtcdFilesState;
 use paxos_runtime::options::BootstrapSnapshot;
+use paxos_runtime::storage::location::{check_no_broken_link, is_same_file};
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use std::fs::{self, File, TryLockError};
 use std::io::{self, BufReader, ErrorKind};
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 /// The subdirectory of `member` that holds etcd's `db` file and the list of initial members, until
@@ -60,13 +60,25 @@ pub struct EtcdData {
     _lock: File,
 }
 
+/// One of etcd's files, and the path at which it is kept as a hard link or a copy.
+pub(super) struct PlannedLink {
+    pub(super) original: PathBuf,
+    link: PathBuf,
+}
+
+/// Lists the entries of `folder`, which may be missing.
+fn entries_of(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => return Ok(Vec::new()),
+        entries => entries.and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect()),
+    };
+    entries.map_err(|error| io::Error::new(error.kind(), format!("{} cannot be read: {error}", folder.display())))
+}
+
 /// Lists the files in `folder` that contain etcd data. Skips the placeholder files that
 /// `paxos-etcd` creates to keep etcd from starting.
 fn data_files_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    let mut paths = match fs::read_dir(folder) {
-        Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => Vec::new(),
-        files => files?.map(|file| Ok(file?.path())).collect::<io::Result<_>>()?,
-    };
+    let mut paths = entries_of(folder)?;
     paths.retain(|path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let is_data = name == "db" || name == "cluster" || name.contains(".wal") || name.contains(".snap");
@@ -128,6 +140,35 @@ impl EtcdDirectory {
         Ok(EtcdData { cluster, db, origin: DbOrigin::EarlierStart, _lock })
     }
 
+    /// Returns whether a placeholder keeps etcd from starting.
+    pub(super) fn is_blocked(&self) -> bool {
+        self.member.join("snap").is_file() || placeholders::is_placeholder(&self.member.join("snap/db"))
+    }
+
+    /// Returns the directories that [`EtcdData::link_db_into_restore_directory`] replaces.
+    pub(super) fn link_directories(&self) -> [PathBuf; 2] {
+        [ETCD_ORIGINALS_STAGING_DIRECTORY, RESTORE_DIRECTORY].map(|name| self.member.join(name))
+    }
+
+    /// Lists etcd's data files that are still in their original places.
+    pub(super) fn original_files(&self) -> io::Result<Vec<PathBuf>> {
+        let mut files = data_files_in(&self.member.join("snap"))?;
+        files.retain(|file| !file.is_dir());
+        files.extend(list_etcd_wal_files(&self.wal)?);
+        // `--wal-dir` may name the directory `snap`.
+        files.sort();
+        files.dedup();
+        Ok(files)
+    }
+
+    /// Fails if etcd's data may be behind a symbolic link whose target is missing. The WAL alone is
+    /// no reason: a member that starts empty does not use it.
+    pub(super) fn check_no_broken_link(&self) -> Result<(), String> {
+        let db = self.member.join("snap/db");
+        check_no_broken_link(&db)?;
+        if db.exists() && !self.is_blocked() { check_no_broken_link(&self.wal) } else { Ok(()) }
+    }
+
     pub(super) fn migration_refusal_message(&self, why: &str) -> String {
         format!(
             "{} holds data of etcd, and is left untouched: {why}. To migrate any etcd cluster, use a snapshot: run \
@@ -146,20 +187,20 @@ impl EtcdDirectory {
         let EtcdDirectory { path, member, wal } = self;
         let has_data = |folder: &Path| match data_files_in(folder) {
             Ok(files) => Ok(!files.is_empty()),
-            Err(error) => Err(format!("{} cannot be read: {error}", folder.display())),
+            Err(error) => Err(error.to_string()),
         };
         let refuse = |why: String| self.migration_refusal_message(&why);
+        let snap = member.join("snap");
         for folder in ["snap", "wal", "proxy"].map(|name| path.join(name)) {
-            if folder.canonicalize().ok() != wal.canonicalize().ok() && has_data(&folder)? {
+            if !is_same_file(&folder, wal) && !is_same_file(&folder, &snap) && has_data(&folder)? {
                 return Err(refuse(format!(
                     "{} has etcd files, but with the given --data-dir and --wal-dir, etcd would not keep its files there",
                     folder.display()
                 )));
             }
         }
-        let snap = member.join("snap");
         let db = member.join("snap/db");
-        let is_blocked = snap.is_file() || placeholders::is_placeholder(&db);
+        let is_blocked = self.is_blocked();
         let without_data = if is_blocked { EtcdFilesState::Blocked } else { EtcdFilesState::Absent };
         if has_store {
             // The WAL does not count as data if a placeholder file keeps etcd from starting,
@@ -194,45 +235,48 @@ impl EtcdData {
         self.origin == DbOrigin::Restore
     }
 
-    /// Returns how many bytes become free on the store's file system when etcd's WAL is deleted
-    /// during the conversion of the directory. This is 0 unless `etcdutl snapshot restore` created
-    /// the directory.
-    pub(super) fn bytes_freed_by_deleting_wal(&self, directory: &EtcdDirectory) -> u64 {
-        let freed = wal_files(&directory.wal).into_iter().filter(|_| self.is_restored());
-        let device = directory.member.metadata().ok().map(|it| it.dev());
-        let freed = freed.filter_map(|file| file.metadata().ok()).filter(|file| Some(file.dev()) == device);
-        freed.map(|file| file.blocks() * 512).sum()
+    /// Lists the files that [`EtcdData::link_db_into_restore_directory`] links or copies.
+    pub(super) fn planned_links(&self, directory: &EtcdDirectory) -> io::Result<Vec<PlannedLink>> {
+        let EtcdDirectory { path, member, wal } = directory;
+        let mut links = vec![PlannedLink { original: self.db.clone(), link: directory.seed().file }];
+        if self.origin != DbOrigin::OnlyMember {
+            return Ok(links);
+        }
+        for (folder, files) in [
+            ("member/snap", entries_of(&member.join("snap"))?),
+            ("member/wal", list_etcd_wal_files(wal)?),
+            ("fixtures/client", entries_of(&path.join("fixtures/client"))?),
+            ("fixtures/peer", entries_of(&path.join("fixtures/peer"))?),
+        ] {
+            let folder = member.join(ETCD_ORIGINALS_STAGING_DIRECTORY).join(folder);
+            // etcd creates no subdirectories here. A volume may have some, such as `lost+found`.
+            for original in files.into_iter().filter(|file| file.is_file() && *file != self.db) {
+                links.push(PlannedLink { link: folder.join(original.file_name().unwrap_or_default()), original });
+            }
+        }
+        Ok(links)
     }
 
     /// Hard-links the `db` into `member/restore`. For a single-member cluster, also links all of
-    /// etcd's files into a directory that preserves them.
-    pub(super) fn link_db_into_restore_directory(
-        &self,
-        EtcdDirectory { path, member, wal }: &EtcdDirectory,
-    ) -> io::Result<()> {
-        let [snap, restore, aside] =
-            ["snap", RESTORE_DIRECTORY, ETCD_ORIGINALS_STAGING_DIRECTORY].map(|name| member.join(name));
-        files::remove(&aside)?;
-        files::remove(&restore)?;
-        files::create_directory_durably(&restore)?;
-        files::hard_link_or_copy(&self.db, &restore.join("db"))?;
-        files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
-        if self.origin == DbOrigin::OnlyMember {
-            files::hard_link_or_copy(&snap, &aside.join("member/snap"))?;
-            files::create_directory_durably(&aside.join("member/wal"))?;
-            for file in list_etcd_wal_files(wal)? {
-                files::hard_link_or_copy(&file, &aside.join("member/wal").join(file.file_name().unwrap_or_default()))?;
-            }
-            if path.join("fixtures").exists() {
-                files::hard_link_or_copy(&path.join("fixtures"), &aside.join("fixtures"))?;
-            }
+    /// etcd's files into a directory that preserves them. Files on another mount are copied.
+    pub(super) fn link_db_into_restore_directory(&self, directory: &EtcdDirectory) -> io::Result<()> {
+        let member = &directory.member;
+        directory.link_directories().iter().try_for_each(|it| files::remove(it))?;
+        for PlannedLink { original, link } in self.planned_links(directory)? {
+            files::hard_link_or_copy(&original, &link)?;
         }
-        Ok(())
+        if self.origin == DbOrigin::OnlyMember {
+            // Link the seed instead of the original, so that the `db` is copied at most once.
+            let preserved = member.join(ETCD_ORIGINALS_STAGING_DIRECTORY).join("member/snap/db");
+            files::hard_link_or_copy(&directory.seed().file, &preserved)?;
+        }
+        files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)
     }
 
     /// Deletes etcd's data files from their original places. Call this after a placeholder file has
     /// replaced etcd's `db`, so that etcd can no longer start on this directory.
-    pub(super) fn remove_original_files(&self, EtcdDirectory { member, wal, .. }: &EtcdDirectory) -> io::Result<()> {
+    pub(super) fn remove_original_files(&self, directory: &EtcdDirectory) -> io::Result<()> {
+        let member = &directory.member;
         // If release 0.3.0 began to convert this etcd directory, only the WAL lists the initial
         // members. Save the list before the WAL is deleted.
         files::write(&member.join(INITIAL_MEMBERS_FILE), &serde_json::to_vec(&self.cluster)?)?;
@@ -242,33 +286,6 @@ impl EtcdData {
             files::rename_durably(&aside, &kept)?;
             tracing::info!(path = %kept.display(), "etcd's original files are preserved in this directory");
         }
-        data_files_in(&member.join("snap"))?
-            .iter()
-            .chain(&list_etcd_wal_files(wal)?)
-            .try_for_each(|file| files::remove(file))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_wal_on_another_file_system_frees_no_space_for_the_store() {
-        let wal = tempfile::tempdir().unwrap();
-        let wal = wal.path();
-        let db = wal.join("0.wal");
-        fs::write(&db, [1; 8192]).unwrap();
-        let _lock = File::open(&db).unwrap();
-        let data = EtcdData { cluster: RestoredCluster::default(), db, origin: DbOrigin::Restore, _lock };
-        let freed = |member: &Path| {
-            data.bytes_freed_by_deleting_wal(&EtcdDirectory {
-                path: member.into(),
-                member: member.into(),
-                wal: wal.into(),
-            })
-        };
-        assert!(freed(wal) > 0);
-        assert_eq!(freed(Path::new("/dev")), 0);
+        directory.original_files()?.iter().try_for_each(|file| files::remove(file))
     }
 }

@@ -2,7 +2,7 @@
 //! [`paxos_model::storage::planner`] can decide what to do with them. Nothing is written.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
-use super::origin::{ORIGIN_FILE, RecoveryOrigin};
+use super::origin::{ORIGIN_FILE, RecoveryOrigin, find_unmarked_successor};
 use super::survivor::{OldStore, Settings};
 use crate::StoredOf;
 use crate::private_files::is_temporary_file_name;
@@ -12,6 +12,8 @@ use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::settings::Settings as ClusterSettings;
 use paxos_model::storage::planner::{DataDirectoryState, NewStoreContents, Request, Source};
 use paxos_runtime::cluster::recovery::{digest, retirement_marker_checksum};
+use paxos_runtime::cluster::retirement::{REPLACED_STORE_DIRECTORY_PREFIX, Successor};
+use paxos_runtime::storage::location::{LOST_AND_FOUND, check_no_broken_link, is_same_mount};
 use paxos_runtime::storage::{
     BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, STORE_FILE, has_no_earlier_store_files, is_in_use, lock_for_reading,
 };
@@ -25,9 +27,6 @@ use std::sync::Arc;
 /// The name of a marker file in etcd's `member` directory. The file exists if the last start had
 /// `--force-new-cluster`.
 pub(super) const FORCE_NEW_CLUSTER_MARKER_FILE: &str = "forced";
-/// The name prefix of the directories to which `--force-new-cluster` moves the stores that it
-/// replaces. They are inside etcd's `member` directory.
-pub(super) const REPLACED_STORE_DIRECTORY_PREFIX: &str = "before-recovery";
 
 /// The directories that a start or a recovery reads and changes.
 pub struct StorePaths {
@@ -54,6 +53,10 @@ pub struct DataDirectoryInspection {
     pub etcd: Option<EtcdData>,
     pub(crate) built: Option<RecoveredStoreInfo>,
     pub(crate) facts: DataDirectoryState,
+    /// The directory that has replaced the store, if the store is retired.
+    pub(crate) successor: Option<Successor>,
+    /// Describes the link of [`DataDirectoryState::has_broken_link`].
+    pub(super) broken_link: Option<String>,
     pub(super) request: Request,
 }
 
@@ -65,10 +68,12 @@ pub(crate) struct RecoveredStoreInfo {
 }
 
 /// Returns whether `data` holds a store. Files that a failed start wrote before it created the
-/// store do not count.
+/// store do not count, nor does the `lost+found` of a new volume.
 pub fn has_store(data: &Path) -> bool {
-    let precedes_store =
-        |file: fs::DirEntry| file.file_name() == BOOTSTRAP_FILE || is_temporary_file_name(&file.file_name());
+    let precedes_store = |file: fs::DirEntry| {
+        let name = file.file_name();
+        name == BOOTSTRAP_FILE || name == LOST_AND_FOUND || is_temporary_file_name(&name)
+    };
     match fs::read_dir(data) {
         Ok(mut files) => !files.all(|it| it.is_ok_and(precedes_store)),
         Err(error) => error.kind() != ErrorKind::NotFound,
@@ -83,25 +88,37 @@ pub fn inspect_data_directory(
     settings: &Settings,
 ) -> Result<DataDirectoryInspection, String> {
     let store = &paths.store;
+    let mut successor = Successor::find(store);
     let mut facts = DataDirectoryState {
         has_store: has_store(store),
         is_in_use: is_in_use(store),
-        is_retired: retirement_marker_checksum(store).is_some(),
         uses_seed: settings.uses_seed,
         ..DataDirectoryState::default()
     };
     let built;
     (facts.new, built) = inspect_new_store(&paths, facts.has_store, settings)?;
     let mut etcd = None;
+    let mut broken_link = None;
     if let Some(directory) = &paths.etcd {
-        (facts.etcd, etcd) = directory.inspect_etcd_files(facts.has_store)?;
+        if !facts.has_store {
+            let checked = [store, &paths.new].into_iter().try_for_each(|path| check_no_broken_link(path));
+            broken_link = checked.and_then(|()| directory.check_no_broken_link()).err();
+        }
+        facts.has_broken_link = broken_link.is_some();
+        if !facts.has_broken_link {
+            (facts.etcd, etcd) = directory.inspect_etcd_files(facts.has_store)?;
+        }
+        // A link to another mount could be renamed, but the new store would then be on the wrong
+        // disk. A link to an empty directory is in the way of the new store.
+        facts.is_store_immovable =
+            store.exists() && (!is_same_mount(store, &directory.member) || store.is_symlink() && !facts.has_store);
         facts.has_seed = directory.seed().file.exists();
         facts.had_force_flag = directory.member.join(FORCE_NEW_CLUSTER_MARKER_FILE).exists();
     }
     if !facts.has_store && paths.new.exists() {
         facts.set_aside = store.parent().map(find_replaced_stores).unwrap_or_default();
     }
-    let read = || settings.read_old_store(store);
+    let read = || check_no_broken_link(store).and_then(|()| settings.read_old_store(store));
     let old = match request {
         // A recovered node must start even without the directory that it was recovered from. That
         // disk may be gone, or the new store may have been moved to the old path.
@@ -120,8 +137,12 @@ pub fn inspect_data_directory(
         Request::Start { .. } if !store.join(STORE_FILE).exists() => None,
         Request::Start { .. } | Request::Recover { .. } => Some(read()?),
     };
+    if let (Request::Recover { .. }, None, Some(old)) = (request, &successor, &old) {
+        successor = find_unmarked_successor(old, &paths.new);
+    }
+    facts.is_retired = successor.is_some();
     facts.survivor = old.as_ref().map(|old| old.facts.clone());
-    Ok(DataDirectoryInspection { paths, old, etcd, built, facts, request })
+    Ok(DataDirectoryInspection { paths, old, etcd, built, facts, successor, broken_link, request })
 }
 
 /// Determines the state of the new store's directory: absent, unfinished, built or in use.
@@ -132,6 +153,10 @@ fn inspect_new_store(
 ) -> Result<(NewStoreContents, Option<RecoveredStoreInfo>), String> {
     let new = &paths.new;
     let is_forced = paths.etcd.is_some();
+    if is_forced && new.is_symlink() && !new.exists() {
+        // A broken link has no data, but it is in the way of the new store.
+        return Ok((NewStoreContents::Unfinished, None));
+    }
     if !new.exists() || !is_forced && has_no_earlier_store_files(new) {
         return Ok((NewStoreContents::Absent, None));
     }

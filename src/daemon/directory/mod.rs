@@ -3,6 +3,8 @@
 //!
 //! `inspect` examines the directories, [`paxos_model::storage::planner`] chooses the steps, and
 //! `apply` changes the files. Only the planner decides what is done, and in which order.
+//! `permissions` and `space` carry out its checks. If a step still fails before the operation is
+//! committed, `rollback` undoes the earlier ones.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
@@ -10,12 +12,16 @@ mod apply;
 mod etcd_files;
 mod inspect;
 pub(crate) mod origin;
+mod permissions;
 mod refusals;
+mod rollback;
+mod space;
 mod survivor;
 
 pub use apply::{DirectoryPlanInputs, SingleMemberRestore, StartPreflightFuture, apply};
 pub use etcd_files::{EtcdData, EtcdDirectory};
 pub use inspect::{DataDirectoryInspection, StorePaths, has_store, inspect_data_directory};
+pub(crate) use permissions::nothing_changed;
 pub use survivor::{OldStore, RecoveredClusterState, Settings};
 
 use origin::RecoveryOrigin;

@@ -5,10 +5,18 @@
 //! node then exits at startup, before it binds its ports. A recovery drill at another address
 //! writes no marker.
 
+use super::survivor::OldStore;
 use crate::daemon::files::write;
+use crate::daemon::started_with::absolute_or_unchanged;
+use crate::join_command::option;
+use paxos_model::identity::succession::must_retire_survivor_directory;
 use paxos_model::mvcc::Revision;
 use paxos_model::storage::planner::Source;
-use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, retirement_marker_checksum};
+use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
+use paxos_runtime::cluster::retirement::{Successor, directory_in_marker};
+use paxos_runtime::storage::location::is_same_file;
+use paxos_runtime::storage::{ETCD_SUBDIRECTORY, resolve_data_directory};
+use paxos_runtime::transport::pins::{last_configured_peer_address, was_ever_started};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -55,21 +63,71 @@ impl RecoveryOrigin {
     pub(super) fn write_to_directory(&self, into: &Path) -> io::Result<()> {
         write(&into.join(ORIGIN_FILE), &serde_json::to_vec(self)?)
     }
+
+    /// Returns the command that starts the recovered node on the directory `data`, for the marker
+    /// in the old directory. If `data` was moved or copied after `node recover`, first corrects the
+    /// path in the recorded command. A later start compares that command with the marker.
+    pub(super) fn update_command(data: &Path) -> String {
+        let origin = RecoveryOrigin::read(data).unwrap_or_default();
+        let recorded = origin.command.clone();
+        let Some(old) = directory_in_marker(&recorded).filter(|old| !is_same_file(&resolve_data_directory(old), data))
+        else {
+            return recorded;
+        };
+        let data = absolute_or_unchanged(data);
+        let flag = |name, path: &Path| option(name, &path.to_string_lossy());
+        let command = recorded.replacen(&flag("data", &old), &flag("data", &data), 1).replacen(
+            &flag("data-dir", &old),
+            &flag("data-dir", given_directory(&data)),
+            1,
+        );
+        let updated = RecoveryOrigin { command, ..origin };
+        if updated.write_to_directory(&data).is_ok() { updated.command } else { recorded }
+    }
 }
 
-/// Fails if `data` is the old data directory of a node that `node recover` has replaced.
+/// Looks for a store that has taken the place of the `old` one but could not mark it as retired,
+/// for example on a read-only disk. Such a store keeps its origin file. Only the directories beside
+/// `old` and beside `new`, the target of another recovery, are searched.
+pub(super) fn find_unmarked_successor(old: &OldStore, new: &Path) -> Option<Successor> {
+    let has_taken_over = |directory: &PathBuf| {
+        let data = resolve_data_directory(directory);
+        let origin = RecoveryOrigin::read(&data).filter(|it| it.source.as_ref() == Some(&old.facts.source));
+        origin.is_some_and(|origin| {
+            was_ever_started(&data) == Ok(true)
+                && last_configured_peer_address(&data, old.identity.node)
+                    .is_some_and(|address| must_retire_survivor_directory(&address, &origin.addresses))
+        })
+    };
+    let parents = [new, &old.data].map(|data| given_directory(&absolute_or_unchanged(data)).with_file_name(""));
+    let entries = parents.iter().flat_map(fs::read_dir).flatten().flatten();
+    let directory = entries.map(|entry| entry.path()).find(has_taken_over)?;
+    let later = Successor::find(&resolve_data_directory(&directory));
+    let later = later.unwrap_or(Successor { present: None, missing: None, command: None });
+    Some(Successor { present: later.present.or(Some(directory)), ..later })
+}
+
+/// Returns the directory that a command line names for the store in `data`. For `paxos-etcd`, that
+/// is its `--data-dir`.
+fn given_directory(data: &Path) -> &Path {
+    data.ancestors().nth(2).filter(|_| data.ends_with(ETCD_SUBDIRECTORY)).unwrap_or(data)
+}
+
+/// Fails if `data` is the old data directory of a node that a recovery has replaced.
 pub(crate) fn refuse_retired_directory(data: &Path) -> Result<(), String> {
-    retirement_marker_checksum(data).map_or(Ok(()), |_| Err(retirement_message(data)))
+    Successor::find(data).map_or(Ok(()), |successor| Err(retirement_message(data, &successor)))
 }
 
-pub(super) fn retirement_message(data: &Path) -> String {
-    let path = data.join(RETIREMENT_MARKER_FILE);
-    let command = fs::read(&path).unwrap_or_else(|_| "the command that `node recover` has printed".into());
+pub(super) fn retirement_message(data: &Path, successor: &Successor) -> String {
+    let marker = data.join(RETIREMENT_MARKER_FILE);
+    if !marker.exists() {
+        return format!("{} belongs to a cluster that --force-new-cluster has replaced. {successor}", data.display());
+    }
     format!(
-        "{} belongs to a cluster that `node recover` has replaced. To go back to that cluster, switch the new \
-         cluster off for good, and move the file {} aside. Otherwise start this host's node with: {}",
+        "{} belongs to a cluster that `node recover` has replaced. {successor}. To go back to the old cluster, switch \
+         the new cluster off for good, and move the file {} aside. Otherwise start this host's node with: {}",
         data.display(),
-        path.display(),
-        String::from_utf8_lossy(&command)
+        marker.display(),
+        successor.command.as_deref().unwrap_or("the command that `node recover` has printed")
     )
 }

@@ -3,10 +3,13 @@
 
 use super::inspect::DataDirectoryInspection;
 use super::origin::retirement_message;
+use super::permissions::nothing_changed;
 use crate::join_command::shell_quote;
 use crate::storage::OpenError;
 use paxos_model::storage::planner::{DataDirectoryPlan, NewStoreContents, Refusal, Request, plan};
-use paxos_runtime::storage::STORE_FILE;
+use paxos_runtime::cluster::retirement::Successor;
+use paxos_runtime::storage::{STORE_FILE, resolve_data_directory};
+use paxos_runtime::transport::pins::was_ever_started;
 
 impl DataDirectoryInspection {
     /// Returns the steps that carry out the request, given what the inspection found. If the
@@ -15,7 +18,54 @@ impl DataDirectoryInspection {
         plan(self.request, &self.facts).map_err(|refusal| self.refusal_message(refusal))
     }
 
+    /// Explains why `node recover` does not take the retired store, and what to run instead.
+    fn retired_source_message(&self, successor: &Successor) -> String {
+        let store = self.paths.store.display();
+        let advice = successor.present.as_ref().map(|newer| match &successor.command {
+            Some(command)
+                if successor.missing.is_none() && was_ever_started(&resolve_data_directory(newer)) == Ok(false) =>
+            {
+                format!(" Its first start was interrupted, so start it again: `{command}`.")
+            }
+            _ => format!(
+                " Recover from there: `node recover {} --into DIRECTORY`.",
+                shell_quote(&newer.to_string_lossy())
+            ),
+        });
+        format!(
+            "{store} is retired: a recovery has replaced its cluster, so it lacks all later writes. {successor}.{} To \
+             recover from the retired directory and lose those writes, add --allow-retired",
+            advice.unwrap_or_default()
+        )
+    }
+
+    /// Returns the message for a refusal of a retired store, whose usual remedy would lead the
+    /// operator away from the newer data.
+    fn refusal_of_retired_store(&self, refusal: Refusal, successor: &Successor) -> Option<String> {
+        let store = self.paths.store.display();
+        let new = self.paths.new.display();
+        Some(match (refusal, self.request) {
+            (Refusal::Retired, Request::Start { .. }) => retirement_message(&self.paths.store, successor),
+            (Refusal::Retired, _) => nothing_changed(self.retired_source_message(successor)),
+            (Refusal::NewStoreIsUsed, Request::Recover { allows_retired: false, .. })
+                if self.paths.new.join(STORE_FILE).exists() =>
+            {
+                let why = self.retired_source_message(successor);
+                format!("nothing was changed: {new} holds a store that has run, and {why}")
+            }
+            (Refusal::NewStoreIsOutdated, Request::StartRecovered) => format!(
+                "nothing was changed: {new} was recovered from {store}, whose data has been in use since: another \
+                 recovery has replaced its cluster. {successor}. Start the node there, or recover from there. To \
+                 start without the later writes, move {store} aside"
+            ),
+            _ => return None,
+        })
+    }
+
     fn refusal_message(&self, refusal: Refusal) -> String {
+        if let Some(message) = self.successor.as_ref().and_then(|it| self.refusal_of_retired_store(refusal, it)) {
+            return message;
+        }
         let store = self.paths.store.display();
         let new = self.paths.new.display();
         match refusal {
@@ -29,10 +79,23 @@ impl DataDirectoryInspection {
             Refusal::LossNotAccepted => {
                 "nothing was done; --accept-lost-writes accepts these losses and creates the new cluster".into()
             }
-            Refusal::Retired => retirement_message(&self.paths.store),
+            Refusal::Retired => format!("{store} belongs to a cluster that a recovery has replaced"),
+            Refusal::BrokenLink => nothing_changed(self.broken_link.clone().unwrap_or_default()),
+            Refusal::StoreIsImmovable if self.facts.has_store => {
+                let data_dir = self.paths.etcd.as_ref().map_or(&self.paths.store, |etcd| &etcd.path);
+                format!(
+                    "nothing was changed: --force-new-cluster must rename {store}, which is a mount point or a link to \
+                     another mount. Put all of `member` on that disk, or run `node recover {} --into DIRECTORY`",
+                    shell_quote(&data_dir.to_string_lossy())
+                )
+            }
+            Refusal::StoreIsImmovable => format!(
+                "nothing was changed: to finish an interrupted --force-new-cluster, {new} must be renamed to {store}, \
+                 which is a mount point or a link. Unmount it or remove the link, and start again"
+            ),
             Refusal::NewStoreIsUsed if self.paths.new.join(STORE_FILE).exists() => format!(
-                "nothing was changed: {new} holds a store that has run. Give --into an unused directory. If that store \
-                 has the latest data, recover from it: `node recover {} --into DIRECTORY`",
+                "nothing was changed: {new} holds a store that has run. If that store has the latest data, recover \
+                 from it: `node recover {} --into DIRECTORY`. Otherwise give --into an unused directory",
                 shell_quote(&new.to_string())
             ),
             Refusal::NewStoreIsUsed => {

@@ -23,6 +23,9 @@ pub(crate) struct SelfSignedCertificateOptions {
 /// The file names of a self-signed certificate, its key and its CA.
 const SELF_SIGNED_FILES: [&str; 3] = ["node0.pem", "node0.key", "ca.pem"];
 
+/// The directories of the self-signed certificates, below `member` and below `--data-dir`.
+pub(super) const SELF_SIGNED_DIRECTORIES: [&str; 2] = ["fixtures/client", "fixtures/peer"];
+
 /// The names of the TLS flags for one kind of connection. Clients and peers have equivalent flags.
 struct TlsFlagNames {
     certificate: &'static str,
@@ -97,7 +100,7 @@ fn create_self_signed_certificate(
 
 /// Copies the self-signed certificates to the paths that etcd uses, since scripts read them there.
 pub(crate) fn copy_self_signed_certificates_to_etcd_paths(directory: &EtcdDirectory) {
-    for side in ["fixtures/client", "fixtures/peer"] {
+    for side in SELF_SIGNED_DIRECTORIES {
         let from = directory.member.join(side);
         let to = directory.path.join(side);
         let publish = || {

@@ -102,12 +102,17 @@ pub(crate) async fn prepare_data_directory(
         retire_old_data_directory(&config, local_node.index(), bootstrap.node, start()).await?;
     }
     let bytes = serde_json::to_vec(&bootstrap).map_err(|error| error.to_string())?;
+    let has_trial = |folder: &&str| trial_directory.as_ref().is_some_and(|it| it.path().join(folder).exists());
+    let certificates = security::SELF_SIGNED_DIRECTORIES.into_iter().filter(has_trial);
+    let mut other_directories = Vec::from_iter(certificates.map(|folder| directory.member.join(folder)));
+    other_directories.extend(missing_marker.as_ref().map(|marker| marker.with_file_name(".")));
     let inputs = DirectoryPlanInputs {
         start: Some(start()),
         new,
         bootstrap: bytes,
         seed_bytes,
         solo_restore: Some(crate::daemon::directory::SingleMemberRestore { config: &config, left_out }),
+        other_directories,
     };
     apply(&plan, found, inputs).await?;
     if trial_directory.is_some() {

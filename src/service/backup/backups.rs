@@ -16,7 +16,9 @@ use paxos_model::replica::executor::Executor;
 use paxos_model::replica::{Options, Replica};
 use paxos_runtime::host;
 use paxos_runtime::node::{Consistency, cluster_settings};
-use paxos_runtime::storage::disk::peek_of;
+use paxos_runtime::storage::disk::{peek_of, peek_with_optional_lock};
+use paxos_runtime::storage::location::check_no_broken_link;
+use paxos_runtime::storage::{OpenError, lock_for_reading};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io::{self, BufWriter, Write};
@@ -256,7 +258,16 @@ pub struct DirectoryBackup {
 /// The backup includes the log entries that the node has accepted but does not know to be decided.
 #[doc(hidden)]
 pub fn backup_from_data_directory(data: &Path) -> Result<DirectoryBackup, String> {
-    let (identity, stored) = peek_of::<Mvcc>(data).map_err(|error| error.to_string())?;
+    check_no_broken_link(data)?;
+    let read = peek_of::<Mvcc>(data).or_else(|error| match error {
+        // A read beside a running node writes to LMDB's reader table, which needs permission and
+        // space. A stopped node can be locked out instead.
+        OpenError::Directory(..) | OpenError::NoRoom(..) => {
+            peek_with_optional_lock(data, Some(&lock_for_reading(data).ok_or(error)?))
+        }
+        _ => Err(error),
+    });
+    let (identity, stored) = read.map_err(|error| error.to_string())?;
     let stored = stored.filter(|stored| History::of_stored(stored) != History::Blank);
     let stored = stored.ok_or_else(|| format!("the data directory {} has no data", data.display()))?;
     let votes = stored.accepted.len();

@@ -2,4 +2,5 @@
 
 pub(crate) mod damaged_stores;
 pub(crate) mod full_disks;
+pub(crate) mod mount_namespace;
 pub(crate) mod small_store;

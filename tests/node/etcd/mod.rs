@@ -15,6 +15,7 @@ mod lifecycle;
 mod limits;
 mod maintenance;
 mod memory;
+mod mounts;
 mod odd_member;
 mod peer_certificates;
 mod proxies;

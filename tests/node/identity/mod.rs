@@ -3,9 +3,11 @@
 //! be lost, and no healthy node may be fenced.
 
 pub(crate) mod lost_majority;
+mod mounts;
 pub(crate) mod recovered_again;
 mod repair;
 pub(crate) mod replaced;
+mod retired;
 
 use crate::access::security::ask;
 use crate::cluster::members::{add_member, member, until_members_settled};

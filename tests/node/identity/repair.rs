@@ -1,6 +1,7 @@
 //! Tests that a node with a damaged database is repaired by its peers, and that the scrub finds
 //! damage while the node runs.
 
+use crate::disks::mount_namespace::MountNamespace;
 use crate::identity::{
     assert_healthy, grow_to_three_nodes, identity_record, metric, start_three_nodes, until_all_voting, until_fenced,
     write,
@@ -126,6 +127,23 @@ fn a_damaged_journal_and_a_missing_file_are_repaired() {
         |data| fs::remove_file(data.join("data.mdb")).expect("it is there"),
         |data| fs::remove_file(data.join("peers.json")).expect("it is there"),
     ]);
+}
+
+#[test]
+fn no_repair_begins_unless_the_damaged_files_can_be_moved() {
+    let mut cluster = start_three_nodes(&[]);
+    let Some(mounts) = MountNamespace::new(cluster.directory.path()) else { return };
+    write(&cluster, 2, "kept");
+    let old = stop(&mut cluster, 2);
+    mounts.run(&["rm data2/journal", "ln -s nowhere data2/damaged"]);
+    mounts.assert_refused(&cluster.command(2), "data2", "still in the subdirectory `damaged`");
+    mounts.run(&["rm data2/damaged", "mount --bind data2/data.mdb data2/data.mdb"]);
+    mounts.assert_refused(&cluster.command(2), "data2", "data.mdb is a mount point");
+    mounts.run(&["umount data2/data.mdb"]);
+    mounts.mount_disk("data2", 64);
+    cluster.start_as(2, &mut mounts.enter(&cluster.command(2)));
+    until_repaired(&cluster, 2, &old);
+    assert_healthy(&cluster, &[2], "kept");
 }
 
 #[test]

@@ -95,10 +95,24 @@ async fn a_survivor_keeps_what_it_has_served_and_fences_the_old_cluster() {
     assert!(matches!(retired, Err(StartError::Storage(why)) if why.contains("has replaced")));
     let again =
         Node::<Shapes>::recover(&cluster.config, cluster.path(1), &cluster.addresses[1], cluster.path("again")).await;
-    assert!(matches!(again, Err(StartError::Storage(why)) if why.contains("has replaced")));
+    let newer = format!("The newer data is in {}.", cluster.path("new").display());
+    assert!(matches!(again, Err(StartError::Storage(why)) if why.contains("has replaced") && why.contains(&newer)));
     fs::remove_file(cluster.path("new/ticket")).unwrap();
     let unfinished = Node::<Shapes>::open(&cluster.config, cluster.path("new")).await;
     assert!(matches!(unfinished, Err(StartError::Storage(why)) if why.contains("move it aside")));
+}
+
+#[tokio::test]
+async fn a_recovery_into_a_broken_link_changes_nothing() {
+    let cluster = TestCluster::new(1);
+    let [node] = cluster.start().await;
+    write(&node, 0..3).await;
+    node.stop().await.unwrap();
+    std::os::unix::fs::symlink("unmounted", cluster.path("link")).unwrap();
+    let linked =
+        Node::<Shapes>::recover(&cluster.config, cluster.path(0), &cluster.addresses[0], cluster.path("link/new"));
+    assert!(matches!(linked.await, Err(StartError::Storage(why)) if why.contains("is a symbolic link to unmounted")));
+    assert_eq!(cluster.open(0).await.read(()).await, Ok(3));
 }
 
 #[tokio::test]
@@ -123,8 +137,7 @@ async fn a_recovery_that_cannot_retire_its_survivor_starts_no_second_cluster() {
     )
     .await;
     assert!(matches!(failed, Err(StartError::Storage(why)) if why.contains("retired cannot be written")));
-    let unfinished = Node::<Shapes>::open(&cluster.config, cluster.path("new")).await;
-    assert!(matches!(unfinished, Err(StartError::Storage(why)) if why.contains("move it aside")));
+    assert!(!cluster.path("new").exists());
     fs::remove_dir(obstacle).unwrap();
     assert_eq!(cluster.open(0).await.read(()).await, Ok(3));
 }

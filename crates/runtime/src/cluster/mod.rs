@@ -26,6 +26,8 @@ pub mod removal;
 #[doc(hidden)]
 pub mod repair;
 pub mod replacement;
+#[doc(hidden)]
+pub mod retirement;
 pub(crate) mod scrubbing;
 pub(crate) mod slow_disk;
 #[cfg(feature = "server")]

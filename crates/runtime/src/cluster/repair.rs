@@ -80,7 +80,7 @@ impl Repair {
         };
         let damage = Damage {
             may_repair: is_enabled,
-            has_files_aside: data.join(set_aside::DAMAGED_FILES_DIRECTORY).try_exists().unwrap_or(true),
+            has_files_aside: set_aside::has_files_aside(data),
             is_new_version: content.opened_by != Some(binary_version()),
             second_store_fits: set_aside::has_space_for_second_store(data),
         };
@@ -107,6 +107,10 @@ impl Repair {
         let (Err(OpenError::Damaged(_, why)), Ok(lock)) = (loaded, lock(data)) else {
             return Err(advise_replacement(""));
         };
+        // The peers demote this node before it moves any file, so check now that it can.
+        set_aside::check_can_move_aside(data).map_err(|why| {
+            advise_replacement(&format!(". No repair begins, because the damaged files cannot be set aside: {why}"))
+        })?;
         tracing::error!(path = %data.display(), why, "the store is damaged, so this node asks its peers for a repair");
         let store = StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster, number) };
         let pins = Pins::for_repair(number, identity, content.clone())?;

@@ -23,7 +23,7 @@ compile_error!("a node runs only on Linux and macOS");
 
 pub(crate) use system::files::{
     DSYNC_IS_DURABLE, allocate_disk_blocks, clone_file, evict_from_page_cache, is_on_copy_on_write_file_system,
-    network_file_system, open_uncached,
+    mount_id, network_file_system, open_uncached,
 };
 pub(crate) use system::memory::{cgroup_limits, machine_memory_bytes, process_memory};
 pub use system::memory::{disable_huge_pages, trim_c_heap};

@@ -26,6 +26,8 @@ mod file_system;
 pub mod identity;
 mod journal;
 mod lmdb;
+#[doc(hidden)]
+pub mod location;
 pub mod memory;
 pub mod process_limits;
 pub(crate) mod scrub;
@@ -33,6 +35,8 @@ pub(crate) mod set_aside;
 pub(crate) mod space;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod unused_directory;
 
 use crate::StoredOf;
 pub use crate::compat::storage::CommitError;

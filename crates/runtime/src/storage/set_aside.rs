@@ -8,7 +8,7 @@ use super::identity::Identity;
 use super::lmdb::{create, file_names};
 use super::space::full_disk::free_disk_bytes;
 use super::space::reserve;
-use super::{OpenError, journal};
+use super::{OpenError, journal, location};
 use crate::util::private_files;
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -26,6 +26,24 @@ pub(crate) fn has_space_for_second_store(path: &Path) -> bool {
     let bytes: u64 =
         STORE_FILES.iter().filter_map(|file| fs::metadata(path.join(file)).ok()).map(|file| file.len()).sum();
     free_disk_bytes(path) >= bytes + reserve::INITIAL_RESERVE_BYTES as u64
+}
+
+/// Whether something already has the name of the subdirectory for the damaged files. A broken
+/// symbolic link counts, because a directory cannot be renamed onto it.
+pub(crate) fn has_files_aside(path: &Path) -> bool {
+    !path.join(DAMAGED_FILES_DIRECTORY).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
+}
+
+/// Fails unless the store's files in `path` can be moved into a subdirectory. Changes nothing.
+pub(crate) fn check_can_move_aside(path: &Path) -> Result<(), String> {
+    let aside = path.join(TEMPORARY_DIRECTORY);
+    location::check_writable_directory(&aside)?;
+    location::check_removable(&aside)?;
+    if aside.is_symlink() {
+        return Err(format!("{} is a symbolic link. Move it out of the data directory", aside.display()));
+    }
+    STORE_FILES.iter().try_for_each(|file| location::check_removable(&path.join(file)))?;
+    location::check_free_inodes(path, 0)
 }
 
 /// Performs the first step of moving a damaged store aside: creates the temporary subdirectory, and

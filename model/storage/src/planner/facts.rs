@@ -13,6 +13,8 @@ pub enum Request {
     Recover {
         /// Whether `--accept-lost-writes` was given.
         accepts_loss: bool,
+        /// Whether `--allow-retired` was given.
+        allows_retired: bool,
     },
     /// Starting a node on the store that `node recover` has built. The node takes over the network
     /// address of the surviving node whose data was recovered.
@@ -35,6 +37,12 @@ pub struct DataDirectoryState {
     /// Whether the store in the data directory is out of service, because a node that was recovered
     /// from it has taken its place.
     pub is_retired: bool,
+    /// Whether the store's directory cannot be exchanged for another one by renaming, because it is
+    /// a mount point or a link to another mount.
+    pub is_store_immovable: bool,
+    /// Whether the path of the store or of etcd's data leads through a symbolic link whose target
+    /// is missing. It matters only if the data directory has no store.
+    pub has_broken_link: bool,
     /// A summary of the store in the data directory. It is set only if
     /// [`Request::needs_to_read_store`] is true.
     pub survivor: Option<SurvivingStore>,

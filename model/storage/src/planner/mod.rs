@@ -12,6 +12,7 @@
 //! - Each operation has one atomic step that commits it. Before that step, the old files are
 //!   untouched and can be used again. After it, any later start finishes the operation.
 //! - A new store records its [`Source`], and is used only if that source has not changed.
+//! - A retired store is recovered only if the operator insists.
 //! - An ordinary start runs no check, and does not read the store a second time.
 
 mod facts;
@@ -43,31 +44,48 @@ impl Request {
 /// Returns the steps that carry out `request`, or the reason to refuse it.
 pub fn plan(request: Request, facts: &DataDirectoryState) -> Result<DataDirectoryPlan, Refusal> {
     match request {
-        Request::Recover { accepts_loss } => plan_recovery(accepts_loss, facts),
+        Request::Recover { accepts_loss, allows_retired } => plan_recovery(accepts_loss, allows_retired, facts),
         Request::StartRecovered => plan_first_start_after_recovery(facts),
         Request::Start { force_new_cluster } => plan_start(force_new_cluster, facts),
     }
 }
 
-fn plan_recovery(accepts_loss: bool, facts: &DataDirectoryState) -> Result<DataDirectoryPlan, Refusal> {
+fn plan_recovery(
+    accepts_loss: bool,
+    allows_retired: bool,
+    facts: &DataDirectoryState,
+) -> Result<DataDirectoryPlan, Refusal> {
     if facts.is_in_use {
         return Err(Refusal::InUse);
     }
     let survivor = facts.survivor.as_ref().filter(|it| it.has_data).ok_or(Refusal::NoData)?;
+    let is_committed = is_retired_for_new_store(&survivor.source, &facts.new);
+    let resumed = DataDirectoryPlan { result: Outcome::Resumed, steps: Vec::new() };
     let mut steps = vec![Check(Precondition::Permission), Check(Precondition::Space)];
     match &facts.new {
         NewStoreContents::Built { has_run: true, .. } | NewStoreContents::Used { .. } => {
             return Err(Refusal::NewStoreIsUsed);
         }
+        // The operator has accepted the loss of what only other nodes had. A retired store also
+        // lacks every write of the cluster that has replaced it.
+        _ if facts.is_retired && !is_committed && !allows_retired => return Err(Refusal::Retired),
         _ if !accepts_loss => return Err(Refusal::LossNotAccepted),
+        _ if is_committed => return Ok(resumed),
         NewStoreContents::Built { from, has_same_options: true, .. } if *from == survivor.source => {
-            return Ok(DataDirectoryPlan { result: Outcome::Resumed, steps: Vec::new() });
+            return Ok(resumed);
         }
         NewStoreContents::Built { .. } | NewStoreContents::Unfinished => steps.push(MoveNewStoreAside),
         NewStoreContents::Absent => {}
     }
     steps.extend([CreateNewStore, FillNewStore]);
     Ok(DataDirectoryPlan { result: Outcome::Recovered, steps })
+}
+
+/// Whether the first start on the `new` store has retired the `survivor`, and repeating the
+/// recovery would build the same store.
+fn is_retired_for_new_store(survivor: &Source, new: &NewStoreContents) -> bool {
+    let NewStoreContents::Built { from, command, has_same_options, .. } = new else { return false };
+    *has_same_options && *survivor == Source { retired_for: Some(*command), ..from.clone() }
 }
 
 /// Plans the first start of a node on a store that `node recover` has built. Until this node takes
@@ -125,6 +143,10 @@ fn plan_start(force_new_cluster: bool, facts: &DataDirectoryState) -> Result<Dat
     } else {
         plan_start_without_store(force_new_cluster, facts)?
     };
+    let renames_store = changes.contains(&MoveOldStoreAside) || changes.contains(&ActivateNewStore);
+    if renames_store && facts.is_store_immovable {
+        return Err(Refusal::StoreIsImmovable);
+    }
     match facts.new {
         _ if result == Outcome::Resumed => {}
         NewStoreContents::Absent => {}
@@ -135,13 +157,15 @@ fn plan_start(force_new_cluster: bool, facts: &DataDirectoryState) -> Result<Dat
     if facts.has_seed && !needs_seed {
         changes.push(DiscardSeed);
     }
+    let changes_flag = force_new_cluster != facts.had_force_flag;
     let needs = [
         // Check that the node can start before recording whether `--force-new-cluster` was given.
         // Otherwise a failed start would record the flag, and the next start would ignore the flag
         // as left over.
-        (Precondition::Start, !changes.is_empty() || force_new_cluster != facts.had_force_flag),
-        (Precondition::Permission, result != Outcome::Unchanged),
-        (Precondition::Space, changes.contains(&FillNewStore) || changes.contains(&LinkSeed)),
+        (Precondition::Start, !changes.is_empty() || changes_flag),
+        (Precondition::Permission, result != Outcome::Unchanged || changes_flag),
+        // A store that is moved aside keeps its space, so its successor needs space of its own.
+        (Precondition::Space, changes.contains(&MoveOldStoreAside) || changes.contains(&LinkSeed)),
         // Before `--force-new-cluster` turns a restored snapshot into a one-member cluster, check
         // that there is no other initial member. The flag may have been left set by mistake while
         // other members start from the same snapshot. That mistake cannot be detected as usual,
@@ -177,6 +201,9 @@ fn plan_start_without_store(
     force_new_cluster: bool,
     facts: &DataDirectoryState,
 ) -> Result<(Outcome, Vec<Step>), Refusal> {
+    if facts.has_broken_link {
+        return Err(Refusal::BrokenLink);
+    }
     let seeded = Outcome::Seeded { is_alone: force_new_cluster };
     let is_committed = match &facts.new {
         NewStoreContents::Built { from, .. } => Some(facts.set_aside.contains(from)),

@@ -37,9 +37,9 @@ pub enum Outcome {
 pub enum Precondition {
     /// The flags, the certificates and the ports allow the node to start.
     Start,
-    /// The process may write to the directories.
+    /// The process may write, rename and delete the files that the steps change.
     Permission,
-    /// The file system has free space for the new store.
+    /// Each file system has free space for what the operation puts on it.
     Space,
     /// No other member of the cluster that was restored from the same snapshot is reachable.
     NoOtherInitialMember,
@@ -127,4 +127,9 @@ pub enum Refusal {
     SeedIsOutdated,
     /// The directory has both a store and etcd's data.
     StoreAndEtcdData,
+    /// The operation would rename the store's directory, which is a mount point or a link to
+    /// another mount.
+    StoreIsImmovable,
+    /// The directory seems to have no data, but the data may be behind a broken symbolic link.
+    BrokenLink,
 }

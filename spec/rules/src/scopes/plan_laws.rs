@@ -36,18 +36,19 @@ const LAWS: &[Law<Planned>] = &[
     ("every check comes before the first change", |it| {
         Some(it.plan.as_ref().ok()?.steps.is_sorted_by_key(|step| !matches!(step, Check(_))))
     }),
-    ("a new store or a seed is made only with permission and space", |it| {
-        it.has_any(&[FillNewStore, LinkSeed])
+    ("a store is replaced, or a seed is made, only with permission and space", |it| {
+        it.has_any(&[FillNewStore, LinkSeed, MoveOldStoreAside])
             .then(|| it.has(Check(Precondition::Permission)) && it.has(Check(Precondition::Space)))
     }),
     ("a start commits an operation only if the node can start and may write", |it| {
         it.has_any(&[MoveOldStoreAside, ActivateNewStore, BlockEtcd, Retire])
             .then(|| it.has(Check(Precondition::Start)) && it.has(Check(Precondition::Permission)))
     }),
-    ("a start records its flag last, and a changed one only if the node can start", |it| {
+    ("a start records its flag last, and a changed one only if the node can start and may write", |it| {
         let Request::Start { force_new_cluster } = it.request else { return None };
         let last = it.plan.as_ref().ok().filter(|_| !it.facts.is_in_use)?.steps.last();
-        let is_checked = force_new_cluster == it.facts.had_force_flag || it.has(Check(Precondition::Start));
+        let has_checks = it.has(Check(Precondition::Start)) && it.has(Check(Precondition::Permission));
+        let is_checked = force_new_cluster == it.facts.had_force_flag || has_checks;
         Some(last == Some(&RecordFlag(force_new_cluster)) && is_checked)
     }),
     ("a recovery or a start changes nothing beside a running node", |it| {
@@ -58,8 +59,21 @@ const LAWS: &[Law<Planned>] = &[
     ("a retired store does not start", |it| {
         (it.facts.is_retired && matches!(it.request, Request::Start { .. })).then_some(it.plan.is_err())
     }),
-    ("a recovery goes ahead exactly if the loss is accepted, and there is data and an unused directory", |it| {
-        let Request::Recover { accepts_loss } = it.request else { return None };
+    ("a store that cannot be renamed stops exactly the starts that would rename it", |it| {
+        let movable = plan(it.request, &DataDirectoryState { is_store_immovable: false, ..it.facts.clone() });
+        let is_rename = |step: &Step| matches!(step, MoveOldStoreAside | ActivateNewStore);
+        let renames = movable.as_ref().is_ok_and(|plan| plan.steps.iter().any(is_rename));
+        it.facts.is_store_immovable.then(|| it.plan == if renames { Err(Refusal::StoreIsImmovable) } else { movable })
+    }),
+    ("a broken link stops exactly the starts that find no store", |it| {
+        let intact = plan(it.request, &DataDirectoryState { has_broken_link: false, ..it.facts.clone() });
+        let may_hide_data = matches!(it.request, Request::Start { .. }) && !it.facts.has_store;
+        it.facts.has_broken_link.then(|| it.plan == if may_hide_data { Err(Refusal::BrokenLink) } else { intact })
+    }),
+    ("a recovery goes ahead exactly if its losses are accepted, and there is data and an unused directory", |it| {
+        let Request::Recover { accepts_loss, allows_retired } = it.request else { return None };
+        let drops_successor = it.facts.is_retired && !it.is_retired_for_same_store();
+        let accepts_loss = accepts_loss && (allows_retired || !drops_successor);
         let is_used =
             matches!(it.facts.new, NewStoreContents::Used { .. } | NewStoreContents::Built { has_run: true, .. });
         let has_data = it.facts.survivor.as_ref().is_some_and(|survivor| survivor.has_data);
@@ -68,7 +82,7 @@ const LAWS: &[Law<Planned>] = &[
     ("a recovery keeps an earlier store exactly if it would build the same one", |it| {
         let plan = it.plan.as_ref().ok().filter(|_| matches!(it.request, Request::Recover { .. }))?;
         let has_same_options = matches!(it.facts.new, NewStoreContents::Built { has_same_options: true, .. });
-        let is_same = has_same_options && it.survivor == it.origin;
+        let is_same = has_same_options && it.survivor == it.origin || it.is_retired_for_same_store();
         Some(is_same == (plan.result == Outcome::Resumed) && is_same != it.has(FillNewStore))
     }),
     ("a recovered store starts exactly if the survivor has not gone on", |it| {
@@ -184,7 +198,7 @@ impl Planned {
     fn new(seed: u64) -> Planned {
         let choose = &mut Choices::seeded(seed);
         let request = match choose.below(4, 0) {
-            0 => Request::Recover { accepts_loss: !choose.rarely() },
+            0 => Request::Recover { accepts_loss: !choose.rarely(), allows_retired: choose.sometimes() },
             1 => Request::StartRecovered,
             _ => Request::Start { force_new_cluster: !choose.sometimes() },
         };
@@ -209,6 +223,8 @@ impl Planned {
             has_store,
             is_in_use: has_store && choose.rarely(),
             is_retired: has_store && survivor.retired_for.is_some(),
+            is_store_immovable: choose.rarely(),
+            has_broken_link: choose.rarely(),
             survivor: (has_store && request.needs_to_read_store(had_force_flag)).then(|| SurvivingStore {
                 source: survivor.source(),
                 ancestors: choose.any(&[&[][..], &[10], &[12], &[12, 10], &[10, 12]]).into(),
@@ -250,6 +266,13 @@ impl Planned {
     /// Whether the new store records the disk that it was built from.
     fn names_origin(&self) -> bool {
         matches!(self.facts.new, NewStoreContents::Built { .. } | NewStoreContents::Used { from: Some(_) })
+    }
+
+    /// Whether the survivor is retired for the new store, and a recovery would build that store
+    /// again.
+    fn is_retired_for_same_store(&self) -> bool {
+        matches!(self.facts.new, NewStoreContents::Built { has_same_options: true, .. })
+            && self.survivor == Log { retired_for: Some(COMMAND), ..self.origin.clone() }
     }
 
     /// Whether the survivor's cluster, or a successor other than the new store, may have taken a

@@ -1,6 +1,6 @@
 //! File system types, disk block allocation, and the page cache.
 
-use rustix::fs::{Advice, FallocateFlags};
+use rustix::fs::{Advice, AtFlags, CWD, FallocateFlags, StatxFlags};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
@@ -57,6 +57,13 @@ pub(crate) fn network_file_system(path: &Path) -> Option<String> {
         return kind.filter(|kind| !LOCAL_FUSE_FILE_SYSTEMS.contains(&kind.as_str()));
     }
     NETWORK_FILE_SYSTEMS.iter().find(|(known, _)| *known == magic).map(|(_, name)| (*name).to_owned())
+}
+
+/// Identifies the mount that contains `path`. Unlike the device number, it differs between two bind
+/// mounts of one file system. Returns `None` if the system cannot tell, as before Linux 5.8.
+pub(crate) fn mount_id(path: &Path) -> Option<u64> {
+    let status = rustix::fs::statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID).ok()?;
+    StatxFlags::from_bits_retain(status.stx_mask).contains(StatxFlags::MNT_ID).then_some(status.stx_mnt_id)
 }
 
 /// Looks up in `mountinfo` the type of the file system with this `device` number.

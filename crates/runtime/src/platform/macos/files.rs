@@ -26,6 +26,11 @@ pub(crate) fn network_file_system(path: &Path) -> Option<String> {
         .map(|status| file_system_type(&status))
 }
 
+/// macOS has no bind mounts, so the device number identifies a mount.
+pub(crate) fn mount_id(path: &Path) -> Option<u64> {
+    rustix::fs::stat(path).ok().map(|status| status.st_dev as u64)
+}
+
 /// Allocates disk blocks only for the part of the range that is beyond the end of the file. This
 /// does not use rustix's `fallocate`, which would truncate a file that is longer than the range.
 pub(crate) fn allocate_disk_blocks(file: &File, at: u64, bytes: u64) -> rustix::io::Result<()> {

@@ -16,6 +16,7 @@ pub(super) enum Command {
         into: usize,
         accepts_loss: bool,
         has_floor: bool,
+        allows_retired: bool,
     },
     StartRecovered(usize),
 }
@@ -40,6 +41,8 @@ pub(super) enum Fault {
     None,
     Lacks(Precondition),
     StillRuns,
+    /// The store's directory is a mount point, so it cannot be renamed.
+    StoreIsMounted,
     KilledAfter(usize),
     KilledAmid(usize),
     FullAt(usize),
@@ -97,8 +100,12 @@ impl fmt::Display for Command {
             Command::Start { force_new_cluster } => {
                 write!(f, "`paxos-etcd{}`", flag(force_new_cluster, " --force-new-cluster"))
             }
-            Command::Recover { into, accepts_loss, has_floor } => {
-                let flags = [flag(accepts_loss, " --accept-lost-writes"), flag(has_floor, " --revision-floor N")];
+            Command::Recover { into, accepts_loss, has_floor, allows_retired } => {
+                let flags = [
+                    flag(accepts_loss, " --accept-lost-writes"),
+                    flag(has_floor, " --revision-floor N"),
+                    flag(allows_retired, " --allow-retired"),
+                ];
                 write!(f, "`node recover --into new{into}{}`", flags.concat())
             }
             Command::StartRecovered(into) => write!(f, "a start on new{into}"),
@@ -115,6 +122,7 @@ impl fmt::Display for Fault {
             Fault::Lacks(Precondition::Space) => ", without space for a second store",
             Fault::Lacks(Precondition::NoOtherInitialMember) => ", beside another initial member",
             Fault::StillRuns => ", while the node still runs",
+            Fault::StoreIsMounted => ", with a disk mounted at `member/paxos`",
             Fault::KilledAfter(at) => return write!(f, ", killed after step {}", at + 1),
             Fault::KilledAmid(at) => return write!(f, ", killed amid step {}", at + 1),
             Fault::FullAt(at) => return write!(f, ", and the disk is full in step {}", at + 1),

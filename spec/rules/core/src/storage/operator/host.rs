@@ -106,6 +106,8 @@ impl Host {
             has_store: self.store.is_some(),
             is_in_use: fault == Fault::StillRuns,
             is_retired: self.store.is_some_and(|disk| disk.retired_for.is_some()),
+            is_store_immovable: fault == Fault::StoreIsMounted,
+            has_broken_link: false,
             survivor,
             new,
             set_aside: self.set_aside.iter().flatten().map(Disk::source).collect(),

@@ -20,7 +20,7 @@ impl Host {
     pub(super) fn plan(&self, command: Command, fault: Fault) -> Result<DataDirectoryPlan, Refusal> {
         let request = match command {
             Command::Start { force_new_cluster } => Request::Start { force_new_cluster },
-            Command::Recover { accepts_loss, .. } => Request::Recover { accepts_loss },
+            Command::Recover { accepts_loss, allows_retired, .. } => Request::Recover { accepts_loss, allows_retired },
             Command::StartRecovered(into) if self.attempts[into].is_some_and(|attempt| attempt.names_survivor) => {
                 Request::StartRecovered
             }
@@ -52,6 +52,9 @@ impl Host {
             // change.
             let fails = fault == Fault::Lacks(Precondition::Permission) && is_operation && has_changed;
             if fails || fault == Fault::Lacks(Precondition::Space) && step == Step::FillNewStore {
+                return Ending::Refused;
+            }
+            if fault == Fault::StoreIsMounted && matches!(step, Step::MoveOldStoreAside | Step::ActivateNewStore) {
                 return Ending::Refused;
             }
             has_changed = true;

@@ -84,7 +84,8 @@ impl World {
     pub(super) fn actions(&self, operations_max: u8) -> Vec<Action> {
         let host = &self.host;
         let may_operate = self.operations < operations_max;
-        let recover = |into, accepts_loss, has_floor| Command::Recover { into, accepts_loss, has_floor };
+        let recover =
+            |into, accepts_loss, has_floor| Command::Recover { into, accepts_loss, has_floor, allows_retired: false };
         let mut commands =
             vec![Command::Start { force_new_cluster: false }, Command::Start { force_new_cluster: true }];
         commands.extend([recover(0, false, false), recover(0, true, false)]);
@@ -92,6 +93,10 @@ impl World {
             commands.extend([recover(0, true, true), recover(1, true, false), Command::StartRecovered(0)]);
         }
         commands.extend(host.attempts[1].map(|_| Command::StartRecovered(1)));
+        if host.store.is_some_and(|it| it.retired_for.is_some()) {
+            let insist = |into| Command::Recover { into, accepts_loss: true, has_floor: false, allows_retired: true };
+            commands.extend([0, 1].map(insist));
+        }
         let mut actions = Vec::new();
         for command in commands.into_iter().filter(|command| may_operate || self.is_ordinary(*command)) {
             actions.extend(self.faults(command).into_iter().map(|fault| Action::Run(command, fault)));
@@ -123,6 +128,9 @@ impl World {
         faults.extend([Precondition::Start, Precondition::Permission, Precondition::Space].map(Fault::Lacks));
         if self.runs == Some(RunsOn::Store) && !matches!(command, Command::StartRecovered(_)) {
             faults.push(Fault::StillRuns);
+        }
+        if matches!(command, Command::Start { .. }) {
+            faults.push(Fault::StoreIsMounted);
         }
         if let (false, Ok(plan)) = (self.has_failed, self.host.plan(command, Fault::None)) {
             let changes = (0..plan.steps.len()).filter(|at| !matches!(plan.steps[*at], Step::Check(_)));
@@ -219,7 +227,7 @@ impl World {
             return;
         }
         self.operations += u8::from(!before.is_ordinary(command));
-        self.has_failed |= !matches!(fault, Fault::None | Fault::Lacks(_));
+        self.has_failed |= !matches!(fault, Fault::None | Fault::Lacks(_) | Fault::StoreIsMounted);
         self.runs = None;
         let ids = |host: Host| host.store.map(|disk| (disk.id, disk.retired_for));
         for into in (0..2).filter(|into| *into != command.attempt() && ids(self.host) != ids(before.host)) {
@@ -256,6 +264,11 @@ impl World {
         }
         let Ending::Built(disk) = ending else { return };
         self.is_latest[into] = true;
+        let successor = before.host.store.and_then(|it| it.retired_for);
+        let insists = matches!(command, Command::Recover { allows_retired: true, .. });
+        found.require(NO_WRITE_UNDONE, insists || successor.is_none_or(|id| id == disk.id), || {
+            format!("new{into} is made from a retired store, without the writes of its successor")
+        });
         let has_options = attempt.is_some_and(|it| it.has_floor == command.has_floor());
         found.require(NO_WRITE_UNDONE, disk.data == self.of_member && has_options, || {
             format!("the survivor has the writes {:#b}, and the command ends with {attempt:?}", self.of_member)
@@ -300,6 +313,11 @@ impl World {
         let old = before.host.store;
         let attempt = before.host.attempts[command.attempt()];
         let host = &self.host;
+        let successor = old.and_then(|it| it.retired_for);
+        // The first start on this attempt was interrupted after it had retired the survivor.
+        let is_committed = attempt.is_some_and(|it| {
+            it.has_floor == command.has_floor() && it.disk.is_some_and(|disk| Some(disk.id) == successor)
+        });
         let is_right = match (command, ending) {
             (Command::Recover { into, .. }, Ending::Built(disk)) => {
                 // A repeated `node recover` must keep the store, so that the commands it printed
@@ -307,11 +325,12 @@ impl World {
                 let is_repeated = before.is_latest[into]
                     && attempt
                         .is_some_and(|it| it.has_floor == command.has_floor() && it.from == old.unwrap_or_default());
-                !is_repeated || attempt.and_then(|it| it.disk) == Some(disk)
+                !(is_repeated || is_committed) || attempt.and_then(|it| it.disk) == Some(disk)
             }
-            (Command::Recover { accepts_loss, .. }, _) => {
+            (Command::Recover { accepts_loss, allows_retired, .. }, _) => {
                 let is_taken = attempt.is_some_and(|it| it.has_run || !it.names_survivor);
-                !accepts_loss || is_taken || old.is_none_or(|it| it.data == 0)
+                let must_insist = successor.is_some() && !is_committed && !allows_retired;
+                !accepts_loss || must_insist || is_taken || old.is_none_or(|it| it.data == 0)
             }
             (Command::StartRecovered(_), Ending::Runs(_)) => {
                 let survivor = attempt.filter(|it| it.names_survivor).map(|it| it.from.id);
