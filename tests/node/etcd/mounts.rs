@@ -102,7 +102,7 @@ fn a_swap_that_cannot_replace_etcds_database_leaves_no_trace() {
     let db = "m0.etcd/member/snap/db";
     host.mounts.run(&[&format!("mount --bind {db} {db}")]);
     host.assert_refused(&[], "snap/db is a mount point");
-    host.mounts.run(&[&format!("umount {db}")]);
+    host.mounts.run(&[&format!("umount --lazy {db}")]);
     host.mounts.mount_disk("m0.etcd/member/snap", 1);
     let filler = host.mounts.path("m0.etcd/member/snap/other/filler");
     fs::create_dir(filler.parent().unwrap()).unwrap();
@@ -135,7 +135,7 @@ fn a_store_on_its_own_mount_is_not_forced_and_the_advised_recovery_works() {
     host.mounts.run(&[&format!("mount --bind {store} {store}")]);
     host.assert_refused(&[FORCE], "run `node recover m0.etcd --into DIRECTORY`");
     host.mounts.run(&[
-        &format!("umount {store}"),
+        &format!("umount --lazy {store}"),
         &format!("mv {store} volume"),
         &format!("ln -s ../../volume {store}"),
     ]);
@@ -158,7 +158,7 @@ fn a_forced_start_finishes_on_a_mounted_member_and_its_old_store_counts_as_retir
     host.mounts.mount_disk("m0.etcd/member/paxos.new", 64);
     host.assert_refused(&[FORCE], "paxos.new is a mount point");
     host.mounts.run(&[
-        "umount m0.etcd/member/paxos.new",
+        "umount --lazy m0.etcd/member/paxos.new",
         "rmdir m0.etcd/member/paxos.new",
         "ln -s nowhere m0.etcd/member/paxos.new",
     ]);

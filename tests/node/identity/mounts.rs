@@ -49,7 +49,7 @@ fn a_recovery_names_what_is_wrong_with_its_target() {
     assert_refused("free inodes");
     mounts.run(&["mount -o remount,nr_inodes=99 disk", "mkdir -p disk/a/new", "mount --bind data0 disk/a/new"]);
     assert_refused("the survivor's own directory");
-    mounts.run(&["umount disk/a/new", "mount --bind -o ro data0 data0"]);
+    mounts.run(&["umount --lazy disk/a/new", "mount --bind -o ro data0 data0"]);
     mounts.assert_succeeds(Command::new(program("kv")).args(["backup", "--data=data0", "-"]));
     assert_recovers(&mut cluster, &mounts, "kept");
     // The read-only survivor has no marker, but its successor is beside the next target.

@@ -139,7 +139,7 @@ fn no_repair_begins_unless_the_damaged_files_can_be_moved() {
     mounts.assert_refused(&cluster.command(2), "data2", "still in the subdirectory `damaged`");
     mounts.run(&["rm data2/damaged", "mount --bind data2/data.mdb data2/data.mdb"]);
     mounts.assert_refused(&cluster.command(2), "data2", "data.mdb is a mount point");
-    mounts.run(&["umount data2/data.mdb"]);
+    mounts.run(&["umount --lazy data2/data.mdb"]);
     mounts.mount_disk("data2", 64);
     cluster.start_as(2, &mut mounts.enter(&cluster.command(2)));
     until_repaired(&cluster, 2, &old);
