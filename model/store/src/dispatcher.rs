@@ -10,9 +10,13 @@
 //! - The state that watches poll never moves backwards, although the node's applied state may.
 //! - A watch waits only while a poll of the newest state would give it no event and no error.
 
-use super::{Batch, Caller, Cursor, Error, Mvcc, Revision, Waiting};
+pub use super::history_index::HistoryIndex;
+
+use super::history_index::Lookup;
+use super::{Batch, Caller, Cursor, Error, Mvcc, Position, Revision, Waiting};
 use paxos_consensus::replica::executor::Executor;
 use std::collections::BTreeMap;
+use std::ops::DerefMut;
 use std::sync::Arc;
 
 /// The maximum number of events that one poll of a watch returns.
@@ -93,7 +97,22 @@ impl Poll {
     /// Returns the next batch of events, of about `budget` bytes: see
     /// [`Mvcc::poll_with_event_limit`].
     pub fn run(&self, budget: usize) -> Result<Batch, Error> {
-        self.state.machine.poll_with_event_limit(&self.caller, &self.cursor, budget, EVENTS_PER_PAGE_MAX)
+        self.run_with_lookup(budget, |_| Lookup::scan_all(&self.state.machine.keyspace))
+    }
+
+    /// Like [`Poll::run`], but a watch that is far behind skips the records of other keys by using
+    /// and extending an index. `lock_index` is called for each lookup. All polls that share an
+    /// index must read states of the same log.
+    pub fn run_with_index<I>(&self, budget: usize, lock_index: impl Fn() -> I) -> Result<Batch, Error>
+    where
+        I: DerefMut<Target = HistoryIndex>,
+    {
+        let keyspace = &self.state.machine.keyspace;
+        self.run_with_lookup(budget, |position| lock_index().look_up(keyspace, &self.cursor, position))
+    }
+
+    fn run_with_lookup(&self, budget: usize, look_up: impl FnMut(Position) -> Lookup) -> Result<Batch, Error> {
+        self.state.machine.poll_with_lookup(&self.caller, &self.cursor, budget, EVENTS_PER_PAGE_MAX, look_up)
     }
 
     /// Whether this poll may reuse the result of `other` instead of running.

@@ -24,10 +24,14 @@ use std::num::NonZero;
 use std::ops::Bound::{self, Excluded, Included, Unbounded};
 use std::sync::Arc;
 
-/// The maximum number of records that [`Keyspace::records_of_key_since`] collects by following the
-/// links from each record of a key to the previous one. If the key has more, the caller scans the
-/// whole history instead.
+/// The maximum number of keys, and of records, that [`Keyspace::records_of_keys_since`] visits. If
+/// there are more, the caller searches the history instead.
 const LINKED_RECORDS_MAX: usize = 256;
+
+/// After following this many links of one key, [`Keyspace::records_of_keys_since`] estimates
+/// whether the key has too many records. Otherwise each poll of a busy key would follow many links
+/// in vain.
+const LINKS_BEFORE_ESTIMATE: usize = 32;
 
 /// The approximate memory that a record uses in addition to [`Record::size`], in bytes.
 const RECORD_OVERHEAD_BYTES: u64 = 128;
@@ -204,15 +208,36 @@ impl Keyspace {
         versions.skip(1)
     }
 
-    /// Returns the records of `key` at and after position `first`, oldest first. Returns `None` if
-    /// there are more than [`LINKED_RECORDS_MAX`].
-    pub(super) fn records_of_key_since(&self, key: &Bytes, first: Position) -> Option<Vec<&SharedRecordVersion>> {
-        let latest = self.latest.get(key).map(|latest| &latest.version).into_iter();
-        let all = latest.flat_map(|latest| std::iter::once(latest).chain(self.older_records_of_key(latest.position())));
-        let mut found =
-            Vec::from_iter(all.take_while(|version| version.position() >= first).take(LINKED_RECORDS_MAX + 1));
-        found.reverse();
-        (found.len() <= LINKED_RECORDS_MAX).then_some(found)
+    /// Returns the records of `keys` at and after `first`, in order. Returns `None` if there are,
+    /// or probably are, more than [`LINKED_RECORDS_MAX`] keys or records.
+    pub(super) fn records_of_keys_since(&self, keys: &KeyRange, first: Position) -> Option<Vec<&RecordVersion>> {
+        let one = keys.is_one().then(|| self.latest.get(&keys.key));
+        let several = one.is_none().then(|| {
+            let later = self.latest.range::<_, Bytes>((Included(&keys.key), Unbounded));
+            later.take_while(|(key, _)| keys.contains(key)).map(|(_, latest)| latest)
+        });
+        let latest = one.flatten().into_iter().chain(several.into_iter().flatten());
+        let mut found = Vec::from_iter(latest.map(|latest| &*latest.version).take(LINKED_RECORDS_MAX + 1));
+        if found.len() > LINKED_RECORDS_MAX {
+            return None;
+        }
+        found.retain(|version| version.position() >= first);
+        for index in 0..found.len() {
+            let newest = found[index].position();
+            let revisions_since = |position: Position| newest.revision.abs_diff(position.revision);
+            let sample_revisions_min = revisions_since(first) / (LINKED_RECORDS_MAX / LINKS_BEFORE_ESTIMATE) as u64;
+            let older = self.older_records_of_key(newest).take_while(|older| older.position() >= first);
+            for (links, version) in (1..).zip(older) {
+                let is_busy =
+                    links == LINKS_BEFORE_ESTIMATE && revisions_since(version.position()) < sample_revisions_min;
+                if is_busy || found.len() == LINKED_RECORDS_MAX {
+                    return None;
+                }
+                found.push(version);
+            }
+        }
+        found.sort_unstable_by_key(|version| version.position());
+        Some(found)
     }
 
     /// Returns the record that `key` had at the history position `until`. The search starts from

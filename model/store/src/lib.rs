@@ -33,6 +33,7 @@ mod error;
 mod etcd_units;
 mod footprint;
 mod history;
+mod history_index;
 mod idempotency;
 mod items;
 mod keyspace;
@@ -63,6 +64,7 @@ mod txn;
 mod users;
 mod waiting;
 mod watch;
+mod watch_search;
 mod write;
 
 #[doc(hidden)]

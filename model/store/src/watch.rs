@@ -7,8 +7,10 @@
 
 use super::Mvcc;
 use super::error::Error;
+use super::history_index::Lookup;
 use super::permission::{Caller, Required};
 use super::record::{KeyRange, Position, Record, Revision};
+use super::watch_search::{Candidate, candidates};
 
 /// The number of bytes by which each examined record reduces the `budget` of [`Mvcc::poll`],
 /// whether or not the record yields an event.
@@ -24,6 +26,20 @@ pub struct Cursor {
     pub next: Revision,
     /// Whether events include [`Event::previous`]. The default is true.
     pub wants_previous: bool,
+    /// Whether puts are events. The default is true.
+    #[doc(hidden)]
+    pub wants_puts: bool,
+    /// Whether deletions are events. The default is true.
+    #[doc(hidden)]
+    pub wants_deletions: bool,
+}
+
+impl Cursor {
+    /// Whether `record` has a key and a type that the watch wants.
+    pub(super) fn selects(&self, record: &Record) -> bool {
+        let wants_type = if record.exists() { self.wants_puts } else { self.wants_deletions };
+        wants_type && self.keys.contains(&record.key)
+    }
 }
 
 /// A change of one key.
@@ -59,7 +75,7 @@ impl Mvcc {
     /// the watch begins after the current revision.
     pub fn watch(&self, keys: KeyRange, start: Revision) -> Cursor {
         let next = if start > 0 { start } else { self.revision() + 1 };
-        Cursor { keys, next, wants_previous: true }
+        Cursor { keys, next, wants_previous: true, wants_puts: true, wants_deletions: true }
     }
 
     /// Returns the events that follow `cursor`, after checking that `caller` may read the watched
@@ -79,6 +95,19 @@ impl Mvcc {
         budget: usize,
         events_max: usize,
     ) -> Result<Batch, Error> {
+        self.poll_with_lookup(caller, cursor, budget, events_max, |_| Lookup::scan_all(&self.keyspace))
+    }
+
+    /// Like [`Mvcc::poll_with_event_limit`], but skips records with the help of `look_up`: see
+    /// [`candidates`].
+    pub(super) fn poll_with_lookup(
+        &self,
+        caller: &Caller,
+        cursor: &Cursor,
+        budget: usize,
+        events_max: usize,
+        look_up: impl FnMut(Position) -> Lookup,
+    ) -> Result<Batch, Error> {
         self.require_feature_level_2()?;
         self.authorize(caller, &Required::Read(cursor.keys.clone()))?;
         if cursor.next < self.compacted() {
@@ -90,14 +119,7 @@ impl Mvcc {
         let mut last = None;
         let mut rest = None;
         let mut next = cursor.next.max(self.revision() + 1);
-        // For a watch of a single key, follow the links between that key's records instead of
-        // scanning the whole history. Speed matters here, because thousands of such watches resume
-        // at once when a node fails.
-        let first = Position::first_in_revision(cursor.next);
-        let keys = &cursor.keys;
-        let of_one_key = keys.is_one().then(|| self.keyspace.records_of_key_since(&keys.key, first)).flatten();
-        let of_all_keys = of_one_key.is_none().then(|| self.keyspace.history.iter_from(first));
-        for version in of_one_key.into_iter().flatten().chain(of_all_keys.into_iter().flatten()) {
+        for Candidate { version, is_selected, cost } in candidates(&self.keyspace, cursor, look_up) {
             let position = &version.position();
             if bytes >= budget && last.is_some_and(|last| last != position.revision) {
                 next = position.revision;
@@ -109,8 +131,8 @@ impl Mvcc {
                 break;
             }
             last = Some(position.revision);
-            bytes += POLL_COST_BYTES_PER_RECORD;
-            if let Some(event) = self.event_for_record(cursor, *position, &version.record) {
+            bytes += cost * POLL_COST_BYTES_PER_RECORD;
+            if is_selected && let Some(event) = self.event_for_record(cursor, *position, &version.record) {
                 bytes += event.record.size() + event.previous.as_ref().map_or(0, Record::size);
                 events.push(event);
             }
@@ -129,19 +151,20 @@ impl Mvcc {
         let Some(first) = batch.rest else { return };
         let mut records =
             self.keyspace.history.iter_from(first).take_while(|version| version.position().revision == first.revision);
-        let page = records.by_ref().take(visits);
+        let page = records.by_ref().take(visits).filter(|version| batch.cursor.selects(&version.record));
         batch.events.extend(
             page.filter_map(|version| self.event_for_record(&batch.cursor, version.position(), &version.record)),
         );
         batch.rest = records.next().map(|version| version.position());
     }
 
+    /// Returns the event for a `record` that `cursor` selects, unless a compaction hides it.
     fn event_for_record(&self, cursor: &Cursor, position: Position, record: &Record) -> Option<Event> {
-        if cursor.keys.contains(&record.key) && !self.is_hidden_by_compaction(record) {
-            let previous = cursor.wants_previous.then(|| self.previous_record(position, record)).flatten();
-            return Some(Event { record: record.clone(), previous });
+        if self.is_hidden_by_compaction(record) {
+            return None;
         }
-        None
+        let previous = cursor.wants_previous.then(|| self.previous_record(position, record)).flatten();
+        Some(Event { record: record.clone(), previous })
     }
 
     /// Whether a watch must skip this record because of a compaction. That is so if a client has

@@ -86,7 +86,7 @@ fn every_constant_has_a_mutant() {
     let exempt = [
         ("RETAIN_BY_AGE", "a marker"),
         ("FEATURE_LEVEL_DRAFT_VERSION", "a name"),
-        ("LINKED_RECORDS_MAX", "only decides how a watch of one key finds its events"),
+        ("LINKED_RECORDS_MAX", "only decides how a watch of few keys finds its events"),
         ("NEWEST_LEVEL", "a name"),
         ("FEATURE_LEVEL_4", "a name; `store-owners` and `cluster-rebuilt` tell the levels apart"),
         ("FEATURE_LEVEL_3", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),

@@ -11,7 +11,7 @@ use super::outbox::ResponseSender;
 use super::status::{Code, OUTCOME_UNKNOWN, REVISION_COMPACTED, Status};
 use super::watch_requests::wait_for_read_barrier;
 use crate::api::body::to_shared_bytes;
-use crate::service::{Consistency, DeferredRecords, Error, PageIterator, PolledEvents, WithRevision};
+use crate::service::{Consistency, DeferredRecords, Error, EventOptions, PageIterator, PolledEvents, WithRevision};
 use paxos_model::mvcc::lock::{self, LockStatus};
 use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use paxos_runtime::host;
@@ -52,7 +52,7 @@ async fn execute_txn_and_collect(call: &Call, txn: Txn) -> Result<WithRevision<T
 async fn wait_for_key_change(call: &Call, keys: KeyRange, revision: Revision) -> Result<(), Status> {
     let mut group = call.service().watches.new_watch_group();
     let confirmed = call.service().watches.read_barrier(&call.context()).await?;
-    group.add(&call.context(), confirmed, keys, revision + 1, false).await?;
+    group.add(&call.context(), confirmed, keys, revision + 1, EventOptions::default()).await?;
     match group.next_events().await.events {
         Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
         Err(error) => Err(error.into()),
@@ -231,7 +231,8 @@ async fn stream_election_leaders(
 ) -> Result<(), Status> {
     let mut group = call.service().watches.new_watch_group();
     let confirmed = wait_for_read_barrier(call).await?;
-    let mut revision = group.add(&call.context(), confirmed, lock::contender_keys(name), 0, false).await?.revision;
+    let mut revision =
+        group.add(&call.context(), confirmed, lock::contender_keys(name), 0, EventOptions::default()).await?.revision;
     let mut leader =
         call.retry_on_transient_errors(|| true, || election_leader_at_revision(call, name, revision)).await?.leader;
     call.mark_authorized();

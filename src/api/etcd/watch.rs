@@ -5,7 +5,7 @@
 //! is one exception under `paxos-etcd`, as in etcd: a response with events that are older than
 //! their watch carries the store's current revision.
 
-use super::answers::{EVENT_TYPE_DELETE, EVENT_TYPE_PUT, Events, event_len, event_type};
+use super::answers::{EVENT_TYPE_DELETE, EVENT_TYPE_PUT, Events, event_len};
 use super::call::{Call, LongLivedCallGuard};
 use super::encoding::WireFormat;
 use super::inbox::RequestReceiver;
@@ -18,7 +18,7 @@ use super::watch_requests::{ReadyWatchRequest, RequestQueue};
 use crate::api::body;
 use crate::api::shares::MemoryReservation;
 use crate::service::{
-    self, Error, MemoryHeldByResponse, PageIterator, ReadBarrierPosition, WatchGroup, WatchPollResult,
+    self, Error, EventOptions, MemoryHeldByResponse, PageIterator, ReadBarrierPosition, WatchGroup, WatchPollResult,
 };
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Event, Revision};
@@ -54,8 +54,6 @@ struct Watch {
     id: i64,
     /// Whether the client chose the watch ID.
     has_client_id: bool,
-    /// The types of events that the client wants.
-    filter: EventFilter,
     wants_progress: bool,
     accepts_fragments: bool,
     /// Whether the watch has had no events since the last progress interval.
@@ -75,60 +73,18 @@ impl Watch {
     }
 }
 
-/// The types of events that a watch receives.
-#[derive(Clone, Copy)]
-struct EventFilter {
-    puts: bool,
-    deletes: bool,
-}
-
-impl EventFilter {
-    fn accepts(self, event: &Event) -> bool {
-        if event_type(event) == EVENT_TYPE_PUT { self.puts } else { self.deletes }
+/// Copies the remaining `events`, so that they no longer keep their version of the store in memory.
+/// Returns the memory reserved for the copy, or `None` if the connection cannot reserve that much.
+async fn copy_out_of_store(events: &mut service::PolledEvents, call: &Call) -> Option<MemoryReservation> {
+    let bytes = body::sum_item_bytes(events, |event| EVENT_MEMORY_OVERHEAD_BYTES + event_len(event)).await;
+    let reservation = call.share.reserve(bytes)?;
+    let mut all = Vec::new();
+    while let Some(page) = events.next_page() {
+        all.extend(page);
+        yield_now().await;
     }
-
-    fn accepts_all(self) -> bool {
-        self.puts && self.deletes
-    }
-}
-
-/// A batch of events, restricted to the types that a watch wants.
-#[derive(Clone)]
-struct FilteredEvents {
-    events: service::PolledEvents,
-    filter: EventFilter,
-}
-
-impl PageIterator for FilteredEvents {
-    type Item = Event;
-
-    fn next_page(&mut self) -> Option<Vec<Event>> {
-        let mut page = self.events.next_page()?;
-        page.retain(|event| self.filter.accepts(event));
-        Some(page)
-    }
-
-    fn pinned_resource(&self) -> MemoryHeldByResponse {
-        self.events.pinned_resource()
-    }
-}
-
-impl FilteredEvents {
-    /// Copies the remaining events, so that they no longer keep their version of the store in
-    /// memory. Returns the memory reserved for the copy, or `None` if the connection cannot reserve
-    /// that much.
-    async fn copy_out_of_store(&mut self, call: &Call) -> Option<MemoryReservation> {
-        let reservation = call
-            .share
-            .reserve(body::sum_item_bytes(self, |event| EVENT_MEMORY_OVERHEAD_BYTES + event_len(event)).await)?;
-        let mut all = Vec::new();
-        while let Some(page) = self.next_page() {
-            all.extend(page);
-            yield_now().await;
-        }
-        self.events.replace_unread_events(all);
-        Some(reservation)
-    }
+    events.replace_unread_events(all);
+    Some(reservation)
 }
 
 /// The state of one `Watch` call.
@@ -270,9 +226,14 @@ impl WatchStream<'_> {
             }
             () => None,
         };
+        let options = EventOptions {
+            puts: !request.filters.contains(&EVENT_TYPE_PUT),
+            deletions: !request.filters.contains(&EVENT_TYPE_DELETE),
+            previous_records: request.prev_kv,
+        };
         let context = self.call.context();
         let added = match invalid_reason {
-            None => self.group.add(&context, confirmed, keys, request.start_revision, request.prev_kv).await,
+            None => self.group.add(&context, confirmed, keys, request.start_revision, options).await,
             Some(invalid_reason) => match self.call.service().monitor.applied_revision(&context).await {
                 Ok(revision) => return self.refuse_watch_creation(revision, invalid_reason.into()).await,
                 Err(error) => Err(error),
@@ -293,10 +254,6 @@ impl WatchStream<'_> {
         let watch = Watch {
             id,
             has_client_id: request.watch_id != 0,
-            filter: EventFilter {
-                puts: !request.filters.contains(&EVENT_TYPE_PUT),
-                deletes: !request.filters.contains(&EVENT_TYPE_DELETE),
-            },
             wants_progress: request.progress_notify,
             accepts_fragments: request.fragment,
             is_quiet: true,
@@ -324,22 +281,21 @@ impl WatchStream<'_> {
         self.outbox.send(WatchResponse { canceled: true, ..self.empty_response(id, revision) }).await
     }
 
-    /// Sends `events` to each watch whose internal number is in `numbers`. If the batch is small
-    /// and none of these watches filters events, the events are encoded only once, and the messages
-    /// are combined into a few HTTP/2 frames.
+    /// Sends `events` to each watch whose internal number is in `numbers`. If the batch is small,
+    /// the events are encoded only once, and the messages are combined into a few HTTP/2 frames.
     async fn deliver_to_watches(
         &mut self,
         numbers: Vec<u64>,
         events: Result<service::PolledEvents, Error>,
     ) -> Result<(), Status> {
-        let wants_all = |number| self.watches.get(number).is_some_and(|watch| watch.filter.accepts_all());
+        let is_open = |number| self.watches.contains_key(number);
         let is_whole = |it: &service::PolledEvents| {
             (it.batch.progress.is_some() || numbers.len() > 1)
                 && it.batch.rest.is_none()
                 && it.batch.events.iter().map(event_len).sum::<usize>() <= FRAGMENT_BYTES_MAX
         };
         let whole = match events {
-            Ok(events) if numbers.iter().all(wants_all) && is_whole(&events) => events,
+            Ok(events) if numbers.iter().all(is_open) && is_whole(&events) => events,
             events => {
                 for (number, events) in numbers.iter().copied().zip(std::iter::repeat_n(events, numbers.len())) {
                     self.send_polled_events(WatchPollResult { number, events }).await?;
@@ -417,19 +373,18 @@ impl WatchStream<'_> {
         self.send_as_one_response(number, events).await
     }
 
-    async fn send_as_one_response(&mut self, number: u64, events: service::PolledEvents) -> Result<(), Status> {
-        let Watch { id, filter, accepts_fragments, .. } = self.watches[&number];
-        let last_revision = events.batch.events.iter().rfind(|it| filter.accepts(it)).map(|it| it.record.mod_revision);
+    async fn send_as_one_response(&mut self, number: u64, mut events: service::PolledEvents) -> Result<(), Status> {
+        let Watch { id, accepts_fragments, .. } = self.watches[&number];
+        let last_revision = events.batch.events.last().map(|it| it.record.mod_revision);
         let format = self.outbox.format();
         let head = self.response_for_events(id, self.sends_past_events_like_etcd(number, &events), &events);
-        let mut wanted = FilteredEvents { events, filter };
         let last = if accepts_fragments {
-            let events = Box::pin(self.send_fragments(wanted, &head)).await?;
+            let events = Box::pin(self.send_fragments(events, &head)).await?;
             (!events.is_empty()).then(|| Events::new(format, events).encode_response(format, &head))
-        } else if wanted.events.batch.rest.is_some() {
-            Events::from_pages(wanted).await.map(|events| events.encode_response(format, &head))
+        } else if events.batch.rest.is_some() {
+            Events::from_pages(events).await.map(|events| events.encode_response(format, &head))
         } else {
-            wanted
+            events
                 .next_page()
                 .filter(|it| !it.is_empty())
                 .map(|events| Events::new(format, events).encode_response(format, &head))
@@ -442,7 +397,11 @@ impl WatchStream<'_> {
 
     /// Splits the events `wanted` into fragments, and sends all but the last. Returns the events of
     /// the last fragment, which the caller sends.
-    async fn send_fragments(&self, mut wanted: FilteredEvents, head: &WatchResponse) -> Result<Vec<Event>, Status> {
+    async fn send_fragments(
+        &self,
+        mut wanted: service::PolledEvents,
+        head: &WatchResponse,
+    ) -> Result<Vec<Event>, Status> {
         let format = self.outbox.format();
         let head = WatchResponse { fragment: true, ..head.clone() };
         let mut events = Vec::new();
@@ -467,7 +426,7 @@ impl WatchStream<'_> {
                         tokio::select! {
                             sent = &mut sent => break sent?,
                             Some(()) = OptionFuture::from(outdated.as_mut()) => {
-                                _copied = wanted.copy_out_of_store(self.call).await;
+                                _copied = copy_out_of_store(&mut wanted, self.call).await;
                                 outdated = None;
                             }
                             () = sleep(CLIENT_READ_STALL_TIMEOUT), if keeps_old_version => return Err(self.outbox.abort()),
@@ -477,7 +436,7 @@ impl WatchStream<'_> {
                 }
                 events.push(event);
             }
-            if wanted.events.batch.rest.is_some() {
+            if wanted.batch.rest.is_some() {
                 yield_now().await;
             }
         }

@@ -10,7 +10,7 @@ use super::records::{parse_key_range, saturating_i64, write_field, write_numeric
 use super::request::HttpRequest;
 use super::response::{self, HandlerResult};
 use crate::api::body::{self, EventEncodingCache, ResponseBody};
-use crate::service::{PolledEvents, Service, Watcher};
+use crate::service::{EventOptions, PolledEvents, Service, Watcher};
 use futures_util::{StreamExt, stream};
 use paxos_model::mvcc::{Event, Record, Revision};
 use paxos_runtime::host::PerProcess;
@@ -85,7 +85,7 @@ async fn next_watch_response_line(
 pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&["key", "prefix", "end", "revision", "previous", "encoding"])?;
     let encoding = KeyValueEncoding::from_request(request)?;
-    let wants_previous = request.bool_parameter("previous")?;
+    let previous_records = request.bool_parameter("previous")?;
     let key = request.parameter("key")?;
     let prefix = request.parameter("prefix")?;
     let end = request.parameter("end")?;
@@ -95,7 +95,7 @@ pub(super) async fn watch(service: &Service, request: &HttpRequest, _: &str) -> 
         .watches
         .watch(&request.context(), keys, request.number_parameter("revision")?.map_or(0, saturating_i64))
         .await?;
-    started_watch.value.set_include_previous_record(wants_previous);
+    started_watch.value.set_event_options(EventOptions { previous_records, ..EventOptions::default() });
     let first = stream::iter([progress_line(started_watch.value.next_revision())]);
     let lines = first
         .chain(stream::unfold(Some(started_watch.value), move |watcher| next_watch_response_line(encoding, watcher)));

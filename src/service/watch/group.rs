@@ -1,6 +1,6 @@
 //! Groups of watches that share one client stream. A single task polls them in turn.
 
-use super::streams::{PolledEvents, Watcher, WatcherNotifier};
+use super::streams::{EventOptions, PolledEvents, Watcher, WatcherNotifier};
 use super::watches::Watches;
 use crate::service::request::{Context, Error, WithRevision};
 use paxos_model::mvcc::dispatcher::common_progress_revision;
@@ -10,6 +10,7 @@ use paxos_runtime::node::Consistency;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 
 /// [`WatchGroup::poll_all`] stops polling further watches once it has collected this many events.
 const EVENTS_PER_GROUP_POLL_MAX: usize = 4096;
@@ -92,7 +93,7 @@ impl WatchGroup {
         confirmed: ReadBarrierPosition,
         keys: KeyRange,
         start: Revision,
-        wants_previous: bool,
+        options: EventOptions,
     ) -> Result<WithRevision<u64>, Error> {
         let state = self.watches.node.applied_state(context.latest_deadline(), confirmed.slot).await?;
         self.watches.auth.authorize_with_permissions(
@@ -105,7 +106,7 @@ impl WatchGroup {
         let start = if start > 0 { start } else { revision + 1 };
         let WithRevision { repeated, value: mut watcher, .. } =
             self.watches.begin_watch(context, state, keys, start, Some(self.notifier.clone()))?;
-        watcher.set_include_previous_record(wants_previous);
+        watcher.set_event_options(options);
         let number = watcher.number;
         self.watchers.insert(number, watcher);
         self.notifier.notify(number);
@@ -127,16 +128,23 @@ impl WatchGroup {
     /// numbers of the watches that the result is for, since identical watches share one poll.
     /// Cancel safe: dropping the future loses no events.
     pub(crate) async fn next_events(&mut self) -> SharedPollResult {
+        let mut must_yield = false;
         loop {
+            if std::mem::take(&mut must_yield) {
+                yield_now().await;
+            }
             consume_budget().await;
             self.last_polled = self.notifier.next_notified_watcher_after(self.last_polled).await;
             let Some(watcher) = self.watchers.get_mut(&self.last_polled) else { continue };
             let (events, poll) = match watcher.prepare_poll().and_then(|poll| Ok((watcher.execute_poll(&poll)?, poll)))
             {
-                Ok((events, _)) if events.batch.events.is_empty() => continue,
                 Ok(polled) => polled,
                 Err(error) => return SharedPollResult { numbers: vec![self.last_polled], events: Err(error) },
             };
+            if events.batch.events.is_empty() {
+                must_yield = events.is_behind();
+                continue;
+            }
             let mut numbers = vec![self.last_polled];
             // Do not share a batch that has further pages (`rest`). Those pages are read from an
             // applied state, which the other watches would keep in memory while the client stalls.

@@ -3,10 +3,11 @@
 mod dispatcher;
 mod expiry;
 mod group;
+mod index;
 mod keys;
 mod streams;
 mod watches;
 
 pub(crate) use group::{ReadBarrierPosition, WatchGroup, WatchPollResult};
-pub(crate) use streams::{PolledEvents, Watcher};
+pub(crate) use streams::{EventOptions, PolledEvents, Watcher};
 pub(crate) use watches::Watches;

@@ -11,6 +11,7 @@
 //! - Every batch, even an empty one, comes from a poll, and every poll authorizes the caller.
 //! - Between batches, a watcher holds neither a state nor events, and blocks no other task.
 
+use super::index::SharedHistoryIndex;
 use crate::service::node::AppliedState;
 use crate::service::request::{Caller, Error, UnavailableReason};
 use crate::service::store::{KEYS_PER_PAGE, MemoryHeldByResponse, PageIterator};
@@ -20,11 +21,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::task::coop::consume_budget;
+use tokio::task::yield_now;
 use tokio::time::{Instant, sleep_until};
 
 /// The target size of a batch of events. A batch that has reached this size ends after the last
 /// event of the current revision.
 const EVENT_BATCH_TARGET_BYTES: usize = 32 << 10;
+
+/// Which events a watch delivers, and what they contain.
+#[derive(Clone, Copy)]
+pub(crate) struct EventOptions {
+    pub(crate) puts: bool,
+    pub(crate) deletions: bool,
+    /// Whether each event includes the previous record of its key, which takes extra time to look
+    /// up.
+    pub(crate) previous_records: bool,
+}
+
+impl Default for EventOptions {
+    fn default() -> EventOptions {
+        EventOptions { puts: true, deletions: true, previous_records: false }
+    }
+}
 
 /// The events that one poll of a watch returns. The events of a very large revision stay in the
 /// store, and are read page by page.
@@ -56,6 +74,12 @@ impl PageIterator for PolledEvents {
 }
 
 impl PolledEvents {
+    /// Whether the watch is still catching up. Such a poll has used its whole budget even if it
+    /// found no event, so other tasks should run before the next one.
+    pub(super) fn is_behind(&self) -> bool {
+        self.batch.cursor.next <= self.revision
+    }
+
     /// Replaces the events that have not been read yet with the complete list `all`. No more pages
     /// need to be read from the store, so this also releases the store state that was kept for that
     /// purpose.
@@ -85,6 +109,7 @@ pub(super) struct RangeWatchers {
     registry: Mutex<WatcherRegistry>,
     /// Publishes whether at least one watcher is registered on this node.
     pub(super) has_watchers: watch::Sender<bool>,
+    pub(super) index: Arc<SharedHistoryIndex>,
 }
 
 #[derive(Default)]
@@ -295,10 +320,10 @@ impl Watcher {
         self.cursor.next
     }
 
-    /// Sets whether each event includes the previous record of its key, which takes extra time to
-    /// look up.
-    pub(crate) fn set_include_previous_record(&mut self, wants_previous: bool) {
-        self.cursor.wants_previous = wants_previous;
+    pub(crate) fn set_event_options(&mut self, options: EventOptions) {
+        self.cursor.wants_puts = options.puts;
+        self.cursor.wants_deletions = options.deletions;
+        self.cursor.wants_previous = options.previous_records;
     }
 
     /// Waits for the next events. Returns an empty batch if there are none by `until`. An error
@@ -313,6 +338,9 @@ impl Watcher {
             let events = self.poll()?;
             if !events.batch.events.is_empty() || Instant::now() >= until {
                 return Ok(events);
+            }
+            if events.is_behind() {
+                yield_now().await;
             }
             consume_budget().await;
             tokio::select! {
@@ -340,7 +368,7 @@ impl Watcher {
     /// `poll` comes from [`Watcher::prepare_poll`]. The watcher is notified when there may be more
     /// events.
     pub(super) fn execute_poll(&mut self, poll: &Poll) -> Result<PolledEvents, Error> {
-        let batch = poll.run(EVENT_BATCH_TARGET_BYTES)?;
+        let batch = poll.run_with_index(EVENT_BATCH_TARGET_BYTES, || self.streams.index.lock())?;
         self.advance_cursor_past_batch(poll, &batch);
         Ok(PolledEvents {
             state: batch.rest.map(|_| poll.state.clone()),

@@ -75,6 +75,7 @@ impl Watches {
     pub(crate) fn spawn_background_tasks(&self, tasks: &mut JoinSet<()>) {
         host::spawn_in(tasks, self.keys.clone().run(self.node.clone()));
         host::spawn_in(tasks, dispatch_states_to_watchers(self.node.clone(), self.streams.clone()));
+        host::spawn_in(tasks, self.streams.index.clone().free_when_idle());
         host::spawn_in(tasks, expiry::publish_expiring_revision(self.node.clone(), self.expiring.clone()));
     }
 

@@ -8,8 +8,8 @@ use super::requests::{
 };
 use super::search::{Distances, Search, USERS};
 use super::{
-    Questions, ages, bulk, capacity, cases, laws, listings, locks, operators, outlier_member, owners, quotas, random,
-    released, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
+    Questions, ages, bulk, capacity, cases, catching_up, laws, listings, locks, operators, outlier_member, owners,
+    quotas, random, released, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
 };
 use crate::scopes::standalone::Method::{self, Cases, Seeded, SingleSteps};
 use crate::scopes::standalone::{Alone, Found, ListedScope};
@@ -216,6 +216,13 @@ pub(crate) static SCOPES: &[ListedScope] = &[
         "No element of a long list is left out: of compares, permissions, revisions, watches or leases.",
         "no replicas; fixed cases with lists at their limits, and 12,000 revisions, watches and leases",
         || run_cases(&bulk::CASES),
+    ),
+    scope(
+        Cases,
+        "store-catching-up",
+        "Watches that catch up get the events of a plain scan, without each reading the history.",
+        "no replicas; fixed cases with up to 30,000 records, in states before and after a compaction",
+        || run_cases(&catching_up::CASES),
     ),
     scope(
         Seeded,

@@ -6,6 +6,7 @@ mod bulk;
 mod capacity;
 mod cases;
 mod catalogue;
+mod catching_up;
 mod generated;
 mod laws;
 mod listings;
