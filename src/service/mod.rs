@@ -82,4 +82,6 @@ pub(crate) use store::KEYS_PER_PAGE;
 pub(crate) use store::{
     DeferredRecords, InMemoryPages, KeyReadResult, MemoryHeldByResponse, PageIterator, PagedRecords,
 };
-pub(crate) use watch::{EventOptions, PolledEvents, ReadBarrierPosition, WatchGroup, WatchPollResult, Watcher};
+pub(crate) use watch::{
+    EventOptions, PolledEvents, ReadBarrierPosition, SharedPollResult, WatchGroup, WatchPollResult, Watcher,
+};

@@ -83,8 +83,17 @@ fn valid_history() -> History {
         batch(46, &[(&b, None), (&c, None)], 5),
         batch(180, &[(&no_b, Some(&b)), (&no_c, Some(&c))], 6),
     ];
-    let whole =
-        Watch { node: 0, user: None, begin: 0, keys: all(), start: 1, previous: true, batches, compacted: None };
+    let whole = Watch {
+        node: 0,
+        user: None,
+        begin: 0,
+        keys: all(),
+        start: 1,
+        is_linearizable: true,
+        previous: true,
+        batches,
+        compacted: None,
+    };
     let first = Watch { node: 1, user: Some(1), batches: whole.batches[..2].to_vec(), ..whole.clone() };
     let resumed = Watch { node: 2, begin: 30, start: 4, batches: whole.batches[2..].to_vec(), ..whole.clone() };
     History {

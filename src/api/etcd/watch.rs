@@ -18,7 +18,8 @@ use super::watch_requests::{ReadyWatchRequest, RequestQueue};
 use crate::api::body;
 use crate::api::shares::MemoryReservation;
 use crate::service::{
-    self, Error, EventOptions, MemoryHeldByResponse, PageIterator, ReadBarrierPosition, WatchGroup, WatchPollResult,
+    self, Error, EventOptions, MemoryHeldByResponse, PageIterator, ReadBarrierPosition, SharedPollResult, WatchGroup,
+    WatchPollResult,
 };
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Event, Revision};
@@ -103,6 +104,16 @@ struct WatchStream<'a> {
     long_lived: Option<LongLivedCallGuard>,
 }
 
+/// The next thing that a stream does. Each may wait for the client to read.
+enum StreamTask {
+    Answer(ReadyWatchRequest),
+    Deliver(SharedPollResult),
+    /// Sends progress to the watches that had no events in the last progress interval.
+    NotifyQuietWatches,
+    /// Sends progress to the watches whose clients would resume before this revision.
+    NotifyWatchesBefore(Revision),
+}
+
 pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &ResponseSender) -> Result<(), Status> {
     outbox.send_headers()?;
     let group = call.service().watches.new_watch_group();
@@ -136,24 +147,25 @@ pub(super) async fn watch(call: &Call, inbox: &mut RequestReceiver, outbox: &Res
             was_used = true;
         }
         let needs_ticks = expiring.is_some();
-        tokio::select! {
-            request = requests.next(), if has_requests => match request? {
-                Some(ReadyWatchRequest::Create(create, reservation, confirmed)) => {
-                    if create.progress_notify && !needs_ticks {
-                        ticks.reset();
-                        expiring = Some(call.service().watches.subscribe_to_expiring_revision());
-                    }
-                    Box::pin(stream.create_watch(create, reservation, confirmed)).await?;
+        let task = tokio::select! {
+            request = requests.next(), if has_requests => {
+                let Some(request) = request? else {
+                    has_requests = false;
+                    continue;
+                };
+                if !needs_ticks && matches!(&request, ReadyWatchRequest::Create(create, ..) if create.progress_notify) {
+                    ticks.reset();
+                    expiring = Some(call.service().watches.subscribe_to_expiring_revision());
                 }
-                Some(ReadyWatchRequest::Cancel(id)) => stream.cancel_watch(id).await?,
-                Some(ReadyWatchRequest::Progress) => stream.answer_progress_request().await?,
-                None => has_requests = false,
-            },
-            polled = stream.group.next_events() => stream.deliver_to_watches(polled.numbers, polled.events).await?,
-            _ = ticks.tick(), if needs_ticks => stream.send_progress_notifications(|watch| replace(&mut watch.is_quiet, true)).await?,
-            Some(revision) = next_changed_revision(&mut expiring) => stream.send_progress_notifications(|watch| watch.reported_revision < revision).await?,
+                StreamTask::Answer(request)
+            }
+            polled = stream.group.next_events() => StreamTask::Deliver(polled),
+            _ = ticks.tick(), if needs_ticks => StreamTask::NotifyQuietWatches,
+            Some(revision) = next_changed_revision(&mut expiring) => StreamTask::NotifyWatchesBefore(revision),
             Some(()) = OptionFuture::from(idle_eviction.as_mut()) => return Err(CLIENT_STALLED),
-        }
+        };
+        // Boxed, so that an idle stream does not hold the memory of this future.
+        requests.read_during(Box::pin(stream.run(task)).as_mut()).await?;
     }
     Ok(())
 }
@@ -177,6 +189,23 @@ fn to_cancel_reason(call: &Call, error: Error) -> Result<String, Status> {
 }
 
 impl WatchStream<'_> {
+    async fn run(&mut self, task: StreamTask) -> Result<(), Status> {
+        match task {
+            StreamTask::Answer(ReadyWatchRequest::Create(create, reservation, confirmed)) => {
+                Box::pin(self.create_watch(create, reservation, confirmed)).await
+            }
+            StreamTask::Answer(ReadyWatchRequest::Cancel(id)) => self.cancel_watch(id).await,
+            StreamTask::Answer(ReadyWatchRequest::Progress) => self.answer_progress_request().await,
+            StreamTask::Deliver(polled) => self.deliver_to_watches(polled.numbers, polled.events).await,
+            StreamTask::NotifyQuietWatches => {
+                self.send_progress_notifications(|watch| replace(&mut watch.is_quiet, true)).await
+            }
+            StreamTask::NotifyWatchesBefore(revision) => {
+                self.send_progress_notifications(|watch| watch.reported_revision < revision).await
+            }
+        }
+    }
+
     fn empty_response(&self, watch_id: i64, revision: Revision) -> WatchResponse {
         WatchResponse { header: self.call.response_header(revision), watch_id, ..WatchResponse::default() }
     }

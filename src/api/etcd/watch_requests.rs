@@ -3,6 +3,9 @@
 //! A watch is created only after a read barrier. Create requests that arrive together share one
 //! barrier, and later requests start their own barrier without waiting for it. Requests are
 //! processed in order, and never delay the delivery of events.
+//!
+//! Under `paxos-etcd`, a watch begins at the revision that the node had when it read the request.
+//! So the queue also reads requests while the stream waits for its client to take a response.
 
 use super::call::Call;
 use super::inbox::RequestReceiver;
@@ -12,8 +15,10 @@ use crate::api::shares::MemoryReservation;
 use crate::service::ReadBarrierPosition;
 use futures_util::FutureExt;
 use futures_util::future::OptionFuture;
+use paxos_model::mvcc::Revision;
 use paxos_runtime::host;
 use std::collections::VecDeque;
+use std::pin::Pin;
 use tokio::task::JoinSet;
 
 /// The approximate memory of a watch, excluding its keys, in bytes.
@@ -24,6 +29,9 @@ const QUEUED_REQUEST_MEMORY_BYTES: usize = 256;
 const REQUESTS_PER_BARRIER_MAX: usize = 1024;
 /// The node stops reading from a watch stream while this many of its requests are queued.
 const QUEUED_REQUESTS_MAX: usize = 64 << 10;
+/// The same limit while the stream waits to send a response. It is lower, so that flow control
+/// slows a client that does not read, before its requests use up the connection's share of memory.
+const QUEUED_REQUESTS_WHILE_SENDING_MAX: usize = 1024;
 
 pub(super) enum ReadyWatchRequest {
     Create(WatchCreateRequest, MemoryReservation, ReadBarrierPosition),
@@ -38,7 +46,15 @@ enum QueueEntry {
     /// The barrier runs in its own task, so that a slow client cannot delay it. A delayed barrier
     /// would keep an old version of the store in memory.
     Barrier(JoinSet<Result<ReadBarrierPosition, Status>>),
-    Request(WatchRequest, MemoryReservation),
+    Request(QueuedRequest),
+}
+
+struct QueuedRequest {
+    request: WatchRequest,
+    reservation: MemoryReservation,
+    /// The revision after which the requested watch begins, unless its barrier or the client
+    /// determines that.
+    begins_after: Option<Revision>,
 }
 
 pub(super) struct RequestQueue<'a> {
@@ -87,10 +103,23 @@ impl<'a> RequestQueue<'a> {
         }
     }
 
+    /// Runs `work` to its end. Under `paxos-etcd`, queues the requests that arrive meanwhile.
+    pub(super) async fn read_during<T>(&mut self, mut work: Pin<&mut impl Future<Output = T>>) -> T {
+        let reads_ahead = self.call.service().uses_etcd_flags();
+        loop {
+            let reads = reads_ahead && self.end.is_none() && self.waiting.len() < QUEUED_REQUESTS_WHILE_SENDING_MAX;
+            tokio::select! {
+                biased;
+                done = &mut work => return done,
+                first = self.inbox.receive(), if reads => self.queue_arrived_requests(first),
+            }
+        }
+    }
+
     /// Removes and returns the first queued request. Returns `None` if there is none, or if it
     /// still waits for a read barrier.
     fn pop_ready_request(&mut self) -> Option<ReadyWatchRequest> {
-        while let Some(QueueEntry::Request(request, reservation)) =
+        while let Some(QueueEntry::Request(QueuedRequest { request, reservation, begins_after })) =
             self.waiting.pop_front_if(|it| matches!(it, QueueEntry::Request(..)))
         {
             if self.waiting.is_empty() {
@@ -99,12 +128,11 @@ impl<'a> RequestQueue<'a> {
             }
             match request {
                 WatchRequest { create_request: Some(create), .. } => {
-                    return Some(ReadyWatchRequest::Create(
-                        create,
-                        reservation,
-                        self.last_barrier
-                            .expect("a read barrier should have completed, because one precedes each create request"),
-                    ));
+                    let passed = self
+                        .last_barrier
+                        .expect("a read barrier should have completed, because one precedes each create request");
+                    let position = begins_after.map_or(passed, |revision| passed.with_revision(revision));
+                    return Some(ReadyWatchRequest::Create(create, reservation, position));
                 }
                 WatchRequest { cancel_request: Some(cancel), .. } => {
                     return Some(ReadyWatchRequest::Cancel(cancel.watch_id));
@@ -139,7 +167,9 @@ impl<'a> RequestQueue<'a> {
                 break;
             };
             first_creation = first_creation.or(create.map(|_| self.waiting.len()));
-            self.waiting.push_back(QueueEntry::Request(request, reservation));
+            let begins_now = create.is_some_and(|create| create.start_revision == 0);
+            let begins_after = self.call.service().watches.revision_at_request().filter(|_| begins_now);
+            self.waiting.push_back(QueueEntry::Request(QueuedRequest { request, reservation, begins_after }));
         }
         if self.waiting.len() > before {
             self.call.postpone_token_expiry();

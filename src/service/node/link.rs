@@ -8,7 +8,7 @@
 use futures_util::future::{BoxFuture, Either, join};
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt, StreamExt};
-use paxos_model::mvcc::{Command, Mvcc, Reply};
+use paxos_model::mvcc::{Command, Mvcc, Reply, Revision};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::OperationId;
@@ -74,6 +74,7 @@ pub(super) trait LoopHandle: Send + Sync {
     fn queue_barrier(&self, consistency: Consistency, timeout_ms: u32) -> Result<ReadBarrierFuture, Overloaded>;
     fn queue_lengths(&self) -> [(&'static str, usize); 2];
     fn members(&self, file: &[Member]) -> Members;
+    fn applied_revision(&self) -> Revision;
     fn is_behind_leader(&self) -> bool;
     fn is_removed(&self) -> bool;
     fn is_fenced_for_memory(&self) -> bool;
@@ -179,6 +180,10 @@ impl<M: Hosted> LoopHandle for NodeHandle<M> {
 
     fn members(&self, file: &[Member]) -> Members {
         Members::new(file, self)
+    }
+
+    fn applied_revision(&self) -> Revision {
+        NodeHandle::applied_revision(self)
     }
 
     fn is_behind_leader(&self) -> bool {

@@ -4,7 +4,7 @@
 use super::admission::AdmissionControl;
 use super::link::NodeLoopLink;
 use super::reads::ReadQueue;
-use paxos_model::mvcc::RequestLimits;
+use paxos_model::mvcc::{RequestLimits, Revision};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::{Member, Members};
@@ -23,7 +23,7 @@ use paxos_runtime::transport::{AddressBook, DiskRefusals, PeerVersions};
 use stateright::actor::Id;
 use std::fmt::Debug;
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
@@ -153,6 +153,8 @@ pub(crate) struct Node {
     /// Whether this node was started with an etcd snapshot to bootstrap from, and has not yet seen
     /// the cluster finish restoring that snapshot.
     pub(super) awaits_initial_snapshot: AtomicBool,
+    /// Whether a linearizable read has succeeded since this node started.
+    pub(super) has_caught_up: AtomicBool,
     pub(crate) about: Arc<About>,
     pub(crate) deployment: NodeEnvironment,
     /// The members with their addresses.
@@ -189,6 +191,7 @@ impl Node {
             admission,
             reads: Default::default(),
             awaits_initial_snapshot,
+            has_caught_up: Default::default(),
             about: Arc::new(about),
             deployment,
             members,
@@ -199,6 +202,12 @@ impl Node {
     /// Returns the status that the node loop publishes.
     pub(crate) fn status(&self) -> &watch::Receiver<Status> {
         &self.link.status
+    }
+
+    /// Returns the revision that this node has applied, without waiting. Returns `None` if the node
+    /// has not caught up since its start, because its state may then be of any age.
+    pub(crate) fn revision_if_caught_up(&self) -> Option<Revision> {
+        self.has_caught_up.load(Ordering::Acquire).then(|| self.link.handle.applied_revision())
     }
 
     /// Returns the cluster's settings, as this node has applied them.

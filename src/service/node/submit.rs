@@ -20,7 +20,7 @@ use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, WaitMode};
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::Ordering::{Relaxed, Release};
 use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, timeout_at};
@@ -325,7 +325,13 @@ impl Node {
     /// `consistency` must see. Returns the first slot that was not yet applied at that time.
     pub(crate) async fn run_read_barrier(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
         self.check_may_serve_clients()?;
-        self.queue_barrier(deadline, consistency)?.await
+        self.queue_barrier(deadline, consistency)?.await.inspect(|_| self.record_passed_barrier(consistency))
+    }
+
+    fn record_passed_barrier(&self, consistency: Consistency) {
+        if consistency == Consistency::Linearizable {
+            self.has_caught_up.store(true, Release);
+        }
     }
 
     fn queue_barrier(
@@ -375,7 +381,9 @@ impl Node {
         let interrupted_if_stopping =
             |error| if *self.stop.borrow() { Error::read_failed(INTERRUPTED_MESSAGE) } else { error };
         let passed = self.queue_barrier(deadline, consistency).map_err(interrupted_if_stopping)?;
-        next_applied_state(states, deadline, passed.await?).await
+        let slot = passed.await?;
+        self.record_passed_barrier(consistency);
+        next_applied_state(states, deadline, slot).await
     }
 
     /// Wakes the node loop for queued requests. Never returns.

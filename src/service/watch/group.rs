@@ -48,6 +48,15 @@ impl Watches {
         WatchGroup { watches: self.clone(), notifier: Arc::default(), watchers: BTreeMap::new(), last_polled: 0 }
     }
 
+    /// Returns the revision after which a watch of etcd's API begins, if it is requested now and
+    /// names no start revision. Returns `None` if the watch begins at its read barrier instead.
+    ///
+    /// etcd creates a watch at once, so its clients write without waiting for the response. A watch
+    /// of `paxos-etcd` must show those writes, however long its barrier takes.
+    pub(crate) fn revision_at_request(&self) -> Option<Revision> {
+        self.node.revision_if_caught_up().filter(|_| self.node.deployment.serving.is_like_etcd)
+    }
+
     /// Waits until this node has applied every write acknowledged so far (a linearizable read
     /// barrier), and returns the slot and revision that were reached. All watches that the client
     /// has requested so far can start from that position.
@@ -81,6 +90,14 @@ impl Watches {
 pub(crate) struct ReadBarrierPosition {
     slot: Slot,
     revision: Revision,
+}
+
+impl ReadBarrierPosition {
+    /// Makes a watch begin after `revision`, which this node had applied before the barrier began.
+    /// The watch is still authorized by a state that has passed the barrier.
+    pub(crate) fn with_revision(self, revision: Revision) -> ReadBarrierPosition {
+        ReadBarrierPosition { revision, ..self }
+    }
 }
 
 impl WatchGroup {

@@ -16,6 +16,7 @@ mod limits;
 mod maintenance;
 mod memory;
 mod mounts;
+mod new_watches;
 mod odd_member;
 mod peer_certificates;
 mod proxies;

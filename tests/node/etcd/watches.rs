@@ -152,3 +152,37 @@ fn watches_of_the_same_keys_each_get_their_own_events_once() {
         }
     }
 }
+
+#[test]
+fn watches_that_catch_up_over_many_writes_get_only_their_own_events() {
+    let cluster = one_node();
+    let client = Client::at(&cluster.http_addresses[0]);
+    let put_all = |prefix: &str| {
+        let put = |number| message().with(2, message().with(1, format!("{prefix}{number:03}")).with(2, "v"));
+        client.call(TXN, (0..100).fold(message(), |txn, number| txn.with(2, put(number)))).unwrap().revision()
+    };
+    // The quiet range has too many keys to look at each, and the busy one fills several segments of
+    // the index.
+    let start = ["quiet/a", "quiet/b", "quiet/c"].map(put_all)[2] + 1;
+    for round in 0..150 {
+        put_all("busy/");
+        if round % 50 == 25 {
+            client.put("quiet/b050", round.to_string());
+            client.call("/etcdserverpb.KV/DeleteRange", message().with(1, "busy/007")).unwrap();
+        }
+    }
+    let from_start = |key: &str, end: &str| message().with(1, key).with(2, end).with_number(3, start);
+    let quiet = ["25", "75", "125"].map(|value| ("quiet/b050".to_owned(), value.to_owned()));
+    let deletions = [(); 3].map(|()| ("busy/007".to_owned(), String::new()));
+    for (request, wanted) in
+        [(from_start("quiet/", "quiet0"), quiet), (from_start("busy/", "busy0").with(5, [0]), deletions)]
+    {
+        let mut stream = client.open(WATCH);
+        create(&mut stream, request);
+        let mut shown = Vec::new();
+        while shown.len() < wanted.len() {
+            shown.extend(events(&stream.next().unwrap()).1);
+        }
+        assert_eq!(shown, wanted);
+    }
+}

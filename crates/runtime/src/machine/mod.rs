@@ -209,6 +209,13 @@ pub trait Hosted: StateMachine {
         self.clone()
     }
 
+    /// Returns the current revision, or 0 if the machine has no revisions. The node loop calls this
+    /// in every iteration.
+    #[doc(hidden)]
+    fn applied_revision(&self) -> i64 {
+        0
+    }
+
     /// Returns the revision and the number of keys. This may scan the whole state.
     #[doc(hidden)]
     fn data_summary(&self) -> Option<DataSummary> {

@@ -51,6 +51,10 @@ impl Hosted for Mvcc {
         Mvcc::adds_data(command)
     }
 
+    fn applied_revision(&self) -> i64 {
+        self.revision()
+    }
+
     fn data_summary(&self) -> Option<super::DataSummary> {
         let keys = self.count(&paxos_model::mvcc::KeyRange::all()) as u64;
         self.released().is_none().then(|| super::DataSummary { revision: self.revision(), keys })

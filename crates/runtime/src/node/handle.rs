@@ -218,6 +218,13 @@ impl<M: Hosted> NodeHandle<M> {
         self.states.subscribe()
     }
 
+    /// Returns the highest revision that this node has applied. Unlike [`NodeHandle::applied`],
+    /// this does not wait for the loop, which may apply later writes before it answers.
+    #[doc(hidden)]
+    pub fn applied_revision(&self) -> i64 {
+        self.states.revision()
+    }
+
     /// Returns the name and the length of each input queue of the loop: `peers` and `clients`.
     pub fn queued(&self) -> [(&'static str, usize); 2] {
         [("peers", self.peers.len()), ("clients", self.requests.len() + self.urgent.len())]

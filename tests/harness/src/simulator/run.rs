@@ -5,7 +5,7 @@ use super::clients::{self, Client};
 use super::cluster::{Cluster, Member};
 use super::health::{self, Speed};
 use super::operator::Operator;
-use super::plan::Plan;
+use super::plan::{Binary, Plan};
 use super::{Report, accidents, capacity, faults, journal, restore, rules, system};
 use crate::checker::history::History;
 use crate::checker::{self, Verdict};
@@ -165,6 +165,7 @@ async fn prepare(cluster: &'static Cluster) -> &'static Load {
         let mut load = Load::new(cluster.members.iter().map(Member::client_address).collect(), cluster.plan.seed);
         load.change_targets(|targets| targets.truncate(cluster.plan.members));
         load.grpc_percent = features.grpc_percent;
+        load.is_like_etcd = cluster.plan.binary == Binary::PaxosEtcd;
         load.pause_factor = features.pause_factor;
         load.token = token;
         &*Box::leak(Box::new(load))

@@ -21,6 +21,7 @@ use crate::node::notifier::Notifier;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::watch;
 
 enum PublishedState<M: Hosted> {
@@ -35,12 +36,18 @@ enum PublishedState<M: Hosted> {
 #[derive(Clone)]
 pub(crate) struct StateChannel<M: Hosted> {
     published: watch::Sender<PublishedState<M>>,
+    /// The highest revision that the loop has applied. It is updated even without subscribers.
+    revision: Arc<AtomicI64>,
     /// Wakes the node loop so that it publishes a state, even while the loop accepts no other
     /// input.
     wake: Notifier,
 }
 
 impl<M: Hosted> StateChannel<M> {
+    pub(crate) fn revision(&self) -> i64 {
+        self.revision.load(Ordering::Acquire)
+    }
+
     pub(crate) fn subscribe(&self) -> AppliedStates<M> {
         let mut published = self.published.subscribe();
         published.mark_changed();
@@ -81,13 +88,15 @@ pub(crate) struct StatePublisher<M: Hosted> {
 
 impl<M: Hosted> StatePublisher<M> {
     pub(crate) fn new(wake: Notifier) -> Self {
-        let channel = StateChannel { published: watch::Sender::new(PublishedState::Nothing), wake };
+        let channel =
+            StateChannel { published: watch::Sender::new(PublishedState::Nothing), revision: Arc::default(), wake };
         StatePublisher { channel, slot: None }
     }
 
     /// Publishes `state` if there are subscribers. If there are none, only drops the previously
     /// published state once it is out of date.
     pub(crate) fn publish_if_subscribed(&mut self, state: &Executor<M>) {
+        self.channel.revision.fetch_max(state.machine.applied_revision(), Ordering::Release);
         if self.slot == Some(state.applied) {
             return;
         }

@@ -204,6 +204,9 @@ pub struct Watch {
     /// The first revision that was asked for. With 0 the watch begins after the present revision,
     /// and its first batch has no events and says where that is.
     pub start: Revision,
+    /// Whether that present revision includes every write that was answered before `begin`. On
+    /// etcd's API of `paxos-etcd`, it is the revision of a member that may be behind.
+    pub is_linearizable: bool,
     /// Whether events have their previous records.
     pub previous: bool,
     pub batches: Vec<Batch>,

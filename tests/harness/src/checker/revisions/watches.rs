@@ -15,7 +15,7 @@ pub(super) fn check(history: &History, order: &SerialOrder<'_>) -> Result<(), St
     for watch in &history.watches {
         let mut next = start_of(watch);
         let seen = order.seen.before(watch.begin);
-        let is_present = watch.start > 0 || watch.batches.is_empty() || next > seen;
+        let is_present = watch.start > 0 || !watch.is_linearizable || watch.batches.is_empty() || next > seen;
         require!(is_present, "{watch} begins at {next}, although revision {seen} was seen before");
         for batch in &watch.batches {
             // An event at the very revision to which a client has compacted has no previous record.

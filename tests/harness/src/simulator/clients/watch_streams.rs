@@ -85,7 +85,8 @@ struct Watch {
     key: Option<String>,
     /// The first revision. 0 until the node has said where a watch from the present begins.
     start: i64,
-    /// The latest revision that was answered before the watch was requested.
+    /// A watch from the present begins after this revision or a later one: the latest that was
+    /// answered before its request. It is 0 under `paxos-etcd`, where a member may be behind.
     requested_after: i64,
     shows_puts: bool,
     shows_deletes: bool,
@@ -172,7 +173,7 @@ impl Stream {
             let watch = Watch {
                 key: random.percent(50).then(|| key(random.below(KEYS))),
                 start: *random.pick(&[0, 0, past, past, latest + 10]),
-                requested_after: latest,
+                requested_after: if client.load.is_like_etcd { 0 } else { latest },
                 shows_puts,
                 shows_deletes,
                 shows_previous: random.percent(50),

@@ -78,9 +78,20 @@ async fn stream(
     let wait = Duration::from_millis(*client.random.pick(&STREAM_MS));
     let user = client.guest.as_ref().map(|guest| guest.user);
     let begin = load.now();
-    let mut watch =
-        Watch { node, user, begin, keys: keys.clone(), start, previous, batches: Vec::new(), compacted: None };
-    if client.random.percent(load.grpc_percent) {
+    let uses_grpc = client.random.percent(load.grpc_percent);
+    let is_linearizable = !(uses_grpc && load.is_like_etcd);
+    let mut watch = Watch {
+        node,
+        user,
+        begin,
+        keys: keys.clone(),
+        start,
+        is_linearizable,
+        previous,
+        batches: Vec::new(),
+        compacted: None,
+    };
+    if uses_grpc {
         // The client ends the stream, so reaching the timeout is no error.
         let _ = timeout(wait, receive_by_grpc(client, &mut watch, wait, should_continue)).await;
     } else {
