@@ -37,6 +37,7 @@ impl Plan {
         let keys = match row.work {
             Work::Watchers | Work::Leases | Work::Failover => 0,
             Work::Ordinary(load::Operation::Keys, _) | Work::Pages => rows::LISTED_KEYS,
+            Work::CatchUp => rows::MISSED_WRITES,
             Work::Memory => rows::MEMORY_KEYS,
             Work::Stream(listing) => listing.keys,
             Work::Light(..) | Work::Secure | Work::Ordinary(..) | Work::IdleWatchers | Work::Disk => self.keys,
@@ -81,6 +82,10 @@ impl Plan {
             }
             Work::Watchers => watchers::fan_out(&cluster, rows::WATCHERS, &val, self.time).await?,
             Work::IdleWatchers => self.watched(&cluster, puts, Interest::OtherKeys, rows::IDLE_WATCHERS).await?,
+            Work::CatchUp => {
+                sleep(SETTLE).await;
+                watchers::catch_up(&cluster, rows::WATCHERS).await?
+            }
             Work::Leases => leases::keep_alive(&cluster, rows::LEASES).await?,
             Work::Pages => {
                 sleep(SETTLE).await;

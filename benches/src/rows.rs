@@ -30,6 +30,7 @@ pub(crate) enum Work {
     Ordinary(load::Operation, Protocol),
     Watchers,
     IdleWatchers,
+    CatchUp,
     Leases,
     Pages,
     /// `RangeStream` beside `Range`.
@@ -88,13 +89,14 @@ pub(crate) const DEFAULT: [Row; 14] = [
 ];
 
 /// The rows that run only if `--only` names them.
-pub(crate) const OTHERS: [Row; 16] = [
+pub(crate) const OTHERS: [Row; 17] = [
     row("read-local", "local reads", Work::Light(Operation::LocalRead, Nodes::Leader), SMALL, 64),
     row("http-put-1", "puts over HTTP", HTTP_PUTS, SMALL, 1),
     row("http-put-64", "puts over HTTP", HTTP_PUTS, SMALL, 64),
     row("http-read-1", "linearizable reads over HTTP", HTTP_READS, SMALL, 1),
     row("http-read-64", "linearizable reads over HTTP", HTTP_READS, SMALL, 64),
     row("idle-watchers", "puts beside 10,000 watchers of other keys", Work::IdleWatchers, SMALL, 64),
+    row("catch-up", "1,000 quiet watches that resume over 200,000 writes", Work::CatchUp, SMALL, 0),
     row("leases", "renewals of 10,000 leases", Work::Leases, 0, 0),
     row("keys", "listings of 100,000 keys", Work::Ordinary(load::Operation::Keys, Protocol::Grpc), SMALL, 1),
     row("pages", "pages of 500 from 100,000 keys", Work::Pages, OBJECT, 1),
@@ -110,6 +112,7 @@ pub(crate) const OTHERS: [Row; 16] = [
 /// The numbers that the titles name.
 pub(crate) const WATCHERS: usize = 1_000;
 pub(crate) const IDLE_WATCHERS: usize = 10_000;
+pub(crate) const MISSED_WRITES: u64 = 200_000;
 pub(crate) const LEASES: usize = 10_000;
 pub(crate) const LISTED_KEYS: u64 = 100_000;
 pub(crate) const MEMORY_KEYS: u64 = 1_000_000;

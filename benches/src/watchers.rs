@@ -43,7 +43,7 @@ impl Interest {
             Interest::OtherKeys if number.is_multiple_of(2) => (name(number as u64) + "/", String::new(), false),
             Interest::OtherKeys => (name(number as u64) + "/", name(number as u64) + "0", false),
         };
-        Create { key, range_end, prev_kv, watch_id }
+        Create { key, range_end, start_revision: 0, prev_kv, watch_id }
     }
 }
 
@@ -163,4 +163,46 @@ pub(crate) async fn fan_out(cluster: &Cluster, count: usize, val: &Arc<str>, tim
             return Ok(Measured { count, ..meter.stop(cluster)? });
         }
     }
+}
+
+/// Measures how `count` watches catch up over the whole history, as after the restart of a member.
+/// Each watches a prefix of its own, whose only event comes after all other writes.
+pub(crate) async fn catch_up(cluster: &Cluster, count: usize) -> Result<Measured> {
+    let mut client = connect(cluster.has_tls(), cluster.address()).await?.kv_client();
+    let mut watches = Vec::new();
+    let mut revisions = Vec::new();
+    // Watch IDs start at 1, because 0 would let the server choose the ID.
+    for watch_id in 1..=count as i64 {
+        let key = format!("quiet/{watch_id}/");
+        let put = timeout(REQUEST_TIME, client.put(format!("{key}new"), "x", None));
+        revisions.push(revision(put.await.context("a request timed out")??.header())?);
+        watches.push(Create {
+            key,
+            range_end: format!("quiet/{watch_id}0"),
+            start_revision: 1,
+            prev_kv: false,
+            watch_id,
+        });
+    }
+    let meter = Meter::start(cluster)?;
+    let resumed = async {
+        let mut streams = Vec::new();
+        while !watches.is_empty() {
+            let of_stream = watches.split_off(watches.len().saturating_sub(count.div_ceil(STREAMS)));
+            streams.push((of_stream.len(), WatchStream::request(cluster, of_stream).await?));
+        }
+        for (missing, answers) in &mut streams {
+            while *missing > 0 {
+                let answer = answers.next().await?;
+                for event in &answer.events {
+                    let found = records(event)?.current.context("received an event without a key")?.mod_revision;
+                    let wanted = usize::try_from(answer.watch_id - 1).ok().and_then(|index| revisions.get_mut(index));
+                    ensure!(wanted.map(std::mem::take) == Some(found), "received a wrong or repeated event");
+                    *missing -= 1;
+                }
+            }
+        }
+        Ok(Measured { count: count as u64, ..meter.stop(cluster)? })
+    };
+    timeout(CATCH_UP_TIMEOUT, resumed).await.context("timed out waiting for the watches to catch up")?
 }

@@ -19,6 +19,8 @@ pub(crate) struct Create {
     pub(crate) key: String,
     #[prost(string, tag = "2")]
     pub(crate) range_end: String,
+    #[prost(int64, tag = "3")]
+    pub(crate) start_revision: i64,
     #[prost(bool, tag = "6")]
     pub(crate) prev_kv: bool,
     #[prost(int64, tag = "7")]
@@ -104,16 +106,21 @@ pub(crate) struct WatchStream(Streaming<WatchResponse>);
 impl WatchStream {
     /// Creates `watches` at the leader, and waits until all are confirmed.
     pub(crate) async fn open(cluster: &Cluster, watches: Vec<Create>) -> Result<WatchStream> {
-        let mut client = grpc(cluster.has_tls(), cluster.address()).await?.max_decoding_message_size(MESSAGE_MAX);
         let count = watches.len();
-        let requests = iter(watches).map(|create| WatchRequest { create }).chain(pending());
-        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
-        let answers = client.streaming(Request::new(requests), path, ProstCodec::default()).await?;
-        let mut stream = WatchStream(answers.into_inner());
+        let mut stream = WatchStream::request(cluster, watches).await?;
         for _ in 0..count {
             ensure!(stream.next().await?.created, "received a watch response before all watches were confirmed");
         }
         Ok(stream)
+    }
+
+    /// Requests `watches` at the leader. The stream begins with their confirmations.
+    pub(crate) async fn request(cluster: &Cluster, watches: Vec<Create>) -> Result<WatchStream> {
+        let mut client = grpc(cluster.has_tls(), cluster.address()).await?.max_decoding_message_size(MESSAGE_MAX);
+        let requests = iter(watches).map(|create| WatchRequest { create }).chain(pending());
+        let path = PathAndQuery::from_static("/etcdserverpb.Watch/Watch");
+        let answers = client.streaming(Request::new(requests), path, ProstCodec::default()).await?;
+        Ok(WatchStream(answers.into_inner()))
     }
 
     pub(crate) async fn next(&mut self) -> Result<WatchResponse> {
