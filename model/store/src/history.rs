@@ -89,8 +89,18 @@ impl History {
     }
 
     pub(super) fn get(&self, position: Position) -> Option<&SharedRecordVersion> {
-        let (_, page) = self.page_for_position(position)?;
-        page.get(search_page_for_position(page, position).ok()?)
+        let (first, page) = self.page_for_position(position)?;
+        // Each step of a search reads another record, which is rarely in the CPU's cache. So first
+        // guess that the page holds one large revision, or consecutive revisions of one record.
+        let guess = if first.revision == position.revision {
+            u64::from(position.index - first.index)
+        } else {
+            position.revision.abs_diff(first.revision)
+        };
+        let guessed = usize::try_from(guess).ok().and_then(|guess| page.get(guess));
+        guessed
+            .filter(|version| version.position() == position)
+            .or_else(|| page.get(search_page_for_position(page, position).ok()?))
     }
 
     /// Returns the records at and after position `first`, in order.
