@@ -60,9 +60,9 @@ pub use clients::{client_requests, forwarding};
 pub use log::{catching_up, retained, room, unsaved};
 pub use log::{comparison, durable, executor, operation, snapshot, snapshot_items};
 pub use membership::{configuration, founding, level, members, recovery, registration, settings};
-#[doc(hidden)]
-pub use paxos::backoff;
 pub use paxos::{acceptor, ballot, election, handover, leader, learner, proposer};
+#[doc(hidden)]
+pub use paxos::{backoff, preference};
 
 #[allow(deprecated, reason = "programs of the first release use them")]
 pub use crate::released_names::replica::{gateway, handing, pieces};

@@ -13,7 +13,7 @@
 //!
 //! The other files add what the paper leaves open: linearizable reads (`reads.rs`), answers in one
 //! round trip (`shortcuts.rs`), and the choice of a leader (`election.rs`, `backoff.rs`,
-//! `handover.rs`).
+//! `preference.rs`, `handover.rs`).
 
 pub mod acceptor;
 pub mod backoff;
@@ -22,6 +22,7 @@ pub mod election;
 pub mod handover;
 pub mod leader;
 pub mod learner;
+pub mod preference;
 pub mod proposer;
 mod reads;
 mod shortcuts;

@@ -11,6 +11,7 @@ mod leading;
 mod levels;
 mod limits;
 mod members;
+mod preference;
 mod request_fields;
 mod requests;
 mod shortcuts;
@@ -165,6 +166,6 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
         run(mode, &[elections::CASES, leading::CASES, requests::CASES, transfers::CASES, sizes::CASES, flows::CASES])?;
     }
     run(Mode::V0_3, &[limits::WITHOUT_FLOW, requests::WITHOUT_FLOW, transfers::WITHOUT_FLOW])?;
-    run(Mode::CURRENT, &[shortcuts::CASES])?;
+    run(Mode::CURRENT, &[shortcuts::CASES, preference::CASES])?;
     free_space::cases(tally)
 }
