@@ -6,21 +6,22 @@ use paxos_embed::{Error, Handle, Hosted, Session, StateMachine};
 use paxos_simulation::Cluster;
 use std::time::Duration;
 use tokio::task::JoinSet;
-use tokio::time::{interval, sleep, timeout};
+use tokio::time::{Instant, interval, sleep, timeout};
 
 /// The number of writes that were applied.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Counter(u64);
 
 impl StateMachine for Counter {
-    type Command = ();
+    /// Padding, which gives a write its size.
+    type Command = String;
     type Reply = u64;
     type Query = ();
     type Answer = u64;
     type Place = ();
     type Item = u64;
 
-    fn apply(&mut self, (): &()) -> u64 {
+    fn apply(&mut self, _: &String) -> u64 {
         self.0 += 1;
         self.0
     }
@@ -49,7 +50,7 @@ async fn write_steadily(node: Handle<Counter>, period: Duration) {
     let mut ticks = interval(period);
     loop {
         ticks.tick().await;
-        node.write(()).await.expect("a write of the steady load should succeed");
+        node.write(String::new()).await.expect("a write of the steady load should succeed");
     }
 }
 
@@ -139,7 +140,7 @@ async fn a_node_that_receives_only_snapshots_replaces_its_evicted_session() {
     let leader = cluster.leader().await;
     let lagging = (leader + 1) % 3;
     let node = cluster.handle(lagging);
-    assert_eq!(node.write(()).await, Ok(1), "this write runs in the node's own session");
+    assert_eq!(node.write(String::new()).await, Ok(1), "this write runs in the node's own session");
 
     cluster.isolate(lagging);
     let _sessions = fill_session_table(&cluster.handle(leader)).await;
@@ -151,11 +152,11 @@ async fn a_node_that_receives_only_snapshots_replaces_its_evicted_session() {
     // Catch up before each write. During a transfer the sender keeps its log, so the node could
     // receive the write's entry after all.
     catch_up(&node).await;
-    let first = node.write(()).await;
+    let first = node.write(String::new()).await;
     assert!(matches!(first, Err(Error::Unknown(_))), "a snapshot cannot show the outcome of this write: {first:?}");
 
     catch_up(&node).await;
-    assert_eq!(node.write(()).await, Ok(2), "the node should have opened a new session");
+    assert_eq!(node.write(String::new()).await, Ok(2), "the node should have opened a new session");
 }
 
 /// When its disk works again, a leader sends the heartbeats that have waited for it, and then steps
@@ -186,7 +187,143 @@ async fn keep_asking(node: Handle<Counter>) {
     let mut requests = JoinSet::new();
     loop {
         let node = node.clone();
-        requests.spawn(async move { drop(tokio::join!(node.write(()), node.read(()))) });
+        requests.spawn(async move { drop(tokio::join!(node.write(String::new()), node.read(()))) });
         sleep(Duration::from_millis(30)).await;
+    }
+}
+
+/// A way in which a member can be far behind: it has missed `writes` writes of `bytes` bytes each.
+#[derive(Clone, Copy, Debug)]
+struct Lag {
+    writes: usize,
+    bytes: usize,
+}
+
+const MANY_SLOTS: Lag = Lag { writes: 70, bytes: 0 };
+const MANY_BYTES: Lag = Lag { writes: 2, bytes: 100_000 };
+/// The longest election timeout, and some time for the election itself.
+const FAILOVER_TIME_MAX: Duration = Duration::from_millis(700);
+/// Without the preference, a lagging member wins about every second election.
+const ELECTIONS: usize = 6;
+
+/// Isolates the members `lagging` once they have caught up, and lets them miss some writes.
+async fn leave_behind(cluster: &Cluster<Counter>, lagging: &[usize], lag: Lag) {
+    for member in lagging {
+        catch_up(&cluster.handle(*member)).await;
+        cluster.isolate(*member);
+    }
+    let leader = cluster.handle(cluster.leader().await);
+    for _ in 0..lag.writes {
+        leader.write("x".repeat(lag.bytes)).await.expect("the other members should be a quorum");
+    }
+}
+
+/// Restores all links except those of the crashed `leader`. Its connections still hold the writes
+/// that the lagging members have missed, and would deliver them.
+fn reconnect_all_but(cluster: &Cluster<Counter>, leader: usize) {
+    cluster.heal();
+    cluster.isolate(leader);
+}
+
+/// The leader dies while a member is cut off. That member is already asking for pre-votes when it
+/// returns, and has not heard how far the others are.
+async fn fail_over_beside_returning_member(mut cluster: Cluster<Counter>, lag: Lag) {
+    for _ in 0..ELECTIONS {
+        let leader = cluster.leader().await;
+        let [current, lagging] = [1, 2].map(|offset| (leader + offset) % 3);
+        leave_behind(&cluster, &[lagging], lag).await;
+        catch_up(&cluster.handle(current)).await;
+        cluster.crash(leader).await;
+        sleep(FAILOVER_TIME_MAX).await;
+        reconnect_all_but(&cluster, leader);
+
+        assert_eq!(cluster.leader().await, current, "node {lagging} has missed {lag:?}");
+        catch_up(&cluster.handle(lagging)).await;
+        cluster.handle(lagging).write(String::new()).await.expect("writes should resume");
+        assert_eq!(cluster.leader().await, current, "the leader should stay while its follower catches up");
+        cluster.heal();
+        cluster.restart(leader).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_lacks_many_slots_or_bytes_loses_the_election() {
+    for lag in [MANY_SLOTS, MANY_BYTES] {
+        fail_over_beside_returning_member(Cluster::start(3).await, lag).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_needs_a_snapshot_loses_the_election() {
+    let cluster = Cluster::start_with(3, |config| {
+        config.options.snapshot_every = 4;
+        config.options.tail = 0;
+    });
+    fail_over_beside_returning_member(cluster.await, Lag { writes: 8, bytes: 0 }).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_lagging_members_of_five_lose_the_election_after_all_have_stopped() {
+    let mut cluster = Cluster::<Counter>::start(5).await;
+    for _ in 0..ELECTIONS {
+        let leader = cluster.leader().await;
+        let [other, current, first, second] = [1, 2, 3, 4].map(|offset| (leader + offset) % 5);
+        leave_behind(&cluster, &[first, second], MANY_BYTES).await;
+        for node in 0..5 {
+            cluster.crash(node).await;
+        }
+        cluster.heal();
+        // The time without a quorum must not count towards the preference's time limit.
+        cluster.restart(first).await;
+        cluster.restart(current).await;
+        sleep(4 * FAILOVER_TIME_MAX).await;
+        cluster.restart(second).await;
+
+        assert_eq!(cluster.leader().await, current);
+        cluster.restart(leader).await;
+        cluster.restart(other).await;
+    }
+}
+
+/// The member that is up to date reaches only one other, so it cannot win.
+#[tokio::test(start_paused = true)]
+async fn a_lagging_member_wins_when_the_preference_has_run_out() {
+    const PREFERENCE_TIME: Duration = Duration::from_millis(3 * 600);
+
+    let mut cluster = Cluster::<Counter>::start(5).await;
+    let leader = cluster.leader().await;
+    let [other, current, connected, remote] = [1, 2, 3, 4].map(|offset| (leader + offset) % 5);
+    leave_behind(&cluster, &[connected, remote], MANY_SLOTS).await;
+    cluster.crash(leader).await;
+    cluster.crash(other).await;
+    reconnect_all_but(&cluster, leader);
+    cluster.cut(current, remote);
+    let start = Instant::now();
+
+    assert_eq!(cluster.leader().await, connected);
+    let waited = start.elapsed();
+    assert!((PREFERENCE_TIME..PREFERENCE_TIME + 2 * FAILOVER_TIME_MAX).contains(&waited), "{waited:?}");
+    cluster.handle(remote).write(String::new()).await.expect("writes should resume");
+}
+
+/// Under load one follower is often a little ahead of the other. That must cost no time.
+#[tokio::test(start_paused = true)]
+async fn an_ordinary_failover_takes_one_election_timeout() {
+    let mut cluster = Cluster::<Counter>::start(3).await;
+    for _ in 0..ELECTIONS {
+        let leader = cluster.leader().await;
+        for node in 0..3 {
+            catch_up(&cluster.handle(node)).await;
+        }
+        // The last write reaches only one follower.
+        cluster.cut(leader, (leader + 1) % 3);
+        cluster.handle(leader).write("x".repeat(MANY_BYTES.bytes)).await.expect("two members are a quorum");
+        cluster.crash(leader).await;
+        let start = Instant::now();
+
+        cluster.leader().await;
+        assert!(start.elapsed() < FAILOVER_TIME_MAX, "{:?}", start.elapsed());
+        cluster.heal();
+        cluster.restart(leader).await;
     }
 }

@@ -70,7 +70,10 @@ impl<M: Hosted> SideFrame<M> {
     /// Returns the body of the frame: the tag, then the payload.
     pub(crate) fn encode(&self) -> Vec<u8> {
         match self {
-            SideFrame::Probe(probe) => append_encoded(probe, vec![LINK_PROBE_FRAME_TAG]),
+            SideFrame::Probe(probe) => {
+                let body = append_encoded(probe, vec![LINK_PROBE_FRAME_TAG]);
+                probe.log.iter().fold(body, |body, log| append_encoded(log, body))
+            }
             SideFrame::Delegation(delegation) => append_encoded(delegation, vec![DELEGATION_FRAME_TAG]),
         }
     }
@@ -81,7 +84,10 @@ impl<M: Hosted> SideFrame<M> {
     pub(crate) fn decode(body: &[u8]) -> Option<Self> {
         let (&tag, payload) = body.split_first()?;
         match tag {
-            LINK_PROBE_FRAME_TAG => postcard::from_bytes(payload).ok().map(SideFrame::Probe),
+            LINK_PROBE_FRAME_TAG => {
+                let (probe, rest) = postcard::take_from_bytes(payload).ok()?;
+                Some(SideFrame::Probe(Probe { log: postcard::from_bytes(rest).ok(), ..probe }))
+            }
             DELEGATION_FRAME_TAG if body.len() <= DELEGATION_MESSAGE_BYTES_MAX => {
                 decode_delegation_message::<M>(payload).map(SideFrame::Delegation)
             }
@@ -141,6 +147,7 @@ mod tests {
                 disk: DiskSpeed { latency: micros(16), bandwidth: 17 },
                 writes_max: 18,
             },
+            log: None,
         })
     }
 
@@ -196,6 +203,18 @@ mod tests {
             bytes.push(1);
             assert_eq!(SideFrame::<Mvcc>::decode(&bytes), Some(frame));
         }
+    }
+
+    #[test]
+    fn a_log_report_follows_the_fields_that_older_releases_read() {
+        let [Sample { frame: SideFrame::Probe(older), bytes: older_bytes }, ..] = samples() else { unreachable!() };
+        let bytes = [&older_bytes[..], &[19, 20, 1]].concat();
+        let Some(SideFrame::<Mvcc>::Probe(probe)) = SideFrame::decode(&bytes) else { panic!("it is a probe") };
+        let log = probe.log.expect("the probe has a report");
+        assert_eq!((log.position.decided, log.claims_precedence), (19, true));
+        assert_eq!(Probe { log: None, ..probe }, older);
+        assert_eq!(SideFrame::<Mvcc>::Probe(probe).encode(), bytes);
+        assert_eq!(SideFrame::<Mvcc>::decode(&[&bytes[..], &[1]].concat()), Some(SideFrame::Probe(probe)));
     }
 
     #[test]

@@ -8,6 +8,7 @@
 pub(crate) mod batch;
 pub(crate) mod disk;
 pub(crate) mod disk_space;
+mod elections;
 pub(crate) mod keepalive;
 mod measurements;
 pub(crate) mod output_router;
@@ -412,9 +413,10 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Passes a message to the replica. Drops the message if the node's [`Participation`] forbids
-    /// handling it, for example because the node was excluded from the cluster.
+    /// handling it, for example because the node was excluded from the cluster. Also drops a
+    /// pre-vote with which this node would win against a peer that is far ahead.
     fn deliver_message(&mut self, src: Id, message: MessageOf<M>, now: Instant) {
-        if self.participation.takes_message(&message) {
+        if self.participation.takes_message(&message) && self.apply_election_preference(src, &message, now) {
             self.step(ReplicaInput::Message(src, message), now);
         }
     }
@@ -552,8 +554,10 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// message may depend on a commit that is still in progress.
     #[doc(hidden)]
     pub fn next_disk_job(&mut self, now: Instant) -> Option<DiskJob<M>> {
+        let can_lead = self.can_lead();
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
-            flow.due_probes(state, now).into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
+            let probes = flow.due_probes(&self.replica, state, can_lead, now);
+            probes.into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
         }
         if self.awaits_disk {
             // Send none of the batch's messages. Send only a heartbeat that flow control has held

@@ -91,8 +91,7 @@ impl ElectionTimer {
         members: &Configuration,
         conditions: &LinkAndDiskConditions,
     ) -> Duration {
-        let base_timeout = conditions.options.election.end
-            + ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_trip_plus_sync(members);
+        let base_timeout = timeout_without_backoff(members, conditions);
         if state.following.is_none() || state.following != self.stable_leader {
             self.stable_leader = state.following;
             self.stable_since = conditions.now;
@@ -143,6 +142,11 @@ impl ElectionTimer {
         }
         Some(left).filter(|left| !left.is_zero())
     }
+}
+
+/// Returns the longest election timeout of a node that has abandoned no ballot.
+pub(super) fn timeout_without_backoff(members: &Configuration, conditions: &LinkAndDiskConditions) -> Duration {
+    conditions.options.election.end + ELECTION_DURATION_IN_ROUNDS * conditions.quorum_round_trip_plus_sync(members)
 }
 
 /// Returns when the peers that this node is waiting for (its leader, a candidate, or the acceptors)

@@ -7,6 +7,7 @@ use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
 use crate::node::side_frame::SideFrame;
 use crate::util::mutex::Mutex;
 use paxos_model::kv::Kv;
+use paxos_model::replica::preference::{LogPosition, LogReport};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::MutexGuard;
@@ -58,7 +59,7 @@ pub(super) struct Link {
     /// The number of open connections. When a peer moves, the connections to its old and new
     /// address may open and close in any order.
     open_connections: u32,
-    reads_probes: bool,
+    pub(super) reads_probes: bool,
     /// The timestamp in the last probe that was sent, and when it was sent.
     sent: Option<(u64, Instant)>,
     /// The last probe (a periodic measurement frame) from the peer, and when it arrived. Releases
@@ -166,6 +167,20 @@ impl Link {
         self.last_received_probe().map(|probe| probe.load.role)
     }
 
+    /// Returns the position of the peer's log, as of its last probe.
+    pub(super) fn log_position(&self) -> Option<LogPosition> {
+        Some(self.last_received_probe()?.log?.position)
+    }
+
+    /// Estimates how long ago the peer sent its last probe. The arrival time is not enough, because
+    /// TCP delivers old probes after a partition.
+    pub(super) fn last_probe_age(&self, now: Instant) -> Duration {
+        let sent_at = self.received.map(|(probe, arrived_at)| {
+            self.probe_send_time(probe.echo).map_or(arrived_at, |at| arrived_at.min(at + probe.echo_age.to_duration()))
+        });
+        time_since(sent_at, now)
+    }
+
     /// Whether the peer's last probe arrived after `time`, and says that it has no leader.
     pub(super) fn is_leaderless_since(&self, time: Instant) -> bool {
         self.received.is_some_and(|(probe, at)| at > time && probe.load.role == PeerRole::Leaderless)
@@ -236,7 +251,7 @@ impl Link {
         }
     }
 
-    fn build_outgoing_probe(&mut self, stamp: u64, load: NodeLoad, now: Instant) -> Probe {
+    fn build_outgoing_probe(&mut self, stamp: u64, load: NodeLoad, log: Option<LogReport>, now: Instant) -> Probe {
         let elapsed = time_since(self.sent.replace((stamp, now)).map(|(_, at)| at), now);
         self.meter.decay(elapsed);
         Probe {
@@ -249,6 +264,7 @@ impl Link {
             utilization: self.meter.utilization(),
             is_saturated: self.meter.is_saturated(),
             load,
+            log,
         }
     }
 }
@@ -328,12 +344,22 @@ impl Links {
         self.with_link_to_peer(peer, |link| link.round_trip())
     }
 
-    /// Returns an encoded probe for each connected peer that supports probes.
-    pub(super) fn encode_probes_for_peers(&self, stamp: u64, load: NodeLoad, now: Instant) -> Vec<(Id, Vec<u8>)> {
+    /// Returns an encoded probe for each connected peer that supports probes. `report_for` returns
+    /// the report on this node's log, given the position of the peer's log.
+    pub(super) fn encode_probes_for_peers(
+        &self,
+        stamp: u64,
+        load: NodeLoad,
+        report_for: impl Fn(Option<LogPosition>) -> Option<LogReport>,
+        now: Instant,
+    ) -> Vec<(Id, Vec<u8>)> {
         let mut all = self.lock_all();
         let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
         readers
-            .map(|(peer, link)| (*peer, SideFrame::<Kv>::Probe(link.build_outgoing_probe(stamp, load, now)).encode()))
+            .map(|(peer, link)| {
+                let probe = link.build_outgoing_probe(stamp, load, report_for(link.log_position()), now);
+                (*peer, SideFrame::<Kv>::Probe(probe).encode())
+            })
             .collect()
     }
 }

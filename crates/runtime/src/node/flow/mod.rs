@@ -14,6 +14,7 @@ mod handover;
 mod links;
 mod outbound;
 mod overlap;
+mod preference;
 pub(crate) mod probe;
 mod proposal_history;
 mod proposals;
@@ -39,6 +40,7 @@ use overlap::{RoundPacer, pipelined_round_interval};
 use paxos_model::replica::inputs::{HandoverTarget, SendLimits, Window};
 use paxos_model::replica::message::Message;
 use paxos_model::replica::operation::entry_bytes;
+use paxos_model::replica::preference::{ElectionPreference, LogReport};
 use paxos_model::replica::settings::Change;
 use paxos_model::replica::{Options, Replica, Role, State};
 use probe::{Micros, NodeLoad, PeerRole};
@@ -69,6 +71,7 @@ pub(super) struct FlowControl<M: Hosted> {
     route: Route,
     handover: Option<handover::LeadershipTransfer>,
     election: ElectionTimer,
+    preference: ElectionPreference,
     capacity: WriteCapacity,
     batches: RoundPacer,
     batches_in_flight_max: usize,
@@ -142,6 +145,7 @@ impl<M: Hosted> FlowControl<M> {
             route: Route::default(),
             handover: None,
             election: ElectionTimer::new(now),
+            preference: ElectionPreference::default(),
             capacity: WriteCapacity { budget, ..WriteCapacity::for_unmeasured_links(Duration::ZERO) },
             is_origin: false,
             admitted: AdmittedWrites::default(),
@@ -291,6 +295,7 @@ impl<M: Hosted> FlowControl<M> {
             Role::Leading(leader) => self.proposal_history.record(leader.next, now),
             _ => self.proposal_history = ProposalHistory::default(),
         }
+        self.preference.on_resend_tick(state);
         self.idle_ticks = self.idle_ticks.wrapping_add(1);
         self.are_probes_due |= self.idle_ticks < LINK_PROBE_TICKS_AFTER_ACTIVITY
             || self.idle_ticks.is_multiple_of(IDLE_PROBE_INTERVAL_TICKS);
@@ -443,8 +448,14 @@ impl<M: Hosted> FlowControl<M> {
 
     /// Returns the encoded link probes to send now, each with its receiver. A change of this node's
     /// role is advertised immediately, because a large proposal may follow and would delay a later
-    /// probe.
-    pub(super) fn due_probes(&mut self, state: &State<M>, now: Instant) -> Vec<(Id, Vec<u8>)> {
+    /// probe. `can_lead` is false if the node's store or identity keeps it from leading.
+    pub(super) fn due_probes(
+        &mut self,
+        replica: &Replica<M>,
+        state: &State<M>,
+        can_lead: bool,
+        now: Instant,
+    ) -> Vec<(Id, Vec<u8>)> {
         let role = match (&state.role, state.following) {
             _ if self.conditions.is_disk_hung() => PeerRole::Hanging,
             (Role::Leading(leader), _) => PeerRole::Leader(leader.ballot),
@@ -472,10 +483,12 @@ impl<M: Hosted> FlowControl<M> {
             disk: self.conditions.commits.speed(),
             writes_max: self.capacity.writes_max.try_into().unwrap_or(u32::MAX),
         };
+        let can_lead = can_lead && role != PeerRole::Hanging;
         let micros = now.saturating_duration_since(self.started_at).as_micros() as u64;
         self.links.encode_probes_for_peers(
             self.first_stamp + micros,
             load,
+            |receiver| Some(LogReport::new(replica, self.conditions.id, state, can_lead, receiver)),
             self.started_at + Duration::from_micros(micros),
         )
     }

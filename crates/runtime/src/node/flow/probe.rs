@@ -6,6 +6,7 @@
 //! only timing, never correctness.
 
 use paxos_model::replica::ballot::Ballot;
+use paxos_model::replica::preference::LogReport;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -91,4 +92,8 @@ pub(crate) struct Probe {
     pub(crate) utilization: u8,
     pub(crate) is_saturated: bool,
     pub(crate) load: NodeLoad,
+    /// How far the sender's log reaches. The probes of older releases end before this field, so
+    /// `side_frame.rs` encodes and decodes it separately.
+    #[serde(skip)]
+    pub(crate) log: Option<LogReport>,
 }
