@@ -20,7 +20,7 @@ use paxos_runtime::cluster::retirement::{REPLACED_STORE_DIRECTORY_PREFIX, write_
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::location::check_removable;
 use paxos_runtime::storage::unused_directory::UnusedDirectory;
-use paxos_runtime::storage::{BOOTSTRAP_FILE, free_bytes_required_for_store};
+use paxos_runtime::storage::{BOOTSTRAP_FILE, free_bytes_required_for_store, snapshot_page_bytes};
 use paxos_runtime::transport::joining::find_running_member;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use std::error::Error;
@@ -135,7 +135,7 @@ impl PlanExecution<'_> {
             Precondition::Space => {
                 let paths = &self.found.paths;
                 let checked = match &self.inputs.new {
-                    Some(new) => check_space_for_recovery(paths, new.state.snapshot.machine.current_keys_disk_bytes()),
+                    Some(new) => check_space_for_recovery(paths, snapshot_page_bytes(&new.state.snapshot.machine)),
                     None => {
                         let to_link = plan.steps.contains(&Step::LinkSeed).then(|| self.etcd_data());
                         check_space_for_import(self.etcd_directory(), &paths.store, self.inputs.seed_bytes, to_link)

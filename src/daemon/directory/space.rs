@@ -26,10 +26,10 @@ fn shortage_message(what: &str, needed: u64, place: &Path, free: u64, note: &str
     )
 }
 
-/// Fails unless a recovered store fits whose current keys and values take `bytes` bytes.
+/// Fails unless a recovered store fits whose keys and history take `bytes` bytes of pages.
 ///
-/// That is only a lower bound for the new store. `Step::FillNewStore` checks the real size, before
-/// the new store is activated.
+/// `Step::FillNewStore` checks again before the new store is activated, because other programs may
+/// use the file system meanwhile.
 pub(super) fn check_space_for_recovery(StorePaths { new, etcd, .. }: &StorePaths, bytes: u64) -> Result<(), String> {
     let place = etcd.as_ref().map_or(new, |etcd| &etcd.member);
     // `--force-new-cluster` deletes an unfinished store before it starts over.
@@ -38,9 +38,7 @@ pub(super) fn check_space_for_recovery(StorePaths { new, etcd, .. }: &StorePaths
     let needed = free_bytes_required_for_store(bytes);
     let free = free_disk_bytes(nearest_existing_ancestor(place)).saturating_add(freed);
     if needed >= free {
-        let upper_bound_mib = free_bytes_required_for_store(3 * bytes).div_ceil(1 << 20);
-        let note = format!(". The new store may need up to {upper_bound_mib} MiB");
-        return Err(shortage_message("the new store", needed, place, free, &note));
+        return Err(shortage_message("the new store", needed, place, free, ""));
     }
     check_free_inodes(place, 0)
 }

@@ -130,7 +130,8 @@ fn a_recovered_cluster_has_higher_revisions() {
 fn a_small_store_compacts_before_its_history_fills_it() {
     let cluster = Cluster::started(1, &[("store_max_mib", json!(48)), ("snapshot_every", json!(8))]);
     let value = "v".repeat(200_000);
-    (0..100).for_each(|_| drop(retry_until_ok(&cluster, 0, "PUT", "/kvstore/k", Some(json!({"val": value})))));
+    // That is 85 % of the store.
+    (0..210).for_each(|_| drop(retry_until_ok(&cluster, 0, "PUT", "/kvstore/k", Some(json!({"val": value})))));
     until("a compaction", || cluster.status(0)?["compacted"].as_i64().filter(|compacted| *compacted > 0));
 }
 

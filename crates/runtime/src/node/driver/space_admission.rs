@@ -23,8 +23,6 @@ pub(super) struct SpaceAdmission {
     pub(super) quota: Option<EtcdQuota>,
     /// See [`Hosted::free_memory_bytes`].
     free_memory_bytes: u64,
-    /// The number of nodes that admit writes.
-    members: u64,
     /// The size of the values that were admitted since the resend timer last fired.
     admitted_since_tick: u64,
     /// Whether the log last said that values are refused.
@@ -33,13 +31,7 @@ pub(super) struct SpaceAdmission {
 
 impl Default for SpaceAdmission {
     fn default() -> SpaceAdmission {
-        SpaceAdmission {
-            quota: None,
-            free_memory_bytes: u64::MAX,
-            members: 1,
-            admitted_since_tick: 0,
-            has_logged_refusal: false,
-        }
+        SpaceAdmission { quota: None, free_memory_bytes: u64::MAX, admitted_since_tick: 0, has_logged_refusal: false }
     }
 }
 
@@ -53,13 +45,13 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Whether this node's share of the free space allows another write, beside `in_flight` bytes
     /// of unanswered ones. A full node admits all writes, since it refuses values at once.
     pub(super) fn has_space_in_flight(&self, in_flight: u64) -> bool {
-        let SpaceAdmission { free_memory_bytes, members, admitted_since_tick, .. } = self.space_admission;
+        let SpaceAdmission { free_memory_bytes, admitted_since_tick, .. } = self.space_admission;
         let own = self.space.free_bytes();
         let at_quorum = self.space.space_credit.grant.report.free_at_quorum;
         // If other nodes have much less space, this node learns of its use only once per tick.
         let uncounted = if at_quorum < own / 2 { in_flight.max(admitted_since_tick) } else { in_flight };
         let free = own.min(at_quorum).min(free_memory_bytes);
-        free == 0 || uncounted <= free / (FREE_SPACE_PER_BYTE_IN_FLIGHT * members)
+        free == 0 || uncounted <= free / (FREE_SPACE_PER_BYTE_IN_FLIGHT * self.space.space_credit.members)
     }
 
     /// Returns false if `request` writes a value for which this node or a quorum lacks space or
@@ -102,7 +94,10 @@ impl<M: Hosted> ReplicaDriver<M> {
         let state = self.state();
         let members =
             state.executor.configurations(&self.replica.configurations).at(state.durable.decided).members.len();
-        self.space_admission.members = members.max(1) as u64;
+        let members = members.max(1) as u64;
+        if std::mem::replace(&mut self.space.space_credit.members, members) != members {
+            self.router.lock_space_credit().members = members;
+        }
         self.space_admission.free_memory_bytes = M::free_memory_bytes(self.applied());
         if let Some(quota) = self.space_admission.quota {
             let is_restoring = self.request_constraints.awaits_restore;

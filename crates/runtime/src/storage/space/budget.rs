@@ -70,9 +70,6 @@ const COMPACTION_STEP_BYTES_MIN: u64 = 1 << 20;
 const COMPACTION_STEP_BYTES_MAX: u64 = 32 << 20;
 /// The most that admitted writes may add beyond 95 % of the limit, in bytes.
 const OVERSHOOT_BYTES_MAX: u64 = 32 << 20;
-/// On a nearly full disk, a value is admitted only if this many of its size still fit. Other nodes
-/// may admit one at the same time, and a disk has no space beyond its end.
-const CONCURRENT_VALUES: u64 = 3;
 /// The data and its history may fill this percentage of the limit before the history is trimmed.
 const HISTORY_FILL_PERCENT: u64 = 80;
 /// The same on a disk that is smaller than the limit. Free pages need more space there.
@@ -121,6 +118,9 @@ pub struct DataSpace {
     pub live_bytes: u64,
     /// The limit on the pages of a backup, in bytes.
     pub restore_limit_bytes: u64,
+    /// How many bytes of admitted values the disk can still take. Unlimited during a restore, which
+    /// only one node writes.
+    pub(crate) shared_free_bytes: u64,
     /// The size of the state from which its history is trimmed, in the units of
     /// [`Hosted::state_bytes`].
     pub(crate) state_bytes_to_trim: u64,
@@ -133,6 +133,7 @@ impl Default for DataSpace {
         DataSpace {
             live_bytes: 0,
             restore_limit_bytes: u64::MAX,
+            shared_free_bytes: u64::MAX,
             state_bytes_to_trim: u64::MAX,
             state_bytes_max: u64::MAX,
         }
@@ -310,9 +311,11 @@ impl SpaceBudget {
         let percent = if limit < self.limit { HISTORY_FILL_PERCENT_OF_DISK } else { HISTORY_FILL_PERCENT };
         let to_state_bytes = |page_bytes: u64| (page_bytes as f64 / self.page_bytes_per_state_byte()) as u64;
         let on_disk = self.capacity - self.safety_margin_bytes() / 8 * 5;
+        let free_on_disk = self.disk_ceiling_bytes().saturating_sub(self.live_bytes());
         DataSpace {
             live_bytes: self.live_bytes(),
             restore_limit_bytes: restore_limit_bytes(self.limit).min(on_disk),
+            shared_free_bytes: if self.snapshot.is_restoring { u64::MAX } else { free_on_disk },
             state_bytes_to_trim: to_state_bytes(limit / 100 * percent),
             state_bytes_max: to_state_bytes(limit - limit / 10),
         }
@@ -357,7 +360,7 @@ impl SpaceBudget {
         } else if live.is_nearly_full() {
             0
         } else {
-            (live.limit_for_client_data() - live.used).min(below_disk_ceiling / CONCURRENT_VALUES)
+            (live.limit_for_client_data() - live.used).min(below_disk_ceiling)
         };
         let fits = below_limit.min(largest);
         let with_log = usage.used.saturating_sub(self.history_page_bytes());

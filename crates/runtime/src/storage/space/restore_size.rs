@@ -7,6 +7,7 @@
 use crate::machine::Hosted;
 use crate::storage::lmdb::page_count::PageCounter;
 use crate::storage::lmdb::{codec, split_table};
+use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Item, ItemKey, MemoryFootprint, Mvcc, Position, Record, Revision, TableItem};
 use serde::{Deserialize, Serialize};
 
@@ -95,19 +96,48 @@ impl RestoreSize {
     }
 }
 
-/// The length of a record's key and value in the database.
+/// The length of an item's key and value in the database.
 #[derive(Clone, Copy)]
-struct StoredRecord {
-    revision: Revision,
+struct StoredItem {
     key_bytes: u32,
     value_bytes: u32,
+}
+
+impl StoredItem {
+    /// Encodes the item in `buffer`, to measure it.
+    fn of(place: &ItemKey, item: &Item, buffer: &mut Vec<u8>) -> StoredItem {
+        buffer.clear();
+        *buffer = Mvcc::write_item(place, item, std::mem::take(buffer));
+        let key_bytes = Mvcc::key(place).map_or(0, |key| key.len() as u32);
+        StoredItem { key_bytes, value_bytes: (codec::CHECKSUM_BYTES + buffer.len()) as u32 }
+    }
+}
+
+/// Returns the size of the pages that `items` take if they are written in this order, in bytes.
+fn page_bytes(items: impl Iterator<Item = StoredItem>) -> u64 {
+    let mut main_parts = PageCounter::default();
+    let mut rests = PageCounter::default();
+    for StoredItem { key_bytes, value_bytes } in items {
+        let rest_bytes = split_table::rest_bytes(value_bytes as usize);
+        main_parts.append(key_bytes as usize, value_bytes as usize - rest_bytes);
+        if rest_bytes > 0 {
+            rests.append(key_bytes as usize, rest_bytes);
+        }
+    }
+    main_parts.bytes() + rests.bytes()
+}
+
+/// Returns the size of the pages that `store` takes in a new data directory, with its history.
+pub fn snapshot_page_bytes(store: &Mvcc) -> u64 {
+    let mut buffer = Vec::new();
+    page_bytes(store.items(None).map(|(place, item)| StoredItem::of(&place, &item, &mut buffer)))
 }
 
 /// Adds up the contents of a backup, in any order.
 #[derive(Default)]
 pub struct RestoreSizeCounter {
     size: RestoreSize,
-    records: Vec<StoredRecord>,
+    records: Vec<(Revision, StoredItem)>,
     buffer: Vec<u8>,
 }
 
@@ -122,13 +152,7 @@ impl RestoreSizeCounter {
         } else {
             (ItemKey::Deleted(record.key.clone()), TableItem::Deleted(record.ver))
         };
-        self.buffer.clear();
-        self.buffer = Mvcc::write_item(&place, &Item::Table(item), std::mem::take(&mut self.buffer));
-        self.records.push(StoredRecord {
-            revision: record.mod_revision,
-            key_bytes: Mvcc::key(&place).map_or(0, |key| key.len() as u32),
-            value_bytes: (codec::CHECKSUM_BYTES + self.buffer.len()) as u32,
-        });
+        self.records.push((record.mod_revision, StoredItem::of(&place, &Item::Table(item), &mut self.buffer)));
     }
 
     /// Adds `count` leases.
@@ -139,16 +163,8 @@ impl RestoreSizeCounter {
 
     /// Returns the total.
     pub fn finish(mut self) -> RestoreSize {
-        self.records.sort_by_key(|record| record.revision);
-        let mut main_parts = PageCounter::default();
-        let mut rests = PageCounter::default();
-        for StoredRecord { key_bytes, value_bytes, .. } in self.records {
-            let rest_bytes = split_table::rest_bytes(value_bytes as usize);
-            main_parts.append(key_bytes as usize, value_bytes as usize - rest_bytes);
-            if rest_bytes > 0 {
-                rests.append(key_bytes as usize, rest_bytes);
-            }
-        }
-        RestoreSize { page_bytes: self.size.page_bytes + main_parts.bytes() + rests.bytes(), ..self.size }
+        self.records.sort_by_key(|(revision, _)| *revision);
+        self.size.page_bytes += page_bytes(self.records.into_iter().map(|(_, item)| item));
+        self.size
     }
 }

@@ -47,7 +47,8 @@ fn a_store_without_space_for_values_accepts_other_entries_and_snapshots() {
         value.decided = values;
         values += 1;
     }
-    assert!((40..52).contains(&values), "{values}");
+    // Admitted values may fill a small store up to 1.3 times its limit.
+    assert!((58..70).contains(&values), "{values}");
     value.log.remove(&(values - 1));
     let end = values - 1 + 5000;
     value.log.extend((values - 1..end).map(|slot| (slot, Entry::Noop)));

@@ -131,14 +131,14 @@ fn the_votes_of_the_largest_promise_fit_a_store() {
 /// must not keep the store from accepting the entries before that one.
 #[test]
 fn a_store_filled_by_history_accepts_values_in_flight() {
-    for (keys, fits) in [(1, true), (15, false)] {
+    for (keys, fits) in [(1, true), (20, false)] {
         let directory = tempfile::tempdir().unwrap();
         let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 16 << 20).unwrap();
         store.load().expect("the store is intact");
         let mut value = Durable::<Mvcc>::default();
         let mib = vec![0; 1 << 20];
         value.snapshot.machine.raise_level(2);
-        (0..15).for_each(|turn| drop(value.snapshot.machine.apply(&put(&[turn % keys], &mib))));
+        (0..20).for_each(|turn| drop(value.snapshot.machine.apply(&put(&[turn % keys], &mib))));
         value.snapshot.applied = 1;
         value.decided = 1;
         store.commit(&Arc::new(value.clone())).expect("the commit fits");

@@ -2,7 +2,7 @@
 
 use super::mvcc::put;
 use crate::storage::disk::DiskStore;
-use crate::storage::{RestoreSizeCounter, Store};
+use crate::storage::{RestoreSizeCounter, Store, snapshot_page_bytes};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{KeyRange, Mvcc};
 use paxos_model::replica::durable::Durable;
@@ -42,8 +42,9 @@ fn the_pages_of_a_backup_are_counted_to_within_two_percent() {
         let (machine, real) = stored(lengths.clone());
         let mut counter = RestoreSizeCounter::default();
         machine.records(&KeyRange::all()).for_each(|record| counter.add_record(&record));
-        let counted = counter.finish().page_bytes;
-        assert!(counted.abs_diff(real) <= real / 50, "{lengths:?}: {counted} bytes are counted, and {real} used");
+        for counted in [counter.finish().page_bytes, snapshot_page_bytes(&machine)] {
+            assert!(counted.abs_diff(real) <= real / 50, "{lengths:?}: {counted} bytes are counted, and {real} used");
+        }
     }
 }
 
