@@ -2,7 +2,7 @@
 //! [`paxos_model::storage::planner`] can decide what to do with them. Nothing is written.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
-use super::origin::{ORIGIN_FILE, RecoveryOrigin, find_unmarked_successor};
+use super::origin::{ORIGIN_FILE, RecoveryOrigin, find_successor_of_source, find_unmarked_successor};
 use super::survivor::{OldStore, Settings};
 use crate::StoredOf;
 use crate::private_files::is_temporary_file_name;
@@ -138,7 +138,7 @@ pub fn inspect_data_directory(
         Request::Start { .. } | Request::Recover { .. } => Some(read()?),
     };
     if let (Request::Recover { .. }, None, Some(old)) = (request, &successor, &old) {
-        successor = find_unmarked_successor(old, &paths.new);
+        successor = find_unmarked_successor(old, &paths.new).or_else(|| find_successor_of_source(store));
     }
     facts.is_retired = successor.is_some();
     facts.survivor = old.as_ref().map(|old| old.facts.clone());

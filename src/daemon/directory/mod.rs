@@ -22,6 +22,7 @@ pub use apply::{DirectoryPlanInputs, SingleMemberRestore, StartPreflightFuture, 
 pub use etcd_files::{EtcdData, EtcdDirectory};
 pub use inspect::{DataDirectoryInspection, StorePaths, has_store, inspect_data_directory};
 pub(crate) use permissions::nothing_changed;
+pub(crate) use space::check_space_for_first_start;
 pub use survivor::{OldStore, RecoveredClusterState, Settings};
 
 use origin::RecoveryOrigin;

@@ -12,7 +12,7 @@ use crate::join_command::option;
 use paxos_model::identity::succession::must_retire_survivor_directory;
 use paxos_model::mvcc::Revision;
 use paxos_model::storage::planner::Source;
-use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
+use paxos_runtime::cluster::recovery::{RETIREMENT_MARKER_FILE, digest, retirement_marker_checksum};
 use paxos_runtime::cluster::retirement::{Successor, directory_in_marker};
 use paxos_runtime::storage::location::is_same_file;
 use paxos_runtime::storage::{ETCD_SUBDIRECTORY, resolve_data_directory};
@@ -105,6 +105,17 @@ pub(super) fn find_unmarked_successor(old: &OldStore, new: &Path) -> Option<Succ
     let later = Successor::find(&resolve_data_directory(&directory));
     let later = later.unwrap_or(Successor { present: None, missing: None, command: None });
     Some(Successor { present: later.present.or(Some(directory)), ..later })
+}
+
+/// Returns the store that has taken the place of the directory from which `data` was recovered, if
+/// that is not `data` itself. `data` is then an abandoned attempt, and lacks that store's writes.
+pub(super) fn find_successor_of_source(data: &Path) -> Option<Successor> {
+    let origin = RecoveryOrigin::read(data)?;
+    let retired_for = retirement_marker_checksum(&origin.data)?;
+    // An attempt that the operator has insisted on was made after the marker was written.
+    let is_known = origin.source.is_some_and(|source| source.retired_for == Some(retired_for));
+    let is_own = retired_for == digest(origin.command.as_bytes());
+    Successor::find(&origin.data).filter(|_| !is_own && !is_known)
 }
 
 /// Returns the directory that a command line names for the store in `data`. For `paxos-etcd`, that

@@ -3,6 +3,7 @@
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::inspect::StorePaths;
+use super::permissions::nothing_changed;
 use crate::daemon::files::bytes_of_copy;
 use paxos_runtime::storage::location::{
     check_free_inodes, is_same_file_system, is_same_mount, nearest_existing_ancestor,
@@ -16,6 +17,9 @@ use std::path::{Path, PathBuf};
 /// The unit of [`MetadataExt::blocks`], in bytes.
 const STAT_BLOCK_BYTES: u64 = 512;
 
+/// The space for the files of an empty store, in bytes. A store runs without its reserve.
+const EMPTY_STORE_BYTES: u64 = 3 << 19;
+
 fn shortage_message(what: &str, needed: u64, place: &Path, free: u64, note: &str) -> String {
     format!(
         "{what} needs more than {} MiB, and the file system of {} has {} MiB of free space{note}. Free some space \
@@ -24,6 +28,17 @@ fn shortage_message(what: &str, needed: u64, place: &Path, free: u64, note: &str
         place.display(),
         free >> 20
     )
+}
+
+/// Fails unless an empty store can be created in `store`. A first start that failed halfway would
+/// leave the files that keep etcd from starting there.
+pub(crate) fn check_space_for_first_start(store: &Path) -> Result<(), String> {
+    let volume = nearest_existing_ancestor(store);
+    let free = free_disk_bytes(volume);
+    if free < EMPTY_STORE_BYTES {
+        return Err(nothing_changed(shortage_message("a new store", EMPTY_STORE_BYTES, volume, free, "")));
+    }
+    Ok(())
 }
 
 /// Fails unless a recovered store fits whose keys and history take `bytes` bytes of pages.

@@ -73,6 +73,9 @@ pub(crate) async fn prepare_data_directory(
             known
         }
         (Outcome::Unchanged, None) => {
+            if !has_store {
+                crate::daemon::directory::check_space_for_first_start(&found.paths.store)?;
+            }
             let bootstrap = BootstrapIdentity::from_flags(flags, &options.config(), missing_marker.is_some()).await?;
             if !bootstrap.initial_members.is_empty() {
                 directory::fail_if_only_placeholder_files(&directory)?;

@@ -266,7 +266,9 @@ fn a_node_notices_space_that_comes_back_while_nobody_writes() {
     let Some(nodes) = MountedNodes::start(&cluster, Disk::Tmpfs(64)) else { return };
     nodes.fill(0, 4 << 20);
     let value = "v".repeat(100_000);
-    assert!((0..200).any(|key| cluster.put(0, &key.to_string(), &value, None).is_some_and(|it| is_refused(&it))));
+    let is_full = || cluster.status(0).is_some_and(|status| status["full"] == true);
+    let is_put_refused = |key: usize| cluster.put(0, &key.to_string(), &value, None).is_some_and(|it| is_refused(&it));
+    assert!((0..200).any(|key| is_put_refused(key) && is_full()));
     nodes.free(0);
     until("the node to say so", || (cluster.status(0)?["full"] == false).then_some(()));
     assert!(if_ok(cluster.put(0, "k", &value, None)).is_some());

@@ -171,3 +171,11 @@ fn a_forced_start_finishes_on_a_mounted_member_and_its_old_store_counts_as_retir
     let backup = host.mounts.assert_succeeds(Command::new(program("kv")).args(["backup", "--data", old, "-"]));
     assert!(text(&backup.stderr).contains("is retired"), "{backup:?}");
 }
+
+#[test]
+fn a_first_start_without_space_leaves_the_directory_to_etcd() {
+    let members = Members::new(1);
+    let Some(mounts) = MountNamespace::new(members.cluster.directory.path()) else { return };
+    mounts.mount_disk("m0.etcd", 1);
+    Host { members, mounts }.assert_refused(&[], "a new store needs more than 2 MiB");
+}

@@ -58,17 +58,17 @@ fn a_recovery_names_what_is_wrong_with_its_target() {
 }
 
 #[test]
-fn a_recovered_store_that_turns_out_not_to_fit_leaves_no_trace() {
-    // The first check sees only the current value, and not the 6 MB of its history.
+fn a_recovery_counts_the_history_and_leaves_an_earlier_attempt_in_place() {
+    // The current value fits, but not with the 6 MB of its history.
     let value = "v".repeat(60_000);
     let Some((mut cluster, mounts)) = survivor(&value, 100) else { return };
-    let why = "nothing was changed: volume/a/new cannot be written";
+    let why = "nothing was changed: the new store needs more than";
     mounts.mount_disk("volume", 14);
     mounts.assert_refused(&node(RECOVER), ".", why);
     mounts.run(&["mkdir -p -m 755 volume/a/new"]);
     mounts.assert_refused(&node(RECOVER), ".", why);
 
-    // An earlier attempt is moved aside, and back again.
+    // An earlier attempt would be moved aside, and keep its space.
     mounts.run(&["mount -o remount,size=64m volume"]);
     mounts.assert_succeeds(&node(&format!("{RECOVER} --revision-floor=1")));
     let files = fs::read_dir(mounts.path("volume/a/new")).unwrap();

@@ -81,3 +81,14 @@ fn a_recovery_resumes_after_its_first_start_was_killed_amid_the_retirement() {
     let _recovered = start(&cluster, &command);
     assert_healthy(&cluster, &[0], "old");
 }
+
+#[test]
+fn an_abandoned_attempt_is_not_recovered_once_another_has_served() {
+    let cluster = stopped_after_a_write();
+    node(&cluster, &["recover", "config.json", "0", "--into", "attempt", "--accept-lost-writes"]);
+    let recovered = start(&cluster, &recover(&cluster));
+    write(&cluster, 0, "later");
+    drop(recovered);
+    let in_new = format!("The newer data is in {}.", path(&cluster, "new"));
+    assert_refused(&cluster, &["recover", "attempt", "--into", "again", "--accept-lost-writes"], &in_new);
+}

@@ -292,8 +292,8 @@ pub trait Hosted: StateMachine {
         0
     }
 
-    /// Returns how many more bytes of data the cluster's memory quota allows, including those that
-    /// are set aside for writes in flight. This is called often, so it must be cheap.
+    /// Returns how many bytes of values can be added before a backup of the state exceeds the
+    /// cluster's memory quota. This is called often, so it must be cheap.
     #[doc(hidden)]
     fn free_memory_bytes(_state: &Executor<Self>) -> u64 {
         u64::MAX

@@ -7,7 +7,6 @@
 
 use super::users::peer_token;
 use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shorten_key};
-use crate::storage::space::restore_size::restore_memory_ceiling;
 use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
@@ -32,6 +31,18 @@ const TOMBSTONE_BYTES: u64 = 128;
 /// The first byte of the disk keys that feature level 2 adds. No legacy key contains it, because it
 /// never occurs in UTF-8.
 const FEATURE_LEVEL_2_DISK_KEY_PREFIX: u8 = 0xfe;
+
+/// Returns the memory quota that a backup is checked against, in a cluster that has `quota`. Writes
+/// in flight let the data pass its limit a little, and such a store must restore too.
+pub(crate) fn restore_memory_limit(quota: u64) -> u64 {
+    quota.saturating_add(quota / 8)
+}
+
+/// Returns the memory quota at which a restore is stopped. It is above the limit of the check, so
+/// that a restore that has passed the check can finish.
+fn restore_memory_ceiling(quota: u64) -> u64 {
+    quota.saturating_add(quota / 4)
+}
 
 impl Hosted for Mvcc {
     const NAME: &'static str = Kv::NAME;
@@ -195,8 +206,10 @@ impl Hosted for Mvcc {
     }
 
     fn free_memory_bytes(state: &Executor<Mvcc>) -> u64 {
-        let free = |limit: u64| (limit + limit / 16).saturating_sub(state.machine.data_memory_bytes());
-        Mvcc::data_bytes_at_full_quota(state).map_or(u64::MAX, free)
+        let footprint = state.machine.memory_footprint();
+        let free = |quota| footprint.data_memory_max(restore_memory_limit(quota)).saturating_sub(footprint.data);
+        // The footprint counts a quarter more than the size of a value.
+        Mvcc::cluster_memory_quota(state).map_or(u64::MAX, |quota| free(quota) / 5 * 4)
     }
 
     fn tombstones(&self) -> usize {

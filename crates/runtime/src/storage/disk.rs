@@ -159,7 +159,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn data_space(&self) -> DataSpace {
-        self.files.lmdb.budget.data_space()
+        self.files.lmdb.budget.data_space(self.usage())
     }
 
     fn compacts(&self) -> bool {

@@ -37,7 +37,7 @@ pub enum Outcome {
 pub enum Precondition {
     /// The flags, the certificates and the ports allow the node to start.
     Start,
-    /// The process may write, rename and delete the files that the steps change.
+    /// The process has the permissions that the steps need.
     Permission,
     /// Each file system has free space for what the operation puts on it.
     Space,

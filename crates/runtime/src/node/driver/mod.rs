@@ -311,8 +311,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Adopts the disk thread's latest information about the store's free space.
     fn update_free_space(&mut self, usage: Usage) {
         self.space.space_credit = *self.router.lock_space_credit();
-        self.reports.record_report(self.id, self.space.space_credit.own_report());
-        self.free_at_quorum = None;
+        self.publish_free_space();
         self.router.health_samples.set_disk_space(usage, &self.space.space_credit);
     }
 

@@ -4,6 +4,9 @@
 //! until its deadline, and its client would not learn the outcome. So a node refuses values well
 //! before the stores stop taking them, and the nodes together keep less in flight than fits in
 //! between. They do not coordinate: each member uses its own share of the free space.
+//!
+//! The space that they share ends where a backup would be too large to restore, and where a new
+//! member could not store the data.
 
 use super::space_credit::LearnerSpace;
 use super::{ReplicaDriver, is_learner};
@@ -23,6 +26,10 @@ pub(super) struct SpaceAdmission {
     pub(super) quota: Option<EtcdQuota>,
     /// See [`Hosted::free_memory_bytes`].
     free_memory_bytes: u64,
+    /// How many bytes of values can be added before a backup exceeds `quota`.
+    free_quota_bytes: u64,
+    /// The number of nodes that admit writes. At least 1.
+    members: u64,
     /// The size of the values that were admitted since the resend timer last fired.
     admitted_since_tick: u64,
     /// Whether the log last said that values are refused.
@@ -31,7 +38,14 @@ pub(super) struct SpaceAdmission {
 
 impl Default for SpaceAdmission {
     fn default() -> SpaceAdmission {
-        SpaceAdmission { quota: None, free_memory_bytes: u64::MAX, admitted_since_tick: 0, has_logged_refusal: false }
+        SpaceAdmission {
+            quota: None,
+            free_memory_bytes: u64::MAX,
+            free_quota_bytes: u64::MAX,
+            members: 1,
+            admitted_since_tick: 0,
+            has_logged_refusal: false,
+        }
     }
 }
 
@@ -45,13 +59,13 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Whether this node's share of the free space allows another write, beside `in_flight` bytes
     /// of unanswered ones. A full node admits all writes, since it refuses values at once.
     pub(super) fn has_space_in_flight(&self, in_flight: u64) -> bool {
-        let SpaceAdmission { free_memory_bytes, admitted_since_tick, .. } = self.space_admission;
+        let SpaceAdmission { members, admitted_since_tick, .. } = self.space_admission;
         let own = self.space.free_bytes();
         let at_quorum = self.space.space_credit.grant.report.free_at_quorum;
         // If other nodes have much less space, this node learns of its use only once per tick.
         let uncounted = if at_quorum < own / 2 { in_flight.max(admitted_since_tick) } else { in_flight };
-        let free = own.min(at_quorum).min(free_memory_bytes);
-        free == 0 || uncounted <= free / (FREE_SPACE_PER_BYTE_IN_FLIGHT * self.space.space_credit.members)
+        let free = if self.request_constraints.lacks_memory { 0 } else { own.min(at_quorum) };
+        free == 0 || uncounted <= free / (FREE_SPACE_PER_BYTE_IN_FLIGHT * members)
     }
 
     /// Returns false if `request` writes a value for which this node or a quorum lacks space or
@@ -94,21 +108,33 @@ impl<M: Hosted> ReplicaDriver<M> {
         let state = self.state();
         let members =
             state.executor.configurations(&self.replica.configurations).at(state.durable.decided).members.len();
-        let members = members.max(1) as u64;
-        if std::mem::replace(&mut self.space.space_credit.members, members) != members {
-            self.router.lock_space_credit().members = members;
-        }
+        self.space_admission.members = members.max(1) as u64;
         self.space_admission.free_memory_bytes = M::free_memory_bytes(self.applied());
         if let Some(quota) = self.space_admission.quota {
-            let is_restoring = self.request_constraints.awaits_restore;
-            let free = quota.free_bytes(self.applied().machine.data_etcd_bytes(), is_restoring);
-            self.space.space_credit.free_in_quota = free;
-            self.router.lock_space_credit().free_in_quota = free;
-            self.reports.record_report(self.id, self.space.space_credit.own_report());
-            self.free_at_quorum = None;
-            self.log_change_of_fullness();
+            let used = self.applied().machine.data_etcd_bytes();
+            self.space_admission.free_quota_bytes = quota.restore_limit_bytes().saturating_sub(used);
+            self.space.space_credit.free_in_quota = quota.free_bytes(used, self.request_constraints.awaits_restore);
         }
+        self.publish_free_space();
+        self.log_change_of_fullness();
         self.update_learner_space();
+    }
+
+    /// Computes this node's share of the free space, and passes it on to the reports for the peers.
+    pub(super) fn publish_free_space(&mut self) {
+        let SpaceAdmission { free_memory_bytes, free_quota_bytes, members, .. } = self.space_admission;
+        let credit = &mut self.space.space_credit;
+        let shared = credit.data_space.shared_free_bytes.min(free_quota_bytes).min(free_memory_bytes);
+        // A fifth is left for the small writes in flight. A share of 0 would mean that the store is
+        // full. Only one node writes a restore, which was checked as a whole.
+        credit.free_share =
+            if self.request_constraints.awaits_restore { u64::MAX } else { (shared / 5 * 4 / members).max(1) };
+        let mut published = self.router.lock_space_credit();
+        published.free_share = credit.free_share;
+        published.free_in_quota = credit.free_in_quota;
+        drop(published);
+        self.reports.record_report(self.id, credit.own_report());
+        self.free_at_quorum = None;
     }
 
     /// Decides whether this node, if it is a learner, has the space to become a voter.

@@ -23,8 +23,9 @@ pub(crate) struct SpaceCredit {
     /// space.
     pub(crate) entry_bytes: usize,
     pub(crate) data_space: DataSpace,
-    /// The number of nodes that admit writes. At least 1.
-    pub(crate) members: u64,
+    /// This node's share of the free space: the size of the largest value that every member could
+    /// admit at the same time, in bytes.
+    pub(crate) free_share: u64,
     /// The size of the largest value that `--quota-backend-bytes` has space for, in bytes.
     pub(crate) free_in_quota: u64,
     /// What the node reports instead of its free space, because it is a learner.
@@ -56,7 +57,7 @@ impl Default for SpaceCredit {
             grant: GrantedSpaceCredit { report: Report::UNLIMITED, ..GrantedSpaceCredit::default() },
             entry_bytes: 0,
             data_space: DataSpace::default(),
-            members: 1,
+            free_share: u64::MAX,
             free_in_quota: u64::MAX,
             learner_space: None,
         }
@@ -107,13 +108,7 @@ impl SpaceCredit {
 
     /// Returns the node's credit, and its free space within all limits on disk.
     pub(crate) fn own_report(&self) -> Report {
-        Report { free: self.free_in_store().min(self.free_in_quota), ..self.grant.report }
-    }
-
-    /// Returns the size of the largest value that the store has space for. Each member may admit
-    /// one at the same time, and a disk has no space beyond its end.
-    fn free_in_store(&self) -> u64 {
-        self.grant.report.free.min((self.data_space.shared_free_bytes / self.members).max(1))
+        Report { free: self.grant.report.free.min(self.free_in_quota).min(self.free_share), ..self.grant.report }
     }
 
     /// Returns the report of free space to send to the peers.
@@ -134,9 +129,8 @@ impl SpaceCredit {
         }
     }
 
-    /// Whether free space is so low that the node must truncate its log, or refuses large values.
+    /// Whether free space is so low that the node must truncate its log, or may refuse values.
     pub(crate) fn is_free_space_low(&self) -> bool {
-        let is_disk_low = self.data_space.shared_free_bytes / self.members < self.entry_bytes as u64;
-        self.room.map_or(self.grant.report.free == 0, |room| room.is_tight || is_disk_low)
+        self.room.map_or(self.grant.report.free == 0, |room| room.is_tight || self.compacts)
     }
 }

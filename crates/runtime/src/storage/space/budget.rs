@@ -7,7 +7,7 @@
 //! | what a commit adds | the commit fails if the store would then hold more than |
 //! |---|---|
 //! | client data beyond the credit | the *ceiling*, or nearly the disk's whole *capacity* |
-//! | a part of a peer's snapshot | the disk's capacity minus the *margin* |
+//! | a part of a peer's snapshot | the disk's capacity minus half of the *margin* |
 //! | a snapshot, or other entries | twice the limit, or twice its size when it was opened |
 //! | only ballots, slot numbers and counters | LMDB's memory map: four times the limit |
 //!
@@ -70,6 +70,8 @@ const COMPACTION_STEP_BYTES_MIN: u64 = 1 << 20;
 const COMPACTION_STEP_BYTES_MAX: u64 = 32 << 20;
 /// The most that admitted writes may add beyond 95 % of the limit, in bytes.
 const OVERSHOOT_BYTES_MAX: u64 = 32 << 20;
+/// A disk is near its end if it has space for fewer than this many of the largest entries.
+const ENTRIES_NEAR_END_OF_DISK: u64 = 8;
 /// The data and its history may fill this percentage of the limit before the history is trimmed.
 const HISTORY_FILL_PERCENT: u64 = 80;
 /// The same on a disk that is smaller than the limit. Free pages need more space there.
@@ -118,8 +120,7 @@ pub struct DataSpace {
     pub live_bytes: u64,
     /// The limit on the pages of a backup, in bytes.
     pub restore_limit_bytes: u64,
-    /// How many bytes of admitted values the disk can still take. Unlimited during a restore, which
-    /// only one node writes.
+    /// How many bytes of values can be added before a backup exceeds `restore_limit_bytes`.
     pub(crate) shared_free_bytes: u64,
     /// The size of the state from which its history is trimmed, in the units of
     /// [`Hosted::state_bytes`].
@@ -306,16 +307,28 @@ impl SpaceBudget {
         self.capacity - self.safety_margin_bytes() / 2
     }
 
-    pub(crate) fn data_space(&self) -> DataSpace {
+    /// Returns how far clients may fill the disk. A backup may be a little larger, and the log of
+    /// its restore still fits below the disk's ceiling.
+    fn disk_limit_for_clients(&self) -> u64 {
+        self.capacity - self.safety_margin_bytes() / 8 * 5
+    }
+
+    /// `usage` must include the size of the journal.
+    pub(crate) fn data_space(&self, usage: Usage) -> DataSpace {
         let limit = self.usage().limit;
         let percent = if limit < self.limit { HISTORY_FILL_PERCENT_OF_DISK } else { HISTORY_FILL_PERCENT };
         let to_state_bytes = |page_bytes: u64| (page_bytes as f64 / self.page_bytes_per_state_byte()) as u64;
-        let on_disk = self.capacity - self.safety_margin_bytes() / 8 * 5;
-        let free_on_disk = self.disk_ceiling_bytes().saturating_sub(self.live_bytes());
+        let live_bytes = self.live_bytes();
+        // A log that is compacted with each commit holds only values that are about to be applied.
+        let pending = if self.must_compact_on_commit(usage) { self.log } else { 0 };
+        let free_on_disk = self.disk_limit_for_clients().saturating_sub(live_bytes);
+        let free = restore_limit_bytes(self.limit).saturating_sub(live_bytes).min(free_on_disk);
+        let to_value_bytes = |page_bytes: u64| to_state_bytes(page_bytes).clamp(page_bytes / 2, page_bytes);
         DataSpace {
-            live_bytes: self.live_bytes(),
-            restore_limit_bytes: restore_limit_bytes(self.limit).min(on_disk),
-            shared_free_bytes: if self.snapshot.is_restoring { u64::MAX } else { free_on_disk },
+            live_bytes,
+            restore_limit_bytes: restore_limit_bytes(self.limit)
+                .min(self.capacity - self.safety_margin_bytes() / 16 * 9),
+            shared_free_bytes: to_value_bytes(free).min(to_value_bytes(free_on_disk).saturating_sub(pending)),
             state_bytes_to_trim: to_state_bytes(limit / 100 * percent),
             state_bytes_max: to_state_bytes(limit - limit / 10),
         }
@@ -336,7 +349,10 @@ impl SpaceBudget {
         // store, move them there, so that the node refuses new values in time.
         let with_log_applied = usage.used.saturating_sub(self.history_page_bytes()) + self.log;
         let may_be_full = !self.counts_log && Usage { used: with_log_applied, ..usage }.is_nearly_full();
-        space.is_tight || refuses_large_values || may_be_full
+        // Near the end of a disk, the values that other nodes admit must be counted at once.
+        let near_end = (ENTRIES_NEAR_END_OF_DISK * self.entry_bytes as u64).min(self.capacity / 4);
+        let is_near_end = with_log_applied.saturating_add(near_end) >= self.disk_limit_for_clients();
+        space.is_tight || refuses_large_values || may_be_full || is_near_end
     }
 
     /// Computes how much space is left for new log entries and client data, and whether a large
@@ -465,10 +481,10 @@ impl SpaceBudget {
         }
     }
 
-    /// Returns the maximum size of the store, in bytes, while it receives a peer's snapshot. The
-    /// disk's safety margin is excluded, so that deletes still fit.
+    /// Returns the maximum size of the store, in bytes, while it receives a peer's snapshot. That
+    /// is as far as the peer can have filled an equal disk, and deletes still fit.
     pub(crate) fn size_limit_for_incoming_snapshot(&self) -> u64 {
-        self.used.max(self.capacity - self.safety_margin_bytes())
+        self.used.max(self.disk_ceiling_bytes())
     }
 
     /// Returns the maximum size of the store after a commit that adds client data. `history` is the

@@ -14,8 +14,7 @@ const PAGE_BYTES_PER_QUOTA_BYTE: u64 = 4;
 /// The history is trimmed when it fills the quota up to this percentage, together with the keys.
 /// etcd's usual alert fires above 95 %.
 const HISTORY_FILL_PERCENT: u64 = 94;
-/// The most that writes of single large values add to a full store, in bytes. Each node admits one
-/// without knowing of the others.
+/// The most that concurrent writes of large values may add to a full store, in bytes.
 const CONCURRENT_VALUES_BYTES_MAX: u64 = 8 << 20;
 
 /// The value of `--quota-backend-bytes`. All sizes are in etcd's units.

@@ -62,6 +62,10 @@ pub(crate) fn create(path: &Path) -> io::Result<()> {
     if before >= INITIAL_RESERVE_BYTES as u64 {
         return Ok(());
     }
+    // A new node must still be able to write its other files.
+    if free_disk_bytes(path) < INITIAL_RESERVE_BYTES as u64 - before + SMALL_COMMIT_BYTES as u64 {
+        return Err(io::ErrorKind::StorageFull.into());
+    }
     let mut options = fs::File::options();
     let mut opened = private_files::open(options.create(true).write(true).truncate(false), &file)?;
     let result = allocate_and_prefill_file(&mut opened);

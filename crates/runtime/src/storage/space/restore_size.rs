@@ -5,6 +5,7 @@
 //! the sizes of the records. No store with the same records can have fewer pages.
 
 use crate::machine::Hosted;
+use crate::machine::mvcc::restore_memory_limit;
 use crate::storage::lmdb::page_count::PageCounter;
 use crate::storage::lmdb::{codec, split_table};
 use paxos_model::machine::StateMachine;
@@ -13,18 +14,6 @@ use serde::{Deserialize, Serialize};
 
 /// The disk space that a lease takes, in bytes.
 const LEASE_DISK_BYTES: u64 = 64;
-
-/// Returns the memory quota that a backup is checked against, in a cluster that has `quota`. Writes
-/// in flight let the data pass its limit a little, and such a store must restore too.
-fn restore_memory_limit(quota: u64) -> u64 {
-    quota.saturating_add(quota / 8)
-}
-
-/// Returns the memory quota at which a restore is stopped. It is above the limit of the check, so
-/// that a restore that has passed the check can finish.
-pub(crate) fn restore_memory_ceiling(quota: u64) -> u64 {
-    quota.saturating_add(quota / 4)
-}
 
 /// What the data of a backup takes once it is restored.
 #[derive(Clone, Copy, Debug, Default)]
