@@ -276,7 +276,7 @@ impl Drop for Disk {
 #[test]
 fn a_node_on_a_full_file_system_serves_reads_and_writes_again_once_space_is_free() {
     let disk = Disk(tempfile::tempdir().unwrap());
-    if !disk.run("mount", &["-t", "tmpfs", "-o", "size=12m", "tmpfs"]) {
+    if !disk.run("mount", &["-t", "tmpfs", "-o", "size=13m", "tmpfs"]) {
         let _ = writeln!(std::io::stderr(), "SKIPPED: no file system can be mounted here");
         return;
     }
