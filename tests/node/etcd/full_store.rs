@@ -1,5 +1,5 @@
-//! Tests clusters whose quota is used up. `tests/etcd/full_stores.py` restores such stores over many
-//! sizes of values.
+//! Tests clusters whose quota is used up. `tests/etcd/full_stores.py` restores such stores over
+//! many sizes of values.
 
 use super::grpc::{Client, PUT, RANGE, message};
 use super::swap::Members;

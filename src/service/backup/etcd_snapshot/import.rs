@@ -192,8 +192,8 @@ impl EtcdSnapshot {
         self.for_each_key(|key, found| visit(self.read_record(key, found)?))
     }
 
-    /// Visits the same records as [`Self::for_each_record`]: first the existing keys in the order of
-    /// their revisions, and then the deleted keys.
+    /// Visits the same records as [`Self::for_each_record`]: first the existing keys in the order
+    /// of their revisions, and then the deleted keys.
     pub(crate) fn for_each_record_by_revision(
         &self,
         mut visit: impl FnMut(Record) -> Result<(), String>,

@@ -11,9 +11,9 @@
 //! | a snapshot, or other entries | twice the limit, or twice its size when it was opened |
 //! | only ballots, slot numbers and counters | LMDB's memory map: four times the limit |
 //!
-//! The node refuses new values once the data takes 90 % of the limit. Values that a node has already
-//! admitted cannot be refused, so the store takes them up to its *ceiling*: 95 % of the limit, plus
-//! 35 % or 32 MiB, whichever is less. Nodes keep the values in flight well below that difference. A
+//! The node refuses new values once the data takes 90 % of the limit. Values that a node has
+//! already admitted cannot be refused, so the store takes them up to its *ceiling*: 95 % of the
+//! limit, plus 35 % or 32 MiB, whichever is less. Nodes keep the values in flight below that. A
 //! restore may fill the store up to the ceiling, too.
 //!
 //! The history of old revisions and the log are *reclaimable*: the node frees them by itself. So
