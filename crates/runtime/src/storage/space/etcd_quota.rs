@@ -15,7 +15,7 @@ const PAGE_BYTES_PER_QUOTA_BYTE: u64 = 4;
 /// etcd's usual alert fires above 95 %.
 const HISTORY_FILL_PERCENT: u64 = 94;
 /// The most that concurrent writes of large values may add to a full store, in bytes.
-const CONCURRENT_VALUES_BYTES_MAX: u64 = 8 << 20;
+const CONCURRENT_VALUES_BYTES_MAX: u64 = 64 << 20;
 
 /// The value of `--quota-backend-bytes`. All sizes are in etcd's units.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl EtcdQuota {
 
     /// The largest size that clients can bring the keys to. A restore may fill the store that far.
     pub fn restore_limit_bytes(self) -> u64 {
-        self.value_limit_bytes() + (self.0 / 4).min(CONCURRENT_VALUES_BYTES_MAX)
+        self.value_limit_bytes() + (self.0 / 2).min(CONCURRENT_VALUES_BYTES_MAX)
     }
 
     /// Returns the size of the largest write that is accepted beside keys of `used` bytes, or 0 if
@@ -78,7 +78,7 @@ mod tests {
     fn a_full_store_refuses_values_and_accepts_the_restore_of_what_it_held() {
         let quota = EtcdQuota::new(72_000_000);
         assert_eq!([71_999_999, 72_000_000].map(|used| quota.free_bytes(used, false)), [4_000_001, 0]);
-        let most = 76_000_000 + (8 << 20);
+        let most = 76_000_000 + 36_000_000;
         assert_eq!([most, most + 1].map(|used| quota.free_bytes(used, true)), [u64::MAX, 0]);
     }
 
