@@ -480,13 +480,32 @@ impl<S: StateMachine> Storage<S> {
                 written = self.write_to_database(disk, SpaceClass::Marks, &stored);
             }
             if is_out_of_space(&written) {
-                break;
+                return Ok(self.compact_whole_log(disk, &stored, &next)? || has_dropped);
             }
             written?;
             bytes = 1;
             has_failed = true;
         }
         Ok(has_dropped)
+    }
+
+    /// Applies all decided entries of `stored` in one transaction, after the state `step` with only
+    /// the first of them did not fit. Returns whether that has succeeded.
+    ///
+    /// A large delete makes the state larger, until later entries drop its history and its
+    /// tombstones. On a full disk, the store can only skip the states in between.
+    fn compact_whole_log(
+        &mut self,
+        disk: &mut dyn Disk<S>,
+        stored: &Stored<S>,
+        step: &Stored<S>,
+    ) -> Result<bool, Fault> {
+        if step.first() == stored.decided {
+            return Ok(false);
+        }
+        let Some(compacted) = self.fully_compacted_state(stored) else { return Ok(false) };
+        let written = self.write_to_database(disk, SpaceClass::Snapshot, &compacted);
+        if is_out_of_space(&written) { Ok(false) } else { written.map(|()| true) }
     }
 }
 

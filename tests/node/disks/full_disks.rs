@@ -319,3 +319,17 @@ fn a_recovery_onto_too_small_a_disk_is_refused_and_leaves_no_files() {
         assert_eq!((is_refused, is_unchanged), (!fits, !fits), "{mib} MiB: {output:?}");
     }
 }
+
+/// Until the delete is compacted, its history and its tombstones take more space than the keys.
+#[test]
+fn one_large_delete_of_small_values_frees_a_full_disk() {
+    let cluster = Cluster::new(1, &[]);
+    let Some(_nodes) = MountedNodes::start(&cluster, Disk::Tmpfs(24)) else { return };
+    let txn = |operations: Vec<serde_json::Value>| cluster.ask(0, "POST", "/txn", Some(json!({"success": operations})));
+    let put = |key: usize| json!({"put": {"key": format!("k{key:0480}"), "val": "v"}});
+    let put_batch = |batch: usize| txn((batch * 100..batch * 100 + 100).map(put).collect());
+    until("a write", || if_ok(put_batch(0)));
+    assert!((1..1000).any(|batch| put_batch(batch).is_some_and(|it| is_refused(&it))));
+    until("the delete", || if_ok(txn(vec![json!({"delete": {"prefix": "k"}})])));
+    until("free space", || if_ok(put_batch(0)));
+}

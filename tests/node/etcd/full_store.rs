@@ -1,7 +1,7 @@
 //! Tests clusters whose quota is used up. `tests/etcd/full_stores.py` restores such stores over
 //! many sizes of values.
 
-use super::grpc::{Client, PUT, RANGE, message};
+use super::grpc::{Client, Message, PUT, RANGE, message};
 use super::swap::Members;
 use paxos_harness::{Cluster, program, text, until};
 use serde_json::json;
@@ -112,4 +112,26 @@ fn history_fills_the_quota_and_only_its_oldest_part_is_trimmed() {
     let revisions = Vec::from_iter((0..85).map(|_| client.put("k", vec![0; 100_000])));
     until("the oldest revisions to be trimmed", || (!is_readable(revisions[8])).then_some(()));
     assert!(is_readable(revisions[13]));
+}
+
+#[test]
+fn deleting_long_keys_frees_a_full_store_and_their_tombstones_do_not_prevent_a_restore() {
+    let full = node_cluster(1, 8);
+    let client = Client::at(&full.http_addresses[0]);
+    let long_key = |number: usize| format!("{number:05}{}", "k".repeat(400));
+    let put = |number| message().with(2, message().with(2, message().with(1, long_key(number))));
+    let put_batch = |batch: usize| {
+        let puts = (batch * 100..batch * 100 + 100).flat_map(|number| put(number).0);
+        client.call("/etcdserverpb.KV/Txn", Message(puts.collect()))
+    };
+    assert!((0..1000).any(|batch| put_batch(batch).is_err()));
+    client.call("/etcdserverpb.KV/DeleteRange", message().with(1, "0").with(2, "a")).unwrap();
+    let file = full.directory.path().join("backup");
+    assert!(kv(&full, "backup", &file).status.success());
+    until("free space", || put_batch(0).ok());
+
+    let same = node_cluster(1, 8);
+    let restored = kv(&same, "restore", &file);
+    assert!(restored.status.success(), "{}", text(&restored.stderr));
+    until("a put after the restore", || same.put(0, "k", "v", None).filter(|answer| answer.status == 200));
 }

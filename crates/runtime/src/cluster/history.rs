@@ -13,11 +13,13 @@
 //! old idempotency keys.
 
 use super::maintenance::{CounterSamples, Limits, submit_in_shared_session, wait_for_feature_level};
+use super::tombstones;
 use crate::host;
 use crate::memory::{MemoryHeadroom, MemoryPressure};
 use crate::node::NodeHandle;
 use crate::node::health::health_samples::HealthSamples;
 use crate::telemetry::log_throttle;
+use futures_util::future::join_all;
 use paxos_model::mvcc::{
     AutoCompaction, HistoryRetention, HistoryTrimScheduler, LEVEL, Maintenance, Mvcc, RETAIN_BY_AGE, Revision,
 };
@@ -41,6 +43,9 @@ const COMPACTION_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 /// How long the policy waits before it compacts a nearly full store. In this time the store may
 /// free enough space by truncating its log or by finishing the last compaction.
 const NEARLY_FULL_COMPACTION_DELAY: Duration = Duration::from_secs(1);
+/// How many sweeps a full node proposes at once if one was not enough. Its commits can be slow
+/// until the sweeps are done, because each of them tries in vain to compact the log.
+const SWEEPS_OF_FULL_NODE: usize = 64;
 const TRIM_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// After a client has compacted to a revision, the node waits this long before it may compact that
 /// revision too, to free the values that were deleted in it.
@@ -294,6 +299,7 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: 
             due.extend(forgotten.map(|serial| (Maintenance::Forget(serial), None)));
             due.extend(policy.compaction_for_deleted_values(state.clone(), now).await);
             if !has_swept {
+                tombstones::collect_if_short_of_space(node, state.clone()).await;
                 due.extend(policy.compaction_for_disk_space(node, state.clone(), now).await);
             }
         }
@@ -308,9 +314,15 @@ pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: 
                 }
             }
         }
-        has_swept =
-            should_sweep && submit_in_shared_session(node, Act::Apply(Maintenance::Sweep.into())).await.is_some();
+        let is_full = node.status().borrow().full;
+        has_swept = should_sweep && sweep(node, if has_swept && is_full { SWEEPS_OF_FULL_NODE } else { 1 }).await;
     }
+}
+
+/// Proposes `count` sweeps at once, and returns whether all were applied.
+async fn sweep(node: &NodeHandle<Mvcc>, count: usize) -> bool {
+    let sweeps = (0..count).map(|_| submit_in_shared_session(node, Act::Apply(Maintenance::Sweep.into())));
+    join_all(sweeps).await.iter().all(Option::is_some)
 }
 
 /// Logs a compaction for disk space, unless one was logged recently. A store whose history fills

@@ -32,5 +32,6 @@ pub(crate) mod scrubbing;
 pub(crate) mod slow_disk;
 #[cfg(feature = "server")]
 mod stopped_node;
+mod tombstones;
 
 pub use members::{Member, Members};

@@ -480,6 +480,7 @@ impl<M: Hosted> LmdbStore<M> {
         let before = self.committed.clone().unwrap_or_default();
         let format = self.disk_format_after_commit(value);
         let mut limit = self.budget.size_limit_for_commit_class(class, value.snapshot.machine.history_bytes());
+        limit = limit.min(self.budget.size_limit_of_disk());
         if value.arriving.is_some() && changes_incoming_snapshot(&before, value) {
             limit = limit.min(self.budget.size_limit_for_incoming_snapshot());
         }

@@ -481,6 +481,13 @@ impl SpaceBudget {
         }
     }
 
+    /// Returns the size in bytes beyond which the store certainly does not fit on the disk. Such a
+    /// commit is not tried, because it would leave a data file that fills the disk for good.
+    pub(crate) fn size_limit_of_disk(&self) -> u64 {
+        let with_reserve = self.capacity.saturating_add(reserve::RESERVE_BYTES_FOR_DELETES as u64);
+        with_reserve.max(self.used + reserve::file_size_bytes(&self.path).max(reserve::INITIAL_RESERVE_BYTES as u64))
+    }
+
     /// Returns the maximum size of the store, in bytes, while it receives a peer's snapshot. That
     /// is as far as the peer can have filled an equal disk, and deletes still fit.
     pub(crate) fn size_limit_for_incoming_snapshot(&self) -> u64 {

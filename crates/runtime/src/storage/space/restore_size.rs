@@ -131,17 +131,16 @@ pub struct RestoreSizeCounter {
 }
 
 impl RestoreSizeCounter {
-    /// Adds a key, or the tombstone of a deleted key.
+    /// Adds a key. A tombstone does not count, because a store that lacks space removes it.
     pub fn add_record(&mut self, record: &Record) {
-        let (place, item) = if record.exists() {
-            self.size.etcd_bytes += record.etcd_bytes();
-            self.size.footprint.add_memory_of_record(record);
-            let position = Position { revision: record.mod_revision, index: 0 };
-            (ItemKey::Record(position), TableItem::Record(record.clone().into()))
-        } else {
-            (ItemKey::Deleted(record.key.clone()), TableItem::Deleted(record.ver))
-        };
-        self.records.push((record.mod_revision, StoredItem::of(&place, &Item::Table(item), &mut self.buffer)));
+        if !record.exists() {
+            return;
+        }
+        self.size.etcd_bytes += record.etcd_bytes();
+        self.size.footprint.add_memory_of_record(record);
+        let place = ItemKey::Record(Position { revision: record.mod_revision, index: 0 });
+        let item = Item::Table(TableItem::Record(record.clone().into()));
+        self.records.push((record.mod_revision, StoredItem::of(&place, &item, &mut self.buffer)));
     }
 
     /// Adds `count` leases.
