@@ -141,13 +141,27 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
             (Commit(Votes(1)), &[], "Commit(7, 7)"),
             (
                 Commit(Promise),
-                &[1, 0, 0, 1, 0, 0, 1, 0],
-                "Commit(7, 7) NoSpace Commit(7, 7) Commit(8, 8) NoSpace Commit(7, 7) Commit(8, 8) NoSpace Write(0, 1) Sync Appended",
+                &[1, 0, 0, 1, 0, 0, 1, 0, 1, 0],
+                "Commit(7, 7) NoSpace Commit(7, 7) Commit(8, 8) NoSpace Commit(7, 7) Commit(8, 8) NoSpace Commit(10, 10) NoSpace Write(0, 1) Sync Appended",
             ),
             (
                 Commit(Promise),
                 &[1, 0, 1, 0, 0, 0, 1, 0, 0],
                 "Commit(7, 7) NoSpace Commit(7, 7) NoSpace Commit(7, 7) Commit(8, 8) Commit(9, 9) NoSpace Commit(8, 8) Commit(9, 9) Commit(10, 10) Commit(10, 10)",
+            ),
+        ],
+    ),
+    (
+        "a full store skips the states in between if the next one does not fit",
+        Scope { faults: 20, ..PLAIN },
+        &[
+            (Measure(FreeSpace::NearlyFull), &[], ""),
+            (Commit(Votes(3)), &[], "Commit(0, 0)"),
+            (Commit(Votes(1)), &[], "Commit(0, 0)"),
+            (
+                Commit(Promise),
+                &[1, 0, 0, 1, 0, 0, 1, 0],
+                "Commit(0, 0) NoSpace Commit(0, 0) Commit(1, 1) NoSpace Commit(0, 0) Commit(1, 1) NoSpace Commit(3, 3) Commit(3, 3)",
             ),
         ],
     ),
