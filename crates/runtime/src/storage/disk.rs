@@ -174,6 +174,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         self.files.lmdb.budget.reserve_space_for_entries(bytes);
     }
 
+    fn expect_writers(&mut self, count: u64) {
+        self.files.lmdb.budget.set_writers(count);
+    }
+
     fn allow_compaction(&mut self, configurations: Configurations) {
         self.storage.allow_compaction(configurations);
     }

@@ -136,6 +136,10 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     #[doc(hidden)]
     fn expect_entries(&mut self, _bytes: usize) {}
 
+    /// Tells the store how many nodes share its free space, because they all admit values.
+    #[doc(hidden)]
+    fn expect_writers(&mut self, _count: u64) {}
+
     /// Allows the store to compact its log by itself, by applying decided entries to the stored
     /// snapshot.
     ///

@@ -13,6 +13,7 @@ use super::{ReplicaDriver, is_learner};
 use crate::RequestOf;
 use crate::machine::Hosted;
 use crate::memory::{MemoryHeadroom, MemoryPressure};
+use crate::storage::space::budget::value_share_bytes;
 use crate::storage::{EtcdQuota, Usage};
 use paxos_model::replica::message::{Act, Request};
 use paxos_model::replica::{Role, State};
@@ -125,11 +126,12 @@ impl<M: Hosted> ReplicaDriver<M> {
         let SpaceAdmission { free_memory_bytes, free_quota_bytes, members, .. } = self.space_admission;
         let credit = &mut self.space.space_credit;
         let shared = credit.data_space.shared_free_bytes.min(free_quota_bytes).min(free_memory_bytes);
-        // A fifth is left for the small writes in flight. A share of 0 would mean that the store is
-        // full. Only one node writes a restore, which was checked as a whole.
+        // A share of 0 would mean that the store is full. Only one node writes a restore, which was
+        // checked as a whole.
         credit.free_share =
-            if self.request_constraints.awaits_restore { u64::MAX } else { (shared / 5 * 4 / members).max(1) };
+            if self.request_constraints.awaits_restore { u64::MAX } else { value_share_bytes(shared, members).max(1) };
         let mut published = self.router.lock_space_credit();
+        published.writers = members;
         published.free_share = credit.free_share;
         published.free_in_quota = credit.free_in_quota;
         drop(published);

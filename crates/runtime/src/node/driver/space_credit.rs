@@ -22,6 +22,8 @@ pub(crate) struct SpaceCredit {
     /// The size of the largest possible entry, in bytes. The store must reserve at least this much
     /// space.
     pub(crate) entry_bytes: usize,
+    /// The number of nodes that admit values.
+    pub(crate) writers: u64,
     pub(crate) data_space: DataSpace,
     /// This node's share of the free space: the size of the largest value that every member could
     /// admit at the same time, in bytes.
@@ -56,6 +58,7 @@ impl Default for SpaceCredit {
             compacts: false,
             grant: GrantedSpaceCredit { report: Report::UNLIMITED, ..GrantedSpaceCredit::default() },
             entry_bytes: 0,
+            writers: 1,
             data_space: DataSpace::default(),
             free_share: u64::MAX,
             free_in_quota: u64::MAX,
@@ -83,6 +86,7 @@ impl SpaceCredit {
         change: Option<DurableStateChange<'_, M>>,
     ) {
         store.expect_entries(self.entry_bytes);
+        store.expect_writers(self.writers);
         self.room = store.room();
         self.data_space = store.data_space();
         self.compacts = store.compacts();

@@ -92,6 +92,12 @@ pub fn restore_limit_bytes(limit: u64) -> u64 {
     Usage { used: 0, limit }.limit_for_client_data() + overshoot_bytes(limit) / 4 * 3
 }
 
+/// Returns the size of the largest value that each of `writers` nodes may admit into `free_bytes`
+/// at the same time. A fifth is left for the small writes in flight.
+pub(crate) fn value_share_bytes(free_bytes: u64, writers: u64) -> u64 {
+    free_bytes / 5 * 4 / writers
+}
+
 /// What the budget needs to know about the stored snapshot.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct SnapshotSummary {
@@ -186,6 +192,8 @@ pub(crate) struct SpaceBudget {
     reserved_journal_bytes: usize,
     /// The size in bytes of the largest log entry that the store expects to be asked to write.
     entry_bytes: usize,
+    /// The number of nodes that admit values. At least 1.
+    writers: u64,
     commits_without_reserve: u32,
 }
 
@@ -262,6 +270,7 @@ impl SpaceBudget {
             has_reserve: false,
             reserved_journal_bytes: 0,
             entry_bytes: IN_FLIGHT_ENTRY_BYTES_MIN,
+            writers: 1,
             commits_without_reserve: 0,
         }
     }
@@ -313,6 +322,18 @@ impl SpaceBudget {
         self.capacity - self.safety_margin_bytes() / 8 * 5
     }
 
+    /// Estimates how many bytes of values fit into pages of this total size.
+    fn value_bytes_in(&self, page_bytes: u64) -> u64 {
+        ((page_bytes as f64 / self.page_bytes_per_state_byte()) as u64).clamp(page_bytes / 2, page_bytes)
+    }
+
+    /// Returns how many bytes of values can be added to the stored snapshot before its backup would
+    /// be too large to restore.
+    fn shared_free_bytes(&self) -> u64 {
+        let limit = restore_limit_bytes(self.limit).min(self.disk_limit_for_clients());
+        self.value_bytes_in(limit.saturating_sub(self.live_bytes()))
+    }
+
     /// `usage` must include the size of the journal.
     pub(crate) fn data_space(&self, usage: Usage) -> DataSpace {
         let limit = self.usage().limit;
@@ -321,14 +342,12 @@ impl SpaceBudget {
         let live_bytes = self.live_bytes();
         // A log that is compacted with each commit holds only values that are about to be applied.
         let pending = if self.must_compact_on_commit(usage) { self.log } else { 0 };
-        let free_on_disk = self.disk_limit_for_clients().saturating_sub(live_bytes);
-        let free = restore_limit_bytes(self.limit).saturating_sub(live_bytes).min(free_on_disk);
-        let to_value_bytes = |page_bytes: u64| to_state_bytes(page_bytes).clamp(page_bytes / 2, page_bytes);
+        let free_on_disk = self.value_bytes_in(self.disk_limit_for_clients().saturating_sub(live_bytes));
         DataSpace {
             live_bytes,
             restore_limit_bytes: restore_limit_bytes(self.limit)
                 .min(self.capacity - self.safety_margin_bytes() / 16 * 9),
-            shared_free_bytes: to_value_bytes(free).min(to_value_bytes(free_on_disk).saturating_sub(pending)),
+            shared_free_bytes: self.shared_free_bytes().min(free_on_disk.saturating_sub(pending)),
             state_bytes_to_trim: to_state_bytes(limit / 100 * percent),
             state_bytes_max: to_state_bytes(limit - limit / 10),
         }
@@ -352,7 +371,10 @@ impl SpaceBudget {
         // Near the end of a disk, the values that other nodes admit must be counted at once.
         let near_end = (ENTRIES_NEAR_END_OF_DISK * self.entry_bytes as u64).min(self.capacity / 4);
         let is_near_end = with_log_applied.saturating_add(near_end) >= self.disk_limit_for_clients();
-        space.is_tight || refuses_large_values || may_be_full || is_near_end
+        // A node also refuses a value that exceeds its share of the free space.
+        let share = value_share_bytes(self.shared_free_bytes(), self.writers);
+        let has_small_share = share < (self.entry_bytes as u64).min(usage.limit / 4);
+        space.is_tight || refuses_large_values || has_small_share || may_be_full || is_near_end
     }
 
     /// Computes how much space is left for new log entries and client data, and whether a large
@@ -553,6 +575,10 @@ impl SpaceBudget {
         if bytes > IN_FLIGHT_ENTRY_BYTES_MIN {
             self.grow_reserve_for_journal(2 * bytes);
         }
+    }
+
+    pub(crate) fn set_writers(&mut self, writers: u64) {
+        self.writers = writers.max(1);
     }
 
     /// Counts a successful commit, and periodically tries to recreate a missing reserve file.
