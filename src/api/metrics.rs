@@ -116,6 +116,7 @@ pub const METRICS: &[Metric] = &[
     define_metric("paxos_compacted_revision", Kind::Gauge, "node", "oldest revision that can still be read or watched"),
     define_metric("paxos_history_bytes", Kind::Gauge, "node", "bytes used only by old revisions"),
     define_metric("paxos_leases", Kind::Gauge, "node", "number of leases in the cluster"),
+    define_metric("paxos_lease_renewals_in_memory_total", Kind::Counter, "", "renewals that needed no log entry"),
     define_metric("paxos_watches", Kind::Gauge, "node", "open watches at this node"),
     define_metric("paxos_requests_waiting", Kind::Gauge, "node", "client requests in flight"),
     define_metric(

@@ -221,7 +221,9 @@ fn describe_request(request: &Request) -> String {
         Request::Compact(revision) => format!("compact to revision {revision}"),
         Request::Grant { id: 0, ttl } => format!("grant a lease for {ttl} s"),
         Request::Grant { id, ttl } => format!("grant lease {id} for {ttl} s"),
-        Request::Renew(leases) => format!("renew the leases {}", shortened_debug(leases)),
+        Request::Renew(leases) | Request::RenewAndMark(leases) => {
+            format!("renew the leases {}", shortened_debug(leases))
+        }
         Request::Revoke(lease) => format!("revoke lease {lease}"),
         Request::Users { .. } => "change the users".into(),
         Request::SetHistory(bytes) => format!("limit the history of old revisions to {bytes} bytes"),

@@ -81,6 +81,12 @@ impl FeatureLevelRouter {
         self.node.status().borrow().level >= mvcc::LEVEL
     }
 
+    /// Whether this node has applied the upgrade to feature level 5, from which leases may be
+    /// renewed in the memory of a quorum.
+    pub(crate) fn renews_in_memory(&self) -> bool {
+        self.node.status().borrow().level >= mvcc::FEATURE_LEVEL_5
+    }
+
     /// Executes an operation with the commands of feature levels 0 and 1, by calling the closure
     /// `form`. Returns `None` if nothing was executed because the cluster has reached level 2. The
     /// caller then has to execute the operation with the commands of the newest level.

@@ -27,7 +27,7 @@ from releases import PROGRAMS, RELEASES, ROOT, Cluster, Node, Processes, release
 from traffic import Client, RevisionsClient
 
 # The newest feature level of the present version.
-LEVEL = 4
+LEVEL = 5
 CLIENTS = 4
 # A request may wait for a new leader, on a busy computer.
 GAP_MAX = 5.0

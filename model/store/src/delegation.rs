@@ -11,14 +11,14 @@
 //!   would promise the holder time that the lease does not have.
 //! - Only renewals are delegated, because the member's own attempt may be applied, too.
 
-use super::{Command, Request};
+use super::Command;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Whether a lagging member may also ask its leader to propose `command`. Both proposals may then
 /// be applied, so only lease renewals qualify: renewing twice changes no key and shortens no lease.
 pub fn is_safe_to_submit_twice(command: &Command) -> bool {
-    matches!(command, Command::Call(call) if matches!(call.request, Request::Renew(_)))
+    matches!(command, Command::Call(call) if call.request.is_renewal())
 }
 
 /// Identifies a lease renewal that a member has asked its leader to propose. The leader returns the
@@ -51,6 +51,11 @@ impl<W> ForwardedLeaseRenewals<W> {
         self.last.number += 1;
         self.waiting.insert(self.last, waiter);
         self.last
+    }
+
+    /// Returns the waiter of the pending request with this `ticket`, which stays pending.
+    pub fn waiter(&self, ticket: Ticket) -> Option<&W> {
+        self.waiting.get(&ticket)
     }
 
     /// Stops waiting for the leader's answer to the lease renewal with this `ticket`. Returns the

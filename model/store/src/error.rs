@@ -49,7 +49,8 @@ pub enum Error {
     LeaseExists,
     /// The time to live exceeds [`TTL_MAX`].
     TtlTooLarge,
-    /// The store already has [`LEASES_MAX`] leases.
+    /// The leases take a quarter of a node's memory quota. Below feature level 5: the store already
+    /// has [`LEASES_MAX`] leases.
     TooManyLeases,
     /// The lease would have more than [`KEYS_MAX`] keys.
     LeaseFull,
@@ -129,7 +130,11 @@ impl fmt::Display for Error {
             Error::LeaseNotFound => f.write_str("there is no such lease: it may have expired"),
             Error::LeaseExists => f.write_str("a lease with this ID exists already"),
             Error::TtlTooLarge => write!(f, "a lease's TTL may be {TTL_MAX} seconds at most"),
-            Error::TooManyLeases => write!(f, "the cluster has reached its limit of {LEASES_MAX} leases"),
+            Error::TooManyLeases => write!(
+                f,
+                "the cluster has too many leases: they may take a quarter of a node's memory quota, and below \
+                 feature level 5 there may be {LEASES_MAX}"
+            ),
             Error::LeaseFull => write!(f, "a lease may have at most {KEYS_MAX} keys"),
             Error::Compacted(oldest) => write!(f, "the revision is compacted: the oldest one is {oldest}"),
             Error::FutureRevision => f.write_str("the requested revision is higher than the current revision"),

@@ -92,6 +92,12 @@ impl MemoryFootprint {
         (quota / 4).max(unused).min(beside_deletion).max(MemoryFootprint::history_memory_min(quota))
     }
 
+    /// Returns the number of leases at which a node with this memory `quota` refuses grants, from
+    /// feature level 5 on. That many leases take a quarter of the quota.
+    pub fn leases_max(quota: u64) -> usize {
+        (quota / 4 / MEMORY_BYTES_PER_LEASE) as usize
+    }
+
     /// Returns the size in bytes to which a node trims the history while it is short of memory.
     pub fn history_memory_min(quota: u64) -> u64 {
         quota / 32
@@ -104,7 +110,7 @@ impl Mvcc {
     #[doc(hidden)]
     pub fn memory_footprint(&self) -> MemoryFootprint {
         let mut footprint = MemoryFootprint::default();
-        footprint.add_memory_of_leases(self.leases.len());
+        footprint.add_memory_of_leases(self.lease_count());
         footprint.add_memory_of_keys(self.keyspace.totals);
         footprint
     }

@@ -75,6 +75,10 @@ pub enum ItemKey {
     /// The roles and the passwords, from feature level 3 on.
     #[doc(hidden)]
     Roles,
+    /// Identifies a lease that may be renewed in memory, from feature level 5 on. It takes the
+    /// place of [`ItemKey::Lease`].
+    #[doc(hidden)]
+    MarkedLease(LeaseId),
 }
 
 /// The value that a snapshot stores under one [`ItemKey`].
@@ -89,7 +93,7 @@ pub enum Item {
 }
 
 /// A value in a snapshot of the store with revisions, which exists from feature level 2 on. Each
-/// variant is stored under the [`ItemKey`] variant of the same name.
+/// variant is stored under the [`ItemKey`] variant of the same name, except for a marked lease.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TableItem {
@@ -267,6 +271,8 @@ const TOMBSTONE_ITEM_CONVERTER: SnapshotItemConverter<Bytes, u64> =
     SnapshotItemConverter { place: ItemKey::Deleted, item: TableItem::Deleted };
 const LEASE_ITEM_CONVERTER: SnapshotItemConverter<LeaseId, Lease> =
     SnapshotItemConverter { place: ItemKey::Lease, item: TableItem::Lease };
+const MARKED_LEASE_ITEM_CONVERTER: SnapshotItemConverter<LeaseId, Lease> =
+    SnapshotItemConverter { place: ItemKey::MarkedLease, item: TableItem::Lease };
 const IDEMPOTENCY_ITEM_CONVERTER: SnapshotItemConverter<u64, Arc<Remembered>> =
     SnapshotItemConverter { place: ItemKey::Remembered, item: TableItem::Remembered };
 const OWNERSHIP_ITEM_CONVERTER: SnapshotItemConverter<LeaseId, LeaseOwnership> =
@@ -288,7 +294,7 @@ impl Mvcc {
         ]
     }
 
-    /// Returns the six entries that come last in a snapshot, such as the quotas and the alarms.
+    /// Returns the six single entries that follow the tables, such as the quotas and the alarms.
     /// They exist from feature level 3 on, and each is `None` if it has no data.
     fn trailing_snapshot_items(&self) -> [(ItemKey, Option<Item>); 6] {
         let quotas = (*self.quotas != Quotas::default()).then(|| self.quotas.clone());
@@ -321,6 +327,7 @@ impl Mvcc {
             .flatten()
             .map(|version| (ItemKey::Record(version.position()), record_to_snapshot_item(version)));
         let owned_lease = if let Some(ItemKey::Ownership(id)) = after { Some(id) } else { None };
+        let marked_lease = if let Some(ItemKey::MarkedLease(id)) = after { Some(id) } else { None };
         let trailing = self.trailing_snapshot_items().into_iter().filter(move |(place, _)| Some(place) > after);
         base.map(|(key, item)| (key.into(), Item::Released(item)))
             .chain(leading.filter_map(|(place, item)| Some((place, item?))))
@@ -330,6 +337,7 @@ impl Mvcc {
             .chain(table_items_after_key(&self.remembered.requests, IDEMPOTENCY_ITEM_CONVERTER, after, serial))
             .chain(table_items_after_key(&self.owners.leases, OWNERSHIP_ITEM_CONVERTER, after, owned_lease))
             .chain(trailing.filter_map(|(place, item)| Some((place, item?))))
+            .chain(table_items_after_key(&self.marked_leases, MARKED_LEASE_ITEM_CONVERTER, after, marked_lease))
     }
 
     /// Returns the items that differ from `before`, in order, with `None` for a removed item. The
@@ -351,6 +359,7 @@ impl Mvcc {
             ))
             .chain(changed_table_items(&before.owners.leases, &self.owners.leases, OWNERSHIP_ITEM_CONVERTER))
             .chain(trailing.filter_map(|(now, before)| (now != before).then_some(now)))
+            .chain(changed_table_items(&before.marked_leases, &self.marked_leases, MARKED_LEASE_ITEM_CONVERTER))
     }
 
     /// Loads one snapshot item. Items may arrive in any order. An item whose type does not match
@@ -371,6 +380,7 @@ impl Mvcc {
             }
             (ItemKey::Deleted(key), TableItem::Deleted(ver)) => self.keyspace.insert_tombstone(key, ver),
             (ItemKey::Lease(id), TableItem::Lease(lease)) => drop(self.leases.insert(id, lease)),
+            (ItemKey::MarkedLease(id), TableItem::Lease(lease)) => drop(self.marked_leases.insert(id, lease)),
             (ItemKey::Remembered(serial), TableItem::Remembered(request)) => self.remembered.insert(serial, request),
             (ItemKey::Ownership(id), TableItem::Ownership(ownership)) => self.owners.set(id, ownership),
             (ItemKey::AgeReport, TableItem::AgeReport(report)) => self.age_report = Some(report),

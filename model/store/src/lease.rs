@@ -3,13 +3,16 @@
 //! The store has no clock. Instead, each grant and each renewal gets a unique serial number. The
 //! nodes time the leases ([`super::LeaseTimers`]), and propose an expiry that names this number. If
 //! the lease was renewed in the meantime, the expiry has no effect.
+//!
+//! A *marked* lease may also be renewed without the log. Its expiry needs the consent of a quorum:
+//! see [`super::lease_quorum`].
 
 use super::draft::{deletion_record, next_http_key_version};
 use super::error::Error;
 use super::lease_owners::{LeaseOrigin, LeaseOwnership};
-use super::limits::{KEYS_MAX, TTL_MAX, TTL_MIN};
+use super::limits::{KEYS_MAX, MARKED_TTL_MAX, TTL_MAX, TTL_MIN};
 use super::record::LeaseId;
-use super::{Bytes, Mvcc};
+use super::{Bytes, FEATURE_LEVEL_5, Mvcc};
 use serde::{Deserialize, Serialize};
 
 /// The start of automatically assigned lease IDs, far above the IDs that people usually choose.
@@ -51,12 +54,35 @@ pub(super) struct GrantedLease {
 impl Mvcc {
     /// Returns the lease with this ID, if it exists.
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
-        self.leases.get(&id).copied()
+        self.leases.get(&id).copied().or_else(|| self.marked_lease(id))
+    }
+
+    /// Returns the lease with this ID, if it exists and may be renewed in memory.
+    #[doc(hidden)]
+    pub fn marked_lease(&self, id: LeaseId) -> Option<Lease> {
+        self.marked_leases.get(&id).copied()
     }
 
     /// Returns all leases, ordered by ID.
     pub fn leases(&self) -> impl ExactSizeIterator<Item = (LeaseId, Lease)> + '_ {
-        self.leases.iter().map(|(id, lease)| (*id, *lease))
+        let mut unmarked = self.leases.iter().peekable();
+        let mut marked = self.marked_leases.iter().peekable();
+        (0..self.lease_count()).map(move |_| {
+            let lower = marked.next_if(|(id, _)| unmarked.peek().is_none_or(|(other, _)| id < other));
+            let (id, lease) = lower.or_else(|| unmarked.next()).expect("the two maps hold as many leases as counted");
+            (*id, *lease)
+        })
+    }
+
+    pub(super) fn lease_count(&self) -> usize {
+        self.leases.len() + self.marked_leases.len()
+    }
+
+    /// Whether the store itself limits the number of leases. If not, each node refuses grants by
+    /// its memory quota, before it proposes them.
+    #[doc(hidden)]
+    pub fn has_fixed_lease_limit(&self) -> bool {
+        self.head.level < FEATURE_LEVEL_5
     }
 
     /// Returns the keys that are attached to a lease, in order.
@@ -82,14 +108,14 @@ impl Mvcc {
         if ttl > TTL_MAX {
             return Err(Error::TtlTooLarge);
         }
-        if self.leases.contains_key(&id) {
+        if self.lease(id).is_some() {
             return Err(Error::LeaseExists);
         }
         if !self.try_make_space_for_lease() {
             return Err(Error::TooManyLeases);
         }
         let mut serial = self.allocate_serial_number();
-        while id == 0 || self.leases.contains_key(&id) {
+        while id == 0 || self.lease(id).is_some() {
             serial = self.allocate_serial_number();
             id = FIRST_ASSIGNED_LEASE_ID.wrapping_add_unsigned(serial);
         }
@@ -102,15 +128,28 @@ impl Mvcc {
     pub(super) fn renew_lease(&mut self, id: LeaseId) -> Option<i64> {
         let ttl = self.lease(id)?.ttl;
         let serial = self.allocate_serial_number();
-        self.leases.insert(id, Lease { ttl, serial });
+        let leases = if self.marked_leases.contains_key(&id) { &mut self.marked_leases } else { &mut self.leases };
+        leases.insert(id, Lease { ttl, serial });
         self.owners.set_origin(id, LeaseOrigin::Explicit);
+        Some(ttl)
+    }
+
+    /// Like [`Mvcc::renew_lease`], and marks the lease if its TTL is short enough. The new serial
+    /// number voids the expiries that nodes have proposed by their own timers.
+    pub(super) fn renew_and_mark_lease(&mut self, id: LeaseId) -> Option<i64> {
+        let ttl = self.renew_lease(id)?;
+        if ttl <= MARKED_TTL_MAX
+            && let Some(lease) = self.leases.remove(&id)
+        {
+            self.marked_leases.insert(id, lease);
+        }
         Some(ttl)
     }
 
     /// Removes a lease, but not its keys.
     pub(super) fn remove_lease_entry(&mut self, id: LeaseId) -> Option<Lease> {
         self.owners.set(id, LeaseOwnership::default());
-        self.leases.remove(&id)
+        self.leases.remove(&id).or_else(|| self.marked_leases.remove(&id))
     }
 
     /// Revokes a lease, and deletes all its keys in one revision.

@@ -103,7 +103,7 @@ struct LeaseOwnerAndRequester<'a> {
 }
 
 /// Returns each key that `request` may attach to a lease in any branch, with the ID of that lease.
-fn lease_attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
+pub(super) fn lease_attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
     match request {
         Request::Write(Write { key, lease: WithLease::Existing(id), .. }) => vec![(*id, key)],
         Request::Txn(txn) => Vec::from_iter(txn.all_operations().filter_map(|operation| match operation {
@@ -211,9 +211,15 @@ impl Mvcc {
         self.owners.abandoned.remove_min().map(|id| self.remove_lease_entry(id)).is_some()
     }
 
-    /// Returns whether the store can take another lease. If it already has [`LEASES_MAX`] leases,
-    /// first tries to remove an unused one ([`LeaseOrigin::Abandoned`]).
+    /// Returns the number of leases without the abandoned ones, which must not prevent a grant.
+    #[doc(hidden)]
+    pub fn leases_in_use(&self) -> usize {
+        self.lease_count().saturating_sub(self.owners.abandoned.len())
+    }
+
+    /// Returns whether the store can take another lease. If it is limited to [`LEASES_MAX`] leases
+    /// and has that many, first tries to remove an unused one ([`LeaseOrigin::Abandoned`]).
     pub(super) fn try_make_space_for_lease(&mut self) -> bool {
-        self.leases.len() < LEASES_MAX || self.evict_oldest_abandoned_lease()
+        !self.has_fixed_lease_limit() || self.leases.len() < LEASES_MAX || self.evict_oldest_abandoned_lease()
     }
 }

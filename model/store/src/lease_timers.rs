@@ -14,6 +14,8 @@
 //! On slow links or disks these signs are rare, so the limits in this module grow by an
 //! *allowance*: the extra time that the node measures for its requests. However large the allowance
 //! is, the timers never count more time than has passed.
+//!
+//! Marked leases have no timer here, and no age: see [`super::lease_quorum`].
 
 use super::Mvcc;
 use super::lease::{Expiry, Lease};
@@ -37,7 +39,7 @@ pub const TICK_MS_MAX: u64 = 500;
 /// The longest time without evidence of a quorum (an applied slot or a passed read barrier) that
 /// still counts towards lease expiry, in milliseconds. A longer gap is treated as an outage, and
 /// none of it counts.
-const QUORUM_SILENCE_MS_MAX: u64 = 2000;
+pub(super) const QUORUM_SILENCE_MS_MAX: u64 = 2000;
 
 /// The evidence that a node has, since the lease timers were last advanced, that its cluster has a
 /// leader or a quorum.

@@ -41,6 +41,8 @@ mod labels;
 mod lease;
 mod lease_ages;
 mod lease_owners;
+#[doc(hidden)]
+pub mod lease_quorum;
 mod lease_timers;
 pub mod limits;
 mod listing;
@@ -145,14 +147,18 @@ pub const LEVEL: u32 = 2;
 pub const FEATURE_LEVEL_3: u32 = 3;
 /// From this feature level on, automatically assigned lease IDs depend on the cluster ID.
 const FEATURE_LEVEL_4: u32 = 4;
+/// From this feature level on, leases are renewed in the memory of a quorum ([`lease_quorum`]), and
+/// only memory limits their number.
+#[doc(hidden)]
+pub const FEATURE_LEVEL_5: u32 = 5;
 /// The highest feature level.
 #[doc(hidden)]
-pub const NEWEST_LEVEL: u32 = FEATURE_LEVEL_4;
+pub const NEWEST_LEVEL: u32 = FEATURE_LEVEL_5;
 /// A version number for the unreleased feature level, returned by [`StateMachine::draft`]. It tells
 /// apart development builds that implement that level differently. While [`NEWEST_LEVEL`] is
 /// unreleased, increment this number whenever the level's behaviour or stored data changes.
 #[doc(hidden)]
-pub const FEATURE_LEVEL_DRAFT_VERSION: u32 = 0;
+pub const FEATURE_LEVEL_DRAFT_VERSION: u32 = 1;
 /// Whether integer overflow panics in this crate. See `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
@@ -166,7 +172,10 @@ const RECORDS_PER_SWEEP: usize = 4096;
 pub struct Mvcc {
     head: StoreMetadata,
     keyspace: Keyspace,
+    /// The leases that are renewed only through the log.
     leases: OrdMap<LeaseId, Lease>,
+    /// The leases that may be renewed in memory: see [`lease_quorum`]. No ID is in both maps.
+    marked_leases: OrdMap<LeaseId, Lease>,
     owners: lease_owners::LeaseOwnershipTable,
     age_report: Option<Arc<LeaseAgeReport>>,
     quotas: Arc<Quotas>,
@@ -202,6 +211,10 @@ impl Hash for Mvcc {
         (self.head, counters, base, history, deleted, &self.leases, requests, &self.users).hash(state);
         (self.owners.leases.len(), &self.owners.leases, &self.age_report, &self.quotas, exempt_write).hash(state);
         (&self.labels, &self.alarms).hash(state);
+        // The traces of earlier releases hold digests that were taken without this map.
+        if !self.marked_leases.is_empty() {
+            (self.marked_leases.len(), &self.marked_leases).hash(state);
+        }
     }
 }
 
@@ -289,6 +302,18 @@ impl Mvcc {
     fn allocate_serial_number(&mut self) -> u64 {
         self.head.last_serial = self.head.last_serial.saturating_add(1);
         self.head.last_serial
+    }
+
+    /// From feature level 4 on, adds an offset, taken from the random cluster ID, to the store's
+    /// serial number counter. Lease IDs are derived from this counter. If a cluster is lost and
+    /// rebuilt, the lease IDs that clients still hold therefore match no lease of the new cluster.
+    fn offset_serial_numbers(&mut self, cluster_id: u64) {
+        if self.head.level >= FEATURE_LEVEL_4 {
+            StoreCoveragePoint::SerialsSeeded.hit();
+            // The modulus keeps a new cluster's lease IDs within 14 digits, the most that Lua's
+            // JSON library preserves.
+            self.head.last_serial = self.head.last_serial.saturating_add(cluster_id % (1 << 46));
+        }
     }
 
     /// Returns the current record of `key`, without checking permissions. For an absent key, only
@@ -387,7 +412,7 @@ impl Mvcc {
             Read::Lease { id, keys } => {
                 Ok(Response::Lease(self.lease(*id), if *keys { self.keys_of(*id) } else { Vec::new() }))
             }
-            Read::Leases => Ok(Response::Leases(self.leases.keys().copied().collect())),
+            Read::Leases => Ok(Response::Leases(self.leases().map(|(id, _)| id).collect())),
         }))
     }
 
@@ -445,6 +470,10 @@ impl Mvcc {
                 Ok(Response::Granted { id, ttl })
             }
             Request::Renew(ids) => Ok(Response::Renewed(ids.iter().map(|id| self.renew_lease(*id)).collect())),
+            Request::RenewAndMark(_) if self.head.level < FEATURE_LEVEL_5 => Err(Error::LevelTooLow),
+            Request::RenewAndMark(ids) => {
+                Ok(Response::Renewed(ids.iter().map(|id| self.renew_and_mark_lease(*id)).collect()))
+            }
             Request::Revoke(id) => self.revoke_lease(*id).map(|()| Response::Done),
             Request::Users { change, takes_certificates } => {
                 self.require_administrator(caller)?;
@@ -646,6 +675,7 @@ impl StateMachine for Mvcc {
             {
                 FEATURE_LEVEL_3
             }
+            Command::Call(call) if matches!(call.request, Request::RenewAndMark(_)) => FEATURE_LEVEL_5,
             Command::Call(call) if call.needs_feature_level_3() => FEATURE_LEVEL_3,
             Command::Call(_) | Command::Maintain(_) => LEVEL,
             Command::Write { .. } | Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
@@ -678,19 +708,15 @@ impl StateMachine for Mvcc {
             }
         }
         if level >= FEATURE_LEVEL_4 {
-            self.head.level = FEATURE_LEVEL_4;
+            self.head.level = level.min(NEWEST_LEVEL).max(self.head.level);
         }
     }
 
-    /// Adds an offset, taken from the random cluster ID, to the store's serial number counter.
-    /// Lease IDs are derived from this counter. If a cluster is lost and rebuilt, the lease IDs
-    /// that clients still hold therefore match no lease of the new cluster.
+    /// The replica calls this after each raise. Only the raise to level 4 has an effect, because a
+    /// second offset would make lease IDs too long.
     fn set_cluster_id(&mut self, cluster_id: u64) {
-        if self.head.level >= FEATURE_LEVEL_4 {
-            StoreCoveragePoint::SerialsSeeded.hit();
-            // The modulus keeps a new cluster's lease IDs within 14 digits, the most that Lua's
-            // JSON library preserves.
-            self.head.last_serial = self.head.last_serial.saturating_add(cluster_id % (1 << 46));
+        if self.head.level == FEATURE_LEVEL_4 {
+            self.offset_serial_numbers(cluster_id);
         }
     }
 

@@ -27,7 +27,7 @@ pub const KEYS_MAX: usize = 125_000;
 pub const REPLY_BYTES_MAX: usize = 4 << 20;
 /// The maximum size of the records in the answer to a read, in bytes.
 pub const ANSWER_BYTES_MAX: usize = 2 << 30;
-/// The maximum number of leases.
+/// The maximum number of leases below feature level 5. From then on, only memory limits them.
 pub const LEASES_MAX: usize = 100_000;
 /// The maximum number of leases that one command renews, expires or restores.
 pub const LEASE_BATCH_MAX: usize = 1024;
@@ -36,6 +36,10 @@ pub const LEASE_BATCH_MAX: usize = 1024;
 pub const TTL_MIN: i64 = 2;
 /// The longest time to live of a lease, in seconds.
 pub const TTL_MAX: i64 = 9_000_000_000;
+/// The longest time to live of a lease that may be renewed in memory, in seconds. A restart of the
+/// voters gives such a lease its whole TTL again, and longer leases need few renewals anyway.
+#[doc(hidden)]
+pub const MARKED_TTL_MAX: i64 = 60;
 /// The maximum number of entries or records in one restore request. A larger backup is restored by
 /// several requests.
 pub const RESTORE_BATCH_MAX: usize = 4096;

@@ -221,7 +221,7 @@ impl Mvcc {
     pub(super) fn permissions_needed_for_read(&self, caller: &Caller, read: &Read) -> Vec<Required> {
         let mut required = read.required();
         if *read == Read::Leases && self.users.has_only_role_permissions(caller) {
-            required.extend(self.leases.keys().copied().map(Required::ReadLease));
+            required.extend(self.leases().map(|(id, _)| Required::ReadLease(id)));
         }
         required
     }

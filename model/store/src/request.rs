@@ -103,6 +103,10 @@ pub enum Request {
         /// ([`Users::secret`](super::Users::secret)) if the cluster has none yet.
         secret: Arc<str>,
     },
+    /// Like [`Request::Renew`], and allows later renewals in the memory of a quorum: see
+    /// [`super::lease_quorum`]. It needs feature level 5.
+    #[doc(hidden)]
+    RenewAndMark(Vec<LeaseId>),
 }
 
 /// A request that changes nothing. Each variant names the response that it gets.
@@ -231,7 +235,7 @@ impl Request {
             + match self {
                 Request::Write(write) => write.encoded_size(),
                 Request::Txn(txn) => txn.encoded_size(),
-                Request::Renew(leases) => 16 * leases.len(),
+                Request::Renew(leases) | Request::RenewAndMark(leases) => 16 * leases.len(),
                 Request::Users { change: UserChange::Set { name, permissions, token }, .. } => {
                     let tokens = match token {
                         TokenChange::KeepOr(hash) | TokenChange::Replace(hash) | TokenChange::Add(hash) => {
@@ -269,7 +273,9 @@ impl Request {
             Request::Write(write) => check_key_length(&write.key)?,
             Request::Txn(txn) => framing += txn.validate_and_measure_overhead(limits.unwrap_or_default())?,
             Request::LimitRequests(limits) if !limits.are_valid() => return Err(Error::RequestTooLarge),
-            Request::Renew(leases) if leases.len() > LEASE_BATCH_MAX => return Err(Error::RequestTooLarge),
+            Request::Renew(leases) | Request::RenewAndMark(leases) if leases.len() > LEASE_BATCH_MAX => {
+                return Err(Error::RequestTooLarge);
+            }
             Request::Users { change: UserChange::Set { permissions: Some(permissions), .. }, .. } => {
                 permissions.iter().try_for_each(Permission::validate)?;
             }
@@ -296,7 +302,9 @@ impl Request {
             Request::Txn(txn) => txn.required_permissions(),
             Request::Compact(_) => vec![Required::Write(KeyRange::all())],
             Request::Grant { .. } => vec![Required::WriteAny],
-            Request::Renew(leases) => leases.iter().copied().map(Required::Lease).collect(),
+            Request::Renew(leases) | Request::RenewAndMark(leases) => {
+                leases.iter().copied().map(Required::Lease).collect()
+            }
             Request::Revoke(lease) => vec![Required::Lease(*lease)],
             Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) | Request::Alarm { .. } => {
                 vec![Required::Admin]
@@ -310,6 +318,21 @@ impl Request {
         required
     }
 
+    /// Whether the request only renews leases.
+    #[doc(hidden)]
+    pub fn is_renewal(&self) -> bool {
+        matches!(self, Request::Renew(_) | Request::RenewAndMark(_))
+    }
+
+    /// Whether the request grants a lease if it succeeds.
+    #[doc(hidden)]
+    pub fn grants_lease(&self) -> bool {
+        match self {
+            Request::Write(Write { lease: WithLease::New(_), value, .. }) => !value.is_empty(),
+            other => matches!(other, Request::Grant { .. }),
+        }
+    }
+
     /// Whether the request may make the store larger. A node with a full disk refuses such
     /// requests.
     pub fn adds_data(&self) -> bool {
@@ -319,6 +342,7 @@ impl Request {
             Request::Grant { .. } | Request::Restore(_) => true,
             Request::Compact(_)
             | Request::Renew(_)
+            | Request::RenewAndMark(_)
             | Request::Revoke(_)
             | Request::Users { .. }
             | Request::Roles { .. }

@@ -19,7 +19,6 @@ use super::users::Account;
 use super::{Bytes, FEATURE_LEVEL_3, Mvcc};
 use crate::coverage::StoreCoveragePoint;
 use paxos_consensus::kv::{Entry, VERSION_MAX};
-use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::Replica;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::executor::Executor;
@@ -326,7 +325,7 @@ impl Mvcc {
         // the counter has another value. Then add an offset taken from the new cluster ID.
         if machine.last_serial() != clock.unsigned_abs() {
             StoreCoveragePoint::RecoverySeeded.hit();
-            machine.set_cluster_id(cluster_id);
+            machine.offset_serial_numbers(cluster_id);
         }
     }
 
@@ -367,7 +366,7 @@ impl Mvcc {
             Restore::Leases(leases) => {
                 let missing: BTreeMap<_, _> =
                     leases.iter().copied().filter(|(id, _)| self.lease(*id).is_none()).collect();
-                if self.leases.len() + missing.len() > LEASES_MAX {
+                if self.has_fixed_lease_limit() && self.leases.len() + missing.len() > LEASES_MAX {
                     return Err(Error::TooManyLeases);
                 }
                 missing.into_iter().try_for_each(|(id, ttl)| self.grant_lease(id, ttl).map(drop))?;
@@ -399,7 +398,7 @@ impl Mvcc {
     fn end_restore(&mut self) {
         // Restart the TTL of every lease, because no client could renew during the restore.
         if self.check_no_unfinished_restore().is_err() {
-            for id in Vec::from_iter(self.leases.keys().copied()) {
+            for id in Vec::from_iter(self.leases().map(|(id, _)| id)) {
                 self.renew_lease(id);
             }
         }

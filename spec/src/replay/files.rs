@@ -116,7 +116,7 @@ impl Lines {
                 let path = self.path.display();
                 let format = self.format;
                 return Err(format!(
-                    "{path}: the trace has format {format}, and this binary reads either format {FORMAT}, or the formats 2, 3 and {}, at a time",
+                    "{path}: the trace has format {format}, and this binary reads either format {FORMAT}, or the formats 2, 3, 4 and {}, at a time",
                     format_of::<Mvcc>()
                 ));
             }

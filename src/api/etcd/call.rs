@@ -344,7 +344,7 @@ impl Call {
         }
         self.deadline_inputs.is_admin.store(method.admission == AdmissionClass::Admin, Relaxed);
         let _permit = match method.admission {
-            AdmissionClass::Admin | AdmissionClass::Unqueued => None,
+            AdmissionClass::Admin | AdmissionClass::Unqueued | AdmissionClass::Renewal => None,
             AdmissionClass::Write => {
                 inbox
                     .wait_for_permit_as_queued_write(
@@ -357,7 +357,7 @@ impl Call {
                 self.share.acquire_call_permit(false, self.service.writes_in_flight_max()).await
             }
         };
-        if self.needs_leader && !self.service().leader.knows_leader() {
+        if self.needs_leader && !self.service().leader.knows_leader() && !self.works_without_leader(method).await {
             if self.service().leader.has_ever_known_leader() {
                 return Err(NO_LEADER);
             }
@@ -376,14 +376,34 @@ impl Call {
             return answered.await.map_err(|error| if has_leader(&error) { NODE_TOO_SLOW_ERROR } else { error });
         }
         // Boxed, so that the future of a unary call stays small.
-        Box::pin(self.run_long_lived(answered)).await
+        Box::pin(self.run_long_lived(method, answered)).await
+    }
+
+    /// Whether the node can serve `method` now, although it knows no leader. Stalled disks can
+    /// leave a cluster without one, and Go's client always requires a leader for its renewals.
+    async fn works_without_leader(&self, method: &RpcMethod) -> bool {
+        method.admission == AdmissionClass::Renewal && Box::pin(self.service.store.can_renew_in_memory()).await
+    }
+
+    /// Resolves once the node has lost its leader, and cannot serve `method` without one.
+    async fn wait_until_leader_is_missed(&self, method: &RpcMethod) {
+        loop {
+            self.service.leader.wait_until_leader_lost().await;
+            if !self.works_without_leader(method).await {
+                return;
+            }
+        }
     }
 
     /// Runs a long-lived call until it finishes, the node stops, a required leader is lost, or the
     /// client's deadline passes.
-    async fn run_long_lived(&self, answered: impl Future<Output = Result<(), Status>>) -> Result<(), Status> {
+    async fn run_long_lived(
+        &self,
+        method: &RpcMethod,
+        answered: impl Future<Output = Result<(), Status>>,
+    ) -> Result<(), Status> {
         let mut stop = self.service().shutdown_signal().clone();
-        let leaderless = self.needs_leader.then(|| self.service().leader.wait_until_leader_lost());
+        let leaderless = self.needs_leader.then(|| self.wait_until_leader_is_missed(method));
         tokio::select! {
             result = answered => match result {
                 // Go clients abandon a watch after etcd's "no leader" error, but resume it after a

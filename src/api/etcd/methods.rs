@@ -5,7 +5,7 @@ use super::call::Call;
 use super::inbox::RequestReceiver;
 use super::outbox::ResponseSender;
 use super::status::{Code, Status};
-use super::{auth, cluster, concurrency, kv, lease, maintenance, range_stream, watch};
+use super::{auth, cluster, concurrency, keep_alive, kv, lease, maintenance, range_stream, watch};
 use futures_util::future::BoxFuture;
 
 /// One RPC of etcd's API.
@@ -59,6 +59,9 @@ pub(super) enum AdmissionClass {
     /// A long-lived RPC. It is exempt from the limits on concurrent calls, since it could otherwise
     /// block other calls for an unbounded time.
     Unqueued,
+    /// Like [`AdmissionClass::Unqueued`], for renewals of leases. If the client requires a leader, a
+    /// quorum that renews in memory will do.
+    Renewal,
 }
 
 impl RpcMethod {
@@ -67,7 +70,7 @@ impl RpcMethod {
     pub(super) fn is_exempt_from_connection_limit(&self) -> bool {
         match self.admission {
             AdmissionClass::Admin | AdmissionClass::ReadOrHealthCheck => true,
-            AdmissionClass::Read | AdmissionClass::Write | AdmissionClass::Unqueued => false,
+            AdmissionClass::Read | AdmissionClass::Write | AdmissionClass::Unqueued | AdmissionClass::Renewal => false,
         }
     }
 
@@ -130,7 +133,7 @@ pub(super) static METHODS: &[RpcMethod] = methods! {
     "/etcdserverpb.Watch/Watch" ["watch"] Endless(Bidirectional) Unqueued watch::watch;
     "/etcdserverpb.Lease/LeaseGrant" ["lease/grant"] Unary Write lease::grant;
     "/etcdserverpb.Lease/LeaseRevoke" ["lease/revoke", "kv/lease/revoke"] Unary Write lease::revoke;
-    "/etcdserverpb.Lease/LeaseKeepAlive" ["lease/keepalive"] Stream(Bidirectional) Unqueued lease::keep_alive;
+    "/etcdserverpb.Lease/LeaseKeepAlive" ["lease/keepalive"] Stream(Bidirectional) Renewal keep_alive::keep_alive;
     "/etcdserverpb.Lease/LeaseTimeToLive" ["lease/timetolive", "kv/lease/timetolive"] Unary Read lease::time_to_live;
     "/etcdserverpb.Lease/LeaseLeases" ["lease/leases", "kv/lease/leases"] Unary Read lease::list;
     "/v3lockpb.Lock/Lock" ["lock/lock"] Waiting Unqueued concurrency::lock;

@@ -19,6 +19,7 @@ mod encoding;
 pub(super) mod gateway;
 pub(super) mod grpc;
 mod inbox;
+mod keep_alive;
 mod kv;
 mod lease;
 mod maintenance;

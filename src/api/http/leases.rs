@@ -61,14 +61,10 @@ fn parse_lease_id_request(request: &HttpRequest, rest: &str) -> Result<LeaseId, 
 /// `PUT /leases/{id}`: renews a lease, which restarts its time to live.
 pub(super) async fn renew(service: &Service, request: &HttpRequest, rest: &str) -> HandlerResult {
     let id = parse_lease_id_request(request, rest)?;
-    if let Some(mut delay) = service.store.add_renewal_to_batch(id, request.context().deadline) {
-        delay.wait().await;
-    }
-    let renewed =
-        service.store.renew_leases(&request.context_in_session()?, vec![id], idempotency_key(request)?).await?;
+    let renewed = service.store.renew_lease(&request.context_in_session()?, id, idempotency_key(request)?).await?;
     Ok(json_response_with_revision(
         &renewed,
-        &json!({"lease": id, "ttl": renewed.value[0].ok_or_else(lease_not_found_error)?}),
+        &json!({"lease": id, "ttl": renewed.value.ok_or_else(lease_not_found_error)?}),
     ))
 }
 

@@ -15,7 +15,7 @@ use super::restore;
 use super::resume::RestoreSource;
 use paxos::backup::format2::{BackupPreamble, Writer};
 use paxos::etcd_snapshot::check_users_are_restorable;
-use paxos::model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
+use paxos::model::mvcc::limits::{KEY_BYTES_MAX, TTL_MAX};
 use paxos::model::mvcc::{
     Account, FEATURE_LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles, UserRolesAndPassword,
 };
@@ -216,13 +216,7 @@ impl EtcdCopier<'_> {
             self.copy_lease(lease)?;
             progress.print_if_due(done);
         }
-        match self.summary.leases.values().flatten().count() {
-            0..=LEASES_MAX => Ok(()),
-            count => Err(ErrorExit::new(
-                2,
-                format!("etcd has {count} leases, but this cluster can hold at most {LEASES_MAX}"),
-            )),
-        }
+        Ok(())
     }
 
     fn finish(self) -> Result<ImportSummary, ErrorExit> {

@@ -5,7 +5,8 @@ use super::output;
 use super::restore::{fetch_users, is_below_feature_level};
 use super::status::query_every_node;
 use paxos::backup::format2::Line;
-use paxos::model::mvcc::{Account, FEATURE_LEVEL_3, Record, Required, Roles};
+use paxos::model::mvcc::limits::LEASES_MAX;
+use paxos::model::mvcc::{Account, FEATURE_LEVEL_3, FEATURE_LEVEL_5, Record, Required, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use paxos_runtime::storage::{RestoreLimit, RestoreLimits, RestoreNeed, RestoreSize, RestoreSizeCounter};
@@ -24,6 +25,7 @@ const EMPTY_DATA_DIRECTORY_BYTES: u64 = 12 << 20;
 #[derive(Default)]
 pub(super) struct RestoreRequirements {
     size: RestoreSizeCounter,
+    leases: usize,
     accounts: Vec<Account>,
     roles: Roles,
 }
@@ -39,7 +41,7 @@ impl RestoreRequirements {
                 ..Record::default()
             }),
             Line::Key(key) => self.size.add_record(key.record()),
-            Line::Lease(_) => self.size.add_leases(1),
+            Line::Lease(_) => self.leases += 1,
             Line::User(user) => self.accounts.push(user.clone().into()),
             Line::Roles(roles) => self.roles = roles.clone().try_into().unwrap_or_default(),
             _ => {}
@@ -58,12 +60,18 @@ impl RestoreRequirements {
         resumes: bool,
     ) -> Result<(), Failure> {
         let statuses: Vec<Value> = query_every_node(client).into_iter().filter_map(|node| node.status.ok()).collect();
+        self.size.add_leases(self.leases);
         let size = std::mem::take(&mut self.size).finish();
         let mut problems: Vec<String> =
             statuses.iter().filter_map(|status| node_shortage_message(size, status)).collect();
         problems.extend(shared_disk_shortage_message(size.page_bytes, &statuses).filter(|_| problems.is_empty()));
         if self.roles != Roles::default() && is_below_feature_level(client, FEATURE_LEVEL_3) {
             problems.push(format!("roles and passwords need feature level {FEATURE_LEVEL_3}: run `kv upgrade finish`"));
+        }
+        if self.leases > LEASES_MAX && is_below_feature_level(client, FEATURE_LEVEL_5) {
+            problems.push(format!(
+                "more than {LEASES_MAX} leases need feature level {FEATURE_LEVEL_5}: run `kv upgrade finish`"
+            ));
         }
         if !self.accounts.is_empty() {
             // Earlier releases do not report `takes_certificates`. Assume that such nodes accept

@@ -33,7 +33,7 @@ pub(super) struct StoreLimits {
     /// The size of the current keys, without their history.
     key_bytes: shared_limits::KeyBytes,
     memory: LimitUse,
-    leases: LimitUse,
+    leases: usize,
 }
 
 impl StoreLimits {
@@ -41,7 +41,7 @@ impl StoreLimits {
         StoreLimits {
             key_bytes: shared_limits::KeyBytes::of(&state.machine),
             memory: LimitUse::of_bytes(state.machine.data_memory_bytes(), Mvcc::data_bytes_at_full_quota(state)),
-            leases: LimitUse::of_count(state.machine.leases().len(), LEASES_MAX),
+            leases: state.machine.leases().len(),
         }
     }
 }
@@ -73,7 +73,8 @@ impl SharedLimits {
         let key_bytes = store.map(|store| store.key_bytes);
         let mut limits = shared_limits::measure(&status, Some(&settings), self.node.health_samples(), key_bytes);
         if let Some(store) = store {
-            limits.extend([("memory", store.memory), ("leases", store.leases)]);
+            let leases = LimitUse::of_count(store.leases, self.node.leases_max().unwrap_or(LEASES_MAX));
+            limits.extend([("memory", store.memory), ("leases", leases)]);
         }
         if let Some(users) = self.auth.local_users() {
             // Only the limit on the size applies to the users of etcd's API.

@@ -204,10 +204,15 @@ impl Node {
         &self.link.status
     }
 
-    /// Returns the revision that this node has applied, without waiting. Returns `None` if the node
-    /// has not caught up since its start, because its state may then be of any age.
+    /// Returns the revision that this node has applied, without waiting.
+    pub(crate) fn applied_revision(&self) -> Revision {
+        self.link.handle.applied_revision()
+    }
+
+    /// Like [`Node::applied_revision`], but returns `None` if the node has not caught up since its
+    /// start, because its state may then be of any age.
     pub(crate) fn revision_if_caught_up(&self) -> Option<Revision> {
-        self.has_caught_up.load(Ordering::Acquire).then(|| self.link.handle.applied_revision())
+        self.has_caught_up.load(Ordering::Acquire).then(|| self.applied_revision())
     }
 
     /// Returns the cluster's settings, as this node has applied them.

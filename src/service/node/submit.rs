@@ -11,12 +11,13 @@ use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::delegation::is_safe_to_submit_twice;
-use paxos_model::mvcc::{Answer, Command, Mvcc, Query, Reply};
+use paxos_model::mvcc::{self, Answer, Command, MemoryFootprint, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
 use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, WaitMode};
+use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -170,6 +171,9 @@ impl Node {
             Some(permit) => permit,
             None => Box::pin(self.wait_for_admission(&mut context, bytes)).await?,
         };
+        if matches!(&command, Command::Call(call) if call.request.grants_lease()) {
+            self.check_memory_for_lease()?;
+        }
         let mut memory_deadline = None;
         loop {
             if self.memory_gauge().pressure() == MemoryPressure::Exhausted && Mvcc::adds_data(&command) {
@@ -186,6 +190,24 @@ impl Node {
                 return done;
             }
         }
+    }
+
+    /// Returns the number of leases at which this node refuses grants, or `None` if the store
+    /// limits that number itself.
+    pub(crate) fn leases_max(&self) -> Option<usize> {
+        let is_limited_here = self.health_samples().request_constraints().leases.is_some();
+        is_limited_here.then(|| MemoryFootprint::leases_max(self.memory_gauge().quota_bytes()))
+    }
+
+    fn check_memory_for_lease(&self) -> Result<(), Error> {
+        let leases = self.health_samples().request_constraints().leases;
+        let Some((leases, _)) = leases.zip(self.leases_max()).filter(|(leases, max)| leases >= max) else {
+            return Ok(());
+        };
+        let why =
+            format!("{leases} leases take a quarter of this node's memory quota: revoke some, or raise the quota");
+        log_throttle::warn("a new lease is refused", "leases", why);
+        Err(mvcc::Error::TooManyLeases.into())
     }
 
     /// Waits until the limit on concurrent writes admits a write of this size. If the request's

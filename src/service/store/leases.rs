@@ -4,7 +4,8 @@
 use super::calls::Store;
 use super::renewals::RenewalDelay;
 use crate::service::request::{Context, Error, IdempotencyKey, WithRevision};
-use paxos_model::mvcc::{Bytes, LeaseId, Read, Request, Response};
+use paxos_model::mvcc::limits::MARKED_TTL_MAX;
+use paxos_model::mvcc::{Bytes, Lease, LeaseId, Read, Request, Required, Response};
 use paxos_runtime::node::Consistency;
 use std::ops::Range;
 use std::time::Duration;
@@ -29,7 +30,7 @@ const RANDOM_LEASE_ID_RANGE: Range<LeaseId> = 1 << 41..100_000_000_000_000;
 pub(crate) struct LeaseState {
     /// The time to live, in seconds.
     pub(crate) ttl: i64,
-    /// The remaining time according to this node's timer, in whole seconds.
+    /// The remaining time, in whole seconds.
     pub(crate) remaining: u64,
     /// The keys attached to the lease, if the caller requested them.
     pub(crate) keys: Vec<Bytes>,
@@ -66,6 +67,62 @@ impl Store {
         })
     }
 
+    /// Renews leases in the memory of a quorum, without the log. Returns the TTL of each, or `None`
+    /// if it must be passed to [`Store::renew_leases`]. That also reports every error.
+    ///
+    /// The revision is the one that this node has applied.
+    pub(crate) async fn renew_leases_in_memory(
+        &self,
+        context: &Context<'_>,
+        ids: &[LeaseId],
+    ) -> WithRevision<Vec<Option<i64>>> {
+        let is_too_long = |id: &LeaseId| {
+            self.lease_timers.ttl_and_remaining_time(*id).is_some_and(|it| it.ttl.as_secs() > MARKED_TTL_MAX as u64)
+        };
+        let may_ask = self.gate.renews_in_memory()
+            && !ids.iter().all(is_too_long)
+            && self.node.check_may_serve_clients().is_ok()
+            && self
+                .gate
+                .check_permissions_early(context, Consistency::Linearizable, || vec![Required::WriteAny])
+                .await
+                .is_ok();
+        let mut ttls = vec![None; ids.len()];
+        if may_ask {
+            let renewed = self.lease_timers.renew_in_memory(context.caller.to_store_caller(), ids).await;
+            ttls = renewed.into_iter().map(|lease| Some(lease?.ttl)).collect();
+            metrics::counter!("paxos_lease_renewals_in_memory_total").increment(ttls.iter().flatten().count() as u64);
+        }
+        WithRevision { revision: self.node.applied_revision(), repeated: false, value: ttls }
+    }
+
+    /// Whether this node can renew leases even without a leader.
+    pub(crate) async fn can_renew_in_memory(&self) -> bool {
+        self.node.check_may_serve_clients().is_ok() && self.lease_timers.can_renew_in_memory().await
+    }
+
+    /// Renews one lease, in memory if it can. Returns its TTL, or `None` if there is no such lease.
+    pub(crate) async fn renew_lease(
+        &self,
+        context: &Context<'_>,
+        id: LeaseId,
+        idempotency_key: Option<IdempotencyKey<'_>>,
+    ) -> Result<WithRevision<Option<i64>>, Error> {
+        let only_result =
+            |WithRevision::<Vec<_>> { revision, repeated, value }| WithRevision { revision, repeated, value: value[0] };
+        // A session or an idempotency key promises a stored reply.
+        if context.session.is_none() && idempotency_key.is_none() {
+            let renewed = only_result(self.renew_leases_in_memory(context, &[id]).await);
+            if renewed.value.is_some() {
+                return Ok(renewed);
+            }
+        }
+        if let Some(mut delay) = self.add_renewal_to_batch(id, context.deadline) {
+            delay.wait().await;
+        }
+        self.renew_leases(context, vec![id], idempotency_key).await.map(only_result)
+    }
+
     /// Adds a renewal to the current batch, so that it shares a disk sync with other renewals. Wait
     /// for the returned delay before calling [`Store::renew_leases`]. Returns `None` if the renewal
     /// should not wait.
@@ -88,7 +145,7 @@ impl Store {
         )
     }
 
-    /// Renews leases. Returns the TTL of each, or `None` if there is no such lease.
+    /// Renews leases through the log. Returns the TTL of each, or `None` if there is no such lease.
     pub(crate) async fn renew_leases(
         &self,
         context: &Context<'_>,
@@ -96,7 +153,10 @@ impl Store {
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<WithRevision<Vec<Option<i64>>>, Error> {
         let count = ids.len();
-        let returned = self.execute_request(context, Request::Renew(ids), idempotency_key).await?;
+        // A retry with an idempotency key must be the same request, also after an upgrade.
+        let marks = self.gate.renews_in_memory() && idempotency_key.is_none();
+        let request = if marks { Request::RenewAndMark(ids) } else { Request::Renew(ids) };
+        let returned = self.execute_request(context, request, idempotency_key).await?;
         WithRevision::from_reply(returned, |response| match response {
             Response::Renewed(ttls) if ttls.len() == count => Ok(ttls),
             other => Err(other),
@@ -124,23 +184,44 @@ impl Store {
     ) -> Result<WithRevision<Option<LeaseState>>, Error> {
         let read = || self.execute_read(context, Read::Lease { id, keys }, consistency);
         let mut returned = read().await?.0;
-        if consistency == Consistency::Linearizable && matches!(returned.result, Ok(Response::Lease(Some(_), _))) {
+        let mut marked_ms = None;
+        if let Ok(Response::Lease(Some(lease), _)) = returned.result {
+            marked_ms = self.remaining_ms_if_marked(context, id, lease, consistency).await?;
             // Wait for this node's lease timers to catch up with those of its peers, and then read
             // the lease again. Use at most half of the time until the deadline, so that the second
             // read can finish.
             let half = context.deadline.saturating_duration_since(Instant::now()) / 2;
             let wait = self.node.timeouts().add_request_latency(LEASE_TIMER_CATCH_UP_TIMEOUT).min(half);
-            if self.gate.wait_for_lease_timers(&self.lease_timers, Instant::now() + wait).await {
+            if marked_ms.is_none()
+                && consistency == Consistency::Linearizable
+                && self.gate.wait_for_lease_timers(&self.lease_timers, Instant::now() + wait).await
+            {
                 returned = read().await?.0;
             }
         }
         WithRevision::from_reply(returned, |response| match response {
             Response::Lease(lease, keys) => Ok(lease.map(|lease| {
-                let remaining = self.lease_timers.remaining_ms(id, lease) / 1000;
+                let remaining = marked_ms.unwrap_or_else(|| self.lease_timers.remaining_ms(id, lease)) / 1000;
                 LeaseState { ttl: lease.ttl, remaining, keys }
             })),
             other => Err(other),
         })
+    }
+
+    /// Returns the remaining time of a lease that may be renewed in memory, and `None` for another
+    /// lease. This node may have missed renewals, so it asks the voters.
+    async fn remaining_ms_if_marked(
+        &self,
+        context: &Context<'_>,
+        id: LeaseId,
+        lease: Lease,
+        consistency: Consistency,
+    ) -> Result<Option<u64>, Error> {
+        if self.node.applied_state(context.latest_deadline(), 0).await?.machine.marked_lease(id).is_none() {
+            return Ok(None);
+        }
+        let remaining_ms = self.lease_timers.remaining_ms_of_marked(id, lease, consistency).await;
+        remaining_ms.map(Some).ok_or_else(|| Error::read_failed("no voter has told the remaining time of the lease"))
     }
 
     /// Waits, up to `deadline`, for this restarted node to learn from its peers how old the leases

@@ -270,7 +270,7 @@ fn a_cluster_in_one_process_suggests_its_console_and_a_command_that_works() {
 
 #[test]
 fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
-    for (first, level) in [(&[][..], 4), (&["--initial-feature-level=0"], 0), (&["--initial-feature-level=1"], 1)] {
+    for (first, level) in [(&[][..], 5), (&["--initial-feature-level=0"], 0), (&["--initial-feature-level=1"], 1)] {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let data = format!("--data={}", directory.path().join("dev").display());
         // The second start has other ports.

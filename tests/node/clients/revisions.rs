@@ -149,7 +149,7 @@ fn kv_has_binary_values_and_leases() {
     }
     assert_eq!(run_kv_json(all, &["lease", "show", &lease])[0]["keys"], json!(["a//b"]));
     let (_, table, _) = kv(all, &["status", "--wide"]);
-    assert_eq!(table.lines().nth(1).unwrap().split_whitespace().skip(7).take(2).collect::<Vec<_>>(), ["4", "2"]);
+    assert_eq!(table.lines().nth(1).unwrap().split_whitespace().skip(7).take(2).collect::<Vec<_>>(), ["5", "2"]);
 
     let mut keep = Command::new(program("kv"));
     let mut kept =

@@ -35,14 +35,14 @@ fn two_of_three_nodes_start_at_the_newest_level_and_the_third_comes_later() {
     let mut cluster = Cluster::new(3, &[("snapshot_every", json!(8)), ("tail", json!(0))]);
     cluster.start(0);
     cluster.start(1);
-    assert_eq!([0, 1].map(|node| level(&cluster, node)), [4, 4]);
+    assert_eq!([0, 1].map(|node| level(&cluster, node)), [5, 5]);
     let (status, output, why) = kv(&cluster.http_addresses[..2], &["upgrade", "finish"]);
-    assert_eq!((status, output.trim()), (0, r#"{"level":4}"#), "{why}");
+    assert_eq!((status, output.trim()), (0, r#"{"level":5}"#), "{why}");
     for number in 0..20 {
         until("a write", || cluster.put(0, &format!("k{number}"), "v", None).filter(|answer| answer.status == 200));
     }
     cluster.start(2);
-    assert_eq!(level(&cluster, 2), 4);
+    assert_eq!(level(&cluster, 2), 5);
     until("node 2 to register", || {
         cluster.ask(0, "GET", "/members", None)?.body["members"][2]["store"].as_str().map(drop)
     });
@@ -70,7 +70,7 @@ fn nodes_that_crash_before_their_first_handshake_still_start_at_the_newest_level
     // Simulate an even earlier crash of node 0, right after it initialized its data directory.
     std::fs::remove_file(cluster.data(0).join("peers.json")).expect("the file is there");
     (0..2).for_each(|node| cluster.start(node));
-    assert_eq!(level(&cluster, 0), 4);
+    assert_eq!(level(&cluster, 0), 5);
 }
 
 #[test]
@@ -82,7 +82,7 @@ fn a_cluster_that_was_started_at_level_0_stays_there_until_it_is_raised() {
     (0..3).for_each(|node| cluster.start(node));
     assert_eq!([0, 1, 2].map(|node| level(&cluster, node)), [0, 0, 0]);
     until("the level to be raised", || cluster.ask(0, "POST", "/upgrade", None).filter(|answer| answer.status == 200));
-    assert_eq!(level(&cluster, 2), 4);
+    assert_eq!(level(&cluster, 2), 5);
 }
 
 /// Node 0 has an empty database, as earlier releases leave it if the node never connected to a

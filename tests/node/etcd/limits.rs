@@ -100,11 +100,12 @@ fn requests_reach_the_default_limits() {
         (1..depth).fold(message(), |inner, _| txn(4, [inner].into_iter()))
     });
     assert_limit(&client, GRANT, 9_000_000_000, "too large lease TTL", |ttl| message().with_number(1, ttl as i64));
-    for ids in Vec::from_iter(1..99_999).chunks(1024) {
+    let leases_max = paxos::model::mvcc::MemoryFootprint::leases_max(QUOTA_MIB << 20);
+    for ids in Vec::from_iter(1..leases_max - 1).chunks(1024) {
         let leases = Vec::from_iter(ids.iter().map(|id| json!({"lease": id, "ttl": 600})));
         assert_eq!(cluster.ask(0, "POST", "/restore", Some(json!({"leases": leases}))).unwrap().status, 200);
     }
-    assert_limit(&client, GRANT, 100_000, "100000 leases", |id| {
+    assert_limit(&client, GRANT, leases_max, "a quarter of a node's memory quota", |id| {
         message().with_number(1, 600).with_number(2, id as i64)
     });
     assert_within_quota(&cluster, 0);

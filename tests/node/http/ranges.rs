@@ -139,7 +139,6 @@ fn the_table_of_limits_in_the_documentation_is_that_of_the_store() {
         ("depth", limits::DEPTH_MAX.to_string()),
         ("keys that a writing", limits::KEYS_MAX.to_string()),
         ("an answer of gRPC", format!("{} GiB", limits::ANSWER_BYTES_MAX >> 30)),
-        ("leases", limits::LEASES_MAX.to_string()),
         ("TTL", format!("{} to {} seconds", limits::TTL_MIN, limits::TTL_MAX)),
     ] {
         let says = |line: &str| line.starts_with(&format!("| {what}")) && line.contains(&format!("| {limit} |"));

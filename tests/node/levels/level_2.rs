@@ -14,7 +14,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Repeats a request until it is done, and returns the answer.
-fn retry_until_ok(cluster: &Cluster, node: usize, method: &str, path: &str, body: Option<Value>) -> Value {
+pub(super) fn retry_until_ok(cluster: &Cluster, node: usize, method: &str, path: &str, body: Option<Value>) -> Value {
     until(path, || cluster.ask(node, method, path, body.clone()).filter(|answer| answer.status == 200)).body
 }
 
@@ -121,7 +121,7 @@ fn a_recovered_cluster_has_higher_revisions() {
     assert!(made.status.success(), "{}", text(&made.stderr));
     let (identity, stored) = disk::peek_of::<Mvcc>(&cluster.directory.path().join("new")).expect("a store");
     let store = &stored.expect("it is saved").snapshot.machine;
-    assert!(identity.format == FORMAT && store.revision() > 1 << 30 && store.compacted() == store.revision());
+    assert!(identity.format >= FORMAT && store.revision() > 1 << 30 && store.compacted() == store.revision());
     let record = store.get(&"k".into());
     assert!(*record.value == *b"v" && store.lease(record.lease).is_some(), "{record:?}");
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod level_2;
 pub(crate) mod level_3;
+pub(crate) mod level_5;
 pub(crate) mod raise;
 pub(crate) mod released;
 
@@ -46,12 +47,12 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
     );
 
     let (status, output, why) = kv(&cluster.http_addresses, &["upgrade", "finish"]);
-    assert_eq!((status, output.trim()), (0, r#"{"level":4}"#), "{why}");
+    assert_eq!((status, output.trim()), (0, r#"{"level":5}"#), "{why}");
     until_registered(&cluster);
     assert_eq!(change().expect("an answer").status, 200);
     for node in 0..3 {
         let config = config(&cluster, node);
-        assert_eq!((config["level"].as_u64(), config["settings"]["window"].as_u64()), (Some(4), Some(16)), "{config}");
+        assert_eq!((config["level"].as_u64(), config["settings"]["window"].as_u64()), (Some(5), Some(16)), "{config}");
         assert_eq!(config["differs_in_file"], json!({"window": 8, "snapshot_every": 256}));
     }
     for (wrong, why) in [(json!({"window": 99}), "between 1 and 32"), (json!({"pipeline": 1}), "there is no setting")] {
@@ -73,7 +74,7 @@ fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
     assert_eq!(config(&cluster, 1)["settings"]["window"], 16);
     let status = cluster.status(1).expect("an answer");
     assert!(
-        status["snapshot"].as_u64() > Some(0) && status["level"] == json!({"present": 4, "supported": 4}),
+        status["snapshot"].as_u64() > Some(0) && status["level"] == json!({"present": 5, "supported": 5}),
         "{status}"
     );
     let (status, output, _) = kv(&cluster.http_addresses, &["config", "set", "replies-max=2048"]);
@@ -234,5 +235,5 @@ fn upgrade_status_lists_nodes_that_do_not_answer() {
 #[test]
 fn the_level_is_raised_automatically_after_the_configured_delay() {
     let cluster = Cluster::started(3, &[("raise_level_after_ms", json!(200)), ("initial_feature_level", json!(0))]);
-    until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 4).then_some(()));
+    until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 5).then_some(()));
 }

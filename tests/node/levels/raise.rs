@@ -25,7 +25,7 @@ fn a_write_from_before_an_upgrade_is_not_applied_again_after_it() {
     }
     assert_eq!(shop.ask("PUT", "/kvstore/k?ttl=60", r#"{"val": "v"}"#).body["code"], "level_too_low");
 
-    assert_eq!(admin.expect_ok("POST", "/upgrade", ""), json!({"level": 4}));
+    assert_eq!(admin.expect_ok("POST", "/upgrade", ""), json!({"level": 5}));
     assert_eq!([shop.write_once("open", "v"), shop.write_once("key", "v"), other.write_once("key", "v")], [1, 2, 3]);
     let reused = shop.ask_with("PUT", "/kvstore/k", json!({"idempotency-key": "key"}), r#"{"val": "w"}"#);
     assert_eq!(reused.status, 422);
@@ -60,7 +60,7 @@ fn writes_during_an_upgrade_are_applied_once() {
                 }
             });
             writes.fetch_add(1, Ordering::Relaxed);
-            after_raise += u64::from(cluster.status(0).is_some_and(|status| status["level"]["present"] == 4));
+            after_raise += u64::from(cluster.status(0).is_some_and(|status| status["level"]["present"] == 5));
             if after_raise == 3 {
                 break;
             }
@@ -71,7 +71,7 @@ fn writes_during_an_upgrade_are_applied_once() {
         scope.spawn(|| write("a", &|number| json!({"paxos-session": session, "paxos-sequence": number.to_string()})));
         scope.spawn(|| write("b", &|number| json!({"idempotency-key": number.to_string()})));
         until("some writes", || (writes.load(Ordering::Relaxed) >= 6).then_some(()));
-        assert_eq!(done(1, "POST", "/upgrade", json!({}), "").body, json!({"level": 4}));
+        assert_eq!(done(1, "POST", "/upgrade", json!({}), "").body, json!({"level": 5}));
     });
 }
 
@@ -110,7 +110,7 @@ fn an_upgrade_with_a_million_keys_causes_no_election() {
     std::thread::scope(|scope| {
         (0..4).for_each(|_| drop(scope.spawn(write)));
         until("some writes", || (writes.load(Ordering::Relaxed) > 100).then_some(()));
-        assert_eq!(done("POST", "/upgrade", json!(null)), json!({"level": 4}));
+        assert_eq!(done("POST", "/upgrade", json!(null)), json!({"level": 5}));
         // Each node saves several snapshots of the new level meanwhile.
         end.store(writes.load(Ordering::Relaxed) + 4000, Ordering::Relaxed);
     });

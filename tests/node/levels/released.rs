@@ -124,7 +124,7 @@ fn the_data_of_killed_nodes_is_read_whole() {
     };
     (0..3).for_each(|node| is_whole(&cluster, node));
 
-    until("the newest feature level", || (cluster.ask(0, "POST", "/upgrade", None)?.body["level"] == 4).then_some(()));
+    until("the newest feature level", || (cluster.ask(0, "POST", "/upgrade", None)?.body["level"] == 5).then_some(()));
     cluster.kill(1);
     cluster.start(1);
     (0..3).for_each(|node| until_ready(&cluster, node));
@@ -213,7 +213,7 @@ fn assert_data_directories_open(release: &str, first_port: u16) {
     }
 
     until("the newest feature level", || {
-        (send_as(&cluster, 0, "admin", "POST", "/upgrade", "").body["level"] == 4).then_some(())
+        (send_as(&cluster, 0, "admin", "POST", "/upgrade", "").body["level"] == 5).then_some(())
     });
     for node in 0..=LEARNER {
         until_ready(&cluster, node);

@@ -1,13 +1,19 @@
 //! Drives [`LeaseTimers`] with a clock. Proposes the expiry of leases that have run out, and the
-//! reports by which nodes exchange the remaining times of leases.
+//! reports by which nodes exchange the remaining times of leases. Marked leases, which are renewed
+//! in memory, have their timers in `lease_quorum.rs`.
 
+use super::lease_quorum::LeaseQuorum;
 use super::maintenance::{submit_in_shared_session, wait_for_feature_level};
 pub use crate::compat::start::run_store_maintenance as run;
 use crate::node::{Consistency, NodeHandle, Status, Timeouts};
 use crate::util::mutex::Mutex;
 use futures_util::FutureExt;
-use futures_util::future::{BoxFuture, OptionFuture};
-use paxos_model::mvcc::{Command, Contact, LEVEL, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
+use futures_util::future::{BoxFuture, OptionFuture, join_all};
+use paxos_model::mvcc::lease_quorum::Question;
+use paxos_model::mvcc::{
+    Call, Caller, Command, Contact, LEVEL, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc,
+};
+use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Act;
 use std::sync::Arc;
@@ -45,12 +51,38 @@ pub struct Timers {
     timers: Arc<Mutex<LeaseTimers>>,
     /// When the timers were last advanced, or `None` if they have not been advanced yet.
     ticked: Arc<watch::Sender<Option<Instant>>>,
+    quorum: Arc<LeaseQuorum>,
 }
 
 impl Timers {
     /// Returns the milliseconds that `lease` has left by this node's clock.
     pub fn remaining_ms(&self, id: LeaseId, lease: Lease) -> u64 {
-        self.timers.lock().remaining_ms(id, lease)
+        // A lease has only one of the two timers. The other reports the whole TTL.
+        let unmarked_ms = self.timers.lock().remaining_ms(id, lease);
+        unmarked_ms.min(self.quorum.voter().remaining_ms(id, lease))
+    }
+
+    /// Returns the milliseconds that a marked lease has left, or `None` if no voter tells. With
+    /// [`Consistency::Local`], a voter reads its own timer and asks no other.
+    #[doc(hidden)]
+    pub async fn remaining_ms_of_marked(&self, id: LeaseId, lease: Lease, consistency: Consistency) -> Option<u64> {
+        if consistency == Consistency::Local && self.quorum.is_voter() {
+            return Some(self.remaining_ms(id, lease));
+        }
+        self.quorum.ask(Question::Remaining { id, lease }).await?.remaining_ms()
+    }
+
+    /// Renews up to [`LEASE_BATCH_MAX`](paxos_model::mvcc::limits::LEASE_BATCH_MAX) leases in the
+    /// memory of a quorum. Returns `None` for each lease that must be renewed through the log.
+    #[doc(hidden)]
+    pub async fn renew_in_memory(&self, caller: Caller, leases: &[LeaseId]) -> Vec<Option<Lease>> {
+        self.quorum.renew(caller, leases).await
+    }
+
+    /// Whether a quorum of voters answers this node, so that it can renew leases in memory.
+    #[doc(hidden)]
+    pub async fn can_renew_in_memory(&self) -> bool {
+        self.quorum.reaches_quorum().await
     }
 
     /// Sorts `ids` by expiry, earliest first. Leases that are not in `store` have ended, and come
@@ -62,10 +94,15 @@ impl Timers {
         let timers = self.timers.lock().clone();
         // Leases that were granted within one timer update have the same deadline. Order those by
         // their serial number, which increases with each grant and renewal.
-        ids.sort_by_cached_key(|id| store.lease(*id).map(|lease| (timers.remaining_ms(*id, lease), lease.serial)));
+        let remaining_ms = |id, lease| match store.marked_lease(id) {
+            Some(_) => self.quorum.voter().remaining_ms(id, lease),
+            None => timers.remaining_ms(id, lease),
+        };
+        ids.sort_by_cached_key(|id| store.lease(*id).map(|lease| (remaining_ms(*id, lease), lease.serial)));
     }
 
-    /// Returns the TTL of a lease and its remaining time, or `None` if the timers have not seen it.
+    /// Returns the TTL of a lease and its remaining time, or `None` if the timers have not seen it
+    /// or it is marked.
     #[doc(hidden)]
     pub fn ttl_and_remaining_time(&self, id: LeaseId) -> Option<LeaseTtlAndRemaining> {
         let timers = self.timers.lock();
@@ -191,9 +228,12 @@ pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Optio
     let mut proposal: Option<BoxFuture<'_, bool>> = None;
     let mut barrier = None;
     let mut report = None;
+    let mut consent = None;
+    let mut renewals = None;
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
+    let mut voter = timers.quorum.attach(node);
     loop {
-        let mut has_passed = false;
+        let mut passed = None;
         tokio::select! {
             () = sleep(TICK) => {}
             // The expiry proposal has finished. Check again at once, because more leases may have
@@ -203,36 +243,65 @@ pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Optio
                 report = None;
                 ticker.reported(is_applied);
             }
-            Some(passed) = OptionFuture::from(barrier.as_mut()) => (barrier, has_passed) = (None, passed),
+            Some(slot) = OptionFuture::from(barrier.as_mut()) => (barrier, passed) = (None, slot),
+            Some(()) = OptionFuture::from(consent.as_mut()) => consent = None,
+            Some(()) = OptionFuture::from(renewals.as_mut()) => renewals = None,
         }
         let status = node.status().borrow().clone();
         // Subscribe to the applied states just long enough to get one. A permanent subscription
         // would slow down every write.
         let Ok(state) = node.applied_states().next().await else { continue };
-        ticker.advance(Instant::now().into_std(), &status, has_passed, node.timeouts(), &state);
+        ticker.advance(Instant::now().into_std(), &status, passed.is_some(), node.timeouts(), &state);
+        voter.tick(status.leader.is_some(), passed, &state);
         timers.ticked.send_replace(Some(Instant::now()));
         if report.is_none() {
             report = ticker.take_report(&status).map(|act| propose_after_rounding_delay(node, act).boxed());
         }
-        if barrier.is_none() && ticker.needs_barrier() {
+        if barrier.is_none() && (ticker.needs_barrier() || timers.quorum.voter().needs_read_barrier(&state.machine)) {
             barrier = Some(run_read_barrier(node).boxed());
         }
         if proposal.is_none() {
             proposal = ticker.due(&status).map(|act| propose_after_rounding_delay(node, act).boxed());
         }
+        if consent.is_none() && status.leader.is_some() {
+            let questions = timers.quorum.voter().due(status.role == "leader");
+            if !questions.is_empty() && timers.quorum.is_voter() {
+                let rounds = questions.into_iter().map(|question| expire_by_consent(node, &timers.quorum, question));
+                consent = Some(join_all(rounds).map(drop).boxed());
+            }
+        }
+        if renewals.is_none() {
+            let calls = timers.quorum.voter().take_renewals_to_log(&state.machine);
+            renewals = (!calls.is_empty()).then(|| log_renewals(node, calls).boxed());
+        }
     }
 }
 
-/// Runs a linearizable read barrier, and returns whether it passed.
-async fn run_read_barrier(node: &NodeHandle<Mvcc>) -> bool {
+/// Asks the voters for their consent to the expiries in `question`, and proposes the agreed ones.
+async fn expire_by_consent(node: &NodeHandle<Mvcc>, quorum: &Arc<LeaseQuorum>, question: Question) {
+    let Some(tally) = quorum.ask(question).await else { return sleep(TICK).await };
+    let agreed = quorum.voter().conclude(&tally);
+    if !agreed.is_empty() {
+        propose_after_rounding_delay(node, Act::Apply(Maintenance::Expire(agreed).into())).await;
+    }
+}
+
+/// Proposes renewals that no client waits for.
+async fn log_renewals(node: &NodeHandle<Mvcc>, calls: Vec<Call>) {
+    join_all(calls.into_iter().map(|call| submit_in_shared_session(node, Act::Apply(call.into())))).await;
+}
+
+/// Runs a linearizable read barrier. If it passes, returns the slot up to which a state must be
+/// applied to be that recent.
+async fn run_read_barrier(node: &NodeHandle<Mvcc>) -> Option<Slot> {
     if let Ok(barrier) =
         node.queue_read_barrier(Consistency::Linearizable, node.timeouts().add_request_latency_ms(BARRIER_TIMEOUT_MS))
-        && barrier.await.is_ok()
+        && let Ok(slot) = barrier.await
     {
-        return true;
+        return Some(slot);
     }
     sleep(BARRIER_RETRY_DELAY).await;
-    false
+    None
 }
 
 /// Proposes `act`, and returns whether it is known to be applied.

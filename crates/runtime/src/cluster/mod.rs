@@ -9,6 +9,7 @@ pub mod desired;
 pub mod history;
 #[doc(hidden)]
 pub mod labels;
+mod lease_quorum;
 pub mod leases;
 pub mod level;
 pub mod maintenance;

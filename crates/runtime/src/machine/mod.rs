@@ -83,6 +83,8 @@ pub struct RequestConstraints {
     pub alarms: [bool; 2],
     /// The cluster's limits on a request, if they are configurable.
     pub limits: Option<RequestLimits>,
+    /// The number of leases, if the node must limit it by its memory quota.
+    pub leases: Option<usize>,
     /// The size of the largest command that any node accepts, in bytes. The disk space that a node
     /// reserves for future log entries must cover such a command. 0 if the minimum reservation is
     /// enough for every command.

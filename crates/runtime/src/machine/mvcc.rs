@@ -77,7 +77,7 @@ impl Hosted for Mvcc {
 
     fn is_urgent(command: &Command) -> bool {
         match command {
-            Command::Call(call) => matches!(call.request, paxos_model::mvcc::Request::Renew(_)),
+            Command::Call(call) => call.request.is_renewal(),
             command => matches!(command, Command::Maintain(_)),
         }
     }
@@ -100,7 +100,7 @@ impl Hosted for Mvcc {
                 txn.compares.iter().all(|compare| compare.keys.is_one())
                     && txn.success.iter().chain(&txn.failure).all(has_one_key)
             }
-            other => matches!(other, Request::Write(_) | Request::Renew(_)),
+            other => matches!(other, Request::Write(_)) || other.is_renewal(),
         };
         has_few_keys && Mvcc::size(command) <= 16 << 10
     }
@@ -132,6 +132,7 @@ impl Hosted for Mvcc {
             alarms: [AlarmKind::NoSpace, AlarmKind::Corrupt]
                 .map(|kind| state.machine.alarms().iter().any(|it| it.kind == kind)),
             limits: state.machine.request_limits(),
+            leases: (!state.machine.has_fixed_lease_limit()).then(|| state.machine.leases_in_use()),
             command_bytes: state.machine.request_bytes_max() + COMMAND_OVERHEAD_BYTES,
         }
     }

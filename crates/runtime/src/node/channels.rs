@@ -10,7 +10,7 @@ use crossbeam_channel::Receiver;
 use paxos_model::identity::{Participation, View};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::{executor::Executor, settings::Settings};
+use paxos_model::replica::{State, executor::Executor, settings::Settings};
 use stateright::actor::Id;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -109,6 +109,10 @@ pub struct PeerMessage<M: Hosted = Kv> {
 /// table in which the client waits for the answer.
 pub type NumberedRequest<M = Kv> = (u64, RequestOf<M>);
 
+/// A function that reads the replica's state between two steps: see
+/// [`NodeHandle::inspect`](super::NodeHandle::inspect).
+pub(super) type Inspection<M> = Box<dyn FnOnce(&State<M>, Participation) + Send>;
+
 /// One input for the node loop.
 pub(super) enum NodeLoopInput<M: Hosted> {
     Message(PeerMessage<M>),
@@ -124,6 +128,8 @@ pub(super) struct NodeLoopInbox<M: Hosted> {
     /// The queue of reads, lease renewals and administrative requests. The node loop keeps handling
     /// these even while it holds back ordinary writes.
     pub(super) urgent: Receiver<NumberedRequest<M>>,
+    /// The loop runs these even while it takes no other input, because its disk is stalled.
+    pub(super) inspections: Receiver<Inspection<M>>,
     /// Requests to hand the leadership over, each to the given node, or to any voter if `None`.
     pub(super) handover_requests: Receiver<Option<Id>>,
     pub(super) stop: Receiver<()>,

@@ -24,11 +24,11 @@ use crate::memory::MemoryPressure;
 use crate::node::observer::observe;
 use crossbeam_channel::{Receiver, Sender, TryRecvError};
 use paxos_model::identity::Participation;
-use paxos_model::replica::Options;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::Settings as CommonSettings;
 use paxos_model::replica::snapshot_items::SnapshotItem;
+use paxos_model::replica::{Options, State};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -167,6 +167,7 @@ impl<M: Hosted> EventLoop<M> {
                 self.driver.hand_over(to, now());
             }
             self.update_memory_pressure();
+            self.run_inspections();
             self.drain_inputs();
             self.driver.run_timers(now());
             self.submit_disk_job();
@@ -218,6 +219,22 @@ impl<M: Hosted> EventLoop<M> {
         let leader = self.status.leader;
         let has_status_to_handle = self.publish_status().is_some() || self.status.leader != leader;
         !self.prepare_to_sleep() || has_status_to_handle || self.driver.next_wake().is_some_and(|at| at < self.wakes_at)
+    }
+
+    /// Calls `inspection` with the replica's state, and with what the node may do now.
+    pub(super) fn inspect(&self, inspection: impl FnOnce(&State<M>, Participation)) {
+        let state = self.driver.state();
+        let is_out = state.differs.is_some() || self.signals.is_fenced_for_memory.load(Ordering::Relaxed);
+        let participation = if is_out { Participation::Excluded } else { self.inbox.admission.borrow().participation };
+        inspection(state, participation);
+    }
+
+    /// Runs the inspections that are queued now. Later ones wait, so that they cannot starve the
+    /// replica.
+    fn run_inspections(&self) {
+        for inspection in self.inbox.inspections.try_iter().take(self.inbox.inspections.len()) {
+            self.inspect(inspection);
+        }
     }
 
     pub(super) fn is_waiting_for_disk(&self) -> bool {
@@ -360,7 +377,7 @@ impl<M: Hosted> EventLoop<M> {
         // The disk thread sends its completion before it swaps `awaits_completion`. So either this
         // thread sees the completion below, or the disk thread sees the flag and wakes the loop.
         self.signals.awaits_completion.swap(self.driver.has_outputs(), Ordering::SeqCst);
-        self.completions.is_empty() && !self.has_waiting_input()
+        self.completions.is_empty() && self.inbox.inspections.is_empty() && !self.has_waiting_input()
     }
 
     /// Begins to stop the node: commits the replica's unsaved state, and sends the messages that

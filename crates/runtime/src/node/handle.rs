@@ -5,8 +5,8 @@
 //! is dropped and a request is refused.
 
 use super::channels::{
-    Common, NodeLoopInbox, NodeLoopInput, NodeStatePublishers, NumberedRequest, ParticipationStatus, PeerMessage,
-    Status,
+    Common, Inspection, NodeLoopInbox, NodeLoopInput, NodeStatePublishers, NumberedRequest, ParticipationStatus,
+    PeerMessage, Status,
 };
 use super::driver::output_router::OutputRouter;
 use super::driver::quick::{is_quick_message, is_quick_request};
@@ -22,10 +22,12 @@ use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::Gauge;
 use crate::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use crate::memory::shares;
+use crate::node::LeaseChannels;
 use crate::{MessageOf, RequestOf};
 use crossbeam_channel::{Sender, bounded};
-use paxos_model::identity::View;
+use paxos_model::identity::{Participation, View};
 use paxos_model::kv::Kv;
+use paxos_model::replica::State;
 use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -34,13 +36,17 @@ use tokio::sync::{oneshot, watch};
 
 /// The byte limit for queued peer messages. A single message may exceed it.
 const INBOX_BYTES_MAX: usize = 256 << 20;
+/// The most functions that may wait to read the replica's state.
+const INSPECTIONS_MAX: usize = 4096;
 
 /// A handle to a running node. Its clones belong to the same node.
 #[derive(Clone)]
 pub struct NodeHandle<M: Hosted = Kv> {
+    pub(crate) id: Id,
     peers: Sender<PeerMessage<M>>,
     pub(super) requests: Sender<NumberedRequest<M>>,
     pub(super) urgent: Sender<NumberedRequest<M>>,
+    inspections: Sender<Inspection<M>>,
     /// The queue of requests to hand over the leadership. It holds one request, and drops any
     /// further one.
     handover_requests: Sender<Option<Id>>,
@@ -61,6 +67,7 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(super) health_samples: Arc<HealthSamples>,
     pub(crate) links: Arc<super::Links>,
     pub(super) delegator: Arc<LeaseRenewalForwarder<M>>,
+    pub(crate) lease_channels: Arc<LeaseChannels>,
 }
 
 /// A new handle, and the node loop's ends of its channels.
@@ -82,6 +89,7 @@ impl<M: Hosted> NodeHandle<M> {
         let (peer_sender, peers) = bounded(capacity);
         let (request_sender, requests) = bounded(capacity);
         let (urgent_sender, urgent) = bounded(capacity);
+        let (inspection_sender, inspections) = bounded(INSPECTIONS_MAX);
         let (handover_sender, handover_requests) = bounded(1);
         let (stop_sender, stop) = bounded(1);
         let shared = Arc::<SharedLoop<M>>::default();
@@ -93,9 +101,11 @@ impl<M: Hosted> NodeHandle<M> {
             state: StatePublisher::new(shared.signals.actor.clone()),
         };
         let handle = NodeHandle {
+            id: router.id,
             peers: peer_sender,
             requests: request_sender,
             urgent: urgent_sender,
+            inspections: inspection_sender,
             handover_requests: handover_sender,
             stop: stop_sender,
             shared,
@@ -110,8 +120,9 @@ impl<M: Hosted> NodeHandle<M> {
             health_samples: router.health_samples.clone(),
             links: router.peers.links().unwrap_or_default(),
             delegator: Arc::new(LeaseRenewalForwarder::new(Arc::downgrade(&router.peers))),
+            lease_channels: router.peers.lease_channels(),
         };
-        let inbox = NodeLoopInbox { peers, requests, urgent, handover_requests, stop, admission };
+        let inbox = NodeLoopInbox { peers, requests, urgent, inspections, handover_requests, stop, admission };
         NodeChannels { handle, inbox, publish }
     }
 
@@ -197,6 +208,20 @@ impl<M: Hosted> NodeHandle<M> {
             self.ring();
         }
         Ok(answer)
+    }
+
+    /// Calls `inspection` with the replica's state between two steps, and with what the node may
+    /// do. That state has every vote that the node has sent, and no disk delays the call.
+    ///
+    /// If no thread is running the node loop, the calling thread does the work. Returns false if
+    /// `inspection` is dropped, because the queue is full or the node has stopped.
+    pub(crate) fn inspect(&self, inspection: impl FnOnce(&State<M>, Participation) + Send + 'static) -> bool {
+        if let Ok(event_loop) = self.shared.event_loop.try_lock() {
+            return event_loop.as_ref().map(|event_loop| event_loop.inspect(inspection)).is_some();
+        }
+        let is_queued = self.inspections.try_send(Box::new(inspection)).is_ok();
+        self.ring();
+        is_queued
     }
 
     /// Wakes the node loop, so that it handles the queued requests.

@@ -45,6 +45,7 @@ mod handle;
 pub(crate) mod health;
 #[doc(hidden)]
 pub mod kept_log;
+mod lease_channels;
 mod memory_guard;
 mod notifier;
 #[doc(hidden)]
@@ -80,6 +81,8 @@ pub use health::health_samples;
 pub use health::shared_limits;
 #[doc(hidden)]
 pub use health::timeouts::Timeouts;
+#[doc(hidden)]
+pub use lease_channels::LeaseChannels;
 #[doc(hidden)]
 pub use requests::applied_state::AppliedStates;
 #[doc(hidden)]

@@ -17,6 +17,7 @@ use crate::node::flow::probe::Probe;
 use paxos_model::encoding::{self, Bounds};
 use paxos_model::kv::Kv;
 use paxos_model::mvcc::delegation::Ticket;
+use paxos_model::mvcc::lease_quorum::{Question, VoterAnswer};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::OperationId;
 use serde::{Deserialize, Serialize};
@@ -25,10 +26,14 @@ use serde::{Deserialize, Serialize};
 // down from 0x7f, so that the two cannot be confused. Never change or reuse a released tag.
 const LINK_PROBE_FRAME_TAG: u8 = 0x7f;
 const DELEGATION_FRAME_TAG: u8 = 0x7e;
+const LEASE_FRAME_TAG: u8 = 0x7d;
 
 /// The size limit of a frame with lease renewals for the leader ([`SideFrame::Delegation`]), in
 /// bytes, including its tag. The largest batch of renewals takes less than half of this limit.
 pub(crate) const DELEGATION_MESSAGE_BYTES_MAX: usize = 64 << 10;
+/// The size limit of a [`SideFrame::Lease`], in bytes, including its tag. The largest question or
+/// answer takes less than half of this limit.
+pub(crate) const LEASE_MESSAGE_BYTES_MAX: usize = 64 << 10;
 
 /// A message between peers that the runtime handles itself, without passing it to the replica.
 ///
@@ -42,6 +47,18 @@ pub(crate) enum SideFrame<M: Hosted = Kv> {
     /// A follower's request that the leader renew leases, or the leader's answer. Sent only to
     /// peers that have set `reads_delegations` in their handshake.
     Delegation(DelegationMessage<M::Command, M::Reply>),
+    /// A question to a voter about leases that are renewed in memory, or its answer. Sent only to
+    /// peers that support feature level 5, and only against the direction of a connection: see
+    /// `transport/peers/reverse.rs`.
+    Lease(LeaseMessage),
+}
+
+/// The messages of [`paxos_model::mvcc::lease_quorum`]. An answer has the ticket of its question.
+/// Other releases read this type, so variants and fields may only be added at the end.
+#[derive(Debug, PartialEq, Serialize, Deserialize)]
+pub(crate) enum LeaseMessage {
+    Question { ticket: Ticket, question: Question },
+    Answer { ticket: Ticket, answer: VoterAnswer },
 }
 
 /// A follower's request that the leader renew leases on its behalf, or the leader's answer. Other
@@ -75,6 +92,7 @@ impl<M: Hosted> SideFrame<M> {
                 probe.log.iter().fold(body, |body, log| append_encoded(log, body))
             }
             SideFrame::Delegation(delegation) => append_encoded(delegation, vec![DELEGATION_FRAME_TAG]),
+            SideFrame::Lease(message) => append_encoded(message, vec![LEASE_FRAME_TAG]),
         }
     }
 
@@ -91,6 +109,11 @@ impl<M: Hosted> SideFrame<M> {
             DELEGATION_FRAME_TAG if body.len() <= DELEGATION_MESSAGE_BYTES_MAX => {
                 decode_delegation_message::<M>(payload).map(SideFrame::Delegation)
             }
+            // The size of the frame bounds the decoded lists, whose elements are small.
+            LEASE_FRAME_TAG if body.len() <= LEASE_MESSAGE_BYTES_MAX => match postcard::from_bytes(payload).ok()? {
+                LeaseMessage::Question { question, .. } if !question.is_valid() => None,
+                message => Some(SideFrame::Lease(message)),
+            },
             _ => None,
         }
     }
@@ -119,7 +142,9 @@ mod tests {
     use crate::node::flow::probe::{DiskSpeed, Micros, NodeLoad, PeerRole};
     use crate::wire::codec;
     use paxos_model::mvcc::delegation::ForwardedLeaseRenewals;
-    use paxos_model::mvcc::{Call, Caller, Mvcc, Reply, Request};
+    use paxos_model::mvcc::lease_quorum::{Membership, Verdict};
+    use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
+    use paxos_model::mvcc::{Call, Caller, Expiry, Lease, Mvcc, Reply, Request};
     use paxos_model::replica::ballot::Ballot;
     use paxos_model::replica::message::{Message, SessionId};
     use std::time::Duration;
@@ -163,6 +188,10 @@ mod tests {
         SideFrame::Delegation(DelegationMessage::Request { ticket: ticket(), session: Some((operation, 9)), command })
     }
 
+    fn lease_question(question: Question) -> SideFrame<Mvcc> {
+        SideFrame::Lease(LeaseMessage::Question { ticket: ticket(), question })
+    }
+
     /// A frame with its bytes on the wire.
     struct Sample {
         frame: SideFrame<Mvcc>,
@@ -171,7 +200,16 @@ mod tests {
 
     /// Returns one frame of each kind. Other releases read their bytes, so the bytes must never
     /// change.
-    fn samples() -> [Sample; 3] {
+    fn samples() -> [Sample; 7] {
+        let lease = Lease { ttl: 5, serial: 9 };
+        let verdicts = vec![
+            Verdict::Refused,
+            Verdict::Renewed(lease),
+            Verdict::Consented,
+            Verdict::Remaining(8),
+            Verdict::Timer { remaining_ms: 6, uncounted_ms: 2 },
+        ];
+        let answer = VoterAnswer { membership: Some(Membership { since: 7, voters: 3 }), verdicts };
         let outcome = DelegationMessage::Outcome { ticket: ticket(), reply: Some(Reply::Collected(6)), applied: 300 };
         [
             Sample {
@@ -183,6 +221,25 @@ mod tests {
                 bytes: vec![0x7e, 0, 5, 1, 1, 6, 7, 8, 9, 3, 0, 0, 0, 4, 1, 20],
             },
             Sample { frame: SideFrame::Delegation(outcome), bytes: vec![0x7e, 1, 5, 1, 1, 1, 6, 0xac, 0x02] },
+            Sample {
+                frame: lease_question(Question::Renew { caller: Caller::Token("t".into()), leases: vec![10] }),
+                bytes: vec![0x7d, 0, 5, 1, 0, 1, 1, b't', 1, 20],
+            },
+            Sample {
+                frame: lease_question(Question::Consent {
+                    expiries: vec![Expiry { lease: 10, serial: 9 }],
+                    uncounted_ms: 3,
+                }),
+                bytes: vec![0x7d, 0, 5, 1, 1, 1, 20, 9, 3],
+            },
+            Sample {
+                frame: lease_question(Question::Remaining { id: 10, lease }),
+                bytes: vec![0x7d, 0, 5, 1, 2, 20, 10, 9],
+            },
+            Sample {
+                frame: SideFrame::Lease(LeaseMessage::Answer { ticket: ticket(), answer }),
+                bytes: vec![0x7d, 1, 5, 1, 1, 7, 3, 5, 0, 1, 10, 9, 2, 3, 8, 4, 6, 2],
+            },
         ]
     }
 
@@ -227,6 +284,16 @@ mod tests {
             bytes[0] = 0x40;
             assert_eq!(SideFrame::<Mvcc>::decode(&bytes), None);
         }
+    }
+
+    #[test]
+    fn the_largest_question_about_leases_fits_and_a_longer_one_is_rejected() {
+        let expiries = |count| Question::Consent {
+            expiries: vec![Expiry { lease: i64::MIN, serial: u64::MAX }; count],
+            uncounted_ms: 0,
+        };
+        let decodes = |count| SideFrame::<Mvcc>::decode(&lease_question(expiries(count)).encode()).is_some();
+        assert_eq!([LEASE_BATCH_MAX, LEASE_BATCH_MAX + 1].map(decodes), [true, false]);
     }
 
     #[test]

@@ -40,7 +40,9 @@ pub(super) const fn format_for_feature_level(level: u32) -> u32 {
         1 => 6,
         2 => 7,
         3 => 8,
-        4.. => 9,
+        4 => 9,
+        // Draft 1 of format 10, whose layout is that of format 8.
+        5.. => 10 * DRAFT_FORMAT_MULTIPLIER + 1,
     }
 }
 

@@ -48,7 +48,7 @@ mod tests;
 
 pub(crate) use credentials::{Chain, Credentials};
 pub(crate) use presented_chain::PresentedChain;
-pub(crate) use secured::MaybeTlsWriteHalf;
+pub(crate) use secured::{MaybeTlsReadHalf, MaybeTlsWriteHalf};
 #[doc(hidden)]
 pub use {
     client_certificate::ClientCertificate, names::Holder, paxos_certificates::tls_errors::describe_io_error,

@@ -201,13 +201,12 @@ impl MaybeTlsStream<Stream> {
     }
 }
 
-impl MaybeTlsReadHalf {
-    /// Waits for the next byte, or for the end of the connection.
-    pub(crate) async fn read_byte(&mut self) -> io::Result<u8> {
-        match self {
-            MaybeTlsReadHalf::Plain(stream) => stream.read_u8().await,
-            MaybeTlsReadHalf::Simulated(stream) => stream.read_u8().await,
-            MaybeTlsReadHalf::Encrypted(stream) => stream.read_u8().await,
+impl AsyncRead for MaybeTlsReadHalf {
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        match &mut *self {
+            MaybeTlsReadHalf::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
+            MaybeTlsReadHalf::Simulated(stream) => Pin::new(stream).poll_read(cx, buffer),
+            MaybeTlsReadHalf::Encrypted(stream) => Pin::new(stream).poll_read(cx, buffer),
         }
     }
 }

@@ -7,6 +7,7 @@ use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::machine::append_encoded;
 use crate::node::AddressedMessages;
+use crate::node::LeaseChannels;
 use crate::node::observer::observe;
 use crate::node::{Links, Peers};
 use crate::options::Kind;
@@ -66,6 +67,10 @@ impl<M: Hosted> Peers<M> for Network<M> {
 
     fn links(&self) -> Option<Arc<Links>> {
         Some(self.tcp.links.clone())
+    }
+
+    fn lease_channels(&self) -> Arc<LeaseChannels> {
+        self.tcp.lease_channels.clone()
     }
 
     fn send_probe(&self, dst: Id, body: Vec<u8>) {

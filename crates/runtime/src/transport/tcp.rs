@@ -1,7 +1,7 @@
 //! Messages over TCP.
 //!
-//! Each node connects to each of its peers, and only sends on the connections that it made. It
-//! receives on those that its peers made.
+//! Each node connects to each of its peers, and sends on the connections that it made. It receives
+//! on those that its peers made. Only messages about leases go the other way (`peers/reverse.rs`).
 //!
 //! A connection begins with a handshake ([`Hello`]). The peer answers with its own, or with the
 //! reason why it rejects the node. After that come frames, each with one message.
@@ -24,7 +24,7 @@ use crate::node::side_frame::SideFrame;
 use crate::options::split_host_port;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, DisconnectReasons, count_and_log_dropped};
-use crate::tls::{self, Credentials, MaybeTlsStream, PresentedChain};
+use crate::tls::{self, Credentials, MaybeTlsReadHalf, MaybeTlsStream, MaybeTlsWriteHalf, PresentedChain};
 use crate::transport::probe::is_duplicate_peer_running;
 use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, EncodedMessage, Hello, MESSAGE_MAX, Seal};
@@ -36,6 +36,7 @@ use paxos_model::identity::lineage::{
     are_mismatched_restore_names, have_common_ancestor_cluster, is_derived_cluster_name,
 };
 use paxos_model::identity::{Contact, Refusal};
+use paxos_model::mvcc::FEATURE_LEVEL_5;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -138,6 +139,8 @@ async fn run_peer_sender(
                 };
                 links.record_connection(node_id_from_number(node), peer.reads_probes);
                 let stalls = adjust_stall_timeout(stream.socket(), node_id_from_number(node), links.clone());
+                let (from_peer, to_peer) = stream.into_halves();
+                let reverse = queue.lease_channels.clone();
                 // Watch here for the peer's certificate or identity becoming invalid.
                 // `write_queued_messages` cannot check that for each message, because other threads
                 // write to the connection while it sleeps.
@@ -147,7 +150,8 @@ async fn run_peer_sender(
                     refused = book.wait_until_peer_refused(&peer, &pins) => {
                         Err(io::Error::other(book.explain_refusal(&refused, &peer.hello, &pins)))
                     }
-                    ended = write_queued_messages(stream, seal, &mut queue, peer.reads_delegations) => ended,
+                    error = reverse.read_frames(node_id_from_number(node), from_peer, seal) => Err(error),
+                    ended = write_queued_messages(to_peer, seal, &mut queue, peer.reads_delegations) => ended,
                     never = stalls => match never {},
                 };
                 links.record_disconnection(node_id_from_number(node));
@@ -199,14 +203,13 @@ async fn run_peer_sender(
 /// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
 /// queue is closed. Fails when the connection breaks.
 async fn write_queued_messages(
-    stream: MaybeTlsStream<Stream>,
+    stream: MaybeTlsWriteHalf,
     seal: Seal,
     queue: &mut PeerQueueReceiver,
     reads_urgent: bool,
 ) -> io::Result<()> {
     let mut urgent = queue.open_urgent_queue(reads_urgent);
-    let (mut from_peer, to_peer) = stream.into_halves();
-    let mut writing_half = Some(to_peer);
+    let mut writing_half = Some(stream);
     let mut buffer = Vec::new();
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels_with_group(&[]));
     loop {
@@ -218,9 +221,6 @@ async fn write_queued_messages(
                 Ok(Some(EncodedMessage::default()))
             }
             received = timeout(KEEP_ALIVE_INTERVAL, queue.receiver.recv()) => received,
-            // The peer sends nothing on this connection. Reading from it shows at once when the
-            // peer closes it, before more messages are written and lost.
-            closed = from_peer.read_byte() => return Err(closed.err().unwrap_or(io::ErrorKind::InvalidData.into())),
         };
         buffer.clear();
         if let Some((lent, mut rest)) = queue.take_back_connection() {
@@ -413,13 +413,19 @@ async fn serve_incoming_connection<M: Hosted>(
     let _connected = pins.versions.track_connection(peer.hello.from);
     pins.arrivals.signal_for(peer.hello.from).notify_one();
     tracing::debug!(peer = peer.hello.from, %from, "a peer connected");
+    let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
+    let (from_peer, mut to_peer) = stream.into_halves();
+    let reverse = to.upgrade()?.node.lease_channels.clone();
+    let reads_reverse = peer.versions.level >= FEATURE_LEVEL_5;
+    let seal = Seal::of(&peer.hello);
     // Receive messages until the connection ends or this node stops accepting the peer. In the
     // latter case, the peer learns the reason in its next handshake.
     let refused = tokio::select! {
-        ended = receive_frames(stream, &peer, to) => match ended? {
+        ended = receive_frames(from_peer, presented, &peer, to) => match ended? {
             Err(refused) => refused,
             Ok(fault) => return Some(fault),
         },
+        _ = reverse.write_frames(node_id_from_number(peer.hello.from), &mut to_peer, seal), if reads_reverse => return None,
         refused = book.wait_until_peer_refused(&peer, &pins) => refused,
     };
     Some(DropReason {
@@ -435,14 +441,14 @@ async fn serve_incoming_connection<M: Hosted>(
 /// - `Some(Err(refusal))` if this node no longer accepts the peer;
 /// - `None` if the connection has closed.
 async fn receive_frames<M: Hosted>(
-    stream: MaybeTlsStream<Stream>,
+    stream: MaybeTlsReadHalf,
+    presented: Option<PresentedChain>,
     handshake: &Handshake,
     to: &Weak<ListenerState<M>>,
 ) -> Option<Result<DropReason, HandshakeRefusal>> {
     let peer = handshake.hello.from;
     let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
-    let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
     let links = to.upgrade()?.node.links.clone();
     let mut body = Vec::new();
     let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels_with_group(&[]));
@@ -486,6 +492,10 @@ async fn receive_frames<M: Hosted>(
                 }
                 SideFrame::Delegation(delegation) => {
                     to.upgrade()?.node.handle_delegation_message(node_id_from_number(peer), delegation)
+                }
+                SideFrame::Lease(_) => {
+                    let why = "a message about leases was sent in the wrong direction".into();
+                    return Some(Ok(DropReason { label: "undecodable", why }));
                 }
             }
             continue;

@@ -58,6 +58,7 @@ pub fn listed() -> Vec<ListedScope> {
         .chain(checked_by(Method::Cases, [plan_cases::SCOPE]))
         .chain(checked_by(Method::Seeded, [plan_laws::SCOPE]))
         .chain(crate::store::standalone::SCOPES.iter().copied())
+        .chain(crate::store::standalone::LEASE_QUORUM.iter().copied())
         .chain(checked_by(Method::CoarseSteps, crate::store::LOST_MAJORITY))
         .collect()
 }

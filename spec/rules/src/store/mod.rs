@@ -8,6 +8,7 @@ pub use paxos_rules_core::store::{LOST_MAJORITY, messages, replicated};
 pub fn scope_names() -> Vec<&'static str> {
     let standalone = standalone::SCOPES
         .iter()
+        .chain(standalone::LEASE_QUORUM)
         .chain(crate::storage::SCOPES)
         .map(|listed| &listed.scope)
         .chain(&crate::storage::OPERATOR)

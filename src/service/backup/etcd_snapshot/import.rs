@@ -10,7 +10,7 @@ use super::users::{check_users_are_restorable, read_users_and_roles};
 use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, ExtraStoreState};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{BackupPreamble, Writer};
-use paxos_model::mvcc::limits::{KEY_BYTES_MAX, LEASES_MAX, TTL_MAX};
+use paxos_model::mvcc::limits::{KEY_BYTES_MAX, TTL_MAX};
 use paxos_model::mvcc::{Account, LeaseId, Record, Request, RequestLimits, Restore, Revision, RevisionBumpOptions};
 use paxos_runtime::storage::{RestoreSize, RestoreSizeCounter};
 use sha2::{Digest, Sha256};
@@ -150,9 +150,6 @@ impl EtcdSnapshot {
             let messages::Lease { id, ttl } = decode(value, "a lease")?;
             // Early versions of etcd granted any TTL.
             leases.insert(id, ttl.min(TTL_MAX));
-            if leases.len() > LEASES_MAX {
-                return Err(format!("has more than {LEASES_MAX} leases. Revoke some in etcd, and take a new snapshot"));
-            }
             Ok(())
         })?;
         let mut extra_state = None;

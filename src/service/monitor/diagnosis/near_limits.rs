@@ -46,7 +46,7 @@ const LIMITS: [LimitDescription; 10] = [
         is_in_bytes: false,
         effect: "no client gets a new lease, not even for a lock",
         remedy: "Find the application that takes a new lease for each write. Make it reuse its leases, revoke them, \
-                 or ask for a shorter TTL.",
+                 or ask for a shorter TTL. From feature level 5 on, more memory allows more leases.",
     },
     LimitDescription {
         name: "sessions",

@@ -53,7 +53,7 @@ fn a_new_cluster_starts_at_the_newest_feature_level_or_at_a_lower_one() {
     let with = |level: &str| config_json(GO_PROGRAM_CONFIG, &format!(r#", "initial_feature_level": {level}"#));
     let plain = Config::parse(GO_PROGRAM_CONFIG).unwrap();
     let lower = Config::parse(&with("0")).unwrap();
-    assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (4, 0));
+    assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (5, 0));
     assert!(plain.is_of_first_release() && !lower.is_of_first_release());
     assert_eq!(Config::parse(&serde_json::to_string(&lower).unwrap()).unwrap(), lower);
     assert!(

@@ -8,6 +8,7 @@ use super::keepalive::KeepaliveState;
 use super::space_credit::SpaceCredit;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
+use crate::node::LeaseChannels;
 use crate::node::flow::{AddressedMessages, Links, SharedOutboundFilter};
 use crate::node::health::health_samples::HealthSamples;
 use crate::node::health::round_trips::RoundTripTracker;
@@ -64,6 +65,12 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
         None
     }
 
+    /// Returns the channels for messages about leases. By default, they reach no peer.
+    #[doc(hidden)]
+    fn lease_channels(&self) -> Arc<LeaseChannels> {
+        Arc::default()
+    }
+
     /// Sends `body`, an encoded probe that measures the link, to node `dst`. The probe must stay in
     /// order with the large messages to that node.
     #[doc(hidden)]
@@ -81,7 +88,7 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
 /// Sends the replica's messages to peers, to clients, or back to this node, once the state on which
 /// they depend is synced.
 pub struct OutputRouter<M: Hosted = Kv> {
-    id: Id,
+    pub(crate) id: Id,
     pub(crate) peers: Arc<dyn Peers<M>>,
     pub(in crate::node) outbound: SharedOutboundFilter<M>,
     pub(crate) memory: Gauge,

@@ -4,3 +4,4 @@ pub(crate) mod dial;
 pub(crate) mod direct_writer;
 pub(crate) mod follow;
 pub(crate) mod peer_queue;
+pub(crate) mod reverse;

@@ -9,6 +9,7 @@ use super::direct_writer::{DirectWriteProgress, DirectWriter, StreamOwner};
 use crate::identity::address_book::AddressBook;
 use crate::memory::Gauge;
 use crate::memory::shares;
+use crate::node::LeaseChannels;
 use crate::node::Links;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{count_and_log_dropped, count_dropped};
@@ -95,6 +96,7 @@ pub struct PeerQueues {
     queues: Arc<RwLock<BTreeMap<Id, (String, PeerQueue)>>>,
     start_task: Arc<StartSenderTask>,
     pub(crate) links: Arc<Links>,
+    pub(crate) lease_channels: Arc<LeaseChannels>,
 }
 
 impl PeerQueues {
@@ -112,6 +114,7 @@ impl PeerQueues {
             queues: Arc::default(),
             start_task: Arc::new(start_task),
             links: Arc::default(),
+            lease_channels: Arc::default(),
         };
         queues.update_peers(&book.addresses);
         queues
@@ -130,7 +133,7 @@ impl PeerQueues {
         queues.retain(|id, (address, _)| addresses.get(&number(id)) == Some(address));
         for (node, address) in addresses {
             queues.entry(Id::from(*node as usize)).or_insert_with(|| {
-                let (queue, end) = PeerQueue::new(self.node, *node, self.links.clone(), self.memory);
+                let (queue, end) = PeerQueue::new(self, *node);
                 (self.start_task)(*node, address.clone(), end);
                 (address.clone(), queue)
             });
@@ -186,6 +189,7 @@ pub(crate) struct PeerQueueReceiver {
     pub(crate) connected_address: ConnectedAddress,
     urgent: UrgentQueue,
     pub(crate) links: Arc<Links>,
+    pub(crate) lease_channels: Arc<LeaseChannels>,
 }
 
 /// At most this many messages wait for one peer.
@@ -199,14 +203,15 @@ const URGENT_FRAMES_MAX: usize = 8 * 1024;
 const URGENT_BYTES_BUDGET: usize = 1 << 20;
 
 impl PeerQueue {
-    fn new(node: u64, peer: u64, links: Arc<Links>, memory: Gauge) -> (PeerQueue, PeerQueueReceiver) {
+    fn new(all: &PeerQueues, peer: u64) -> (PeerQueue, PeerQueueReceiver) {
+        let PeerQueues { node, memory, links, lease_channels, .. } = all.clone();
         let (sender, receiver) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let gauge = crate::telemetry::metrics::peer_queue_bytes_gauge(node, peer);
         let queued = Arc::new(QueuedBytes { bytes: 0.into(), gauge });
         let writer = Arc::new(DirectWriter::default());
         let connected_address = ConnectedAddress::default();
         let urgent = UrgentQueue::default();
-        let end = PeerQueueReceiver { receiver, writer, queued, connected_address, urgent, links };
+        let end = PeerQueueReceiver { receiver, writer, queued, connected_address, urgent, links, lease_channels };
         let queued = end.queued.clone();
         let writer = end.writer.clone();
         let connected_address = end.connected_address.clone();

@@ -3,11 +3,13 @@
 //! - [`standalone`] compares the store with a reference model, without replicas.
 //! - [`replicated`] runs it on real replicas, in coarse steps.
 //! - [`messages`] runs it on real replicas, one message at a time.
+//! - [`lease_quorum`] runs the renewals of leases in the memory of a quorum.
 //! - `lost_majority` runs it through recoveries and restores.
 //!
 //! No other file of this crate uses the store. So a change to the store or to this folder leaves
 //! the results of all other scopes valid.
 
+pub mod lease_quorum;
 mod lost_majority;
 pub mod messages;
 mod recorded;

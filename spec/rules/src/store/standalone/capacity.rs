@@ -172,7 +172,8 @@ fn sweeps() -> Check {
 }
 
 fn many_leases() -> Check {
-    let mut store = raised();
+    let mut store = Mvcc::default();
+    store.raise_level(4);
     for id in 1..LEASES_MAX as i64 {
         store.put(ItemKey::Lease(id), Item::Table(TableItem::Lease(Lease { ttl: 5, serial: 0 })));
     }
@@ -182,7 +183,10 @@ fn many_leases() -> Check {
     answers(&store, &restore(&[1, -1]), None, "a lease that exists, and the last one")?;
     answers(&store, &grant, None, "the last lease")?;
     store.apply(&grant);
-    answers(&store, &grant, Some(Error::TooManyLeases), "one more")
+    answers(&store, &grant, Some(Error::TooManyLeases), "one more")?;
+    store.raise_level(5);
+    answers(&store, &grant, None, "one more at level 5")?;
+    answers(&store, &restore(&[-1, -2]), None, "two more restored leases at level 5")
 }
 
 fn many_expiries() -> Check {

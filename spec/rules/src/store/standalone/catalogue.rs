@@ -21,7 +21,7 @@ use paxos_model::mvcc::{
     TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 
-const fn scope(
+pub(super) const fn scope(
     method: Method,
     name: &'static str,
     description: &'static str,
@@ -33,13 +33,13 @@ const fn scope(
 }
 
 /// Leaves the scope out of the default check, so that it runs only with `--full` or by its name.
-const fn larger(mut listed: ListedScope) -> ListedScope {
+pub(super) const fn larger(mut listed: ListedScope) -> ListedScope {
     listed.scope.default = false;
     listed
 }
 
 /// Makes the scope check `property` instead of `store-as-specified`.
-const fn checking(property: &'static str, mut listed: ListedScope) -> ListedScope {
+pub(super) const fn checking(property: &'static str, mut listed: ListedScope) -> ListedScope {
     listed.scope.property = property;
     listed
 }
@@ -540,13 +540,18 @@ fn leases() -> Found {
         leased("a", "y", WithLease::Existing(-1)),
         leased("b", "y", WithLease::None),
         call(Request::Renew(vec![1, 7])),
+        call(Request::RenewAndMark(vec![-1, 1])),
         call(Request::Revoke(1)),
         expire(&[(1, 1), (-1, 2)]),
         Maintenance::Trim(9).into(),
     ];
     let reads = vec![Read::Leases, Read::Lease { id: 1, keys: true }, Read::Lease { id: -1, keys: false }];
     let questions = Questions { reads, ..Questions::default() };
-    let wide = Search::of(&["Grant", "Renew", "Revoke", "Expire", "Write"], &[], Distances { single: 2, pair: 2 });
+    let wide = Search::of(
+        &["Grant", "Renew", "RenewAndMark", "Revoke", "Expire", "Write"],
+        &[],
+        Distances { single: 2, pair: 2 },
+    );
     Search { starts: vec![vec![]], steps, depth: 4, reach: 2, questions, ..wide }.run()
 }
 

@@ -9,6 +9,7 @@ mod catalogue;
 mod catching_up;
 mod generated;
 mod laws;
+mod lease_quorum;
 mod listings;
 mod local_backups;
 mod operators;
@@ -20,4 +21,5 @@ mod timers;
 mod waiting;
 
 pub(crate) use catalogue::SCOPES;
+pub(crate) use lease_quorum::SCOPES as LEASE_QUORUM;
 pub use paxos_rules_core::store::standalone::*;

@@ -181,7 +181,8 @@ fn leases_in_use() -> Check {
 }
 
 fn last_leases() -> Check {
-    let mut store = raised();
+    let mut store = Mvcc::default();
+    store.raise_level(4);
     for id in 2..LEASES_MAX as i64 {
         store.put(ItemKey::Lease(id), Item::Table(TableItem::Lease(Lease { ttl: 5, serial: 0 })));
     }

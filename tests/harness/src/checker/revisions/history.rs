@@ -270,6 +270,12 @@ impl Request {
         if let Outcome::Done { revision, .. } = self.outcome { Some(revision) } else { None }
     }
 
+    /// Whether the answer may have the revision of any earlier state. A renewal in the memory of a
+    /// quorum has no place in the order of the writes, and neither has one in etcd.
+    pub(super) fn has_local_revision(&self) -> bool {
+        matches!(self.act, Act::Local(_) | Act::Renew(_))
+    }
+
     pub(super) fn may_be_done(&self) -> bool {
         matches!(self.outcome, Outcome::Done { .. } | Outcome::Unknown)
     }

@@ -58,7 +58,7 @@ pub(super) fn check(history: &History, order: &SerialOrder<'_>, ended: &[(LeaseI
         let deleted = leases.get(&record.lease).and_then(|lease| lease.deleted);
         require!(deleted.is_none_or(|it| record.mod_revision < it), "{record:?} has a lease that ended at {deleted:?}");
     }
-    let answers = history.requests.iter().filter(|request| !matches!(request.act, Act::Local(_)));
+    let answers = history.requests.iter().filter(|request| !request.has_local_revision());
     let mut answers: Vec<(Time, Revision)> = answers.filter_map(|it| Some((it.begin, it.revision()?))).collect();
     answers.sort_unstable();
     leases.iter().try_for_each(|(id, lease)| {

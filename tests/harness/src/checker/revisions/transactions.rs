@@ -1,9 +1,7 @@
 //! Checks transactions: every answer must match the state at its revision, and every revision must
 //! have exactly one cause.
 
-use super::history::{
-    Act, History, KeyRecord, LeaseId, Op, Outcome, Request, Response, Revision, Txn, TxnResponse, Val,
-};
+use super::history::{History, KeyRecord, LeaseId, Op, Outcome, Request, Response, Revision, Txn, TxnResponse, Val};
 use super::map::{Evaluation, KeyMap, all_ops, deletion, done_ops, has_written, revisions_read};
 use super::order::SerialOrder;
 use super::require;
@@ -23,8 +21,7 @@ pub(super) fn check<'h>(history: &'h History, order: &SerialOrder<'_>, causes: &
     for request in &history.requests {
         let Outcome::Done { revision, response } = &request.outcome else { continue };
         let seen = order.seen.before(request.begin);
-        let is_local = matches!(request.act, Act::Local(_));
-        require!(is_local || *revision >= seen, "revision {seen} was seen before {request:?}");
+        require!(request.has_local_revision() || *revision >= seen, "revision {seen} was seen before {request:?}");
         let Some(txn) = request.txn() else { continue };
         let response = response.as_ref().ok_or_else(|| format!("no response: {request:?}"))?;
         if has_written(txn, response)

@@ -65,12 +65,13 @@ pub(super) const RAISED: &str = "sometimes the level is raised above 1";
 pub(super) const RAISE_REFUSED: &str = "sometimes a raise is refused";
 pub(super) const RAISE_OVERTAKEN: &str = "sometimes a raise is done that names earlier members";
 pub(super) const SENT_AGAIN: &str = "sometimes an outdated write is done in the new form";
-pub(super) const BOOTSTRAPPED_AT: [&str; 5] = [
+pub(super) const BOOTSTRAPPED_AT: [&str; 6] = [
     "sometimes a cluster begins at level 0",
     "sometimes a cluster begins at level 1",
     "sometimes a cluster begins at level 2",
     "sometimes a cluster begins at level 3",
     "sometimes a cluster begins at level 4",
+    "sometimes a cluster begins at level 5",
 ];
 
 type Members = Vec<(Id, Role)>;

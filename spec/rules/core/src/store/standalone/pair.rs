@@ -56,6 +56,19 @@ fn other_callers() -> [Caller; 2] {
     [Caller::Anonymous, Caller::Certificate("v".into())]
 }
 
+/// Returns the command that has the same reply at level 3.
+fn without_marking(command: &Command) -> Command {
+    match command {
+        Command::Call(call) => match &call.request {
+            Request::RenewAndMark(ids) => {
+                mvcc::Call { request: Request::Renew(ids.clone()), ..mvcc::Call::clone(call) }.into()
+            }
+            _ => command.clone(),
+        },
+        _ => command.clone(),
+    }
+}
+
 fn compare_size(returned: &Returned) -> Check {
     if let Ok(response) = &returned.result {
         same!(response.size(), sizes::response(response), "the size of `{}`", brief(response));
@@ -119,7 +132,7 @@ impl Pair {
             machine.changes(&before).find(|(place, _)| matches!(place, ItemKey::Key(key) if !key.is_empty()));
         ensure!(rewritten.is_none(), "the raise rewrites `{}`", brief(&rewritten));
         ensure!(machine.permissions().0 > before.permissions().0, "the raise keeps the version of the users");
-        same!([machine.level(), Mvcc::highest_level()], [level, 4], "the level, and the highest one");
+        same!([machine.level(), Mvcc::highest_level()], [level, 5], "the level, and the highest one");
         same!(Mvcc::draft(), mvcc::FEATURE_LEVEL_DRAFT_VERSION, "the draft of the highest level");
         let mut raised_twice = machine.clone();
         raised_twice.raise_level(mvcc::LEVEL);
@@ -127,7 +140,7 @@ impl Pair {
         raised_twice.set_cluster_id(u64::MAX);
         same!(
             raised_twice.last_serial(),
-            if level < 4 { 0 } else { (1 << 46) - 1 },
+            if level == 4 { (1 << 46) - 1 } else { 0 },
             "the serial number after the seed"
         );
         let mut at_level_3 = (level > mvcc::FEATURE_LEVEL_3).then_some(before);
@@ -141,14 +154,22 @@ impl Pair {
         let users = self.reference.users.clone();
         let reply = self.machine.apply(command);
         if let Some(older) = &mut self.at_level_3.0 {
-            ensure!(older.apply(command) == reply, "level 3 gives another reply than the newest level");
+            ensure!(
+                older.apply(&without_marking(command)) == reply,
+                "level 3 gives another reply than the newest level"
+            );
             // Comparing a large store after each command would take too long.
-            if older.data_memory_bytes() + older.history_bytes() < 1 << 14 {
+            let has_marks = self.machine.leases().any(|(id, _)| self.machine.marked_lease(id).is_some());
+            if older.data_memory_bytes() + older.history_bytes() < 1 << 14 && !has_marks {
                 let mut raised = older.clone();
-                raised.raise_level(mvcc::NEWEST_LEVEL);
+                raised.raise_level(self.machine.level());
                 ensure!(raised == self.machine, "a raise from level 3 would now give another state");
-                raised.set_cluster_id(5);
-                same!(raised.last_serial(), older.last_serial().saturating_add(5), "the serial number after a seed");
+                let mut seeded = older.clone();
+                for level in 4..=mvcc::NEWEST_LEVEL {
+                    seeded.raise_level(level);
+                    seeded.set_cluster_id(5);
+                }
+                same!(seeded.last_serial(), older.last_serial().saturating_add(5), "the serial number after a seed");
             }
         }
         let wanted = self.reference.apply(command);
@@ -156,7 +177,9 @@ impl Pair {
         let needs = match command {
             Command::Maintain(work) if matches!(**work, Maintenance::Ages(_) | Maintenance::Declare(..)) => 3,
             Command::Maintain(work) if matches!(**work, Maintenance::Label(_)) => 3,
-            Command::Call(record) if matches!(record.caller, Caller::Login(..) | Caller::InitialMember) => 3,
+            Command::Call(record) if matches!(record.caller, Caller::Login(..) | Caller::InitialMember) => {
+                level_of(&record.request).max(3)
+            }
             Command::Call(record) => level_of(&record.request),
             _ => 2 * u32::from(command.released().is_none()),
         };
@@ -293,6 +316,8 @@ impl Pair {
         same!(machine.tombstones(), reference.deleted.len(), "the number of tombstones");
         same!(machine.oldest_remembered(), reference.oldest_remembered(), "the oldest idempotency key");
         same!(Vec::from_iter(machine.leases()), Vec::from_iter(reference.leases.clone()), "the leases");
+        let marked = machine.leases().map(|(id, _)| id).filter(|id| machine.marked_lease(*id).is_some());
+        same!(Vec::from_iter(marked), Vec::from_iter(reference.marked.iter().copied()), "the marked leases");
         let all = KeyRange::all();
         let keys = Vec::from_iter(reference.keys.values().cloned());
         same!(Vec::from_iter(machine.records(&all)), keys, "the keys");

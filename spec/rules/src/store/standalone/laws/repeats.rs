@@ -74,8 +74,16 @@ fn with_idempotency_key(command: Command) -> Option<Command> {
 
 /// Whether `new` differs from `old` only in that some leases were renewed.
 fn has_only_renewed(old: &Mvcc, new: &Mvcc) -> bool {
-    let is_bookkeeping =
-        |key| matches!(key, ItemKey::Head | ItemKey::Lease(_) | ItemKey::Ownership(_) | ItemKey::Remembered(_));
+    let is_bookkeeping = |key| {
+        matches!(
+            key,
+            ItemKey::Head
+                | ItemKey::Lease(_)
+                | ItemKey::MarkedLease(_)
+                | ItemKey::Ownership(_)
+                | ItemKey::Remembered(_)
+        )
+    };
     let head = |store: &Mvcc| (store.revision(), store.compacted(), store.history_bytes_max(), store.is_restoring());
     new.changes(old).all(|(key, _)| is_bookkeeping(key))
         && head(old) == head(new)

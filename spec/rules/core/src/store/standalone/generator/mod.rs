@@ -11,6 +11,7 @@ use super::requests::{credentials, legacy_write, password};
 use crate::properties::effect::digest;
 use choices::variants;
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
+use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{JUMP_MAX, TTL_MAX};
 #[allow(clippy::wildcard_imports, reason = "it makes a value of nearly every type")]
 use paxos_model::mvcc::*;
@@ -36,7 +37,12 @@ pub fn all_reads(store: &Mvcc, distance: usize) -> Vec<Read> {
 
 /// A command of any kind and distance. `choose` must have a seed.
 pub fn random_command(choose: &mut Choices, store: &Mvcc, callers: &[&str]) -> Command {
-    let kind = if choose.sometimes() { "Txn" } else { choose.any(&kinds()) };
+    let drawn = Vec::from_iter(kinds().into_iter().filter(|kind| *kind != "RenewAndMark"));
+    let kind = match if choose.sometimes() { "Txn" } else { choose.any(&drawn) } {
+        // The two kinds of renewal share one draw, so that a seed keeps its run at every level.
+        "Renew" if store.level() >= FEATURE_LEVEL_5 && store.last_serial() % 2 == 1 => "RenewAndMark",
+        kind => kind,
+    };
     Generator::new(choose, store, callers).command(kind)
 }
 
@@ -440,6 +446,7 @@ impl<'a> Generator<'a> {
             "Compact" => Request::Compact(self.revision()),
             "Grant" => Request::Grant { id: self.number(&[0, 1, 2, 7]), ttl: self.ttl() },
             "Renew" => Request::Renew(self.list(Self::lease)),
+            "RenewAndMark" => Request::RenewAndMark(self.list(Self::lease)),
             "Revoke" => Request::Revoke(self.lease()),
             "Users" => Request::Users { change: self.user_change(), takes_certificates: self.choose.sometimes() },
             "SetHistory" => Request::SetHistory(self.unsigned(&[500, 3000])),

@@ -69,6 +69,8 @@ pub struct Reference {
     owners: VecMap<LeaseId, (usize, bool)>,
     /// The leases that writes have created at level 3, and that nobody has renewed.
     implicit: VecSet<LeaseId>,
+    /// The leases that may be renewed in memory.
+    pub(super) marked: VecSet<LeaseId>,
     pub(super) level: u32,
     pub(super) users: Arc<users::Table>,
     compacted_by_client: Revision,
@@ -335,7 +337,11 @@ impl Reference {
             Request::Grant { id, ttl } => {
                 return self.grant(*id, *ttl).map(|id| Response::Granted { id, ttl: self.leases[&id].ttl });
             }
-            Request::Renew(ids) => {
+            Request::Renew(ids) | Request::RenewAndMark(ids) => {
+                if let Request::RenewAndMark(_) = request {
+                    let is_short = |id: &&LeaseId| self.leases.get(id).is_some_and(|lease| lease.ttl <= 60);
+                    self.marked.extend(ids.iter().filter(is_short).copied());
+                }
                 let renew = |id: &_| self.leases.get(id).map(|lease| lease.ttl).inspect(|_| self.restart_lease(*id));
                 return Ok(Response::Renewed(ids.iter().map(renew).collect()));
             }
@@ -425,6 +431,7 @@ impl Reference {
         self.leases.remove(&id);
         self.owners.remove(&id);
         self.implicit.remove(&id);
+        self.marked.remove(&id);
         for key in self.keys_of(id) {
             self.set(&key, None, 0, self.next_http_key_version(&key));
         }
@@ -487,10 +494,11 @@ impl Reference {
 /// The lowest feature level that supports `request`.
 pub(super) fn level_of(request: &Request) -> u32 {
     use Request::{Alarm, LimitRequests, Roles};
-    2 + u32::from(matches!(
-        request,
-        LimitRequests(_) | Alarm { .. } | Roles { .. } | Request::Restore(Restore::Roles { .. })
-    ))
+    match request {
+        Request::RenewAndMark(_) => 5,
+        LimitRequests(_) | Alarm { .. } | Roles { .. } | Request::Restore(Restore::Roles { .. }) => 3,
+        _ => 2,
+    }
 }
 
 /// Whether a full disk refuses `request`. Requests that free space or keep a lease alive must not
@@ -507,7 +515,9 @@ fn validate(store: &Reference, request: &Request) -> Result<(), Error> {
     match request {
         Request::Write(write) => keys::validate_key(&write.key)?,
         Request::Txn(txn) => keys::validate(txn, store.level)?,
-        Request::Renew(ids) => refuse_if(ids.len() > LEASE_BATCH_MAX, Error::RequestTooLarge)?,
+        Request::Renew(ids) | Request::RenewAndMark(ids) => {
+            refuse_if(ids.len() > LEASE_BATCH_MAX, Error::RequestTooLarge)?
+        }
         Request::Users { change, .. } => users::validate(change)?,
         Request::Restore(part) => restore::validate(part)?,
         Request::LimitRequests(RequestLimits { operations, bytes }) => {

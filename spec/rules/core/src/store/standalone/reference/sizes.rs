@@ -75,7 +75,7 @@ pub(in super::super) fn request(request: &Request) -> usize {
             write.key.len() + write.value.len() + 16 * (listed(&write.one_of) + listed(&write.none_of))
         }
         Request::Txn(inner) => txn(inner),
-        Request::Renew(ids) => 16 * ids.len(),
+        Request::Renew(ids) | Request::RenewAndMark(ids) => 16 * ids.len(),
         Request::Users { change: UserChange::Set { name, permissions, token }, .. } => {
             let token = match token {
                 TokenChange::KeepOr(hash) | TokenChange::Replace(hash) | TokenChange::Add(hash) => 2 + hash.len(),

@@ -366,7 +366,7 @@ fn required(request: &Request) -> Vec<Required> {
         }
         Request::Txn(txn) => required_by_txn(txn),
         Request::Grant { .. } => vec![Required::WriteAny],
-        Request::Renew(ids) => ids.iter().map(|id| Required::Lease(*id)).collect(),
+        Request::Renew(ids) | Request::RenewAndMark(ids) => ids.iter().map(|id| Required::Lease(*id)).collect(),
         Request::Revoke(id) => vec![Required::Lease(*id)],
         Request::Restore(Restore::Entries(entries)) if !entries.is_empty() => {
             entries.iter().map(|entry| Required::Write(KeyRange::one((*entry.key).into()))).collect()

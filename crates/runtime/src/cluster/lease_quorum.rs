@@ -1,0 +1,213 @@
+//! Runs this node's voter for the leases that are renewed in memory, and asks the voters of the
+//! cluster. The rules are in [`paxos_model::mvcc::lease_quorum`].
+//!
+//! Nothing here waits for a disk or for a leader. A voter answers from the replica's own state
+//! ([`NodeHandle::inspect`]), and the messages pass large values (`transport/peers/reverse.rs`).
+
+use crate::node::NodeHandle;
+use crate::node::side_frame::{LeaseMessage, SideFrame};
+use crate::telemetry::log_throttle::count_dropped;
+use crate::util::mutex::Mutex;
+use crate::wire::codec::EncodedMessage;
+use paxos_model::mvcc::delegation::{ForwardedLeaseRenewals, Ticket};
+use paxos_model::mvcc::lease_quorum::{LeaseVoter, Question, ReplicaView, Tally, VoterAnswer, VoterTick};
+use paxos_model::mvcc::{Caller, FEATURE_LEVEL_5, Lease, LeaseId, Mvcc};
+use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::executor::Executor;
+use stateright::actor::Id;
+use std::fmt;
+use std::sync::{Arc, MutexGuard};
+use std::time::Duration;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, timeout_at};
+
+/// How long a node waits for the voters, besides [`ANSWER_TIMEOUT_ROUND_TRIPS`]. It is enough for
+/// TCP to repeat a lost packet.
+const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
+const ANSWER_TIMEOUT_ROUND_TRIPS: u32 = 4;
+/// For this long after a quorum has answered, the node assumes that it still reaches one.
+const QUORUM_CONTACT_LIFETIME: Duration = Duration::from_secs(1);
+
+type AnswerSender = mpsc::Sender<(Id, VoterAnswer)>;
+
+/// One node's voter, and the questions that the node waits to have answered.
+pub(super) struct LeaseQuorum {
+    voter: Mutex<LeaseVoter>,
+    rounds: Mutex<ForwardedLeaseRenewals<AnswerSender>>,
+    /// The node, while [`LeaseQuorum::attach`] has it.
+    node: Mutex<Option<Arc<NodeHandle<Mvcc>>>>,
+    quorum_answered_at: Mutex<Option<Instant>>,
+}
+
+impl Default for LeaseQuorum {
+    fn default() -> LeaseQuorum {
+        LeaseQuorum {
+            voter: Mutex::default(),
+            rounds: Mutex::new(ForwardedLeaseRenewals::new(rand::random())),
+            node: Mutex::default(),
+            quorum_answered_at: Mutex::default(),
+        }
+    }
+}
+
+impl fmt::Debug for LeaseQuorum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LeaseQuorum").field("voter", &self.voter).finish_non_exhaustive()
+    }
+}
+
+/// Connects a voter to its node until it is dropped, and advances the voter's timers.
+pub(super) struct AttachedVoter<'a> {
+    quorum: &'a LeaseQuorum,
+    node: &'a NodeHandle<Mvcc>,
+    counted_until: Instant,
+}
+
+impl Drop for AttachedVoter<'_> {
+    fn drop(&mut self) {
+        self.node.lease_channels.set_handler(None);
+        *self.quorum.node.lock() = None;
+    }
+}
+
+impl AttachedVoter<'_> {
+    /// Advances the timers to now. `barrier` is the slot of a read barrier that has passed since
+    /// the last call.
+    pub(super) fn tick(&mut self, knows_leader: bool, barrier: Option<Slot>, state: &Executor<Mvcc>) {
+        let allowance_ms = self.node.timeouts().add_request_latency_ms(0);
+        let round_trips = voters(self.node)
+            .into_iter()
+            .flatten()
+            .filter(|voter| *voter != self.node.id)
+            .map(|peer| self.node.links.round_trip(peer));
+        let round_trip_ms = round_trips.max().unwrap_or_default().as_millis() as u32;
+        // Read the clock under the lock. A timer that is restarted in between would begin early.
+        let mut voter = self.quorum.voter();
+        let elapsed_ms = self.counted_until.elapsed().as_millis() as u64;
+        self.counted_until += Duration::from_millis(elapsed_ms);
+        voter.tick(VoterTick { elapsed_ms, knows_leader, barrier, allowance_ms, round_trip_ms }, state);
+    }
+}
+
+/// Forgets a question when its future completes or is dropped.
+struct OpenRound<'a>(&'a LeaseQuorum, Ticket);
+
+impl Drop for OpenRound<'_> {
+    fn drop(&mut self) {
+        self.0.rounds.lock().end(self.1);
+    }
+}
+
+fn encode(message: LeaseMessage) -> EncodedMessage {
+    SideFrame::<Mvcc>::Lease(message).encode().into()
+}
+
+/// Returns the voters of the latest membership, or `None` below feature level 5.
+fn voters(node: &NodeHandle<Mvcc>) -> Option<Vec<Id>> {
+    let settings = node.common().borrow().settings.clone()?;
+    (settings.level >= FEATURE_LEVEL_5).then(|| settings.latest().voters().collect())
+}
+
+impl LeaseQuorum {
+    pub(super) fn voter(&self) -> MutexGuard<'_, LeaseVoter> {
+        self.voter.lock()
+    }
+
+    /// Starts a voter that knows nothing, as after a restart, and lets it answer for `node`.
+    pub(super) fn attach<'a>(self: &'a Arc<Self>, node: &'a NodeHandle<Mvcc>) -> AttachedVoter<'a> {
+        *self.voter() = LeaseVoter::default();
+        let shared = Arc::new(node.clone());
+        *self.node.lock() = Some(shared.clone());
+        let quorum = self.clone();
+        node.lease_channels
+            .set_handler(Some(Arc::new(move |peer, message| quorum.handle_message(&shared, peer, message))));
+        AttachedVoter { quorum: self, node, counted_until: Instant::now() }
+    }
+
+    fn handle_message(self: &Arc<Self>, node: &NodeHandle<Mvcc>, peer: Id, message: LeaseMessage) {
+        match message {
+            LeaseMessage::Question { ticket, question } => {
+                let reverse = node.lease_channels.clone();
+                let reply = move |answer| {
+                    if !reverse.send(peer, encode(LeaseMessage::Answer { ticket, answer })) {
+                        count_dropped("not_connected");
+                    }
+                };
+                if !self.answer(node, question, reply) {
+                    count_dropped("inputs_full");
+                }
+            }
+            LeaseMessage::Answer { ticket, answer } => {
+                if let Some(round) = self.rounds.lock().waiter(ticket) {
+                    let _ = round.try_send((peer, answer));
+                }
+            }
+        }
+    }
+
+    /// Passes this node's answer to `reply`, now or soon. Returns false if there will be none.
+    fn answer(
+        self: &Arc<Self>,
+        node: &NodeHandle<Mvcc>,
+        question: Question,
+        reply: impl FnOnce(VoterAnswer) + Send + 'static,
+    ) -> bool {
+        let quorum = self.clone();
+        let number = node.id.into();
+        node.inspect(move |replica, participation| {
+            let view = ReplicaView { node: number, participation, state: &replica.executor, log: &replica.durable.log };
+            let answer = quorum.voter().answer(&question, view);
+            reply(answer);
+        })
+    }
+
+    /// Asks all voters, and counts their answers until the result is settled or time is up. Returns
+    /// `None` below feature level 5, and if the node is not running.
+    pub(super) async fn ask(self: &Arc<Self>, question: Question) -> Option<Tally> {
+        let node = self.node.lock().clone()?;
+        let voters = voters(&node)?;
+        let (sender, mut answers) = mpsc::channel(voters.len());
+        let round = OpenRound(self, self.rounds.lock().begin(sender.clone()));
+        let mut tally = Tally::new(question.clone(), voters.len());
+        let frame = encode(LeaseMessage::Question { ticket: round.1, question: question.clone() });
+        let mut round_trip = Duration::ZERO;
+        for peer in voters.iter().copied().filter(|voter| *voter != node.id) {
+            if node.lease_channels.send(peer, frame.clone()) {
+                round_trip = round_trip.max(node.links.round_trip(peer));
+            } else {
+                tally.record(peer.into(), VoterAnswer::default());
+            }
+        }
+        let id = node.id;
+        if voters.contains(&id) && !self.answer(&node, question, move |answer| drop(sender.try_send((id, answer)))) {
+            tally.record(id.into(), VoterAnswer::default());
+        }
+        let deadline = Instant::now() + ANSWER_TIMEOUT + ANSWER_TIMEOUT_ROUND_TRIPS * round_trip;
+        while !tally.is_settled()
+            && let Ok(Some((voter, answer))) = timeout_at(deadline, answers.recv()).await
+        {
+            tally.record(voter.into(), answer);
+        }
+        if tally.has_quorum() {
+            *self.quorum_answered_at.lock() = Some(Instant::now());
+        }
+        Some(tally)
+    }
+
+    pub(super) async fn renew(self: &Arc<Self>, caller: Caller, leases: &[LeaseId]) -> Vec<Option<Lease>> {
+        let tally = self.ask(Question::Renew { caller, leases: leases.into() }).await;
+        (0..leases.len()).map(|index| tally.as_ref()?.renewed(index)).collect()
+    }
+
+    pub(super) async fn reaches_quorum(self: &Arc<Self>) -> bool {
+        let is_recent = self.quorum_answered_at.lock().is_some_and(|at| at.elapsed() < QUORUM_CONTACT_LIFETIME);
+        let question = Question::Renew { caller: Caller::Anonymous, leases: Vec::new() };
+        is_recent || self.ask(question).await.is_some_and(|tally| tally.has_quorum())
+    }
+
+    /// Whether this node is a voter, and so is asked to renew.
+    pub(super) fn is_voter(&self) -> bool {
+        let node = self.node.lock().clone();
+        node.is_some_and(|node| voters(&node).is_some_and(|voters| voters.contains(&node.id)))
+    }
+}

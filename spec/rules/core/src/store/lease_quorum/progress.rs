@@ -1,0 +1,75 @@
+//! Checks what must happen from a state on, once the faults have ended.
+
+use super::LeaseQuorumScope;
+use super::log::{Change, LEASE, TTL_MS};
+use super::world::{World, renewal_question};
+use crate::ensure;
+use crate::scopes::space::Check;
+use paxos_model::mvcc::FOLLOWER_DELAY_MS;
+use paxos_model::mvcc::lease_quorum::{Tally, Verdict};
+use paxos_model::replica::message::Act;
+use std::sync::Arc;
+
+/// Lets all nodes catch up, and loses the renewal in flight. Then checks both futures: the holder
+/// is dead, or it renews again.
+pub(super) fn check(world: &World, scope: &LeaseQuorumScope) -> Check {
+    if world.log.latest().machine.marked_lease(LEASE).is_none() {
+        return Ok(());
+    }
+    let mut world = world.clone();
+    if world.log.is_changing_members() {
+        world.decide(Change::Completion, 0, scope)?;
+    }
+    catch_up(&mut world, scope);
+    let voters = scope.memberships[world.log.count(Change::Members)];
+    ends_in_time(world.clone(), voters, voters.len(), scope)?;
+    if voters.len() >= 3 {
+        for down in voters {
+            let running = Vec::from_iter(voters.iter().copied().filter(|node| node != down));
+            ends_in_time(world.clone(), &running, voters.len(), scope)?;
+        }
+    }
+    if world.log.is_holder_allowed() { returns_to_memory(world, voters, scope) } else { Ok(()) }
+}
+
+fn catch_up(world: &mut World, scope: &LeaseQuorumScope) {
+    for node in 0..world.nodes.len() {
+        world.move_replica(node, world.log.last(), scope);
+        world.tick(node, 0, true, scope);
+    }
+}
+
+/// Checks that the `running` voters agree on the expiry in time, even if none of them leads.
+fn ends_in_time(mut world: World, running: &[usize], voters: usize, scope: &LeaseQuorumScope) -> Check {
+    let steps = (TTL_MS + FOLLOWER_DELAY_MS).div_ceil(scope.step_ms());
+    for _ in 0..steps {
+        running.iter().for_each(|node| world.tick(*node, scope.step_ms(), true, scope));
+        for asker in running {
+            let Some(question) = world.nodes[*asker].voter.due(false).pop() else { continue };
+            let mut tally = Tally::new(question.clone(), voters);
+            running.iter().for_each(|node| tally.record(*node, world.ask(*node, &question)));
+            if !Arc::make_mut(&mut world.nodes[*asker].voter).conclude(&tally).is_empty() {
+                return Ok(());
+            }
+        }
+    }
+    Err(format!("if no more renewals come, nodes {running:?} have not agreed on the expiry {steps} steps later"))
+}
+
+/// Checks that all voters renew in memory again, after one renewal and what that makes them log.
+fn returns_to_memory(mut world: World, voters: &[usize], scope: &LeaseQuorumScope) -> Check {
+    for node in voters {
+        let has_renewed = matches!(world.ask(*node, &renewal_question()).verdicts[..], [Verdict::Renewed(_)]);
+        let calls = Arc::make_mut(&mut world.nodes[*node].voter).take_renewals_to_log(&world.log.latest().machine);
+        ensure!(!has_renewed || calls.is_empty(), "node {node} renews in memory, and also through the log");
+        for call in calls {
+            world.log.decide_act(Change::Renewal, Act::Apply(call.into()), 0);
+            catch_up(&mut world, scope);
+        }
+    }
+    for node in voters {
+        let verdicts = world.ask(*node, &renewal_question()).verdicts;
+        ensure!(matches!(verdicts[..], [Verdict::Renewed(_)]), "node {node} keeps refusing renewals in memory");
+    }
+    Ok(())
+}

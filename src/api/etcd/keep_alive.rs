@@ -1,0 +1,323 @@
+//! etcd's `LeaseKeepAlive`: a stream that renews leases.
+//!
+//! A stream has two lanes. The first reads the requests, and renews what it can in the memory of a
+//! quorum. It passes the rest to the second, which renews through the log. So a renewal that waits
+//! for a disk holds up none that does not. Each lane answers in order, and clients tell the
+//! responses apart by their lease IDs.
+
+use super::call::{Call, LongLivedCallGuard};
+use super::encoding::WireFormat;
+use super::inbox::{RequestReceiver, run_unless_interrupted};
+use super::messages::{LeaseId, LeaseResponse};
+use super::outbox::ResponseSender;
+use super::status::Status;
+use crate::api::body::ResponseBody;
+use crate::service::{Error, RejectionReason};
+use futures_util::future::{join_all, try_join};
+use futures_util::stream::FuturesOrdered;
+use futures_util::{FutureExt, StreamExt};
+use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use tokio::sync::{Mutex, Notify, mpsc};
+
+/// If a batch of lease renewals is denied for lack of permission, it is split into this many parts,
+/// which are retried separately to find the permitted renewals. Splitting in halves would take many
+/// more round trips.
+const DENIED_RENEWAL_BATCH_SPLIT_COUNT: usize = 32;
+/// How many batches of one stream may wait for the voters at a time.
+const ROUNDS_IN_FLIGHT_MAX: usize = 4;
+/// This many leases of any stream may wait for the second lane, before it is not read further.
+const BACKLOG_LEASES_OF_ANY_STREAM: usize = 16 << 10;
+/// More may wait while those of all streams are fewer than this. Each takes about 50 bytes.
+const BACKLOG_LEASES_OF_ALL_STREAMS: usize = 1 << 20;
+/// The most renewals of one stream that may wait, counting each repetition.
+const BACKLOG_RENEWALS_MAX: usize = 16 << 20;
+
+static BACKLOG_LEASES: AtomicUsize = AtomicUsize::new(0);
+
+/// What the two lanes of a stream share.
+struct KeepAliveStream<'a> {
+    call: &'a Call,
+    outbox: &'a ResponseSender,
+    /// Held while responses are sent. It has the guard from the first response on.
+    sending: Mutex<Option<LongLivedCallGuard>>,
+    /// Whether the client can send no more requests.
+    has_ended: AtomicBool,
+    /// Tells the first lane that a renewal was denied for lack of permission.
+    denied: Notify,
+}
+
+/// The renewals for which the second lane's queue has no space yet. While a disk stalls, Go's client
+/// repeats each unanswered renewal twice a second, so repetitions are only counted.
+#[derive(Default)]
+struct Backlog {
+    order: VecDeque<i64>,
+    counts: BTreeMap<i64, usize>,
+    renewals: usize,
+}
+
+impl Backlog {
+    fn is_full(&self) -> bool {
+        let has_many = self.order.len() >= BACKLOG_LEASES_OF_ANY_STREAM;
+        has_many && BACKLOG_LEASES.load(Relaxed) >= BACKLOG_LEASES_OF_ALL_STREAMS
+            || self.renewals >= BACKLOG_RENEWALS_MAX
+    }
+
+    fn push(&mut self, id: i64) {
+        let count = self.counts.entry(id).or_default();
+        if *count == 0 {
+            self.order.push_back(id);
+            BACKLOG_LEASES.fetch_add(1, Relaxed);
+        }
+        *count += 1;
+        self.renewals += 1;
+    }
+
+    /// Removes one renewal of the lease that has waited longest.
+    fn pop(&mut self) -> Option<i64> {
+        let id = self.order.pop_front()?;
+        if let Some(repetitions @ 1..) = self.counts.remove(&id).map(|count| count - 1) {
+            self.counts.insert(id, repetitions);
+            self.order.push_back(id);
+        } else {
+            BACKLOG_LEASES.fetch_sub(1, Relaxed);
+        }
+        self.renewals -= 1;
+        if self.renewals == 0 {
+            self.order.shrink_to_fit();
+        }
+        Some(id)
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        BACKLOG_LEASES.fetch_sub(self.order.len(), Relaxed);
+    }
+}
+
+/// The result of renewing a batch in memory.
+struct Round {
+    answers: Vec<ResponseBody>,
+    /// The leases that must be renewed through the log.
+    rest: Vec<i64>,
+}
+
+pub(super) async fn keep_alive(
+    call: &Call,
+    inbox: &mut RequestReceiver,
+    outbox: &ResponseSender,
+) -> Result<(), Status> {
+    outbox.send_headers()?;
+    let stream = KeepAliveStream {
+        call,
+        outbox,
+        sending: Mutex::default(),
+        has_ended: AtomicBool::default(),
+        denied: Notify::new(),
+    };
+    let (to_log, queue) = mpsc::channel(LEASE_BATCH_MAX);
+    let (ended, denial) = try_join(stream.renew_in_memory(inbox, to_log), stream.renew_through_log(queue)).await?;
+    denial.map_or(ended, Err)
+}
+
+impl KeepAliveStream<'_> {
+    async fn send(&self, answers: Vec<ResponseBody>) -> Result<(), Status> {
+        let mut long_lived = self.sending.lock().await;
+        if long_lived.is_none() {
+            *long_lived = Some(self.call.mark_long_lived()?);
+        }
+        self.outbox.send_encoded_messages(answers).await
+    }
+
+    /// Runs the first lane. Returns how the requests have ended, once all are answered or passed on.
+    async fn renew_in_memory(
+        &self,
+        inbox: &mut RequestReceiver,
+        to_log: mpsc::Sender<i64>,
+    ) -> Result<Result<(), Status>, Status> {
+        let mut rounds = FuturesOrdered::new();
+        let mut backlog = Backlog::default();
+        let mut ended = None;
+        let mut is_denied = false;
+        loop {
+            let may_read = ended.is_none() && rounds.len() < ROUNDS_IN_FLIGHT_MAX && !backlog.is_full();
+            tokio::select! {
+                biased;
+                Some(Round { answers, rest }) = rounds.next(), if !rounds.is_empty() => {
+                    for id in rest {
+                        if backlog.renewals > 0 || to_log.try_send(id).is_err() {
+                            backlog.push(id);
+                        }
+                    }
+                    if !answers.is_empty() {
+                        self.send(answers).await?;
+                    }
+                }
+                Ok(permit) = to_log.reserve(), if backlog.renewals > 0 => {
+                    if let Some(id) = backlog.pop() {
+                        permit.send(id);
+                    }
+                }
+                first = inbox.receive(), if may_read => {
+                    // A client that does not read its responses must not get to send more.
+                    drop(self.sending.lock().await);
+                    let (ids, end) = self.read_batch(first, inbox);
+                    ended = end;
+                    if !ids.is_empty() {
+                        // Boxed, so that the future of an idle stream stays small.
+                        rounds.push_back(Box::pin(self.run_round(ids)));
+                    }
+                }
+                () = self.denied.notified(), if may_read && !is_denied => is_denied = true,
+                // After a denial, process only the renewals that have already arrived.
+                () = async {}, if may_read && is_denied => ended = Some(Ok(())),
+                else => return Ok(ended.unwrap_or(Ok(()))),
+            }
+        }
+    }
+
+    /// Returns the IDs of `first` and of the requests that have arrived after it. A client sends the
+    /// renewals of all its leases together. Also returns how the requests have ended, if they have.
+    fn read_batch(
+        &self,
+        first: Result<Option<LeaseId>, Status>,
+        inbox: &mut RequestReceiver,
+    ) -> (Vec<i64>, Option<Result<(), Status>>) {
+        let mut ids = Vec::new();
+        let mut next = Some(first);
+        while let Some(Ok(Some(LeaseId { id }))) = next {
+            ids.push(id);
+            next = if ids.len() < LEASE_BATCH_MAX { inbox.receive().now_or_never() } else { None };
+        }
+        if !ids.is_empty() {
+            self.call.postpone_token_expiry();
+        }
+        self.has_ended.store(next.is_some() || inbox.has_ended(), Relaxed);
+        (ids, next.map(|last| last.map(drop)))
+    }
+
+    async fn run_round(&self, ids: Vec<i64>) -> Round {
+        let renewed = self.call.service().store.renew_leases_in_memory(&self.call.context(), &ids).await;
+        let mut round = Round { answers: Vec::new(), rest: Vec::new() };
+        let mut header = None;
+        for (id, ttl) in ids.into_iter().zip(renewed.value) {
+            match ttl {
+                Some(ttl) => {
+                    let header = header.get_or_insert_with(|| self.call.response_header(renewed.revision)).clone();
+                    round.answers.push(self.outbox.format().encode(&LeaseResponse { header, id, ttl }));
+                }
+                None => round.rest.push(id),
+            }
+        }
+        round
+    }
+
+    /// Runs the second lane, until the first has ended. Returns the error of a denied renewal.
+    async fn renew_through_log(&self, mut queue: mpsc::Receiver<i64>) -> Result<Option<Status>, Status> {
+        let call = self.call;
+        let mut refusal = None;
+        while let Some(id) = queue.recv().await {
+            let ids = self.collect_batch(id, &mut queue).await;
+            // Stop retrying once the client has closed its side of the stream. Such a client waits
+            // for one answer, as in a unary call, so a partitioned node must fail early enough for
+            // the client to try another node.
+            let should_retry = || !self.has_ended.load(Relaxed);
+            let renew = || renew_batch(call, &ids, self.outbox.format());
+            // Boxed, so that the future of an idle stream stays small.
+            let (answers, denial) = Box::pin(call.retry_on_transient_errors(should_retry, renew)).await?;
+            if denial.is_some() {
+                refusal = denial;
+                self.denied.notify_one();
+            }
+            self.send(answers).await?;
+        }
+        Ok(refusal)
+    }
+
+    /// Returns `first` and the renewals after it that share its log slot.
+    async fn collect_batch(&self, first: i64, queue: &mut mpsc::Receiver<i64>) -> Vec<i64> {
+        let mut ids = vec![first];
+        let delay_of = |id| self.call.service().store.add_renewal_to_batch(id, self.call.context().deadline);
+        let mut delay = delay_of(first);
+        while ids.len() < LEASE_BATCH_MAX {
+            let next = match (queue.try_recv(), &mut delay) {
+                (Ok(id), _) => Some(id),
+                (Err(_), Some(delay)) => match run_unless_interrupted(|| delay.wait(), queue.recv()).await {
+                    // The stream has ended. The batch is still shared with other streams.
+                    Some(None) => {
+                        delay.wait().await;
+                        None
+                    }
+                    next => next.flatten(),
+                },
+                (Err(_), None) => None,
+            };
+            let Some(id) = next else { break };
+            ids.push(id);
+            // The store may delay a renewal (see `add_renewal_to_batch`). If it does not delay this
+            // one, stop delaying the whole batch, because the responses must stay in order.
+            delay = delay.filter(|_| delay_of(id).is_some());
+        }
+        ids
+    }
+}
+
+/// Renews the leases `ids` through the log. Returns the responses for the permitted renewals, and
+/// an error if any renewal was denied.
+async fn renew_batch(
+    call: &Call,
+    ids: &[i64],
+    format: WireFormat,
+) -> Result<(Vec<ResponseBody>, Option<Status>), Status> {
+    let context = &call.context();
+    let renew = |ids: Vec<i64>| async move {
+        let renewed = call.service().store.renew_leases(context, ids.clone(), None).await?;
+        let header = call.response_header(renewed.revision);
+        let answer = |(id, ttl): (i64, Option<i64>)| {
+            format.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) })
+        };
+        Ok(Vec::from_iter(ids.into_iter().zip(renewed.value).map(answer)))
+    };
+    let is_denied = |result: &Result<_, Error>| matches!(result, Err(Error::Rejected(RejectionReason::Denied, _)));
+    let whole_batch = renew(ids.into()).await;
+    if !is_denied(&whole_batch) {
+        return Ok((whole_batch?, None));
+    }
+    // Find the permitted renewals by splitting the batch and retrying the parts. Reading the
+    // leases' permissions would work too, but a read must wait until this node has applied all
+    // decided log entries.
+    let mut denied = vec![(0, ids)];
+    let mut allowed = BTreeMap::new();
+    while !denied.is_empty() {
+        let parts = denied.drain(..).filter(|(_, ids)| ids.len() > 1).flat_map(|(first, ids)| {
+            let length = ids.len().div_ceil(DENIED_RENEWAL_BATCH_SPLIT_COUNT);
+            (first..).step_by(length).zip(ids.chunks(length))
+        });
+        let parts = Vec::from_iter(parts);
+        let results = join_all(parts.iter().map(|&(_, ids)| renew(ids.into()))).await;
+        for (&(first, ids), renewed) in parts.iter().zip(results) {
+            if is_denied(&renewed) {
+                denied.push((first, ids));
+            } else {
+                allowed.insert(first, renewed?);
+            }
+        }
+    }
+    Ok((allowed.into_values().flatten().collect(), whole_batch.err().map(Status::from)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repetitions_take_no_space_in_the_backlog_and_wait_behind_other_leases() {
+        let mut backlog = Backlog::default();
+        [9, 9, 9, 1, 5, 1].into_iter().for_each(|id| backlog.push(id));
+        assert_eq!(backlog.order.len(), 3);
+        assert_eq!(Vec::from_iter(std::iter::from_fn(|| backlog.pop())), [9, 1, 5, 9, 1, 9]);
+        assert!(backlog.counts.is_empty() && backlog.renewals == 0);
+    }
+}
