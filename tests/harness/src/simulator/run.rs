@@ -109,7 +109,8 @@ async fn run(cluster: &'static Cluster) -> Option<()> {
 
     let operator = host::spawn(Operator { client: Client::new(cluster, load, 0) }.run());
     let disturb_and_recover = async {
-        tokio::join!(faults::inject_all(cluster), sleep(cluster.plan.duration));
+        let at_expiry = clients::expiries::run(Client::new(cluster, load, 7));
+        tokio::join!(faults::inject_all(cluster), at_expiry, sleep(cluster.plan.duration));
         journal::note("all faults have ended");
         within(cluster, OPERATOR_TIMEOUT, rules::ADMINISTRATION, "the operator is not done", operator).await;
         if let Some(accident) = cluster.plan.features.accident {
@@ -227,6 +228,11 @@ fn start_other_clients(
     }
     if features.reference_model {
         with_revisions.push(Box::pin(clients::reference_model::run(client())));
+    }
+    if features.sessions {
+        for member in cluster.current_members() {
+            with_revisions.push(Box::pin(clients::sessions::run(client(), member)));
+        }
     }
     if features.users {
         with_revisions.push(Box::pin(clients::permissions::run(client(), client())));

@@ -17,6 +17,7 @@ pub const RANGE: &str = "/etcdserverpb.KV/Range";
 pub const DELETE_RANGE: &str = "/etcdserverpb.KV/DeleteRange";
 pub const TXN: &str = "/etcdserverpb.KV/Txn";
 pub const LEASE_GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
+pub const LEASE_KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 pub const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// gRPC's status codes.

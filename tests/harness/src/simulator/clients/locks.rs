@@ -5,7 +5,7 @@ use super::Client;
 use crate::simulator::cluster::lock;
 use crate::simulator::health::Waited;
 use crate::simulator::{journal, rules};
-use crate::workload::grpc::{Failure, LEASE_GRANT, RANGE, TXN, prefix_end};
+use crate::workload::grpc::{Failure, LEASE_GRANT, LEASE_KEEP_ALIVE, RANGE, TXN, prefix_end};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
 use std::collections::BTreeSet;
@@ -59,7 +59,7 @@ async fn acquire(client: &mut Client, path: &str, request: Message, lease: i64) 
     let keep_first_place = async {
         sleep(Duration::from_secs(1)).await;
         while !call(client, RANGE, oldest_key()).await.is_ok_and(|range| range.at(2).number(6) != lease) {
-            let _ = call(client, "/etcdserverpb.Lease/LeaseKeepAlive", message().with_number(1, lease)).await;
+            let _ = call(client, LEASE_KEEP_ALIVE, message().with_number(1, lease)).await;
             sleep(Duration::from_secs(1)).await;
         }
     };

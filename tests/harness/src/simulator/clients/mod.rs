@@ -3,6 +3,7 @@
 
 pub(super) mod bulk;
 pub(super) mod doctor;
+pub(super) mod expiries;
 pub(super) mod fresh_reads;
 pub(super) mod locks;
 pub(super) mod long_polls;
@@ -13,6 +14,7 @@ pub(super) mod permissions;
 pub(super) mod probes;
 pub(super) mod reference_model;
 pub(super) mod retries;
+pub(super) mod sessions;
 pub(super) mod watch_streams;
 
 use super::cluster::{Cluster, MACHINES, Member};

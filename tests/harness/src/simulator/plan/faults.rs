@@ -188,6 +188,21 @@ pub(super) fn draw_long_ones(random: &mut Random, duration: Duration) -> Vec<Fau
     faults
 }
 
+/// Draws disks that hang or are very slow, mostly all at once. They begin after the clients have had
+/// time for their first renewals, which need the disks.
+pub(super) fn draw_stalls(random: &mut Random, duration: Duration) -> Vec<Fault> {
+    let mut faults = Vec::new();
+    let mut at = ms(random.within(6000..8000));
+    while at < duration {
+        let target = if random.percent(60) { Target::All } else { draw_target(random) };
+        let kind = *random.pick(&[FaultKind::DiskHangs, FaultKind::DiskHangs, FaultKind::SlowDisk { commit_ms: 6000 }]);
+        let lasts = ms(random.within(1000..25_000));
+        faults.push(Fault::new(at, lasts, kind, target));
+        at += lasts + ms(random.below(5000));
+    }
+    faults
+}
+
 /// Draws an outage during which a follower falls behind. The follower comes back over a slow link,
 /// and the leader dies before it has caught up. Independent faults rarely meet in this order.
 pub(super) fn draw_failover_beside_lagging_member(random: &mut Random, duration: Duration) -> Vec<Fault> {

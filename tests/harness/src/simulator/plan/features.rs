@@ -87,6 +87,11 @@ pub struct Features {
     pub watch_streams: bool,
     /// Whether a client compares all options of etcd's calls with a reference model.
     pub reference_model: bool,
+    /// Whether each member has a client that renews many leases on one stream, and must lose none.
+    /// Only disks may have faults then.
+    pub sessions: bool,
+    /// Whether a client injects a fault whenever its lease is about to expire.
+    pub faults_at_expiry: bool,
     pub monitoring: bool,
     pub bulk: Option<Bulk>,
     /// Whether snapshots are taken, and the run ends with a restore and a recovery.
@@ -143,6 +148,8 @@ impl Features {
             long_polls: random.percent(30),
             watch_streams: random.percent(40),
             reference_model: random.percent(40),
+            sessions: false,
+            faults_at_expiry: false,
             monitoring: random.percent(40),
             bulk,
             backups: random.percent(30),

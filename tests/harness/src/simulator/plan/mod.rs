@@ -12,6 +12,7 @@ pub use faults::{Fault, FaultKind, Moment, Target};
 pub use features::{Accident, Bulk, Change, Features};
 
 use crate::random::Random;
+use crate::workload::revisions::Mix;
 use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::Kind as Transport;
@@ -45,6 +46,8 @@ pub enum Focus {
     Outages,
     /// Half of the load that slow links and disks can carry, and one fault.
     Capacity,
+    /// Short leases, and either stalled disks or faults at the moment of expiry.
+    Leases,
 }
 
 impl Focus {
@@ -53,6 +56,7 @@ impl Focus {
             0 => Focus::Capacity,
             2 | 6 | 10 | 14 => Focus::Elections,
             4 | 8 | 12 => Focus::Outages,
+            15 => Focus::Leases,
             _ => Focus::Features,
         }
     }
@@ -130,6 +134,7 @@ impl Plan {
             Focus::Features => Plan::draw_features(seed, random),
             Focus::Elections => Plan::draw_elections(seed, random),
             Focus::Outages => Plan::draw_outages(seed, random),
+            Focus::Leases => Plan::draw_leases(seed, random),
             Focus::Capacity => Plan::of_capacity(seed, Capacity::draw(random)),
         }
     }
@@ -217,6 +222,28 @@ impl Plan {
             plan.faults = faults::draw_failover_beside_lagging_member(random, duration);
         }
         plan
+    }
+
+    fn draw_leases(seed: u64, random: &mut Random) -> Plan {
+        let plan = Plan::draw_features(seed, random);
+        let sessions = random.percent(40);
+        let features = Features {
+            revisions: Some(Mix { writers: 1, watchers: 1, lease_holders: 3, compacts: false }),
+            grpc_percent: plan.features.grpc_percent,
+            pause_factor: 10,
+            lock_clients: plan.features.lock_clients,
+            sessions,
+            faults_at_expiry: !sessions,
+            changes: if sessions { Vec::new() } else { plan.features.changes },
+            ..Features::default()
+        };
+        Plan {
+            binary: if sessions { Binary::PaxosEtcd } else { plan.binary },
+            tuning: Tuning { store_mib: None, ..plan.tuning },
+            features,
+            faults: if sessions { faults::draw_stalls(random, plan.duration) } else { Vec::new() },
+            ..plan
+        }
     }
 
     /// Returns the plan in which nodes with default options carry the load of `capacity`.
