@@ -59,7 +59,7 @@ def rows(voters: int) -> Iterator[Row]:
     yield Row("read", LEADER, EVERYWHERE, 1, 1.2)
     yield Row("read", FOLLOWER, EVERYWHERE, 1, goal)
     yield Row("renewal", LEADER, ALONE, 1, 1.1)
-    yield Row("renewal", FOLLOWER, ALONE, limit, goal)
+    yield Row("renewal", FOLLOWER, ALONE, 1, 1.1)
     yield Row("put", LEADER, SATURATED, 1, 640 / 580)
 
 
@@ -90,9 +90,11 @@ class Experiment:
         await asyncio.gather(*(client() for _ in range(clients)))
         return calls
 
-    async def latency_ms(self, cluster: Cluster, row: Row, lease: int) -> float:
+    async def latency_ms(self, cluster: Cluster, row: Row) -> float:
         """The median, or at saturation the mean, which gives the rate. Infinity if a request fails."""
         client, warm_up_s = cluster.at[row.node], 4 * self.round_s
+        # Longer leases are renewed through the log, and so is the first renewal, which warms up.
+        lease = await client.grant(60) if row.request == "renewal" else 0
         requests: dict[str, Request] = {"put": client.put, "read": client.has, "renewal": partial(client.renew, lease)}
         request, warm, seconds = requests[row.request], now() + warm_up_s, warm_up_s + self.seconds
         if row.load == STEADY:
@@ -108,14 +110,13 @@ class Experiment:
 
     async def play(self, cluster: Cluster) -> list[float]:
         await cluster.bootstrap()
-        lease = await cluster.at[LEADER].grant(3600)
         cluster.hosts.set_links(self.round_trip_ms)
         cluster.hosts.set_disks(self.sync_ms)
         # The nodes notice the distance, perhaps by an election.
         await Load(cluster.at[LEADER].put, 20).finish(1 + 5 * self.round_s)
         await cluster.restore_leader()
         term = await cluster.term()
-        latencies = [await self.latency_ms(cluster, row, lease) for row in rows(self.voters)]
+        latencies = [await self.latency_ms(cluster, row) for row in rows(self.voters)]
         cluster.expect_alive()
         if await cluster.term() != term:
             raise Failed(f"{cluster.setup.binaries[0].name} held an election during the measurement")
@@ -136,7 +137,7 @@ class Experiment:
         print(f"| {' | '.join(columns)} |\n{'|---' * len(columns)}|")
         passed = True
         for row, *measured in zip(rows(self.voters), *results):
-            sync_ms = 0 if row.request == "read" else self.sync_ms
+            sync_ms = self.sync_ms if row.request == "put" else 0
             limit, goal = (trips * self.round_trip_ms + sync_ms for trips in (row.limit, row.goal))
             cells = [self.cell(row, ms) for ms in (*measured, limit, goal)]
             if measured[0] > goal:

@@ -93,24 +93,33 @@ class Connection(asyncio.Protocol):
         self._send_data()
 
     def open(
-        self, method: str, request: Message, deliver: Callable[[Message | Failed], object], deadline_s: float = 0
+        self,
+        method: str,
+        request: Message,
+        deliver: Callable[[Message | Failed], object],
+        deadline_s: float = 0,
+        stays_open: bool = False,
     ) -> int:
         number, self.next_stream = self.next_stream, self.next_stream + 2
-        is_watch = method == "Watch/Watch"
         headers = {":method": "POST", ":scheme": "http", ":path": f"/etcdserverpb.{method}", ":authority": "localhost"}
         headers |= {"content-type": "application/grpc", "te": "trailers"}
         if deadline_s:
             headers["grpc-timeout"] = f"{round(1000 * deadline_s)}m"
-        if is_watch:
-            # As in Kubernetes: the watch ends if the node has no leader.
+        if stays_open:
+            # As in Kubernetes and the Go client: the stream ends if the node has no leader.
             headers["hasleader"] = "true"
         literals = (f"\0{len(name):c}{name}{len(value):c}{value}" for name, value in headers.items())
         self._send(HEADERS, END_HEADERS, number, "".join(literals).encode())
-        body = encode(request)
-        unsent = bytearray(struct.pack(">BI", 0, len(body)) + body)
-        self.streams[number] = self.sending[number] = Stream(deliver, self.initial_window, unsent, is_watch)
-        self._send_data()
+        self.streams[number] = Stream(deliver, self.initial_window, bytearray(), stays_open)
+        self.send_message(number, request)
         return number
+
+    def send_message(self, number: int, request: Message) -> None:
+        if stream := self.streams.get(number):
+            body = encode(request)
+            stream.unsent += struct.pack(">BI", 0, len(body)) + body
+            self.sending[number] = stream
+            self._send_data()
 
     def cancel(self, number: int) -> None:
         self._send(RST_STREAM, 0, number, struct.pack(">I", CANCEL))
@@ -210,10 +219,16 @@ class Client:
         if not (await self.call("Lease/LeaseKeepAlive", {1: lease})).get(3):
             raise Failed("the lease has expired")
 
+    async def keep_alive(self, lease: int, deliver: Callable[[Message | Failed], object]) -> Callable[[int], None]:
+        """Opens a stream with a renewal of `lease`. Returns a function that sends further renewals."""
+        connection = await self._connect()
+        number = connection.open("Lease/LeaseKeepAlive", {1: lease}, deliver, stays_open=True)
+        return lambda lease: connection.send_message(number, {1: lease})
+
     async def watch(self, key: bytes) -> asyncio.Future[bool]:
         """Creates a watch. The result tells whether it gets an event before it ends."""
         answers: asyncio.Queue[Message | Failed] = asyncio.Queue()
-        (await self._connect()).open("Watch/Watch", {1: encode({1: key})}, answers.put_nowait)
+        (await self._connect()).open("Watch/Watch", {1: encode({1: key})}, answers.put_nowait, stays_open=True)
         if isinstance(created := await answers.get(), Failed):
             raise created
 

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from math import inf
 from time import monotonic as now
 
-from client import Failed
+from client import Client, Failed, Message
 
 Request = Callable[[], Awaitable[object]]
 
@@ -114,6 +114,34 @@ class Holder:
     def silence_s(self) -> float:
         """The longest time without an answer. A client gives up its lease after one TTL."""
         return max(self._longest, now() - self._answered)
+
+
+class StreamHolder:
+    """Renews all its leases on one stream twice a second, and does not wait for answers."""
+
+    def __init__(self, client: Client, leases: list[int]) -> None:
+        self._answered, self._longest = dict.fromkeys(leases, now()), 0.0
+        # Leases that are renewed, too, each time or once, but need no answer in time.
+        self.others: list[int] = []
+        self.once: list[int] = []
+        self._task = asyncio.create_task(self._hold(client))
+
+    async def _hold(self, client: Client) -> None:
+        renew = await client.keep_alive(min(self._answered), self._receive)
+        while True:
+            for lease in [*self.once, *self.others, *self._answered]:
+                renew(lease)
+            self.once.clear()
+            await asyncio.sleep(0.5)
+
+    def _receive(self, answer: Message | Failed) -> None:
+        if not isinstance(answer, Failed) and answer.get(3) and answer[2] in self._answered:
+            self._longest = max(self._longest, now() - self._answered[answer[2]])
+            self._answered[answer[2]] = now()
+
+    def silence_s(self) -> float:
+        """The longest time for which a lease got no answer."""
+        return max(self._longest, now() - min(self._answered.values()))
 
 
 async def saturate(request: Request, clients: int, seconds: float) -> float:

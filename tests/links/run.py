@@ -30,6 +30,7 @@ PROGRAMS = ["paxos-etcd", "node", "etcd", "embedded"]
 # An embedded machine has no watches, no leases, and none of etcd's other calls.
 OF_THE_STORE = {"watches", "lease-renewals", "lease-outage", "far-client", "handover", "alarms"}
 OF_THE_STORE |= {"lagging-member", "burst", "short-deadlines", "abandoned-member-add", "promotion-under-load"}
+OF_THE_STORE |= {"stalled-sessions", "faults-at-expiry", "absences-in-turn"}
 # These start a member by etcd's flags, and ask our HTTP API.
 OF_PAXOS_ETCD = {"promotion-under-load"}
 

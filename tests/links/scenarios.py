@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import itertools
 import random
 import signal
@@ -18,7 +19,7 @@ from client import Client, Failed, decode
 from cluster import CLIENT_PORT, Cluster, Timeouts
 from hosts import peer_ip
 from launcher import expect
-from load import Call, Calls, Holder, Load, retry, saturate
+from load import Call, Calls, Holder, Load, StreamHolder, retry, saturate
 
 KIB, MIB = 1 << 10, 1 << 20
 ETCD_DEFAULTS = Timeouts(100, 1000)
@@ -327,6 +328,134 @@ async def lease_outage(cluster: Cluster, report: Report) -> None:
         expect(now() < due + 10, "the lease does not expire")
         await sleep(0.05)
     report.at_most("counted", due - now(), 3.5, "s")
+
+
+@scenario()
+async def stalled_sessions(cluster: Cluster, report: Report) -> None:
+    """All disks stall for 15 s: 200 leases of 3 s on each stream stay, beside puts and grants."""
+    ttl_s, count, holders, keys = 3, 200, [], []
+
+    async def leased(client: Client, key: bytes) -> int:
+        lease = await client.grant(ttl_s)
+        await client.put(key=key, lease=lease)
+        keys.append(key)
+        return lease
+
+    async def put_and_grant(node: int, lease: int) -> None:
+        client = cluster.at[node]
+        put = asyncio.create_task(Call().make(partial(client.put, key=b"more%d" % node, lease=lease)))
+        holders[node].others += [unrenewed, await client.grant(ttl_s)]
+        await put
+
+    first_leases = []
+    for node, client in enumerate(cluster.at):
+        leases = await asyncio.gather(*(leased(client, b"%d/%d" % (node, it)) for it in range(count)))
+        holders.append(StreamHolder(client, leases))
+        first_leases.append(leases[0])
+    await sleep(2)
+    syncs = cluster.hosts.syncs()
+    await sleep(3)
+    report.at_most("syncs of renewals", cluster.hosts.syncs() - syncs, len(cluster.nodes))
+    # Its first renewal needs a disk, and must hold up no other lease on the stream.
+    unrenewed = await cluster.at[0].grant(30)
+    for disk in cluster.hosts.disks:
+        disk.hangs = True
+    for holder in holders:
+        holder.others.append(unrenewed)
+    # Neither must a long queue of renewals that only the log can answer.
+    holders[0].once += range(1, 20_001)
+    writers = [Load(partial(put_and_grant, node, first_leases[node]), 1) for node in cluster.nodes]
+    await sleep(15)
+    for disk in cluster.hosts.disks:
+        disk.hangs = False
+    for writer in writers:
+        writer.stop()
+    report.at_most("put after", await retry(cluster.at[0].put, 30), RECOVERY_S, "s")
+    await sleep(2 * ttl_s)
+    report.at_most("holders unanswered for", max(holder.silence_s() for holder in holders), ttl_s / 2, "s")
+    report.at_most("leases lost", (await asyncio.gather(*map(cluster.at[0].has, keys))).count(False), 0)
+
+
+@scenario()
+async def faults_at_expiry(cluster: Cluster, report: Report) -> None:
+    """20 ms: pauses, stalls, cuts and restarts meet expiries. No lease ends early, and each ends."""
+    cluster.hosts.set_links(20)
+    ttl_s, early, late = 2, [0.0], [0.0]
+
+    async def hold(key: bytes, client: Client, after_s: float) -> None:
+        """Renews twice, once more around the expiry, and then waits for the end."""
+        await sleep(after_s)
+        promised = now() + ttl_s
+        lease = await client.grant(ttl_s)
+        await client.put(key=key, lease=lease)
+        for pause_s in 0, 0.2, random.uniform(ttl_s - 0.3, ttl_s + 0.3):
+            await sleep(pause_s)
+            if (call := await Call().make(partial(cluster.anywhere().renew, lease))).succeeded:
+                promised = call.began + ttl_s
+        while True:
+            with contextlib.suppress(Failed):
+                if not await cluster.anywhere().has(key, timeout_s=0.3):
+                    break
+            expect(now() < promised + 30, "a lease does not expire")
+            await sleep(0.03)
+        early.append(promised - now())
+        late.append(now() - max(promised, healed))
+
+    for fault, target in itertools.product(["pause", "stall", "cut", "restart"], ["leader", "majority"]):
+        healed, leader = inf, await cluster.leader()
+        others = [node for node in cluster.nodes if node != leader]
+        nodes = [leader, *others[: len(others) // 2 if target == "majority" else 0]]
+        keys = (b"%s/%s/%d" % (fault.encode(), target.encode(), it) for it in range(20))
+        holders = asyncio.gather(*(hold(key, cluster.anywhere(), it / 25) for it, key in enumerate(keys)))
+        await sleep(ttl_s + 0.5)
+        await disturb(cluster, fault, nodes, random.choice([0.3, ttl_s + 0.5]))
+        expect(await retry(lambda: cluster.anywhere().put(), 30) < inf, f"no put after the {fault}")
+        healed = now()
+        await holders
+        for node in cluster.nodes:
+            await cluster.ready(node)
+    report.at_most("early by", max(early), 0, "s")
+    report.at_most("late by", max(late), ttl_s + 3, "s")
+
+
+@scenario()
+async def absences_in_turn(cluster: Cluster, report: Report) -> None:
+    """One follower after the other is paused: a dead holder's lease still ends on time."""
+    client, ttl_s, followers = cluster.at[0], 15, cluster.nodes[1:]
+    lease = await client.grant(ttl_s)
+    await client.put(key=b"leased", lease=lease)
+    for _ in range(2):
+        await client.renew(lease)
+        await sleep(0.3)
+    due = now() - 0.3 + ttl_s
+    for node in followers:
+        await disturb(cluster, "pause", [node], 10 / len(followers))
+        await cluster.ready(node)
+    told_s = (await cluster.at[1].call("Lease/LeaseTimeToLive", {1: lease})).get(3, 0)
+    report.at_most("remaining time is off by", abs(due - now() - told_s), 2, "s")
+    while await client.has(b"leased"):
+        await sleep(0.05)
+    report.at_most("late by", now() - due, 1.5, "s")
+
+
+async def disturb(cluster: Cluster, fault: str, nodes: list[int], seconds: float) -> None:
+    """Pauses `nodes`, stalls their disks, cuts their outgoing links, or kills and restarts them."""
+    for node in nodes:
+        if fault == "pause":
+            cluster.running[node].send_signal(signal.SIGSTOP)
+        elif fault == "restart":
+            cluster.kill(node)
+        elif fault == "cut":
+            for other in set(cluster.nodes) - {node}:
+                cluster.hosts.cut(node, other)
+        cluster.hosts.disks[node].hangs = fault == "stall"
+    await sleep(seconds)
+    cluster.hosts.set_links(20)
+    for node in nodes:
+        cluster.hosts.disks[node].hangs = False
+        if fault == "restart":
+            cluster.start(node)
+        cluster.running[node].send_signal(signal.SIGCONT)
 
 
 async def overload(cluster: Cluster, report: Report, *, size: int, clients: int, peak_min: int, finding: str) -> None:
