@@ -20,6 +20,8 @@ use tonic_prost::ProstCodec;
 
 /// The number of streams that renew the leases, each on a connection of its own.
 const STREAMS: usize = 4;
+/// The number of streams that renew as fast as they can.
+const SATURATING_STREAMS: usize = 100;
 /// The number of tasks that grant the leases concurrently.
 const GRANTERS: usize = 128;
 const TTL_SECONDS: i64 = 10;
@@ -85,6 +87,23 @@ impl KeepAliveStream {
         }
         Ok(latencies)
     }
+
+    /// Renews all leases, and again as soon as all are answered, until `end` but at least once.
+    /// Returns the latencies.
+    async fn saturate(&mut self, end: Instant) -> Result<Vec<Duration>> {
+        let mut latencies = Vec::new();
+        while latencies.is_empty() || Instant::now() < end {
+            let sent = Instant::now();
+            for id in &self.leases {
+                self.requests.send(KeepAliveRequest { id: *id }).await?;
+            }
+            for _ in &self.leases {
+                await_renewal(&mut self.answers).await?;
+                latencies.push(sent.elapsed());
+            }
+        }
+        Ok(latencies)
+    }
 }
 
 /// Waits for the response to one renewal. Fails if the lease has expired.
@@ -100,9 +119,30 @@ pub(crate) async fn keep_alive(cluster: &Cluster, leases: usize) -> Result<Measu
     timeout(limit, grant_and_renew(cluster, leases)).await.context("timed out granting and renewing the leases")?
 }
 
+/// Grants `leases` leases, and measures how many renewals the cluster answers within `time`.
+pub(crate) async fn saturate(cluster: &Cluster, leases: usize, time: Duration) -> Result<Measured> {
+    let renew = async {
+        let mut keepers = grant_and_open_streams(cluster, leases, SATURATING_STREAMS).await?;
+        // The first renewal of a lease goes through the log.
+        for keeper in &mut keepers {
+            keeper.saturate(Instant::now()).await?;
+        }
+        let end = Instant::now() + time;
+        measure_streams(cluster, leases, keepers.into_iter().map(|mut keeper| async move { keeper.saturate(end).await })).await
+    };
+    timeout(time + 4 * REQUEST_TIME, renew).await.context("timed out granting and renewing the leases")?
+}
+
 async fn grant_and_renew(cluster: &Cluster, leases: usize) -> Result<Measured> {
+    let keepers = grant_and_open_streams(cluster, leases, STREAMS).await?.into_iter().enumerate();
+    let begin = Instant::now();
+    let runs = keepers.map(|(stream, keeper)| keeper.run(begin + TICK.mul_f64(stream as f64 / STREAMS as f64)));
+    measure_streams(cluster, leases, runs).await
+}
+
+async fn grant_and_open_streams(cluster: &Cluster, leases: usize, streams: usize) -> Result<Vec<KeepAliveStream>> {
     let share = |part: usize, parts: usize| (1..=leases as i64).skip(part).step_by(parts);
-    let mut client = connect(cluster.has_tls(), cluster.address()).await?;
+    let client = connect(cluster.has_tls(), cluster.address()).await?;
     let mut granters = JoinSet::new();
     let grants_started = Instant::now();
     for granter in 0..GRANTERS {
@@ -121,22 +161,27 @@ async fn grant_and_renew(cluster: &Cluster, leases: usize) -> Result<Measured> {
     let seconds = grants_started.elapsed().as_secs_f64();
     ensure!(seconds < TTL_SECONDS as f64, "granting took {seconds:.0} s, longer than the TTL: is the machine busy?");
     let mut keepers = Vec::new();
-    for stream in 0..STREAMS {
-        keepers.push(KeepAliveStream::open(cluster, share(stream, STREAMS).collect()).await?);
+    for stream in 0..streams {
+        keepers.push(KeepAliveStream::open(cluster, share(stream, streams).collect()).await?);
     }
+    Ok(keepers)
+}
+
+/// Measures the `runs` of all streams, each of which returns its latencies.
+async fn measure_streams(
+    cluster: &Cluster,
+    leases: usize,
+    runs: impl Iterator<Item = impl Future<Output = Result<Vec<Duration>>> + Send + 'static>,
+) -> Result<Measured> {
     let meter = Meter::start(cluster)?;
-    let begin = Instant::now();
-    let mut running = JoinSet::new();
-    for (stream, keeper) in keepers.into_iter().enumerate() {
-        running.spawn(keeper.run(begin + TICK.mul_f64(stream as f64 / STREAMS as f64)));
-    }
+    let mut running = JoinSet::from_iter(runs);
     let mut latencies = Vec::new();
     while let Some(ended) = running.join_next().await {
         latencies.extend(ended??);
     }
     let mut measured = meter.stop(cluster)?;
     measured.record(&latencies)?;
-    let alive = client.leases().await?.leases().len();
+    let alive = connect(cluster.has_tls(), cluster.address()).await?.leases().await?.leases().len();
     ensure!(alive == leases, "only {alive} of {leases} leases are left");
     Ok(measured)
 }

@@ -35,7 +35,7 @@ impl Plan {
     pub(crate) async fn measure(&self, row: Row, system: System, rate: Option<f64>) -> Result<Vec<Figure>> {
         let mut cluster = Cluster::start(system, &self.paths, row.work == Work::Secure).await?;
         let keys = match row.work {
-            Work::Watchers | Work::Leases | Work::Failover => 0,
+            Work::Watchers | Work::Leases | Work::Renewals | Work::Failover => 0,
             Work::Ordinary(load::Operation::Keys, _) | Work::Pages => rows::LISTED_KEYS,
             Work::CatchUp => rows::MISSED_WRITES,
             Work::Memory => rows::MEMORY_KEYS,
@@ -87,6 +87,7 @@ impl Plan {
                 watchers::catch_up(&cluster, rows::WATCHERS).await?
             }
             Work::Leases => leases::keep_alive(&cluster, rows::LEASES).await?,
+            Work::Renewals => leases::saturate(&cluster, rows::LEASES, self.time).await?,
             Work::Pages => {
                 sleep(SETTLE).await;
                 pages::listings(&cluster, keys, row.bytes, self.time).await?

@@ -32,6 +32,8 @@ pub(crate) enum Work {
     IdleWatchers,
     CatchUp,
     Leases,
+    /// As many renewals as the cluster can answer.
+    Renewals,
     Pages,
     /// `RangeStream` beside `Range`.
     Stream(Listing),
@@ -89,7 +91,7 @@ pub(crate) const DEFAULT: [Row; 14] = [
 ];
 
 /// The rows that run only if `--only` names them.
-pub(crate) const OTHERS: [Row; 17] = [
+pub(crate) const OTHERS: [Row; 18] = [
     row("read-local", "local reads", Work::Light(Operation::LocalRead, Nodes::Leader), SMALL, 64),
     row("http-put-1", "puts over HTTP", HTTP_PUTS, SMALL, 1),
     row("http-put-64", "puts over HTTP", HTTP_PUTS, SMALL, 64),
@@ -98,6 +100,7 @@ pub(crate) const OTHERS: [Row; 17] = [
     row("idle-watchers", "puts beside 10,000 watchers of other keys", Work::IdleWatchers, SMALL, 64),
     row("catch-up", "1,000 quiet watches that resume over 200,000 writes", Work::CatchUp, SMALL, 0),
     row("leases", "renewals of 10,000 leases", Work::Leases, 0, 0),
+    row("renewals", "renewals on 100 streams of 100 leases", Work::Renewals, 0, 0),
     row("keys", "listings of 100,000 keys", Work::Ordinary(load::Operation::Keys, Protocol::Grpc), SMALL, 1),
     row("pages", "pages of 500 from 100,000 keys", Work::Pages, OBJECT, 1),
     row("stream", "a stream of 1,000,000 keys", stream(MEMORY_KEYS, 0), SMALL, 0),
