@@ -285,7 +285,7 @@ fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
         }
     }
     let mut unknown = Command::new(program("node"));
-    let unknown = unknown.args(["dev", "--initial-feature-level=5"]).output().expect("the program runs");
+    let unknown = unknown.args(["dev", "--initial-feature-level=99"]).output().expect("the program runs");
     assert_eq!(unknown.status.code(), Some(2), "{unknown:?}");
 }
 

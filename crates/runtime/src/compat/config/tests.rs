@@ -61,7 +61,7 @@ fn a_new_cluster_starts_at_the_newest_feature_level_or_at_a_lower_one() {
         "earlier releases refuse this option"
     );
     assert_eq!(plain.with_initial_feature_level(0), lower);
-    assert_eq!(parse_error(&with("5")), "initial_feature_level: must be between 0 and 4");
+    assert_eq!(parse_error(&with("6")), "initial_feature_level: must be between 0 and 5");
     for wrong in ["-1", "null", "\"1\"", "[]"] {
         assert!(parse_error(&with(wrong)).starts_with("initial_feature_level: "), "{wrong}");
     }
