@@ -5,6 +5,7 @@
 //! module. This binary is separate from `tests/node` because its tests read metrics, such as the
 //! count of dropped messages, that are global to the test process.
 
+mod alone;
 mod checker;
 mod checker_revisions;
 mod counterexamples;

@@ -60,7 +60,7 @@ impl<M: Hosted> Backup<M> {
     pub fn save(&self, path: impl AsRef<Path>) -> io::Result<()> {
         let save = || {
             SharedMachine::check_snapshot(
-                &Executor { machine: SharedMachine(self.state.clone()), ..Executor::default() },
+                &Executor { machine: SharedMachine(self.state.clone().into()), ..Executor::default() },
                 &Executor::default(),
             )
             .map_err(invalid_data)?;

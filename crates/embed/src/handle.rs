@@ -1,9 +1,13 @@
 //! The [`Handle`] through which an application writes to, reads from and subscribes to an embedded
 //! node. `members.rs` and `backup.rs` have the handle's other methods.
 
+use crate::json::FloatFindings;
+use crate::older_members::{OlderMembers, check_is_readable_by};
 use crate::session::reply_from_write_outcome;
 use crate::shared::{Answer, ProcessLocal, Query, SharedMachine, SizedCommand};
 use crate::{Error, Health, NodeState, Session};
+use paxos_model::identity::Participation;
+use paxos_model::machine::StateMachine;
 use paxos_model::replica::message::{Act, Outcome, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::Members;
@@ -17,11 +21,11 @@ use paxos_runtime::transport::AddressBook;
 use paxos_runtime::transport::pins::Pins;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 
-/// A cloneable handle to a running [`Node`](crate::Node). Every method works on every member,
-/// whether or not it is the leader. Once the node has ended, calls fail immediately.
+/// A cloneable handle to a running [`Node`](crate::Node). Every method but
+/// [`Handle::move_leader`] works on every member. Once the node has ended, calls fail immediately.
 #[derive(Clone)]
 pub struct Handle<M: Hosted> {
     pub(crate) node: NodeHandle<SharedMachine<M>>,
@@ -31,11 +35,17 @@ pub struct Handle<M: Hosted> {
     pub(crate) timeout: DefaultTimeout,
     /// A session that has been idle for this long is replaced by a new one before its next write.
     pub(crate) session_idle_max: Duration,
+    pub(crate) older_members: Arc<OlderMembers>,
     health: watch::Receiver<Health>,
 }
 
 impl<M: Hosted> Handle<M> {
-    pub(crate) fn new(running: &Running<SharedMachine<M>>, options: &Options, health: watch::Receiver<Health>) -> Self {
+    pub(crate) fn new(
+        running: &Running<SharedMachine<M>>,
+        options: &Options,
+        older_members: Arc<OlderMembers>,
+        health: watch::Receiver<Health>,
+    ) -> Self {
         Handle {
             node: running.node.clone(),
             members: running.members.clone(),
@@ -43,6 +53,7 @@ impl<M: Hosted> Handle<M> {
             pins: running.pins.clone(),
             timeout: DefaultTimeout::from_options(options),
             session_idle_max: options.limits().session_timeout.map_or(Duration::MAX, |time| time / 2),
+            older_members,
             health,
         }
     }
@@ -70,13 +81,36 @@ impl<M: Hosted> Handle<M> {
 
     /// Performs a linearizable read, which sees every write that any node acknowledged before this
     /// call. The query blocks the node while it runs, so use [`Handle::state`] for a slow query.
+    /// If the query panics, only this read fails.
     pub async fn read(&self, query: M::Query) -> Result<M::Answer, Error> {
-        self.submit_read(Request::Read(Query::Of(query))).await.map(into_query_answer)
+        self.submit_read(Request::Read(Query::Of(query))).await.and_then(into_query_answer)
     }
 
-    /// Answers `query` from this node's applied state, which may be stale.
+    /// Answers `query` from this node's applied state, which may be stale, but is never older than
+    /// the state of an earlier read at this node. So after a restart it needs a majority once.
     pub async fn read_local(&self, query: M::Query) -> Result<M::Answer, Error> {
-        self.submit_read(Request::LocalRead(Query::Of(query))).await.map(into_query_answer)
+        self.submit_read(Request::LocalRead(Query::Of(query))).await.and_then(into_query_answer)
+    }
+
+    /// Like [`Handle::read_local`], but needs no other member, even after a restart. The answer may
+    /// then come from **an older state than an answer before the restart**, or from an empty one.
+    pub async fn read_local_may_go_back(&self, query: M::Query) -> Result<M::Answer, Error> {
+        let (sender, answer) = oneshot::channel();
+        self.node.inspect(move |replica, participation| {
+            let is_member = participation != Participation::Excluded;
+            drop(sender.send(is_member.then(|| replica.executor.machine.query(&Query::Of(query)))));
+        });
+        let answer = tokio::select! {
+            biased;
+            answer = answer => answer.ok(),
+            _ = self.ended() => None,
+        };
+        match answer {
+            Some(Some(answer)) => into_query_answer(answer),
+            Some(None) => Err(Error::NotDone("this node is fenced, so its state may not be the cluster's".into())),
+            None if self.node.has_ended() => Err(Error::NotDone(self.node_ended_message())),
+            None => Err(Error::NotDone("too many requests are waiting at this node".into())),
+        }
     }
 
     /// Returns the whole state, by a linearizable read. The state is shared with the node: if a
@@ -96,6 +130,12 @@ impl<M: Hosted> Handle<M> {
         self.health.clone()
     }
 
+    /// Returns a receiver that is notified whenever the node's position in the log or its role
+    /// changes.
+    pub fn status(&self) -> watch::Receiver<Status> {
+        self.node.status()
+    }
+
     /// Waits until the node has ended, and returns why.
     pub async fn ended(&self) -> NodeState {
         self.health()
@@ -113,11 +153,26 @@ impl<M: Hosted> Handle<M> {
         self.node.common().borrow().settings.as_ref().map_or(0, |settings| settings.level)
     }
 
+    /// Takes note of the latest handshakes, and returns a member that may run release 0.5.
+    pub(crate) fn find_older_member(&self) -> Option<u64> {
+        let settings = self.node.common().borrow().settings.clone();
+        let members = match &settings {
+            Some(settings) => Vec::from_iter(settings.latest().members.keys().map(|id| usize::from(*id) as u64)),
+            None => Vec::from_iter(self.members.of(None).into_keys()),
+        };
+        let cluster_id = settings.map(|settings| settings.cluster_id);
+        self.older_members.update(members.iter().copied(), &self.pins.versions, cluster_id);
+        self.older_members.find(members.into_iter())
+    }
+
     /// Validates `command`, and wraps it for submission. Refuses the command if other nodes could
     /// not decode it, if it adds values while the log is full, or if the cluster does not reach the
     /// feature level that it needs in time.
     pub(crate) async fn prepare_command(&self, command: M::Command) -> Result<Act<SizedCommand<M::Command>>, Error> {
-        check_command_is_allowed_and_decodable::<M>(&command).map_err(Error::NotDone)?;
+        check_command_is_allowed_and_decodable::<M>(&command)
+            .map_err(|why| FloatFindings::explain("the command", &command, why))
+            .and_then(|()| check_is_readable_by(self.find_older_member(), || "the command".into(), &command))
+            .map_err(Error::NotDone)?;
         let snapshot_failure = self.node.health_samples().snapshot_failure.borrow().clone();
         if let Some(failure) = snapshot_failure.filter(|failure| failure.is_log_full && M::brings_values(&command)) {
             let remedy = "If this command repairs the state, make `Hosted::brings_values` return false for it";
@@ -160,9 +215,12 @@ impl<M: Hosted> Handle<M> {
     }
 }
 
-fn into_query_answer<A>(answer: Answer<A>) -> A {
-    let Answer::Of(answer) = answer else { unreachable!("the answer to a `Query::Of` should be an `Answer::Of`") };
-    answer
+fn into_query_answer<A>(answer: Answer<A>) -> Result<A, Error> {
+    match answer {
+        Answer::Of(answer) => Ok(answer),
+        Answer::Panicked(why) => Err(Error::NotDone(format!("the state machine's `query` panicked: {why}"))),
+        Answer::State(_) => unreachable!("only a `Query::State` should get an `Answer::State`"),
+    }
 }
 
 fn into_state<M: Hosted>(answer: Answer<M::Answer>) -> Arc<M> {

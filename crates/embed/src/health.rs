@@ -172,6 +172,8 @@ impl<M: Hosted> HealthMonitor<M> {
                 (None, leader) => leader.map_or(NodeState::NoLeader, |id| NodeState::Following(usize::from(id) as u64)),
             };
             self.publish_health(Health { state, warnings: self.warnings(status.full) });
+            self.handle.find_older_member();
+            self.handle.older_members.save();
             let _ = timeout(HEALTH_REFRESH_INTERVAL, node.health_samples().leader_changed.notified()).await;
         }
     }

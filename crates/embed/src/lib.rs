@@ -4,10 +4,10 @@
 //!
 //! ```
 //! use paxos_embed::{Config, Hosted, Node, StateMachine};
+//! use serde::{Deserialize, Serialize};
 //! use std::collections::BTreeMap;
-//! use std::ops::Bound::{Excluded, Unbounded};
 //!
-//! #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+//! #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 //! struct Counters(BTreeMap<String, u64>);
 //!
 //! impl StateMachine for Counters {
@@ -15,21 +15,15 @@
 //!     type Reply = u64;
 //!     type Query = String;
 //!     type Answer = u64;
-//!     type Place = String; // A snapshot has one item for each name.
-//!     type Item = u64;
+//!
+//!     // For a state beyond a few MiB, implement `items` and `put` instead.
+//!     paxos_embed::snapshot_whole_state!();
 //!
 //!     fn apply(&mut self, name: &String) -> u64 {
 //!         *self.0.entry(name.clone()).and_modify(|count| *count += 1).or_insert(1)
 //!     }
 //!     fn query(&self, name: &String) -> u64 {
 //!         self.0.get(name).copied().unwrap_or(0)
-//!     }
-//!     fn items(&self, after: Option<&String>) -> impl Iterator<Item = (String, u64)> {
-//!         let rest = self.0.range((after.cloned().map_or(Unbounded, Excluded), Unbounded));
-//!         rest.map(|(name, count)| (name.clone(), *count))
-//!     }
-//!     fn put(&mut self, name: String, count: u64) {
-//!         self.0.insert(name, count);
 //!     }
 //! }
 //!
@@ -58,6 +52,7 @@
 //! |---|---|
 //! | follow the state, or the leadership | [`Handle::states`], [`Handle::health`] |
 //! | change the members | [`Handle::add`], [`Handle::remove`], [`Node::join`] |
+//! | add a member that does not vote, or move the leader | [`Handle::add_learner`], [`Handle::move_leader`] |
 //! | replace a lost disk | [`Handle::replace`] |
 //! | survive the loss of a majority | [`Handle::backup`], [`Node::restore`], [`Node::recover`] |
 //! | change your types later | [`Json`], [`Hosted::VERSION`] |
@@ -69,17 +64,20 @@
 
 mod backup;
 mod config;
+mod copy_on_write;
 mod handle;
 mod health;
 mod json;
 mod members;
 mod new_cluster;
 mod node;
+mod older_members;
 mod session;
 mod shared;
 #[cfg(test)]
 mod tests;
 mod ticket;
+mod whole_state;
 
 pub use backup::Backup;
 pub use config::Config;
@@ -98,3 +96,4 @@ pub use paxos_runtime::machine::{COMMAND_MAX, Hosted, ITEM_MAX, broken_law};
 pub use paxos_runtime::node::Status;
 pub use session::{Error, Session};
 pub use ticket::Ticket;
+pub use whole_state::WholeState;

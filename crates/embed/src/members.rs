@@ -1,18 +1,19 @@
-//! Adds, replaces and removes members. [`Desired`] plans the steps of each change, as it does for
-//! the standalone server.
+//! Adds, replaces and removes members, and moves the leader. [`Desired`] plans the steps of each
+//! change, as it does for the standalone server.
 
 use crate::{Error, Handle, Ticket};
 use paxos_model::replica::message::Request;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, cast_operation_command_type, voters_after_operation};
+use paxos_runtime::cluster::leadership::{Transfer, TransferError};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Common;
 use paxos_runtime::options::{check_advertised_address, split_host_port};
 use paxos_runtime::transport::has_quorum;
 use stateright::actor::Id;
 use std::sync::Arc;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// The timeout of a membership change, as a multiple of the request timeout. A change takes several
 /// writes, and may need an election.
@@ -28,6 +29,8 @@ pub struct Member {
     pub address: String,
     /// Whether the member votes. False until a new member has caught up.
     pub is_voter: bool,
+    /// Whether the member is a learner that does not become a voter by itself.
+    pub stays_learner: bool,
 }
 
 fn node_id(number: u64) -> Id {
@@ -42,7 +45,15 @@ impl<M: Hosted> Handle<M> {
         let settings = self.node.common().borrow().settings.clone();
         let is_voter = |number| settings.as_ref().is_none_or(|settings| settings.latest().is_voter(node_id(number)));
         let members = self.members.of(settings.as_deref()).into_iter();
-        members.map(|(number, member)| Member { number, address: member.rpc, is_voter: is_voter(number) }).collect()
+        let is_promoted = |number| {
+            let registration = settings.as_ref().and_then(|settings| settings.registration(node_id(number)));
+            registration.is_some_and(|registration| registration.promotion != Promotion::Never)
+        };
+        let members = members.map(|(number, member)| {
+            let is_voter = is_voter(number);
+            Member { number, address: member.rpc, is_voter, stays_learner: !is_voter && !is_promoted(number) }
+        });
+        members.collect()
     }
 
     /// Adds a member at `address`, which is `host:port`. Start the member with
@@ -50,6 +61,54 @@ impl<M: Hosted> Handle<M> {
     /// does not reduce availability.
     pub async fn add(&self, address: &str) -> Result<Ticket, Error> {
         self.add_member(address, Promotion::Votes).await
+    }
+
+    /// Like [`Handle::add`], but the member stays a learner: it has the whole state, and serves
+    /// reads and writes, but neither votes nor leads.
+    pub async fn add_learner(&self, address: &str) -> Result<Ticket, Error> {
+        self.add_member(address, Promotion::Never).await
+    }
+
+    /// Makes the learner `number` a voter, as soon as it has caught up. This call does not wait for
+    /// that: [`Handle::members`] shows it.
+    pub async fn promote(&self, number: u64) -> Result<(), Error> {
+        self.change_members(&Desired::Votes(node_id(number))).await.map(drop)
+    }
+
+    /// Makes member `number` a learner. Fails if too few of the remaining voters respond to form a
+    /// quorum.
+    pub async fn demote(&self, number: u64) -> Result<(), Error> {
+        self.change_members(&Desired::Learns(node_id(number))).await.map(drop)
+    }
+
+    /// Hands the leadership over to the voter `to`, or to the nearest one if that is `None`. Returns
+    /// the new leader. Call this at the leader: at another member it fails, and names the leader,
+    /// unless `to` leads already.
+    pub async fn move_leader(&self, to: Option<u64>) -> Result<u64, Error> {
+        // A read confirms who leads, and shows the latest members.
+        self.read(M::probe()).await?;
+        let leader = self.status().borrow().leader.map(|leader| usize::from(leader) as u64);
+        let is_successor =
+            |it: &Member| it.is_voter && it.number != self.number() && to.is_none_or(|to| to == it.number);
+        let why = match (leader, to) {
+            (Some(leader), Some(to)) if leader == to => return Ok(to),
+            (None, _) => "there is no leader now".into(),
+            (Some(leader), _) if leader != self.number() => format!("node {leader} leads: call `move_leader` there"),
+            _ if self.members().iter().any(is_successor) => return self.transfer_leadership(to).await,
+            (_, Some(to)) => format!("node {to} is not a voter"),
+            (_, None) => "this node is the only voter".into(),
+        };
+        Err(Error::NotDone(why))
+    }
+
+    async fn transfer_leadership(&self, to: Option<u64>) -> Result<u64, Error> {
+        let timeouts = self.node.timeouts();
+        let deadline = Instant::now() + self.timeout.for_admin_change(timeouts);
+        let transfer = Transfer { from: self.number(), to, deadline, round: timeouts.round };
+        transfer.run(self.status(), |to| self.node.hand_over(to)).await.map_err(|error| match error {
+            TransferError::OtherLeader(why) => Error::NotDone(why),
+            TransferError::TimedOut(why) => Error::Unknown(why),
+        })
     }
 
     /// Adds a member like [`Handle::add`], to replace member `number`, which may have lost its
@@ -82,7 +141,8 @@ impl<M: Hosted> Handle<M> {
         let (node, settings) = self
             .change_members(&Desired::Add { rpc: address.into(), http: String::new(), is_told: false, promotion })
             .await?;
-        if settings.registration(node).is_some_and(|registration| registration.promotion == Promotion::Never) {
+        let is_initial = settings.registration(node).is_some_and(|known| known.promotion == Promotion::Never);
+        if is_initial && promotion != Promotion::Never {
             let number = usize::from(node);
             return Err(Error::NotDone(format!(
                 "cannot add a member, because node {number} has this address. If that node has lost its disk, call \

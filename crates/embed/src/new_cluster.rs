@@ -55,8 +55,12 @@ impl<M: Hosted> Node<M> {
         // Treat the restored state as the result of applying slot 0. No log has an entry for that
         // slot, so every member that joins later must fetch the state as a snapshot.
         let settings = Some(Arc::new(Settings { level: backup.level.max(initial.level), since: 1, ..initial }));
-        let snapshot =
-            Executor { applied: 1, machine: SharedMachine(backup.state), settings, sessions: Default::default() };
+        let snapshot = Executor {
+            applied: 1,
+            machine: SharedMachine(backup.state.into()),
+            settings,
+            sessions: Default::default(),
+        };
         Node::start_new_cluster(
             config,
             Durable { decided: 1, snapshot, ..Durable::default() },

@@ -1,6 +1,7 @@
 //! Starts and stops a node.
 
 use crate::health::{HealthMonitor, describe_failure};
+use crate::older_members::OlderMembers;
 use crate::shared::SharedMachine;
 use crate::{Config, Error, Handle, Session, Ticket};
 use paxos_runtime::addresses::NodeSockets;
@@ -8,9 +9,9 @@ use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
 use paxos_runtime::cluster::retirement::Successor;
-use paxos_runtime::host;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
+use paxos_runtime::node::task_thread::TaskThread;
 use paxos_runtime::options::{Options, TlsMode};
 use paxos_runtime::running::{NodeIdentity, PeerSockets, Running, open_data_directory};
 use paxos_runtime::storage::disk::peek_with_optional_lock;
@@ -20,7 +21,6 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use tracing::Instrument;
 
 /// Why a node did not start, or how it failed.
@@ -52,11 +52,19 @@ impl std::error::Error for StartError {}
 /// A running node. Dropping it stops the node, even if a [`Handle`] still exists. For a graceful
 /// shutdown call [`Node::stop`], which hands over leadership and waits until the store is closed.
 ///
-/// All constructors need a tokio runtime, and block their thread while the state is loaded.
+/// A node runs on its own threads, whatever becomes of the runtime that started it. Calls must be
+/// awaited in a tokio runtime. All constructors block their thread while the state is loaded.
 pub struct Node<M: Hosted> {
     handle: Handle<M>,
     monitor: Arc<HealthMonitor<M>>,
-    task: JoinHandle<()>,
+    /// Runs the monitor and the background tasks, until it is dropped.
+    _thread: TaskThread,
+}
+
+/// The sockets of a node that is about to start, and the thread that will wait for their events.
+pub(crate) struct BoundSockets {
+    sockets: NodeSockets,
+    thread: TaskThread,
 }
 
 impl<M: Hosted> Node<M> {
@@ -115,7 +123,7 @@ impl<M: Hosted> Node<M> {
         config: &Config,
         mut options: Options,
         index: usize,
-        sockets: NodeSockets,
+        BoundSockets { sockets, thread }: BoundSockets,
         ticket: Option<&Ticket>,
     ) -> Result<Node<M>, StartError> {
         options.nodes[index].store.clear();
@@ -130,11 +138,13 @@ impl<M: Hosted> Node<M> {
         let number = identity.number;
         let name = Arc::<str>::from(config.full_cluster_name::<M>());
         let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = number).entered();
-        let running = group::within(Some(name.clone()), || {
+        let older_members = OlderMembers::load(directory, number);
+        let launch = || {
             let (store, pins) =
                 open_data_directory::<SharedMachine<M>>(&options, index, number, ticket.is_some(), false)
                     .map_err(|failure| StartError::Storage(describe_failure(failure)))?;
             ticket.map_or(Ok(()), |ticket| ticket.save(directory)).map_err(StartError::Storage)?;
+            older_members.save();
             let mut setup = NodeSetup::with_placeholders(number);
             setup.is_embedded = true;
             pins.refused.setup.get_or_init(|| setup);
@@ -148,12 +158,14 @@ impl<M: Hosted> Node<M> {
                 None,
             )
             .map_err(|failure| StartError::Launch(describe_failure(failure)))
-        })?;
+        };
+        let running = thread.enter(|| group::within(Some(name.clone()), launch))?;
         let health = watch::Sender::default();
-        let handle = Handle::new(&running, &options, health.subscribe());
+        let handle = Handle::new(&running, &options, older_members, health.subscribe());
+        handle.find_older_member();
         let monitor = Arc::new(HealthMonitor::new(running, handle.clone(), health, name));
-        let task = host::spawn(monitor.clone().run().in_current_span());
-        Ok(Node { handle, monitor, task })
+        thread.spawn(monitor.clone().run().in_current_span());
+        Ok(Node { handle, monitor, _thread: thread })
     }
 
     /// Returns a handle through which the application reads and writes. Clone the handle for each
@@ -184,9 +196,9 @@ impl<M: Hosted> Node<M> {
     }
 
     /// Returns a receiver that is notified whenever the node's position in the log or its role
-    /// changes.
+    /// changes. Shorthand for [`Handle::status`].
     pub fn status(&self) -> watch::Receiver<Status> {
-        self.handle.node.status()
+        self.handle.status()
     }
 
     /// Waits until the node has stopped running, and returns the reason as text. See
@@ -203,7 +215,6 @@ impl<M: Hosted> Node<M> {
 
 impl<M: Hosted> Drop for Node<M> {
     fn drop(&mut self) {
-        self.task.abort();
         self.monitor.stop_node_without_waiting();
     }
 }
@@ -212,14 +223,17 @@ pub(crate) async fn bind_node_sockets(
     config: &Config,
     options: &Options,
     index: usize,
-) -> Result<NodeSockets, StartError> {
-    let sockets = NodeSockets::bind_without_port_zero_warning(options, index).await.map_err(StartError::Listen)?;
+) -> Result<BoundSockets, StartError> {
+    let thread = TaskThread::start("background").map_err(StartError::Launch)?;
+    let own_options = options.clone();
+    let bound = thread.spawn(async move { NodeSockets::bind_without_port_zero_warning(&own_options, index).await });
+    let sockets = bound.await.unwrap_or_else(|error| Err(error.to_string())).map_err(StartError::Listen)?;
     let is_encrypted = options.tls.as_ref().is_some_and(|tls| tls.peers == TlsMode::Required);
     if !sockets.peers.are_on_loopback() && !is_encrypted && !config.insecure {
         let why = "other hosts could connect to this node without TLS. Call `Config::with_tls`, or set `insecure`";
         return Err(StartError::Config(why.into()));
     }
-    Ok(sockets)
+    Ok(BoundSockets { sockets, thread })
 }
 
 pub(crate) fn start_error_from_open_error(error: OpenError) -> StartError {

@@ -1,11 +1,12 @@
 //! The adapter through which a node runs a user's state machine.
 //!
-//! The replica clones its state often, so the adapter makes clones cheap with copy-on-write. A
-//! clone shares the machine, and the next write copies the machine if another clone still exists.
-//! Such a copy is made once after each snapshot, and once for each chunk of an incoming snapshot.
-//! The adapter also takes snapshots less often as the state grows, and validates their contents. It
-//! does not change the encoding on disk or on the wire.
+//! The adapter makes clones cheap, takes snapshots less often as the state grows, validates their
+//! contents, and survives a query that panics. It does not change the encoding on disk or on the
+//! wire.
 
+use crate::copy_on_write::CopyOnWrite;
+use crate::json::FloatFindings;
+use crate::older_members::{OlderMembers, check_is_readable_by};
 use paxos_model::encoding::{EncodingFormat, encoded_bytes};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
@@ -20,6 +21,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::hash::{Hash, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, OnceLock};
 
 /// When the cost of a snapshot is estimated in bytes, each item (an entry of the state machine)
@@ -29,7 +31,7 @@ const SNAPSHOT_ITEM_COST_BYTES_MIN: u64 = 512;
 
 /// A user's state machine, shared by copy-on-write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct SharedMachine<M>(pub(crate) Arc<M>);
+pub(crate) struct SharedMachine<M: Hosted>(pub(crate) CopyOnWrite<M>);
 
 /// Wraps a value that never leaves this process, and is ignored by comparisons and hashes.
 #[derive(Clone, Debug, Default)]
@@ -97,6 +99,8 @@ pub(crate) enum Answer<A> {
     Of(A),
     #[serde(skip)]
     State(ProcessLocal<Arc<dyn Any + Send + Sync>>),
+    /// The machine's `query` has panicked with this message.
+    Panicked(String),
 }
 
 impl<M: Hosted> SharedMachine<M> {
@@ -113,11 +117,18 @@ impl<M: Hosted> SharedMachine<M> {
         })
     }
 
+    fn check_item(place: &M::Place, item: &M::Item, older_member: Option<u64>) -> Result<(), String> {
+        let what = || format!("the item at {:.100}", format!("{place:?}"));
+        check_item_is_decodable::<M>(place, item)
+            .map_err(|why| FloatFindings::explain(&what(), &(place, item), why))?;
+        check_is_readable_by(older_member, what, &(place, item))
+    }
+
     /// Returns `state` with the machine unwrapped from this adapter, for the [`Hosted`] methods
     /// that only the built-in key-value store implements. Returns `None` for any other state
     /// machine.
     fn unwrap_state_if_built_in(state: &Executor<Self>) -> Option<Executor<M>> {
-        let machine = M::IS_BUILT_IN.then(|| M::clone(&state.machine.0))?;
+        let machine = M::IS_BUILT_IN.then(|| M::clone(state.machine.0.get()))?;
         Some(Executor {
             applied: state.applied,
             machine,
@@ -145,9 +156,16 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
     const ENCODING_FORMAT: EncodingFormat = if M::IS_BUILT_IN { M::ENCODING_FORMAT } else { EncodingFormat::Nameless };
 
     fn query(&self, query: &Self::Query) -> Self::Answer {
+        let machine = self.0.get();
         match query {
-            Query::Of(query) => Answer::Of(self.0.query(query)),
-            Query::State => Answer::State(ProcessLocal(self.0.clone())),
+            // A query cannot change the state, so the node is sound after its panic.
+            Query::Of(query) => {
+                catch_unwind(AssertUnwindSafe(|| Answer::Of(machine.query(query)))).unwrap_or_else(|panic| {
+                    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref().copied());
+                    Answer::Panicked(text.unwrap_or("the panic has no message").into())
+                })
+            }
+            Query::State => Answer::State(ProcessLocal(machine.clone())),
         }
     }
 
@@ -165,13 +183,15 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         let spend = |budget: u64, (place, item)| {
             budget.checked_sub(SNAPSHOT_ITEM_COST_BYTES_MIN.max(encoded_bytes(&(place, item)) as u64))
         };
-        M::IS_BUILT_IN || self.0.items(None).try_fold(slots.saturating_mul(BYTES_COUNTED_AS_ONE_SLOT), spend).is_some()
+        M::IS_BUILT_IN
+            || self.0.get().items(None).try_fold(slots.saturating_mul(BYTES_COUNTED_AS_ONE_SLOT), spend).is_some()
     }
 
     fn check_snapshot(state: &Executor<Self>, before: &Executor<Self>) -> Result<(), String> {
         if M::IS_BUILT_IN {
             return Ok(());
         }
+        let older_member = state.settings.as_deref().and_then(OlderMembers::find_in_cluster);
         for done in state
             .sessions
             .values()
@@ -179,14 +199,15 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
             .flat_map(|session| session.done.values())
         {
             if let Done::Applied(reply) = done {
-                check_reply_is_decodable::<M>(reply)?;
+                check_reply_is_decodable::<M>(reply).map_err(|why| FloatFindings::explain("a reply", reply, why))?;
+                check_is_readable_by(older_member, || "a reply".into(), reply)?;
             }
         }
         let initial = BTreeSet::from_iter(M::default().items(None).map(|(place, _)| place));
         let mut deleted = BTreeSet::new();
         for (place, item) in state.machine.changes(&before.machine) {
             match item {
-                Some(item) => check_item_is_decodable::<M>(&place, &item)?,
+                Some(item) => Self::check_item(&place, &item, older_member)?,
                 None if initial.contains(&place) => _ = deleted.insert(place),
                 None => {}
             }
@@ -207,19 +228,19 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
     }
 
     forward! {
-        fn apply(&mut self, sized: &Self::Command) -> M::Reply = Arc::make_mut(&mut self.0).apply(&sized.command);
-        fn put(&mut self, place: M::Place, item: M::Item) = Arc::make_mut(&mut self.0).put(place, item);
-        fn raise_level(&mut self, level: u32) = Arc::make_mut(&mut self.0).raise_level(level);
-        fn set_cluster_id(&mut self, cluster_id: u64) = Arc::make_mut(&mut self.0).set_cluster_id(cluster_id);
-        fn items(&self, after: Option<&M::Place>) -> impl Iterator<Item = (M::Place, M::Item)> = self.0.items(after);
+        fn apply(&mut self, sized: &Self::Command) -> M::Reply = self.0.get_mut().apply(&sized.command);
+        fn put(&mut self, place: M::Place, item: M::Item) = self.0.put(place, item);
+        fn raise_level(&mut self, level: u32) = self.0.get_mut().raise_level(level);
+        fn set_cluster_id(&mut self, cluster_id: u64) = self.0.get_mut().set_cluster_id(cluster_id);
+        fn items(&self, after: Option<&M::Place>) -> impl Iterator<Item = (M::Place, M::Item)> = self.0.get().items(after);
         fn size(sized: &Self::Command) -> usize = Self::cached_command_sizes(sized).on_wire;
         fn reply_size(reply: &M::Reply) -> usize = Self::max_of_estimate_and_encoded_size(M::reply_size(reply), reply);
         fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::max_of_estimate_and_encoded_size(M::item_size(at, item), &(at, item));
         fn highest_level() -> u32 = M::highest_level();
         fn draft() -> u32 = M::draft();
         fn command_level(sized: &Self::Command) -> u32 = M::command_level(&sized.command);
-        fn level(&self) -> u32 = self.0.level();
-        fn permissions_version(&self) -> u64 = self.0.permissions_version();
+        fn level(&self) -> u32 = self.0.peek(M::level);
+        fn permissions_version(&self) -> u64 = self.0.peek(M::permissions_version);
         fn is_final(reply: &M::Reply) -> bool = M::is_final(reply);
     }
 }
@@ -232,7 +253,7 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
     const IS_EMBEDDED: bool = true;
 
     fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (M::Place, Option<M::Item>)> + 'a {
-        (!Arc::ptr_eq(&self.0, &before.0)).then(|| self.0.changes(&before.0)).into_iter().flatten()
+        self.0.changes(&before.0)
     }
 
     /// Returns the state that background tasks get to see. This is normally an empty machine,
@@ -252,15 +273,15 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
         fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::unwrap_state_if_built_in(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
             Self::unwrap_state_if_built_in(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));
-        fn deduplicate_snapshot_item(&self, item: &mut M::Item) = self.0.deduplicate_snapshot_item(item);
-        fn history_bytes(&self) -> u64 = self.0.history_bytes();
-        fn state_bytes(&self) -> Option<u64> = self.0.state_bytes();
-        fn data_etcd_bytes(&self) -> u64 = self.0.data_etcd_bytes();
+        fn deduplicate_snapshot_item(&self, item: &mut M::Item) = self.0.peek(|machine| machine.deduplicate_snapshot_item(item));
+        fn history_bytes(&self) -> u64 = self.0.peek(M::history_bytes);
+        fn state_bytes(&self) -> Option<u64> = self.0.peek(M::state_bytes);
+        fn data_etcd_bytes(&self) -> u64 = self.0.peek(M::data_etcd_bytes);
         fn free_memory_bytes(state: &Executor<Self>) -> u64 = Self::unwrap_state_if_built_in(state).as_ref().map_or(u64::MAX, M::free_memory_bytes);
-        fn tombstones(&self) -> usize = self.0.tombstones();
+        fn tombstones(&self) -> usize = self.0.peek(M::tombstones);
         fn collect(keep: u64) -> Option<Self::Command> = M::collect(keep).map(SizedCommand::from);
-        fn floor(&self) -> u64 = self.0.floor();
-        fn set_floor(&mut self, floor: u64) = Arc::make_mut(&mut self.0).set_floor(floor);
+        fn floor(&self) -> u64 = self.0.peek(M::floor);
+        fn set_floor(&mut self, floor: u64) = self.0.get_mut().set_floor(floor);
         fn key(place: &M::Place) -> Option<Cow<'_, [u8]>> = M::key(place);
         fn write_item(place: &M::Place, item: &M::Item, to: Vec<u8>) -> Vec<u8> = M::write_item(place, item, to);
         fn read_item(key: &[u8], record: &[u8]) -> Result<(M::Place, M::Item), String> = M::read_item(key, record);

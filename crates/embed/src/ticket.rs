@@ -57,7 +57,7 @@ impl Ticket {
 }
 
 /// Replaces a file in a data directory with one line of text, atomically and durably.
-fn replace_file_with_line(path: &Path, line: impl fmt::Display) -> io::Result<()> {
+pub(crate) fn replace_file_with_line(path: &Path, line: impl fmt::Display) -> io::Result<()> {
     let written =
         NewFile::in_data_directory(path).and_then(|mut file| writeln!(file, "{line}").and_then(|()| file.finish(true)));
     written.map_err(|error| io::Error::new(error.kind(), format!("{} cannot be written: {error}", path.display())))

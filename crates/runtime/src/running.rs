@@ -18,6 +18,7 @@ use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::health::differing_state;
 use crate::node::health_samples::HealthMeasurements;
+use crate::node::task_thread::TaskThread;
 use crate::node::thread::Thread;
 use crate::node::{self, Ended, NodeHandle, ParticipationStatus, Peers, Settings, Status};
 use crate::options::{Options, TlsMode};
@@ -25,7 +26,6 @@ use crate::storage::disk::DiskStore;
 use crate::storage::{Store, refuse_network};
 use crate::telemetry::trace::Trace;
 use crate::tls::{self, Tls};
-use crate::transport::thread::PeerThread;
 use crate::transport::{self, AddressBook, Network, OwnNodeProperties, PeerRoster, tcp, udp};
 use crate::wire::codec::{Hello, PROTOCOL};
 use crate::wire::versions::state_digest_kind;
@@ -157,7 +157,7 @@ pub struct Running<M: Hosted> {
     /// The tasks that receive peer messages, and the maintenance tasks.
     background: Vec<Task<()>>,
     scrubbing: Option<ScrubThread>,
-    peer_thread: PeerThread,
+    peer_thread: TaskThread,
 }
 
 impl<M: Hosted> Running<M> {
@@ -224,7 +224,7 @@ impl<M: Hosted> Running<M> {
         let book = Arc::new(AddressBook { me: hello, addresses });
         let pins = Arc::new(pins);
         let transport_kind = own.transport.unwrap_or(config.transport);
-        let peer_thread = PeerThread::start()?;
+        let peer_thread = TaskThread::start("peers")?;
         let datagrams = match host::simulated() {
             // `NodeSockets` is released, and can hold only real UDP sockets.
             Some(host) => {

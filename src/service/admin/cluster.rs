@@ -8,17 +8,11 @@ use crate::service::store::{Store, supported_store_settings};
 use paxos_model::mvcc::{Mvcc, Required};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::leadership::{Transfer, TransferError};
 use paxos_runtime::cluster::level::{self, Next};
 use paxos_runtime::node::{Common, Consistency, Status, cluster_settings};
-use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::{Instant, timeout_at};
-
-/// How long to wait, in addition to two network round trips, before a request to transfer the
-/// leadership is sent again. The first request may have been lost.
-const HANDOVER_RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The cluster-wide settings, as one node sees them.
 pub(crate) struct ClusterSettings {
@@ -213,31 +207,17 @@ impl ClusterAdmin {
             return Err(UnavailableReason::NoLeader
                 .into_error("the leadership cannot be moved, because this node is the only member"));
         }
-        let successor = |status: &Status| leader_of(status).filter(|leader| *leader != self.node.about.node);
         let audited = self.audit.begin_record(
             context.caller,
             "move leader",
             to.map_or("to any node".into(), |to| format!("to node {to}")),
         );
-        loop {
-            self.node.transfer_leadership(to.map(|to| Id::from(to as usize)));
-            let retry_at = context.deadline.min(Instant::now() + HANDOVER_RETRY_PAUSE + 2 * self.node.timeouts().round);
-            let changed = timeout_at(retry_at, status.wait_for(|status| successor(status).is_some())).await;
-            match (changed.ok().and_then(|status| successor(&*status.ok()?)), to) {
-                (Some(new_leader), Some(to)) if new_leader != to => {
-                    return Err(UnavailableReason::NoLeader
-                        .into_error(format!("node {new_leader} became the leader instead of node {to}")));
-                }
-                (Some(new_leader), _) => return audited.finish_with_result(Ok(new_leader)),
-                (None, _) if retry_at == context.deadline => {
-                    // The outcome is unknown: a hung node may still take over when it resumes.
-                    let who = to.map_or("no other node took".into(), |to| format!("node {to} did not take"));
-                    return Err(Error::unknown_write_outcome(&format!(
-                        "{who} over in time: the intended leader may be down, or may still have to catch up"
-                    )));
-                }
-                (None, _) => {}
-            }
+        let transfer =
+            Transfer { from: self.node.about.node, to, deadline: context.deadline, round: self.node.timeouts().round };
+        match transfer.run(status, |to| self.node.transfer_leadership(to)).await {
+            Ok(new_leader) => audited.finish_with_result(Ok(new_leader)),
+            Err(TransferError::OtherLeader(why)) => Err(UnavailableReason::NoLeader.into_error(why)),
+            Err(TransferError::TimedOut(why)) => Err(Error::unknown_write_outcome(&why)),
         }
     }
 }

@@ -19,6 +19,7 @@ derive_value_traits! {
     pub(super) struct Named { pub(super) first: Shape, pub(super) second: Option<Option<()>> }
     #[serde(from = "(f32, f64)", into = "(f32, f64)")]
     pub(super) struct Floats(pub(super) u32, pub(super) u64);
+    pub(super) struct Measured { pub(super) load: Floats }
     #[serde(tag = "type")]
     pub(super) enum Tagged { Card { digits: u16 }, Cash }
     pub(super) struct Flat { #[serde(flatten)] pub(super) tagged: Tagged }
@@ -42,6 +43,7 @@ derive_value_traits! {
         Skipped { #[serde(skip)] cache: u8 },
         Omitted { #[serde(default, skip_serializing_if = "Option::is_none")] memo: Option<u8> },
         Units(Vec<()>),
+        InJson(Json<Measured>),
         Outdated(#[serde(deserialize_with = "decode_unless_next_version")] u8),
     }
 
@@ -54,6 +56,7 @@ derive_value_traits! {
         PutRandom,
         PutAtOneNode,
         Panic,
+        PutFloat(u64),
     }
 }
 
@@ -84,12 +87,31 @@ pub(super) fn number(number: u64) -> Shape {
     Shape::Unsigned((0, 0, 0, number, 0))
 }
 
+pub(super) fn in_json(short: f32, long: f64) -> Shape {
+    Shape::InJson(Json(Measured { load: (short, long).into() }))
+}
+
+/// A query panics while the state has this key.
+pub(super) const PANICS: Shape = Shape::Maybe(None);
+
 pub(super) fn put(key: u64) -> Command {
     Command::Put(number(key), Shape::Map([((number(key), 1), Shape::Empty)].into()))
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Shapes(pub(super) BTreeMap<Shape, Shape>);
+
+thread_local! {
+    /// The number of entries that clones of a `Shapes` have copied on this thread.
+    pub(super) static COPIED_ENTRIES: Cell<usize> = const { Cell::new(0) };
+}
+
+impl Clone for Shapes {
+    fn clone(&self) -> Shapes {
+        COPIED_ENTRIES.set(COPIED_ENTRIES.get() + self.0.len());
+        Shapes(self.0.clone())
+    }
+}
 
 impl StateMachine for Shapes {
     type Command = Command;
@@ -113,12 +135,14 @@ impl StateMachine for Shapes {
                 static ONCE: std::sync::Once = std::sync::Once::new();
                 ONCE.call_once(|| self.put(Shape::Empty, Shape::Empty));
             }
+            Command::PutFloat(bits) => self.put(Shape::Empty, in_json(0.0, f64::from_bits(bits))),
             Command::Panic => panic!("as commanded"),
         }
         None
     }
 
     fn query(&self, (): &()) -> usize {
+        assert!(!self.0.contains_key(&PANICS), "as the state says");
         self.0.len()
     }
 

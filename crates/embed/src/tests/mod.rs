@@ -4,7 +4,11 @@
 mod cluster;
 mod dependencies;
 mod failures;
+mod floats;
+mod hosting;
 mod lifecycle;
 mod machine;
+mod roles;
 mod shapes;
 mod snapshots;
+mod whole_state;

@@ -1,6 +1,6 @@
 //! Checks that every type in serde's data model survives the wire, the disk, a digest and a trace.
 
-use super::machine::{Command, Flat, Floats, Named, Newtype, Pair, Shape, Shapes, Tagged, UNREADABLE, Unit};
+use super::machine::{Command, Flat, Floats, Named, Newtype, Pair, Shape, Shapes, Tagged, UNREADABLE, Unit, in_json};
 use super::snapshots::{Follower, Machine, entry};
 use crate::{COMMAND_MAX, Json};
 use paxos_model::encoding::Digest;
@@ -22,6 +22,10 @@ fn any_shape() -> impl Strategy<Value = Shape> {
         any::<(bool, char, u32, u64)>().prop_map(|(a, b, c, d)| Shape::Scalars(a, b, (), Unit, Floats(c, d))),
         any::<(i8, i16, i32, i64, i128)>().prop_map(Shape::Signed),
         any::<(u8, u16, u32, u64, u128)>().prop_map(Shape::Unsigned),
+        (any::<u32>(), any::<u64>())
+            .prop_map(|(short, long)| (f32::from_bits(short), f64::from_bits(long)))
+            .prop_filter("finite", |(short, long)| short.is_finite() && long.is_finite())
+            .prop_map(|(short, long)| in_json(short, long)),
         any::<String>().prop_map(Shape::Text),
         any::<std::ffi::CString>().prop_map(Shape::Bytes),
         any::<u16>().prop_map(|digits| Shape::Wrapped(Json(Flat { tagged: Tagged::Card { digits } }))),

@@ -1,12 +1,12 @@
 //! Tests when a replica takes snapshots of a user's state machine.
 
 use super::machine::number;
-use super::machine::{Command, Shape, Shapes, put};
+use super::machine::{COPIED_ENTRIES, Command, Shape, Shapes, put};
 use crate::shared::{SharedMachine, SizedCommand};
 use crate::{Backup, Hosted, StateMachine};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
+use paxos_model::replica::message::{Act, Arrived, Entry, Message, MessageOf, Operation, OperationId, SessionId};
 use paxos_model::replica::{Mode, Options, Replica, State};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::disk::{DiskStore, peek_of};
@@ -69,7 +69,8 @@ fn after_any_five_commands_a_restart_restores_the_applied_state() {
             let State { durable, executor, .. } = &node.state;
             let read: Durable<Machine> = postcard::from_bytes(&postcard::to_stdvec(durable).unwrap()).unwrap();
             assert_eq!(node.replica.on_start(1.into(), &Some(Arc::new(read)), &mut Out::new()).executor, *executor);
-            let is_readable = command != Command::ReplyUnreadable && !executor.machine.0.0.contains_key(&Shape::Empty);
+            let is_readable =
+                command != Command::ReplyUnreadable && !executor.machine.0.get().0.contains_key(&Shape::Empty);
             assert_eq!(durable.log.is_empty(), is_readable, "{executor:?}");
             if depth > 1 {
                 visit(&node, depth - 1);
@@ -142,4 +143,40 @@ fn a_state_that_deleted_a_default_item_cannot_be_backed_up() {
     let save = |is_deleted| Backup::<Admin>::of(Admin { is_deleted }).save(data.path().join("backup"));
     save(false).unwrap();
     assert!(save(true).unwrap_err().to_string().contains("would come back"));
+}
+
+#[test]
+fn a_snapshot_in_many_chunks_is_not_copied_for_each_and_survives_a_restart_after_any() {
+    const ITEMS: u64 = 300;
+    let mut sender = Follower::new(2);
+    sender.decide(Command::Fill { items: ITEMS, bytes: 100 });
+    while sender.state.durable.snapshot.applied == 0 {
+        sender.decide(Command::Remove(Shape::Empty));
+    }
+    sender.replica.options.bytes_max = 1000;
+    for restart_after in [None, Some(1), Some(20)] {
+        let (mut sender, mut receiver) = (sender.clone(), Follower::empty(2));
+        let data = tempfile::tempdir().unwrap();
+        let open = || DiskStore::<Machine>::of_machine(data.path(), "c", 1, 8 << 20).unwrap();
+        let mut store = open();
+        store.load().unwrap();
+        COPIED_ENTRIES.set(0);
+        let mut chunks = 0;
+        while receiver.state.executor.applied == 0 {
+            let arriving = receiver.state.durable.arriving.clone();
+            let arriving = arriving.map(|it| Arrived { slot: it.executor.applied, after: it.after });
+            receiver.receive(sender.receive(Message::Fetch { from: 0, arriving }).remove(0));
+            store.commit(&receiver.state.durable).unwrap();
+            chunks += 1;
+            if restart_after == Some(chunks) {
+                drop(store);
+                store = open();
+                receiver.state = receiver.replica.on_start(1.into(), &store.load().unwrap(), &mut Out::new());
+            }
+        }
+        assert_eq!(receiver.state.executor, sender.state.executor);
+        assert!(chunks > 30 && COPIED_ENTRIES.get() <= ITEMS as usize, "{chunks} chunks, {}", COPIED_ENTRIES.get());
+        drop(store);
+        assert_eq!(peek_of::<Machine>(data.path()).unwrap().1.unwrap().snapshot, sender.state.executor);
+    }
 }

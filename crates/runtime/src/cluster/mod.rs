@@ -9,6 +9,8 @@ pub mod desired;
 pub mod history;
 #[doc(hidden)]
 pub mod labels;
+#[doc(hidden)]
+pub mod leadership;
 mod lease_quorum;
 pub mod leases;
 pub mod level;

@@ -15,6 +15,7 @@
 //! | whether it reads probes | flow control |
 //! | whether it lacks a quorum, and how much data it has | feature level 4 |
 //! | whether it reads delegations, the kind of its digests | release 0.5.0 |
+//! | whether it reads floats exactly | release 0.6.0 |
 //!
 //! An answer is either `Ok` followed by a handshake, or a [`Rejection`]. Some rejections are also
 //! followed by a handshake, from which the dialer may learn that its own data directory is wrong.
@@ -84,6 +85,8 @@ pub(crate) struct Handshake {
     /// to the leader: see `node/requests/delegation.rs`.
     pub(crate) reads_delegations: bool,
     pub(crate) digests: DigestKind,
+    /// Whether the sender can read every float in a `paxos_embed::Json`.
+    pub(crate) reads_exact_floats: bool,
 }
 
 fn append_serialized(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -122,6 +125,7 @@ impl Handshake {
             data_summary: decode_next(rest).unwrap_or_default(),
             reads_delegations: decode_next(rest).unwrap_or_default(),
             digests: decode_next(rest).unwrap_or_default(),
+            reads_exact_floats: decode_next(rest).unwrap_or_default(),
         })
     }
 
@@ -149,7 +153,7 @@ impl Handshake {
                 whole,
                 &(self.reads_probes, self.lacks_quorum, self.data_summary, self.reads_delegations),
             );
-            let whole = append_serialized(whole, &self.digests);
+            let whole = append_serialized(whole, &(self.digests, self.reads_exact_floats));
             if whole.len() <= HANDSHAKE_BYTES_MAX || hosts.pop_first().is_none() {
                 return whole;
             }
@@ -201,19 +205,15 @@ mod tests {
         let mut bytes = own.encode_into(Vec::new());
         bytes.push(9);
         assert_eq!(Handshake::decode(&bytes).as_ref(), Some(&own), "a later version may append more");
-        let of_0_4 = Handshake::decode(&bytes[..bytes.len() - 4]);
-        assert_eq!(of_0_4, Some(Handshake { reads_delegations: false, ..own.clone() }));
+        let of_0_5 = Handshake { reads_exact_floats: false, ..own.clone() };
+        assert_eq!(Handshake::decode(&bytes[..bytes.len() - 2]).as_ref(), Some(&of_0_5));
+        let of_0_4 = Handshake { reads_delegations: false, ..of_0_5 };
+        assert_eq!(Handshake::decode(&bytes[..bytes.len() - 5]).as_ref(), Some(&of_0_4));
         let (released, _) = postcard::take_from_bytes::<(Hello, Versions, HandshakeAdvertisement)>(&bytes).unwrap();
         assert_eq!(released, (me.clone(), Versions::OWN, own.advertised.clone()));
         assert_eq!(
             Handshake::decode(&append_serialized(Vec::new(), &released)),
-            Some(Handshake {
-                identity_part: None,
-                reads_reports: false,
-                reads_probes: false,
-                reads_delegations: false,
-                ..own.clone()
-            })
+            Some(Handshake { identity_part: None, reads_reports: false, reads_probes: false, ..of_0_4 })
         );
         let first = append_serialized(Vec::new(), &me);
         assert_eq!(Handshake::decode(&first).map(|read| read.versions), Some(Versions::RELEASED));

@@ -89,6 +89,7 @@ impl AddressBook {
             reads_reports: true,
             reads_probes: true,
             reads_delegations: true,
+            reads_exact_floats: true,
             digests: pins.versions.capabilities(self.me.from).digests,
             lacks_quorum,
             data_summary: pins.data_summary(),
@@ -149,6 +150,7 @@ impl AddressBook {
             it.draft = peer.draft;
             it.reads_reports = peer.reads_reports;
             it.digests = peer.digests;
+            it.reads_exact_floats = Some(peer.reads_exact_floats);
         });
         pins.predecessors.merge_advertised_predecessors(&peer.predecessors);
         pins.versions.record_and_check_versions(hello.from, *versions).map_err(HandshakeRefusal::Outright)?;

@@ -137,28 +137,7 @@ pub trait Hosted: StateMachine {
     ///
     /// The default compares all items.
     fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (Self::Place, Option<Self::Item>)> + 'a {
-        let mut old = before.items(None).peekable();
-        let mut new = self.items(None).peekable();
-        std::iter::from_fn(move || {
-            loop {
-                let order = match (old.peek(), new.peek()) {
-                    (None, None) => return None,
-                    (Some(_), None) => Ordering::Less,
-                    (None, Some(_)) => Ordering::Greater,
-                    (Some((old, _)), Some((new, _))) => old.cmp(new),
-                };
-                match order {
-                    Ordering::Less => return old.next().map(|(place, _)| (place, None)),
-                    Ordering::Greater => return new.next().map(|(place, item)| (place, Some(item))),
-                    Ordering::Equal => {
-                        let ((_, before), (place, now)) = old.next().zip(new.next())?;
-                        if before != now {
-                            return Some((place, Some(now)));
-                        }
-                    }
-                }
-            }
-        })
+        changed_items(before.items(None), self.items(None))
     }
 
     /// Whether `command` adds data, so that it is refused while the disk is nearly full. Must be
@@ -348,6 +327,36 @@ pub trait Hosted: StateMachine {
     fn read_item(_key: &[u8], record: &[u8]) -> Result<(Self::Place, Self::Item), String> {
         decode_exact(record)
     }
+}
+
+/// Compares two ordered lists of snapshot items, as [`Hosted::changes`] does by default.
+#[doc(hidden)]
+pub fn changed_items<P: Ord, I: Eq>(
+    old: impl Iterator<Item = (P, I)>,
+    new: impl Iterator<Item = (P, I)>,
+) -> impl Iterator<Item = (P, Option<I>)> {
+    let mut old = old.peekable();
+    let mut new = new.peekable();
+    std::iter::from_fn(move || {
+        loop {
+            let order = match (old.peek(), new.peek()) {
+                (None, None) => return None,
+                (Some(_), None) => Ordering::Less,
+                (None, Some(_)) => Ordering::Greater,
+                (Some((old, _)), Some((new, _))) => old.cmp(new),
+            };
+            match order {
+                Ordering::Less => return old.next().map(|(place, _)| (place, None)),
+                Ordering::Greater => return new.next().map(|(place, item)| (place, Some(item))),
+                Ordering::Equal => {
+                    let ((_, before), (place, now)) = old.next().zip(new.next())?;
+                    if before != now {
+                        return Some((place, Some(now)));
+                    }
+                }
+            }
+        }
+    })
 }
 
 /// Shortens a key that is longer than `KEY_BYTES_MAX` by replacing its end with a hash.

@@ -215,9 +215,13 @@ impl<M: Hosted> NodeHandle<M> {
     ///
     /// If no thread is running the node loop, the calling thread does the work. Returns false if
     /// `inspection` is dropped, because the queue is full or the node has stopped.
-    pub(crate) fn inspect(&self, inspection: impl FnOnce(&State<M>, Participation) + Send + 'static) -> bool {
-        if let Ok(event_loop) = self.shared.event_loop.try_lock() {
-            return event_loop.as_ref().map(|event_loop| event_loop.inspect(inspection)).is_some();
+    #[doc(hidden)]
+    pub fn inspect(&self, inspection: impl FnOnce(&State<M>, Participation) + Send + 'static) -> bool {
+        if let Ok(event_loop) = self.shared.event_loop.try_lock()
+            && let Some(event_loop) = event_loop.as_ref()
+        {
+            event_loop.inspect(inspection);
+            return true;
         }
         let is_queued = self.inspections.try_send(Box::new(inspection)).is_ok();
         self.ring();

@@ -55,6 +55,8 @@ mod run;
 mod shared_loop;
 pub(crate) mod side_frame;
 mod stale_snapshot;
+#[doc(hidden)]
+pub mod task_thread;
 pub(crate) mod thread;
 
 pub use crate::compat::driver::{Ended, Order, Report, start};

@@ -23,7 +23,6 @@ mod network;
 pub(crate) mod peers;
 pub(crate) mod probe;
 pub mod tcp;
-pub(crate) mod thread;
 pub mod udp;
 
 pub use crate::identity::address_book::AddressBook;

@@ -84,6 +84,7 @@ pub(crate) struct PeerCapabilities {
     /// space. Older releases close the connection when they receive such a report.
     pub(crate) reads_reports: bool,
     pub(crate) digests: DigestKind,
+    pub(crate) reads_exact_floats: Option<bool>,
     /// How many connections the peer has to this node.
     connections: usize,
     /// The largest snapshot interval, in log slots, that the peer's disk has space for.
@@ -151,6 +152,12 @@ impl PeerVersions {
         let which = if is_older { "a later draft than" } else { "draft" };
         let version = format!("{} (with {which} {draft} of feature level {level})", env!("CARGO_PKG_VERSION"));
         Err(Rejection::Versions(is_older, version))
+    }
+
+    /// Whether `peer` can read every float in a `paxos_embed::Json`. `None` before a handshake.
+    #[doc(hidden)]
+    pub fn reads_exact_floats(&self, peer: u64) -> Option<bool> {
+        self.capabilities(peer).reads_exact_floats
     }
 
     /// Returns the versions that this node supports.

@@ -18,16 +18,35 @@ pub struct Digest {
     pub bytes: usize,
     /// The index of the next field or element.
     next_index: u64,
+    /// Whether this is a part of a value that [`Digest::UNORDERED`] wraps.
+    ignores_order: bool,
 }
 
 impl Digest {
+    /// Within a newtype struct of this name, the order of a list or a map does not affect the hash.
+    /// Equal values of a `HashMap` or a `HashSet` then have equal hashes.
+    #[doc(hidden)]
+    pub const UNORDERED: &str = "paxos::Unordered";
+
     /// Adds `value` to the hash. A value that cannot be serialized counts as empty.
     pub fn push<T: Serialize + ?Sized>(&mut self, value: &T) {
-        let part = value.serialize(Digest::default()).unwrap_or_default();
+        let part = self.of_part(value);
         self.next_index += 1;
         if part.bytes > 0 {
             *self = Digest { bytes: self.bytes + part.bytes, ..self.mix_word(self.next_index).mix_word(part.hash) };
         }
+    }
+
+    fn of_part<T: Serialize + ?Sized>(self, value: &T) -> Digest {
+        value.serialize(Digest { ignores_order: self.ignores_order, ..Digest::default() }).unwrap_or_default()
+    }
+
+    /// Adds an element of a list, or an entry of a map, so that its position does not matter.
+    fn push_unordered<T: Serialize + ?Sized>(&mut self, value: &T) {
+        let part = self.of_part(value).mix_word(0);
+        self.hash = self.hash.wrapping_add(part.hash);
+        self.bytes += part.bytes;
+        self.next_index += 1;
     }
 
     fn mix_word(self, word: u64) -> Digest {
@@ -91,7 +110,7 @@ impl Serializer for Digest {
         serialize_unit() => self;
         serialize_unit_struct(_: &str) => self;
         serialize_unit_variant(_: &str, index: u32, _: &str) => self.with_value_appended(&index);
-        serialize_newtype_struct<T>(_: &str, value: &T) => value.serialize(self)?;
+        serialize_newtype_struct<T>(name: &str, value: &T) => value.serialize(Digest { ignores_order: self.ignores_order || name == Digest::UNORDERED, ..self })?;
         serialize_newtype_variant<T>(_: &str, index: u32, _: &str, value: &T) => self.with_value_appended(&index).with_value_appended(value);
         serialize_seq(_: Option<usize>) => self;
         serialize_tuple(_: usize) => self;
@@ -103,12 +122,57 @@ impl Serializer for Digest {
     }
 }
 
-/// Implements serde's traits for compound values, such as `SerializeSeq`, one trait for each line
-/// of the macro's input. If a line ends in `true`, that implementation also hashes the number of
-/// elements. Sequences and maps need the count, because an element that is zero or empty would
-/// otherwise not affect the hash.
+impl ser::SerializeSeq for Digest {
+    type Ok = Digest;
+    type Error = Error;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        if self.ignores_order {
+            self.push_unordered(value)
+        } else {
+            self.push(value)
+        }
+        Ok(())
+    }
+
+    /// Adds the number of elements, because one that is zero or empty does not affect the hash.
+    fn end(self) -> Result<Digest, Error> {
+        Ok(self.mix_number(self.next_index.into()))
+    }
+}
+
+impl ser::SerializeMap for Digest {
+    type Ok = Digest;
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        ser::SerializeSeq::serialize_element(self, key)
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        ser::SerializeSeq::serialize_element(self, value)
+    }
+
+    fn serialize_entry<K: Serialize + ?Sized, V: Serialize + ?Sized>(
+        &mut self,
+        key: &K,
+        value: &V,
+    ) -> Result<(), Error> {
+        if self.ignores_order {
+            self.push_unordered(&(key, value));
+            return Ok(());
+        }
+        self.serialize_key(key).and_then(|()| self.serialize_value(value))
+    }
+
+    fn end(self) -> Result<Digest, Error> {
+        ser::SerializeSeq::end(self)
+    }
+}
+
+/// Implements serde's traits for tuples and structs, one trait for each line of the macro's input.
 macro_rules! impl_compound_serializers {
-    ($($name:ident: $($method:ident($($field:ty)?)),+ $(, ~$skip:ident)?; $counts:literal)*) => {$(
+    ($($name:ident: $($method:ident($($field:ty)?)),+ $(, ~$skip:ident)?;)*) => {$(
         impl ser::$name for Digest {
             type Ok = Digest;
             type Error = Error;
@@ -124,18 +188,16 @@ macro_rules! impl_compound_serializers {
             })?
 
             fn end(self) -> Result<Digest, Error> {
-                Ok(if $counts { self.mix_number(self.next_index.into()) } else { self })
+                Ok(self)
             }
         }
     )*};
 }
 
 impl_compound_serializers! {
-    SerializeSeq: serialize_element(); true
-    SerializeMap: serialize_key(), serialize_value(); true
-    SerializeTuple: serialize_element(); false
-    SerializeTupleStruct: serialize_field(); false
-    SerializeTupleVariant: serialize_field(); false
-    SerializeStruct: serialize_field(&str), ~skip_field; false
-    SerializeStructVariant: serialize_field(&str), ~skip_field; false
+    SerializeTuple: serialize_element();
+    SerializeTupleStruct: serialize_field();
+    SerializeTupleVariant: serialize_field();
+    SerializeStruct: serialize_field(&str), ~skip_field;
+    SerializeStructVariant: serialize_field(&str), ~skip_field;
 }

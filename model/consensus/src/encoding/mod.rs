@@ -101,7 +101,7 @@ fn encoding_error(problem: &str) -> String {
     format!(
         "{problem}. The encoding stores no field names or types, so it does not support serde's `tag`, `untagged`, \
          `flatten` and `skip_serializing_if`. It also rejects long lists of empty values, such as a `Vec<()>`. Avoid \
-         these, or wrap the type in `paxos_embed::Json`. That wrapper requires map keys to be strings or numbers, and \
-         fewer than 128 levels of nesting"
+         these, or wrap the type in `paxos_embed::Json`. That wrapper requires map keys to be strings or numbers, finite \
+         floats, and fewer than 128 levels of nesting"
     )
 }

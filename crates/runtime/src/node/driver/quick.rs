@@ -54,8 +54,10 @@ impl<M: Hosted> ReplicaDriver<M> {
         // Snapshots are slow: taking one frees all log entries that it covers, and committing it
         // frees the old snapshot.
         let snapshot_interval = state.executor.snapshot_every(&self.replica.options);
-        let is_between_snapshots = unapplied.start % snapshot_interval + 1 + (INLINE_OPERATIONS_MAX as u64)
-            < snapshot_interval
+        // An interval of 0 means that there are no regular snapshots.
+        let position = unapplied.start.checked_rem(snapshot_interval);
+        let is_between_snapshots = position
+            .is_none_or(|position| position + 1 + (INLINE_OPERATIONS_MAX as u64) < snapshot_interval)
             && self.stored.snapshot.applied == state.durable.snapshot.applied;
         M::HAS_QUICK_QUERIES
             && is_between_snapshots

@@ -16,8 +16,12 @@ use heed::{Env, EnvFlags, EnvOpenOptions, RwTxn, WithoutTls};
 use rustix::io::Errno;
 use std::fs;
 use std::io;
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+
+/// Linux's default ceiling on the descriptors of a process.
+const DESCRIPTORS_SEARCHED_MAX: i32 = 1 << 20;
 
 /// The size of LMDB's memory map, as a multiple of the store's configured size limit.
 ///
@@ -83,7 +87,33 @@ fn open_lmdb_environment(
     // SAFETY: only the process that holds the lock file changes the data file, through this
     // environment. Other processes either read a clone of the file, or register in LMDB's reader
     // table, which keeps the pages that they read from being overwritten.
-    unsafe { options.open(path) }
+    let env = unsafe { options.open(path) }?;
+    close_on_exec(&env.try_clone_inner_file()?)?;
+    Ok(env)
+}
+
+/// Keeps child processes from inheriting LMDB's descriptor of `file`. LMDB opens it without
+/// `O_CLOEXEC`, and `heed` returns only a duplicate of the descriptor.
+#[allow(unsafe_code, reason = "Rust has no safe way to use a descriptor that a C library owns")]
+fn close_on_exec(file: &fs::File) -> io::Result<()> {
+    let wanted = rustix::fs::fstat(file)?;
+    // A new descriptor gets the lowest free number, so that of LMDB is usually just below.
+    let numbers = (0..file.as_raw_fd()).rev().chain(file.as_raw_fd() + 1..DESCRIPTORS_SEARCHED_MAX);
+    for number in numbers {
+        // SAFETY: the calls accept any number, and fail if it is not open. A flag is set only on a
+        // descriptor of the store's own file.
+        unsafe {
+            let mut found = std::mem::zeroed::<libc::stat>();
+            if libc::fcntl(number, libc::F_GETFD) == 0
+                && libc::fstat(number, &raw mut found) == 0
+                && (found.st_dev, found.st_ino) == (wanted.st_dev, wanted.st_ino)
+            {
+                libc::fcntl(number, libc::F_SETFD, libc::FD_CLOEXEC);
+                break;
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Commits a write transaction so that it survives a power cut.

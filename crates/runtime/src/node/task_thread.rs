@@ -1,7 +1,8 @@
-//! The thread that talks to peers.
+//! A thread with a tokio runtime of its own, for tasks that must not depend on other threads.
 //!
-//! It is separate from the threads that serve clients. Encoding a large answer can occupy a client
-//! thread for longer than an election timeout, and heartbeats would stay unread meanwhile.
+//! One talks to peers: encoding a large answer can occupy a client thread for longer than an
+//! election timeout, and heartbeats would stay unread meanwhile. An embedded node has a second one
+//! for its background tasks, because its host may drop its runtime, or not drive it.
 
 use crate::host::{self, DatagramSocket, Process};
 use crate::node::thread_spawn_error;
@@ -14,9 +15,10 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
-/// The handle of the thread that does the network I/O with other nodes. Dropping the handle ends
-/// the thread and all its tasks.
-pub(crate) enum PeerThread {
+/// The handle of a thread that runs tasks. Dropping the handle ends the thread and all its tasks.
+pub struct TaskThread(Kind);
+
+enum Kind {
     Real {
         /// The handle of the thread's tokio runtime.
         runtime: Handle,
@@ -28,10 +30,11 @@ pub(crate) enum PeerThread {
     Simulated(Process),
 }
 
-impl PeerThread {
-    pub(crate) fn start() -> Result<PeerThread, String> {
+impl TaskThread {
+    /// Starts a thread with this name.
+    pub fn start(name: &str) -> Result<TaskThread, String> {
         if let Some(process) = Process::current() {
-            return Ok(PeerThread::Simulated(process.new_task_group()));
+            return Ok(TaskThread(Kind::Simulated(process.new_task_group())));
         }
         let (keep_alive, ended) = oneshot::channel();
         let (open, closed) = oneshot::channel();
@@ -46,41 +49,41 @@ impl PeerThread {
             }
             Err(error) => drop(handle_sender.send(Err(format!("cannot start: {error}")))),
         };
-        group::spawn_thread_in_group("peers", work).map_err(|error| thread_spawn_error(&error))?;
-        let runtime =
-            handle_receiver.recv().map_err(|_| "the thread that handles the connections to peers has panicked")??;
-        Ok(PeerThread::Real { runtime, keep_alive: Some(keep_alive), closed })
+        group::spawn_thread_in_group(name, work).map_err(|error| thread_spawn_error(&error))?;
+        let runtime = handle_receiver.recv().map_err(|_| format!("the thread `{name}` has panicked"))??;
+        Ok(TaskThread(Kind::Real { runtime, keep_alive: Some(keep_alive), closed }))
     }
 
-    /// Runs `work` on the calling thread. The tasks and sockets that it creates belong to the peer
+    /// Runs `work` on the calling thread. The tasks and sockets that it creates belong to this
     /// thread.
-    pub(crate) fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
-        match self {
-            PeerThread::Real { runtime, .. } => {
+    pub fn enter<T>(&self, work: impl FnOnce() -> T) -> T {
+        match &self.0 {
+            Kind::Real { runtime, .. } => {
                 let _entered = runtime.enter();
                 work()
             }
-            PeerThread::Simulated(tasks) => tasks.enter(work),
+            Kind::Simulated(tasks) => tasks.enter(work),
         }
     }
 
-    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
+    /// Runs `task` on this thread.
+    pub fn spawn<T: Send + 'static>(&self, task: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
         self.enter(|| host::spawn(task))
     }
 
     /// Ends the thread, and waits until the sockets of its tasks are closed.
     pub(crate) async fn shut_down(mut self) {
         self.begin_shutdown();
-        match &mut self {
-            PeerThread::Real { closed, .. } => drop(closed.await),
-            PeerThread::Simulated(tasks) => tasks.ended().await,
+        match &mut self.0 {
+            Kind::Real { closed, .. } => drop(closed.await),
+            Kind::Simulated(tasks) => tasks.ended().await,
         }
     }
 
     fn begin_shutdown(&mut self) {
-        match self {
-            PeerThread::Real { keep_alive, .. } => *keep_alive = None,
-            PeerThread::Simulated(tasks) => tasks.kill(),
+        match &mut self.0 {
+            Kind::Real { keep_alive, .. } => *keep_alive = None,
+            Kind::Simulated(tasks) => tasks.kill(),
         }
     }
 
@@ -92,7 +95,7 @@ impl PeerThread {
     }
 }
 
-impl Drop for PeerThread {
+impl Drop for TaskThread {
     fn drop(&mut self) {
         self.begin_shutdown();
     }

@@ -1,6 +1,11 @@
 //! A wrapper that encodes a value as JSON, with its field names, inside the otherwise compact
 //! binary encoding.
 
+mod floats;
+mod non_finite;
+
+pub(crate) use floats::FloatFindings;
+
 use serde::de::{self, DeserializeOwned};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 use std::ops::{Deref, DerefMut};
@@ -9,7 +14,8 @@ use std::ops::{Deref, DerefMut};
 ///
 /// Use this wrapper for a type that has serde's `default`, `tag`, `untagged`, `flatten` or
 /// `skip_serializing_if`, or that will get more fields. The keys of its maps must be strings or
-/// numbers. Wrapping a type changes its encoding, so wrap it before it is first stored.
+/// numbers, and its floats must be finite. Wrapping a type changes its encoding, so wrap it before
+/// it is first stored.
 ///
 /// In human-readable formats, such as JSON itself, the wrapper is transparent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,7 +28,7 @@ impl<T: Serialize> Serialize for Json<T> {
         if serializer.is_human_readable() {
             return self.0.serialize(serializer);
         }
-        serializer.serialize_str(&serde_json::to_string(&self.0).map_err(ser::Error::custom)?)
+        serializer.serialize_str(&floats::to_json(&self.0).map_err(ser::Error::custom)?)
     }
 }
 
@@ -31,7 +37,7 @@ impl<'de, T: DeserializeOwned> Deserialize<'de> for Json<T> {
         if deserializer.is_human_readable() {
             return T::deserialize(deserializer).map(Json);
         }
-        serde_json::from_str(&String::deserialize(deserializer)?).map(Json).map_err(de::Error::custom)
+        floats::from_json(&String::deserialize(deserializer)?).map(Json).map_err(de::Error::custom)
     }
 }
 

@@ -1,0 +1,75 @@
+//! Tests floats inside `Json`. `tests/released/roll_library.py` tests them beside release 0.5.
+
+use super::cluster::{TestCluster, until_health, write};
+use super::machine::{Command, Shape, in_json};
+use crate::json::FloatFindings;
+use crate::{Error, Warning};
+use paxos_model::encoding::check_round_trip;
+use std::fs;
+
+/// Release 0.5 reads this as 0.9092974268256816.
+const MISREAD: f64 = 0.909_297_426_825_681_7;
+
+#[test]
+fn finite_floats_read_back_exactly() {
+    let edges = [0.0, -0.0, 5e-324, f64::MIN_POSITIVE, f64::MAX, f64::MIN, 1e15, 1e16, 1e-5, 1e23];
+    let mut misread = 0;
+    for float in edges.into_iter().chain((0..10_000).map(|number| f64::from(number).sin())) {
+        let value = in_json((float as f32).clamp(f32::MIN, f32::MAX), float);
+        assert_eq!(check_round_trip(&value, 100, 64), Ok(()), "{float}");
+        misread += usize::from(FloatFindings::of(&value).misread_by_0_5.is_some());
+    }
+    assert!((500..2000).contains(&misread), "{misread}");
+}
+
+#[test]
+fn only_a_text_that_release_0_5_would_misread_has_another_encoding() {
+    let text = |float| String::from_utf8(postcard::to_stdvec(&in_json(0.5, float)).unwrap()[2..].into()).unwrap();
+    assert_eq!(text(0.1), r#"{"load":[0.5,0.1]}"#);
+    assert_eq!(text(MISREAD), r#"={"load":[0.5,0.9092974268256817]}"#);
+}
+
+#[tokio::test]
+async fn other_floats_are_refused_by_name() {
+    let cluster = TestCluster::new(1);
+    let [node] = cluster.start().await;
+    for (float, name) in [(f64::NAN, "NaN"), (f64::INFINITY, "inf"), (f64::NEG_INFINITY, "-inf")] {
+        let refused = node.write(Command::Put(Shape::Empty, in_json(0.0, float))).await;
+        let expected = format!("the command has the float {name} in the field `load`");
+        assert!(matches!(&refused, Err(Error::NotDone(why)) if why.contains(&expected)), "{refused:?}");
+    }
+    node.write(Command::PutFloat(f64::NAN.to_bits())).await.unwrap();
+    let why = node.handle().backup().await.unwrap().save(cluster.path("backup")).unwrap_err().to_string();
+    assert!(why.contains("the item at Empty has the float NaN"), "{why}");
+}
+
+#[tokio::test]
+async fn a_member_counts_as_older_from_an_upgrade_until_it_is_heard() {
+    let cluster = TestCluster::new(3);
+    let [a, b, c] = cluster.start().await;
+    let put = || Command::Put(Shape::Empty, in_json(0.0, MISREAD));
+    c.stop().await.unwrap();
+    a.stop().await.unwrap();
+    let a = cluster.open(0).await;
+    a.write(put()).await.unwrap();
+    a.stop().await.unwrap();
+
+    // Release 0.5 does not write this file.
+    fs::remove_file(cluster.path("0/peer-releases.json")).unwrap();
+    let a = cluster.open(0).await;
+    write(&a, 0..1).await;
+    let refused = a.write(put()).await;
+    assert!(matches!(&refused, Err(Error::NotDone(why)) if why.contains("node 2 would misread")), "{refused:?}");
+    a.write(Command::Remove(Shape::Empty)).await.unwrap();
+    write(&a, 0..20).await;
+    a.write(Command::PutFloat(MISREAD.to_bits())).await.unwrap();
+    write(&a, 0..20).await;
+    let names_member = |it: &Warning| matches!(it, Warning::NoSnapshot(why) if why.contains("node 2 would misread"));
+    until_health(&a.handle(), |health| health.warnings.iter().any(names_member)).await;
+
+    let c = cluster.open(2).await;
+    while a.write(put()).await.is_err() || a.handle().health().borrow().warnings.iter().any(names_member) {
+        write(&c, 0..1).await;
+    }
+    assert_eq!(b.handle().state().await.unwrap().0[&Shape::Empty], in_json(0.0, MISREAD));
+}

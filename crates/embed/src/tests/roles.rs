@@ -1,0 +1,47 @@
+//! Tests learners, moving the leader, and reads at a node that is alone.
+
+use super::cluster::{TestCluster, until_health, until_voters, write};
+use super::machine::Shapes;
+use crate::{Error, Node, NodeState};
+
+#[tokio::test]
+async fn a_learner_neither_votes_nor_leads_until_it_is_promoted() {
+    let cluster = TestCluster::new(1);
+    let [first] = cluster.start().await;
+    let ticket = first.handle().add_learner(&cluster.addresses[1]).await.unwrap();
+    assert_eq!(first.handle().add_learner(&cluster.addresses[1]).await.as_ref(), Ok(&ticket));
+    let second = Node::<Shapes>::join(&cluster.config, ticket, cluster.path(1)).await.unwrap();
+    write(&second, 0..20).await;
+    let [a, b] = [&first, &second].map(Node::handle);
+    assert_eq!(
+        Vec::from_iter(b.members().iter().map(|it| (it.is_voter, it.stays_learner))),
+        [(true, false), (false, true)]
+    );
+    assert_eq!(a.move_leader(Some(1)).await, Err(Error::NotDone("node 1 is not a voter".into())));
+    assert!(a.demote(0).await.is_err_and(|error| error.to_string().contains("no voter")));
+
+    b.promote(1).await.unwrap();
+    until_voters(&a, &[0, 1]).await;
+    assert!(b.move_leader(Some(1)).await.is_err_and(|error| error.to_string().contains("node 0 leads")));
+    assert_eq!(a.move_leader(Some(1)).await, Ok(1));
+    until_health(&b, |health| health.state == NodeState::Leading).await;
+    assert_eq!(b.status().borrow().role, "leader");
+    assert_eq!(b.move_leader(None).await, Ok(0));
+    a.demote(1).await.unwrap();
+    assert!(a.members()[1].stays_learner);
+}
+
+#[tokio::test]
+async fn a_restarted_node_reads_its_stored_state_without_a_majority() {
+    let cluster = TestCluster::new(3);
+    let nodes: [_; 3] = cluster.start().await;
+    write(&nodes[0], 0..30).await;
+    for node in nodes {
+        node.stop().await.unwrap();
+    }
+    let node = cluster.open(0).await;
+    let handle = node.handle();
+    assert_eq!(handle.read_local_may_go_back(()).await, Ok(30));
+    node.stop().await.unwrap();
+    assert!(handle.read_local_may_go_back(()).await.is_err_and(|error| error.to_string().contains("has ended")));
+}

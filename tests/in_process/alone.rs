@@ -1,0 +1,34 @@
+//! Tests a lone node that a program has put together from the parts of the runtime.
+
+use paxos::Msg;
+use paxos::model::kv::{Command, Put};
+use paxos::model::replica::Options;
+use paxos::model::replica::configuration::Configuration;
+use paxos::model::replica::message::{Act, Outcome, Request};
+use paxos::node::{ClientAnswer, Peers, Settings, start};
+use paxos::storage::memory::MemoryStore;
+use stateright::actor::Id;
+use std::sync::Arc;
+
+struct Nobody;
+
+impl Peers for Nobody {
+    fn send(&self, _: Id, _: Msg) {}
+}
+
+#[test]
+fn a_node_that_never_takes_a_snapshot_answers() {
+    let options = Options { snapshot_every: 0, ..Options::default() };
+    let settings = Settings { id: Id::from(0), configuration: Configuration::of_voters(1), options, inputs_max: 100 };
+    let (node, thread) = start(settings, MemoryStore::new("alone", 0), Arc::new(Nobody), None).unwrap();
+    // Which thread handles a commit depends on timing, so there are many.
+    for _ in 0..300 {
+        let puts = vec![Put { key: "k".into(), val: "v".into(), ver: None }];
+        let write = Request::Write { session: None, act: Act::Apply(Command::Write { puts, atomic: false }) };
+        let answer = node.request(write, 30_000).unwrap().blocking_recv();
+        assert!(matches!(answer, Ok(ClientAnswer::Outcome(Outcome::Done(_)))), "{answer:?}");
+    }
+    assert_eq!(node.status().borrow().snapshot, 0);
+    node.stop();
+    thread.join().unwrap().unwrap();
+}
