@@ -5,8 +5,10 @@
 //! each has taken three more snapshots. It sends one write at a time, because batches would spread
 //! the cost of a snapshot over more writes. Finally, a second node joins each cluster.
 //!
+//! Also, states of 100 MB and 1 GB, with values of 1 KiB, each take a snapshot and are joined.
+//!
 //! The exit status is 1 if a write at any size takes more than twice the CPU time of a write at the
-//! smallest size.
+//! smallest size, or if the join of 1 GB takes more than twelve times as long as that of 100 MB.
 
 #![allow(clippy::disallowed_methods, reason = "it measures time")]
 
@@ -14,6 +16,7 @@ use paxos_embed::{Backup, Config, Hosted, Node, StateMachine};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -21,6 +24,9 @@ const SIZES: [u64; 3] = [10, 100_000, 1_000_000];
 /// The number of writes to one node before the client moves to the next. It is chosen so that no
 /// snapshot coincides with the end of a turn.
 const WRITES_PER_TURN: u64 = 4096;
+const JOINED_MEGABYTES: [u64; 2] = [100, 1000];
+const JOINED_VALUE_BYTES: usize = 1024;
+const JOIN_RATIO_MAX: f64 = 12.0;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Names(BTreeMap<u64, String>);
@@ -74,8 +80,68 @@ fn cpu() -> Result<Duration, Box<dyn Error>> {
     Ok(Duration::from_secs(stat.utime + stat.stime) / u32::try_from(procfs::ticks_per_second())?)
 }
 
+/// Returns the memory of this process without mapped files, in megabytes.
+fn memory_mb() -> Result<u64, Box<dyn Error>> {
+    Ok(procfs::process::Process::myself()?.status()?.rssanon.unwrap_or(0) * 1024 / 1_000_000)
+}
+
+/// Adds a member, and returns it with the time until it has applied what `node` has.
+async fn join(
+    config: &Config,
+    node: &Node<Names>,
+    directory: PathBuf,
+) -> Result<(Node<Names>, Duration), Box<dyn Error>> {
+    let ticket = node.handle().add(&free_address()?).await?;
+    let begin = Instant::now();
+    let new = Node::<Names>::join(config, ticket, directory).await?;
+    let applied = node.status().borrow().applied;
+    tokio::time::timeout(Duration::from_secs(600), new.status().wait_for(|status| status.applied >= applied)).await??;
+    Ok((new, begin.elapsed()))
+}
+
+/// Prints the row for a state of this size, and returns the time of the join.
+async fn measure_join(megabytes: u64) -> Result<Duration, Box<dyn Error>> {
+    let data = tempfile::tempdir()?;
+    let config = Config::new("bench", ["127.0.0.1:0"]);
+    let value = "v".repeat(JOINED_VALUE_BYTES);
+    let entries = megabytes * 1_000_000 / JOINED_VALUE_BYTES as u64;
+    let state = Backup::of(Names((0..entries).map(|key| (key, value.clone())).collect()));
+    let node = Node::<Names>::restore(&config, state, &free_address()?, data.path().join("first")).await?;
+    node.write((0, value.clone())).await?;
+    let memory_mb = memory_mb()?;
+    // A long log brings on a snapshot. The write after it copies the state.
+    let (status, mut pause, mut writes_after) = (node.status(), Duration::ZERO, 0);
+    let first_snapshot = status.borrow().snapshot;
+    while writes_after < 3 {
+        let begin = Instant::now();
+        node.write((0, value.repeat(256))).await?;
+        pause = pause.max(begin.elapsed());
+        writes_after += u32::from(status.borrow().snapshot > first_snapshot);
+    }
+    let before = cpu()?;
+    let (new, time) = join(&config, &node, data.path().join("new")).await?;
+    let cpu_s = (cpu()? - before).as_secs_f64();
+    println!("| {megabytes} | {memory_mb} | {} | {:.1} | {cpu_s:.1} |", pause.as_millis(), time.as_secs_f64());
+    new.stop().await?;
+    node.stop().await?;
+    Ok(time)
+}
+
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<ExitCode, Box<dyn Error>> {
+    // The joins come first, because the allocator keeps what earlier nodes have freed.
+    println!("| state, MB | memory of a node, MB | pause of a snapshot, ms | join, s | its CPU at both nodes, s |");
+    println!("|---|---|---|---|---|");
+    let [small, large] = JOINED_MEGABYTES;
+    let (small, large) = (measure_join(small).await?, measure_join(large).await?);
+    let join_ratio = large.div_duration_f64(small);
+    println!("\nThe larger join takes {join_ratio:.1} times as long (at most {JOIN_RATIO_MAX}).\n");
+    let are_writes_cheap = measure_writes().await?;
+    Ok(u8::from(!are_writes_cheap || join_ratio > JOIN_RATIO_MAX).into())
+}
+
+/// Prints the table of writes, and returns whether their cost is independent of the state's size.
+async fn measure_writes() -> Result<bool, Box<dyn Error>> {
     let data = tempfile::tempdir()?;
     let config = Config::new("bench", ["127.0.0.1:0"]);
     let mut runs = Vec::new();
@@ -107,12 +173,7 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
     println!("|---|---|---|---|---|---|---|");
     let ratio = |measured: &Measured| measured.cpu.div_duration_f64(runs[0].2.cpu);
     for (size, node, measured) in &runs {
-        let ticket = node.handle().add(&free_address()?).await?;
-        let begin = Instant::now();
-        let new = Node::<Names>::join(&config, ticket, data.path().join(format!("{size}-new"))).await?;
-        let applied = node.status().borrow().applied;
-        tokio::time::timeout(Duration::from_secs(600), new.status().wait_for(|status| status.applied >= applied))
-            .await??;
+        let (_new, join_time) = join(&config, node, data.path().join(format!("{size}-new"))).await?;
         let snapshots = measured.snapshots.len() - 1;
         let micros = measured.cpu.as_micros() / u128::from(measured.writes);
         println!(
@@ -120,8 +181,8 @@ async fn main() -> Result<ExitCode, Box<dyn Error>> {
             measured.writes,
             ratio(measured),
             measured.longest.as_millis(),
-            begin.elapsed().as_secs_f64()
+            join_time.as_secs_f64()
         );
     }
-    Ok(u8::from(runs.iter().any(|(.., measured)| ratio(measured) > 2.0)).into())
+    Ok(runs.iter().all(|(.., measured)| ratio(measured) <= 2.0))
 }
