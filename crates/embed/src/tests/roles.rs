@@ -35,13 +35,14 @@ async fn a_learner_neither_votes_nor_leads_until_it_is_promoted() {
 async fn a_restarted_node_reads_its_stored_state_without_a_majority() {
     let cluster = TestCluster::new(3);
     let nodes: [_; 3] = cluster.start().await;
-    write(&nodes[0], 0..30).await;
+    write(&nodes[0], 0..31).await;
     for node in nodes {
         node.stop().await.unwrap();
     }
     let node = cluster.open(0).await;
     let handle = node.handle();
-    assert_eq!(handle.read_local_may_go_back(()).await, Ok(30));
+    // A node may save that a write is decided only with its next vote, so the last one can be missing.
+    assert!(handle.read_local_may_go_back(()).await.unwrap() >= 30);
     node.stop().await.unwrap();
     assert!(handle.read_local_may_go_back(()).await.is_err_and(|error| error.to_string().contains("has ended")));
 }
