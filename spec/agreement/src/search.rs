@@ -7,7 +7,7 @@ use crate::display;
 use crate::linearizable::{self, LINEARIZABLE};
 use stateright::actor::register::RegisterMsg;
 use stateright::actor::{ActorModel, Envelope, Network};
-use stateright::{Checker, Expectation, HasDiscoveries, Model};
+use stateright::{Checker, Expectation, HasDiscoveries, Model, Property};
 use std::iter::successors;
 use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -68,13 +68,16 @@ pub fn search(bounds: Bounds, options: &Options) -> Outcome {
     };
     // With several threads, stateright's first counterexample need not be the shortest. So search
     // again with a lower depth limit until no shorter one is found.
-    let violated = [AGREEMENT, DECIDED_IS_CHOSEN].into_iter().find(|name| checker.discovery(name).is_some());
+    let violated = violated_property(&checker);
     let shorter = |path: &Path| check(path.clone().into_vec().len())?.discovery(violated?);
     let verdict = if let Some(path) = successors(violated.and_then(|name| checker.discovery(name)), shorter).last() {
-        let mut reason = display::describe_chosen_value(&path.last_state().history.chosen(bounds.elections.len()));
-        if violated == Some(DECIDED_IS_CHOSEN) {
-            reason = format!("{}, but {reason}", display::describe_decided_entry(&path.last_state().actor_states));
-        }
+        let state = path.last_state();
+        let chosen = || display::describe_chosen_value(&state.history.chosen(bounds.elections.len()));
+        let reason = match violated.unwrap_or_default() {
+            AGREEMENT => chosen(),
+            DECIDED_IS_CHOSEN => format!("{}, but {}", display::describe_decided_entry(&state.actor_states), chosen()),
+            name => format!("\"{name}\" does not hold"),
+        };
         Verdict::Violated { steps: path.into_actions().iter().map(display::describe_step).collect(), reason }
     } else if time_left() == Some(Duration::ZERO) {
         Verdict::OutOfTime
@@ -97,15 +100,29 @@ pub fn search_with_clients(bounds: linearizable::Bounds, options: &Options) -> O
     let builder = builder.finish_when(HasDiscoveries::AnyFailures).threads(options.threads.max(2));
     let builder = if let Some(time) = options.time_limit { builder.timeout(time) } else { builder };
     let Ok(checker) = catch_unwind(AssertUnwindSafe(|| builder.spawn_dfs().join())) else { return panic_outcome(None) };
-    let verdict = match checker.discovery(LINEARIZABLE) {
-        Some(path) => {
+    let verdict = match violated_property(&checker).and_then(|name| Some((name, checker.discovery(name)?))) {
+        Some((name, path)) => {
             let steps = path.into_actions().iter().map(display::describe_step).collect();
-            Verdict::Violated { steps, reason: "no sequential order of the operations explains these answers".into() }
+            let reason = match name {
+                LINEARIZABLE => "no sequential order of the operations explains these answers".into(),
+                name => format!("\"{name}\" does not hold"),
+            };
+            Verdict::Violated { steps, reason }
         }
         None if options.time_limit.is_some_and(|limit| began.elapsed() >= limit) => Verdict::OutOfTime,
         None => check_sometimes_properties(&checker),
     };
     outcome_from_checker(&checker, verdict)
+}
+
+/// Returns the first property with a counterexample. It asks the model for its properties, because
+/// any violation ends the search, also that of a property that a reader has added.
+fn violated_property<M: Model<State: Clone + PartialEq, Action: Clone + PartialEq>>(
+    checker: &impl Checker<M>,
+) -> Option<&'static str> {
+    let found = checker.discoveries();
+    let is_violated = |it: &&Property<M>| it.expectation != Expectation::Sometimes && found.contains_key(it.name);
+    checker.model().properties().iter().find(is_violated).map(|property| property.name)
 }
 
 /// Returns the verdict of a search that found no violation: it passes only if each `Sometimes`

@@ -4,7 +4,6 @@
 //! the result with the fields of every scope.
 
 use super::ScopeReport;
-use paxos_rules::scopes::OLDER_MODE;
 
 const COUNTED: [&str; 3] = ["replica", "slot", "ballot"];
 
@@ -35,7 +34,6 @@ pub(super) fn in_plain_words(bounds: &str) -> String {
         ("a script", "a prepared start"),
         ("coarse steps (whole exchanges within a group)", "whole exchanges of messages"),
         ("coarse steps", "whole exchanges of messages"),
-        (OLDER_MODE, "only the features of release 0.3.0"),
     ];
     terms.into_iter().fold(bounds.into(), |bounds, (term, words)| bounds.replace(term, words))
 }

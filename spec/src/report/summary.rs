@@ -200,8 +200,8 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     if context.is_other_machine && ended.iter().any(|scope| scope.bounds.contains(OLDER_MODE)) {
         text.say(
             "- ",
-            "The features since release 0.3.0 (answers in one round trip, flow control) in your own scopes. To check \
-             them, return `Mode::CURRENT` from `Checkable::mode_of_scopes`.",
+            "Shortcuts (answers in one round trip) and flow control in your own scopes. To check them, \
+             return `Mode::CURRENT` from `Checkable::mode_of_scopes`.",
         );
     }
     text.say("- ", "The code around the replica: codecs, LMDB, sockets, TLS and HTTP are tested, not model checked.");
@@ -220,7 +220,7 @@ fn runs_left_out(text: &mut Text, ended: &[&ScopeReport]) {
         ("starts from a prepared state", count(ranges::is_scripted)),
         ("never delivers some messages", count(ranges::loses_messages)),
         ("keeps messages in order", using(Method::CoarseSteps, ended).len()),
-        ("has only the features of release 0.3.0", count(|scope| scope.bounds.contains(OLDER_MODE))),
+        ("has no shortcuts or flow control", count(|scope| scope.bounds.contains(OLDER_MODE))),
     ];
     let mut parts: Vec<String> = Vec::new();
     for (restriction, count) in restrictions.into_iter().filter(|(_, count)| *count > 0) {

@@ -23,7 +23,7 @@ use stateright::actor::{Actor, Id, Out};
 use std::ops::Deref;
 
 /// The phrase that a scope's bounds use for a replica that is not in the current mode.
-pub const OLDER_MODE: &str = "the mode of 0.3.0";
+pub const OLDER_MODE: &str = "no shortcuts or flow control";
 
 /// A [`ScopeOf`] with additional fields, which cannot be added to that type without breaking its
 /// public API.

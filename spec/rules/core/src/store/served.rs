@@ -227,7 +227,7 @@ impl Coarse for SurvivorWorld {
         let lost = stopped.lost(&served);
         found.require(KEEPS_SERVED, lost.is_none(), || format!("{}, after a clean stop", lost.unwrap_or_default()));
         for (what, mode, is_full) in
-            [("in the mode of 0.3.0", Mode::V0_3, false), ("with a full disk", Mode::CURRENT, true)]
+            [("without shortcuts", Mode::V0_3, false), ("with a full disk", Mode::CURRENT, true)]
         {
             let mut unsaved = self.nodes[0].unsaved;
             let timer = unsaved.timer_before_stop(mode, stored, &state.durable, is_full);
