@@ -46,10 +46,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 355
     # The suites install Debian's packages, mount file systems and make namespaces. `containers` runs
-    # on the runner itself, since it connects to the ports that Docker publishes there.
+    # on the runner itself, since it connects to the ports that Docker publishes there. `links` and
+    # `clients` keep their data in /dev/shm, which has only 64 MB by default.
     container:
       image: ${{ matrix.suite != 'containers' && 'rust:1-bookworm' || '' }}
-      options: --init --privileged
+      options: --init --privileged --shm-size 8g
     steps:
       # The rolling upgrades build the releases from the history.
       - uses: actions/checkout@v5
