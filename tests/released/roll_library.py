@@ -14,6 +14,7 @@ import random
 import shutil
 import struct
 import subprocess
+from collections.abc import Callable
 from pathlib import Path
 
 from releases import ROOT, Processes, released_sources
@@ -84,6 +85,15 @@ class Service:
             (self.stored if answer == "()" else refused).append(number)
         return refused
 
+    def write_until(self, what: str, floats: list[int], is_reached: Callable[[], bool]) -> None:
+        """Repeats plain writes, because a larger state needs a longer log for its next snapshot."""
+
+        def write() -> bool:
+            self.write(0, "plain", floats)
+            return is_reached()
+
+        self.processes.until(what, write, 60)
+
     def until_all_agree(self) -> None:
         def agree() -> bool:
             return all(self.ask(node, "read") == json.dumps(self.stored) for node in self.nodes)
@@ -111,8 +121,7 @@ def check(service: Service, released: Path, present: Path) -> None:
     assert service.write(0, "json", misread, "node 2 would misread") == misread
     print("upgraded nodes refuse the same, also after a restart while the older node is down")
 
-    service.write(0, "plain", misread[:100])
-    service.processes.until("a warning", lambda: "node 2 would misread" in service.ask(0, "health"))
+    service.write_until("a warning", misread[:100], lambda: "node 2 would misread" in service.ask(0, "health"))
     service.start(2, released)
     service.until_all_agree()
     service.start(1, released)
@@ -125,7 +134,8 @@ def check(service: Service, released: Path, present: Path) -> None:
     snapshot = int(service.ask(0, "snapshot"))
     service.stop(2)
     service.write(0, "json", floats)
-    assert int(service.ask(0, "snapshot")) > snapshot and "NoSnapshot" not in service.ask(0, "health")
+    service.write_until("a snapshot", misread[:100], lambda: int(service.ask(0, "snapshot")) > snapshot)
+    service.processes.until("no warning", lambda: "NoSnapshot" not in service.ask(0, "health"))
     service.start(2, present)
     service.until_all_agree()
     print("after the upgrade, all floats work in commands and snapshots")
