@@ -129,7 +129,7 @@ pub const METRICS: &[Metric] = &[
         "paxos_store_full",
         Kind::Gauge,
         "node",
-        "1 if there is no space for values: `store_max_mib` is nine tenths used, or the file system is full. Old \
+        "1 if there is no space for values within `store_max_mib`, `--quota-backend-bytes` or the file system. Old \
          revisions and the log don't count",
     ),
     define_metric("paxos_memory_full", Kind::Gauge, "node", "1 if puts are rejected for lack of memory"),

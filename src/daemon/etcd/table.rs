@@ -79,7 +79,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     flag_group(
         Honoured,
         "auto-compaction-mode=periodic auto-compaction-retention=0",
-        "with --auto-compaction-retention=0, up to 2 GiB of history are kept, however old",
+        "with --auto-compaction-retention=0, up to 2 GiB of history are kept, memory permitting",
     ),
     flag_group(
         Honoured,
