@@ -178,8 +178,8 @@ pub enum Response {
     /// The IDs of all leases.
     Leases(Vec<LeaseId>),
     /// The result of a transaction with its key-value records left out, because they are too large
-    /// to cache in the client's session: see [`super::Mvcc::expand`]. Used only from feature level
-    /// 3 on.
+    /// to cache in the client's session. The node reads them from the history when it answers.
+    /// Used only from feature level 3 on.
     #[doc(hidden)]
     Abridged(TxnResponse),
 }

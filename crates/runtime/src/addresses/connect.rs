@@ -37,7 +37,7 @@ pub(crate) async fn connect(peer: SocketAddr, source: Option<IpAddr>) -> io::Res
     socket.connect(peer).await.map(Stream::Real)
 }
 
-/// Resolves `peer`, given as `host:port`, and tries [`connect`] on each of its addresses until one
+/// Resolves `peer`, given as `host:port`, and tries `connect` on each of its addresses until one
 /// accepts the connection.
 pub async fn resolve_and_connect(peer: &str, source: Option<IpAddr>) -> io::Result<Stream> {
     let mut last_error = io::ErrorKind::AddrNotAvailable.into();
