@@ -158,6 +158,34 @@ impl FeatureLevelRouter {
         self.authorize_with_check(context, consistency, check).await
     }
 
+    /// Refuses a request that revokes a lease, or attaches a key to it, if the caller may not use
+    /// that lease.
+    ///
+    /// The state machine would refuse it, too. But until then it would keep the voters from renewing
+    /// the lease in memory, so any user could end another's session while the disks stall.
+    pub(crate) async fn check_lease_permissions_early(
+        &self,
+        context: &Context<'_>,
+        request: &Request,
+    ) -> Result<(), Error> {
+        if !self.auth.is_enabled() || !self.renews_in_memory() || request.is_renewal() {
+            return Ok(());
+        }
+        if !self.auth.newest_user_table(&self.auth.published_permissions(context).await?).are_enforced() {
+            return Ok(());
+        }
+        let mut leases = request.required();
+        leases.retain(|required| matches!(required, Required::Lease(_)));
+        let caller = context.caller.to_store_caller();
+        let check = |state: AppliedState| leases.iter().try_for_each(|lease| state.machine.authorize(&caller, lease));
+        // The futures are boxed, so that they do not enlarge that of every write.
+        if leases.is_empty() || check(Box::pin(self.node.applied_state(context.latest_deadline(), 0)).await?).is_ok() {
+            return Ok(());
+        }
+        // This node may be behind.
+        Ok(check(Box::pin(self.node.state_at_consistency(context, Consistency::Linearizable)).await?)?)
+    }
+
     /// Executes `request` through the log. The caller has to be authorized already.
     ///
     /// The request is executed at most once per session sequence number or idempotency key: a

@@ -18,6 +18,7 @@ use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
 use std::collections::{BTreeMap, VecDeque};
+use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use tokio::sync::{Mutex, Notify, mpsc};
 
@@ -48,8 +49,16 @@ struct KeepAliveStream<'a> {
     denied: Notify,
 }
 
+/// Renewals of one lease that one write can answer, because all have arrived before it is proposed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Renewals {
+    id: i64,
+    count: usize,
+}
+
 /// The renewals for which the second lane's queue has no space yet. While a disk stalls, Go's client
-/// repeats each unanswered renewal twice a second, so repetitions are only counted.
+/// repeats each unanswered renewal twice a second, so repetitions are only counted. They then share
+/// one write. Otherwise they would go on renewing the lease long after its holder has died.
 #[derive(Default)]
 struct Backlog {
     order: VecDeque<i64>,
@@ -74,20 +83,16 @@ impl Backlog {
         self.renewals += 1;
     }
 
-    /// Removes one renewal of the lease that has waited longest.
-    fn pop(&mut self) -> Option<i64> {
+    /// Removes the renewals of the lease that has waited longest.
+    fn pop(&mut self) -> Option<Renewals> {
         let id = self.order.pop_front()?;
-        if let Some(repetitions @ 1..) = self.counts.remove(&id).map(|count| count - 1) {
-            self.counts.insert(id, repetitions);
-            self.order.push_back(id);
-        } else {
-            BACKLOG_LEASES.fetch_sub(1, Relaxed);
-        }
-        self.renewals -= 1;
+        let count = self.counts.remove(&id)?;
+        BACKLOG_LEASES.fetch_sub(1, Relaxed);
+        self.renewals -= count;
         if self.renewals == 0 {
             self.order.shrink_to_fit();
         }
-        Some(id)
+        Some(Renewals { id, count })
     }
 }
 
@@ -135,7 +140,7 @@ impl KeepAliveStream<'_> {
     async fn renew_in_memory(
         &self,
         inbox: &mut RequestReceiver,
-        to_log: mpsc::Sender<i64>,
+        to_log: mpsc::Sender<Renewals>,
     ) -> Result<Result<(), Status>, Status> {
         let mut rounds = FuturesOrdered::new();
         let mut backlog = Backlog::default();
@@ -147,7 +152,7 @@ impl KeepAliveStream<'_> {
                 biased;
                 Some(Round { answers, rest }) = rounds.next(), if !rounds.is_empty() => {
                     for id in rest {
-                        if backlog.renewals > 0 || to_log.try_send(id).is_err() {
+                        if backlog.renewals > 0 || to_log.try_send(Renewals { id, count: 1 }).is_err() {
                             backlog.push(id);
                         }
                     }
@@ -156,8 +161,8 @@ impl KeepAliveStream<'_> {
                     }
                 }
                 Ok(permit) = to_log.reserve(), if backlog.renewals > 0 => {
-                    if let Some(id) = backlog.pop() {
-                        permit.send(id);
+                    if let Some(renewals) = backlog.pop() {
+                        permit.send(renewals);
                     }
                 }
                 first = inbox.receive(), if may_read => {
@@ -215,35 +220,38 @@ impl KeepAliveStream<'_> {
     }
 
     /// Runs the second lane, until the first has ended. Returns the error of a denied renewal.
-    async fn renew_through_log(&self, mut queue: mpsc::Receiver<i64>) -> Result<Option<Status>, Status> {
+    async fn renew_through_log(&self, mut queue: mpsc::Receiver<Renewals>) -> Result<Option<Status>, Status> {
         let call = self.call;
         let mut refusal = None;
-        while let Some(id) = queue.recv().await {
-            let ids = self.collect_batch(id, &mut queue).await;
+        while let Some(first) = queue.recv().await {
+            let batch = self.collect_batch(first, &mut queue).await;
             // Stop retrying once the client has closed its side of the stream. Such a client waits
             // for one answer, as in a unary call, so a partitioned node must fail early enough for
             // the client to try another node.
             let should_retry = || !self.has_ended.load(Relaxed);
-            let renew = || renew_batch(call, &ids, self.outbox.format());
+            let renew = || renew_batch(call, &batch, self.outbox.format());
             // Boxed, so that the future of an idle stream stays small.
             let (answers, denial) = Box::pin(call.retry_on_transient_errors(should_retry, renew)).await?;
             if denial.is_some() {
                 refusal = denial;
                 self.denied.notify_one();
             }
-            self.send(answers).await?;
+            let mut answers = answers.into_iter().flat_map(|(answer, count)| repeat_n(answer, count)).peekable();
+            while answers.peek().is_some() {
+                self.send(answers.by_ref().take(LEASE_BATCH_MAX).collect()).await?;
+            }
         }
         Ok(refusal)
     }
 
     /// Returns `first` and the renewals after it that share its log slot.
-    async fn collect_batch(&self, first: i64, queue: &mut mpsc::Receiver<i64>) -> Vec<i64> {
-        let mut ids = vec![first];
+    async fn collect_batch(&self, first: Renewals, queue: &mut mpsc::Receiver<Renewals>) -> Vec<Renewals> {
+        let mut batch = vec![first];
         let delay_of = |id| self.call.service().store.add_renewal_to_batch(id, self.call.context().deadline);
-        let mut delay = delay_of(first);
-        while ids.len() < LEASE_BATCH_MAX {
+        let mut delay = delay_of(first.id);
+        while batch.len() < LEASE_BATCH_MAX {
             let next = match (queue.try_recv(), &mut delay) {
-                (Ok(id), _) => Some(id),
+                (Ok(next), _) => Some(next),
                 (Err(_), Some(delay)) => match run_unless_interrupted(|| delay.wait(), queue.recv()).await {
                     // The stream has ended. The batch is still shared with other streams.
                     Some(None) => {
@@ -254,41 +262,41 @@ impl KeepAliveStream<'_> {
                 },
                 (Err(_), None) => None,
             };
-            let Some(id) = next else { break };
-            ids.push(id);
+            let Some(next) = next else { break };
+            batch.push(next);
             // The store may delay a renewal (see `add_renewal_to_batch`). If it does not delay this
             // one, stop delaying the whole batch, because the responses must stay in order.
-            delay = delay.filter(|_| delay_of(id).is_some());
+            delay = delay.filter(|_| delay_of(next.id).is_some());
         }
-        ids
+        batch
     }
 }
 
-/// Renews the leases `ids` through the log. Returns the responses for the permitted renewals, and
-/// an error if any renewal was denied.
+/// Renews leases through the log. Returns the responses for the permitted renewals, each with how
+/// often it is to be sent, and an error if any renewal was denied.
 async fn renew_batch(
     call: &Call,
-    ids: &[i64],
+    batch: &[Renewals],
     format: WireFormat,
-) -> Result<(Vec<ResponseBody>, Option<Status>), Status> {
+) -> Result<(Vec<(ResponseBody, usize)>, Option<Status>), Status> {
     let context = &call.context();
-    let renew = |ids: Vec<i64>| async move {
-        let renewed = call.service().store.renew_leases(context, ids.clone(), None).await?;
+    let renew = |part: Vec<Renewals>| async move {
+        let renewed = call.service().store.renew_leases(context, part.iter().map(|it| it.id).collect(), None).await?;
         let header = call.response_header(renewed.revision);
-        let answer = |(id, ttl): (i64, Option<i64>)| {
-            format.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) })
+        let answer = |(Renewals { id, count }, ttl): (Renewals, Option<i64>)| {
+            (format.encode(&LeaseResponse { header: header.clone(), id, ttl: ttl.unwrap_or(0) }), count)
         };
-        Ok(Vec::from_iter(ids.into_iter().zip(renewed.value).map(answer)))
+        Ok(Vec::from_iter(part.into_iter().zip(renewed.value).map(answer)))
     };
     let is_denied = |result: &Result<_, Error>| matches!(result, Err(Error::Rejected(RejectionReason::Denied, _)));
-    let whole_batch = renew(ids.into()).await;
+    let whole_batch = renew(batch.into()).await;
     if !is_denied(&whole_batch) {
         return Ok((whole_batch?, None));
     }
     // Find the permitted renewals by splitting the batch and retrying the parts. Reading the
     // leases' permissions would work too, but a read must wait until this node has applied all
     // decided log entries.
-    let mut denied = vec![(0, ids)];
+    let mut denied = vec![(0, batch)];
     let mut allowed = BTreeMap::new();
     while !denied.is_empty() {
         let parts = denied.drain(..).filter(|(_, ids)| ids.len() > 1).flat_map(|(first, ids)| {
@@ -313,11 +321,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repetitions_take_no_space_in_the_backlog_and_wait_behind_other_leases() {
+    fn repetitions_take_no_space_in_the_backlog_and_share_one_write() {
         let mut backlog = Backlog::default();
         [9, 9, 9, 1, 5, 1].into_iter().for_each(|id| backlog.push(id));
         assert_eq!(backlog.order.len(), 3);
-        assert_eq!(Vec::from_iter(std::iter::from_fn(|| backlog.pop())), [9, 1, 5, 9, 1, 9]);
+        let popped = Vec::from_iter(std::iter::from_fn(|| backlog.pop()));
+        assert_eq!(popped, [(9, 3), (1, 2), (5, 1)].map(|(id, count)| Renewals { id, count }));
         assert!(backlog.counts.is_empty() && backlog.renewals == 0);
     }
 }

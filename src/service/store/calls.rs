@@ -73,6 +73,7 @@ impl Store {
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
         self.gate.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
+        self.gate.check_lease_permissions_early(context, &request).await?;
         let request = self.check_memory_needs(context, request).await?;
         self.gate.submit(context, request, idempotency_key.as_ref()).await
     }

@@ -120,3 +120,23 @@ fn allowed_renewals_succeed_in_a_batch_with_a_denied_one() {
     let answers = [(); 3].map(|()| renewals.next().map(|it| (it.number(2), it.number(3))).map_err(|status| status.0));
     assert_eq!(answers, [Ok((1, 600)), Ok((3, 600)), Err(7)]);
 }
+
+/// While such a request waited in the log, the voters would not renew the lease in memory.
+#[test]
+fn a_request_for_the_lease_of_another_user_is_denied_before_it_is_proposed() {
+    const ROUNDS: u64 = 20;
+    let cluster = one_node();
+    let anonymous = Client::at(&cluster.http_addresses[0]);
+    anonymous.grant(1);
+    anonymous.call(PUT, message().with(1, "secret").with_number(3, 1)).unwrap();
+    let admin = users::Client::admin(&cluster);
+    let user = admin.expect_ok("PUT", "/users/shop", r#"{"rights": ["write:shop/"]}"#);
+    let shop = anonymous.with("token", user["token"].as_str().unwrap());
+    let decided = || admin.expect_ok("GET", "/status", "")["decided"].as_u64().unwrap();
+    let before = decided();
+    for _ in 0..ROUNDS {
+        assert_eq!(shop.call("/etcdserverpb.Lease/LeaseRevoke", message().with_number(1, 1)).unwrap_err().0, 7);
+        assert_eq!(shop.call(PUT, message().with(1, "shop/a").with_number(3, 1)).unwrap_err().0, 7);
+    }
+    assert!(decided() - before < ROUNDS, "only the node's own upkeep should reach the log");
+}
