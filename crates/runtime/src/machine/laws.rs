@@ -1,10 +1,10 @@
 //! Tests that a state machine obeys the laws of [`Hosted`]: the requirements that its methods
 //! document, and on which the storage layer relies.
 
-use super::Hosted;
 use super::readable::{
     LMDB_KEY_BYTES_MAX, check_command_is_allowed_and_decodable, check_item_is_decodable, check_reply_is_decodable,
 };
+use super::{Hosted, changed_items};
 use std::collections::BTreeMap;
 
 /// The number of steps for which [`broken_law`] cycles through the given commands.
@@ -56,13 +56,9 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
 /// Checks that `after.changes(before)` reports exactly the entries in which the two machines
 /// differ. Returns a description of the mismatch, or `None` if there is none.
 fn find_misreported_changes<M: Hosted>(before: &M, after: &M) -> Option<String> {
-    let old: BTreeMap<_, _> = before.items(None).collect();
-    let new: BTreeMap<_, _> = after.items(None).collect();
-    let mut expected: BTreeMap<_, _> = old.keys().map(|place| (place.clone(), new.get(place).cloned())).collect();
-    expected.extend(new.iter().map(|(place, item)| (place.clone(), Some(item.clone()))));
-    expected.retain(|place, item| old.get(place) != item.as_ref());
+    let expected: Vec<_> = changed_items(before.items(None), after.items(None)).collect();
     let reported: Vec<_> = after.changes(before).collect();
-    (!reported.iter().cloned().eq(expected.clone()))
+    (reported != expected)
         .then(|| format!("the method `changes` reports {reported:?}, but these items differ: {expected:?}"))
 }
 

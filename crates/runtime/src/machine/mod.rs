@@ -31,6 +31,7 @@
 //! }
 //! ```
 
+mod changes;
 mod counts;
 mod kv;
 mod laws;
@@ -47,6 +48,8 @@ pub use laws::broken_law;
 pub use paxos_model::encoding::{COMMAND_MAX, ITEM_MAX};
 
 #[doc(hidden)]
+pub use changes::changed_items;
+#[doc(hidden)]
 pub use counts::OperationCounts;
 #[doc(hidden)]
 pub use counts::OperationTotals;
@@ -57,7 +60,6 @@ use serde::Serialize;
 use sha2::{Digest, Sha256};
 use stateright::actor::Id;
 use std::borrow::Cow;
-use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// The maximum length of a key on disk, in bytes. LMDB allows 511.
@@ -135,7 +137,8 @@ pub trait Hosted: StateMachine {
     /// comes with the new item, or `None` if the item was removed. The store saves a snapshot by
     /// writing only these changes.
     ///
-    /// The default compares all items.
+    /// An item has also changed if `==` calls it equal but its encoding differs, as with `0.0` and
+    /// `-0.0`. The default compares all items in both ways.
     fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (Self::Place, Option<Self::Item>)> + 'a {
         changed_items(before.items(None), self.items(None))
     }
@@ -327,36 +330,6 @@ pub trait Hosted: StateMachine {
     fn read_item(_key: &[u8], record: &[u8]) -> Result<(Self::Place, Self::Item), String> {
         decode_exact(record)
     }
-}
-
-/// Compares two ordered lists of snapshot items, as [`Hosted::changes`] does by default.
-#[doc(hidden)]
-pub fn changed_items<P: Ord, I: Eq>(
-    old: impl Iterator<Item = (P, I)>,
-    new: impl Iterator<Item = (P, I)>,
-) -> impl Iterator<Item = (P, Option<I>)> {
-    let mut old = old.peekable();
-    let mut new = new.peekable();
-    std::iter::from_fn(move || {
-        loop {
-            let order = match (old.peek(), new.peek()) {
-                (None, None) => return None,
-                (Some(_), None) => Ordering::Less,
-                (None, Some(_)) => Ordering::Greater,
-                (Some((old, _)), Some((new, _))) => old.cmp(new),
-            };
-            match order {
-                Ordering::Less => return old.next().map(|(place, _)| (place, None)),
-                Ordering::Greater => return new.next().map(|(place, item)| (place, Some(item))),
-                Ordering::Equal => {
-                    let ((_, before), (place, now)) = old.next().zip(new.next())?;
-                    if before != now {
-                        return Some((place, Some(now)));
-                    }
-                }
-            }
-        }
-    })
 }
 
 /// Shortens a key that is longer than `KEY_BYTES_MAX` by replacing its end with a hash.
