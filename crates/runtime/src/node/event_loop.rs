@@ -313,7 +313,9 @@ impl<M: Hosted> EventLoop<M> {
         let PeerMessage { src, mut envelope, bytes } = message;
         self.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         self.contact.record_message(src, now);
-        if !self.memory_guard.should_accept_message::<M>(&envelope.0, bytes, now) {
+        if !self.memory_guard.should_accept_message::<M>(&envelope.0, bytes, now)
+            || self.log_limiter.is_futile_fetch(self.driver.state(), src, &envelope.0)
+        {
             return;
         }
         // The node keeps its old state in memory until the whole snapshot has arrived. To save

@@ -5,12 +5,18 @@
 //! memory before the next snapshot is due, and writing that snapshot would stall a slow disk for a
 //! long time. To prevent this, the node requests an early snapshot. If the state cannot be stored
 //! at all, the node reports why, and refuses writes once the log has reached its size limit.
+//!
+//! A new member begins with a snapshot, so the node also requests one if it has none to send.
 
 use crate::machine::Hosted;
 use crate::storage::INCREMENTAL_SNAPSHOT_BYTES_MIN;
 use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::configuration::Role;
+use paxos_model::replica::message::{Message, MessageOf};
 use paxos_model::replica::operation::entry_bytes;
+use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, State};
+use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
 /// When the node decides whether a snapshot is due, this many bytes of commands count as one slot.
@@ -74,12 +80,13 @@ impl LogSizeSnapshotTrigger {
         self.snapshot_failure.iter_mut().for_each(|failure| failure.is_log_full = is_log_full);
         let weighted_log_slots = self.weighted_log_slots();
         let is_long = weighted_log_slots >= applied.snapshot_every(options).max(2 * self.declined_at_log_slots);
-        if !is_long && !is_log_full
+        let is_needed = is_log_full || has_learner_but_no_snapshot(state);
+        if !is_long && !is_needed
             || self.last_attempt.is_some_and(|(slot, at)| slot == self.counted_slot || now < at + SNAPSHOT_RETRY_PAUSE)
         {
             return false;
         }
-        if !is_log_full && self.snapshot_failure.is_none() && !applied.machine.affords_snapshot(weighted_log_slots) {
+        if !is_needed && self.snapshot_failure.is_none() && !applied.machine.affords_snapshot(weighted_log_slots) {
             self.declined_at_log_slots = weighted_log_slots;
             return false;
         }
@@ -93,12 +100,30 @@ impl LogSizeSnapshotTrigger {
         self.snapshot_failure.is_none()
     }
 
+    /// Whether `message` asks for a first snapshot, which is known to fail. The replica would examine
+    /// the whole state again for each such request, and so have no time for anything else.
+    pub(super) fn is_futile_fetch<M: Hosted>(&self, state: &State<M>, src: Id, message: &MessageOf<M>) -> bool {
+        self.snapshot_failure.is_some()
+            && matches!(message, Message::Fetch { from: 0, .. })
+            && has_learner_but_no_snapshot(state)
+            && !state.serving.contains_key(&src)
+            && state.executor.settings.as_ref().is_some_and(|settings| !settings.latest().is_voter(src))
+    }
+
     /// Returns the number of slots in the log since the latest snapshot, counting a large entry as
     /// several slots.
     fn weighted_log_slots(&self) -> u64 {
         let weight = if self.bytes >= LONG_LOG_THRESHOLD_BYTES { LONG_LOG_BYTE_MULTIPLIER } else { 1 };
         (self.counted_slot - self.snapshot).max(weight * self.bytes / BYTES_COUNTED_AS_ONE_SLOT)
     }
+}
+
+/// A snapshot from before the cluster had settings is of no use to a new member.
+fn has_learner_but_no_snapshot<M: Hosted>(state: &State<M>) -> bool {
+    let snapshot = &state.durable.snapshot;
+    let has_learner = |settings: &Settings| settings.latest().members.values().any(|role| *role == Role::Learner);
+    (snapshot.applied == 0 || snapshot.settings.is_none())
+        && state.executor.settings.as_deref().is_some_and(has_learner)
 }
 
 #[cfg(test)]
