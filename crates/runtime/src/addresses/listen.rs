@@ -23,6 +23,9 @@ const LISTEN_RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// How long the node waits for its configured address to appear on this host while the network
 /// starts. The wait is bounded so that a wrong address is reported.
 const MISSING_ADDRESS_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long the node waits for a port that is in use. A child process holds the sockets of its
+/// parent between `fork` and `exec`, even those of a node that has stopped meanwhile.
+const PORT_IN_USE_TIMEOUT: Duration = Duration::from_millis(500);
 /// While the node cannot listen, it logs an unchanged reason again only after this time.
 const LISTEN_FAILURE_LOG_INTERVAL: Duration = Duration::from_secs(30);
 /// How many connections may wait to be accepted.
@@ -51,8 +54,10 @@ impl From<Sockets> for NodeSockets {
 
 /// Why an attempt to listen has failed.
 enum ListenError {
-    /// Retrying cannot help: the configuration is wrong, or a port is in use.
+    /// Retrying cannot help: the configuration is wrong.
     Fatal(String),
+    /// Another socket has the port.
+    PortInUse(String),
     /// The host does not have the address.
     AddressMissing(String),
     /// A host name does not resolve.
@@ -97,6 +102,11 @@ impl NodeSockets {
                 let why = match try_bind_node_sockets(config, index).await {
                     Ok(sockets) => return Ok(sockets),
                     Err(ListenError::Fatal(why)) => return Err(why),
+                    Err(ListenError::PortInUse(why)) if begun.elapsed() > PORT_IN_USE_TIMEOUT => return Err(why),
+                    Err(ListenError::PortInUse(_)) => {
+                        sleep(LISTEN_RETRY_DELAY_MIN).await;
+                        continue;
+                    }
                     Err(ListenError::AddressMissing(why)) if begun.elapsed() > MISSING_ADDRESS_TIMEOUT => {
                         return Err(why);
                     }
@@ -288,6 +298,9 @@ fn try_listen_on_addresses(listen: &ListenAddress, whom: &str, datagrams: bool) 
                 sockets.extend(datagrams.map(Arc::new));
             }
             Err(error) if is_address_unavailable(&error) => missing.push(why(at, error)),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
+                return Err(ListenError::PortInUse(why(at, error)));
+            }
             Err(error) => return Err(ListenError::Fatal(why(at, error))),
         }
     }
