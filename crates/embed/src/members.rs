@@ -37,13 +37,21 @@ fn node_id(number: u64) -> Id {
     Id::from(usize::try_from(number).unwrap_or(usize::MAX))
 }
 
+/// Until a promotion is complete, the cluster needs a majority of the earlier voters. So the new
+/// voter counts only afterwards, when a program may rely on it and stop another.
+fn votes(settings: &Settings, is_complete: bool, node: Id) -> bool {
+    let (effective_from, latest) = settings.configurations.latest();
+    latest.is_voter(node)
+        && (is_complete || settings.configurations.at(effective_from.saturating_sub(1)).is_voter(node))
+}
+
 /// Each membership change specifies the desired result, so it is safe to repeat after any error, on
 /// any member.
 impl<M: Hosted> Handle<M> {
     /// Returns the members according to this node's applied state, which may be stale.
     pub fn members(&self) -> Vec<Member> {
-        let settings = self.node.common().borrow().settings.clone();
-        let is_voter = |number| settings.as_ref().is_none_or(|settings| settings.latest().is_voter(node_id(number)));
+        let Common { settings, is_complete } = self.node.common().borrow().clone();
+        let is_voter = |number| settings.as_ref().is_none_or(|settings| votes(settings, is_complete, node_id(number)));
         let members = self.members.of(settings.as_deref()).into_iter();
         let is_promoted = |number| {
             let registration = settings.as_ref().and_then(|settings| settings.registration(node_id(number)));
@@ -113,7 +121,8 @@ impl<M: Hosted> Handle<M> {
 
     /// Adds a member like [`Handle::add`], to replace member `number`, which may have lost its
     /// disk. The old member is removed once the new one votes. If the old member is down, the new
-    /// member may use the old member's address.
+    /// member may use the old member's address. A member that stays a learner has no vote to pass
+    /// on: [`remove`](Handle::remove) it, and call [`Handle::add_learner`].
     pub async fn replace(&self, number: u64, address: &str) -> Result<Ticket, Error> {
         self.add_member(address, Promotion::Replaces(node_id(number))).await
     }
@@ -138,6 +147,7 @@ impl<M: Hosted> Handle<M> {
                     .into(),
             ));
         }
+        self.refuse_accidental_promotion(address, promotion).await?;
         let (node, settings) = self
             .change_members(&Desired::Add { rpc: address.into(), http: String::new(), is_told: false, promotion })
             .await?;
@@ -159,6 +169,22 @@ impl<M: Hosted> Handle<M> {
             number: usize::from(node) as u64,
             address: address.into(),
             hosts: self.members.of(Some(&settings)).into_iter().filter_map(host).collect(),
+        })
+    }
+
+    /// Fails if adding a member would give a vote to one that stays a learner, or to its successor.
+    async fn refuse_accidental_promotion(&self, address: &str, promotion: Promotion) -> Result<(), Error> {
+        self.read(M::probe()).await?;
+        let is_affected = |member: &Member| {
+            member.address == address && promotion != Promotion::Never
+                || promotion == Promotion::Replaces(node_id(member.number))
+        };
+        let learner = self.members().into_iter().find(|member| member.stays_learner && is_affected(member));
+        learner.map_or(Ok(()), |Member { number, .. }| {
+            Err(Error::NotDone(format!(
+                "node {number} stays a learner. To make it a voter, call `Handle::promote`. To replace it, call \
+                 `Handle::remove` and then `Handle::add_learner`"
+            )))
         })
     }
 

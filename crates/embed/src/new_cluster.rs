@@ -217,7 +217,7 @@ impl<M: Hosted> Node<M> {
                                                     be marked as replaced: do not start a node on it");
         }
         drop(old);
-        Node::launch(config, options, 0, sockets, Some(&ticket))
+        Node::launch(config, options, 0, sockets, Some(&ticket)).await
     }
 }
 

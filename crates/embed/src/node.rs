@@ -54,6 +54,9 @@ impl std::error::Error for StartError {}
 ///
 /// A node runs on its own threads, whatever becomes of the runtime that started it. Calls must be
 /// awaited in a tokio runtime. All constructors block their thread while the state is loaded.
+///
+/// Child processes inherit none of a node's files, except that one which is spawned at the moment
+/// when a constructor opens the store can get `data.mdb`: LMDB cannot open it with `O_CLOEXEC`.
 pub struct Node<M: Hosted> {
     handle: Handle<M>,
     monitor: Arc<HealthMonitor<M>>,
@@ -73,7 +76,7 @@ impl<M: Hosted> Node<M> {
     pub async fn start(config: &Config, number: usize, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let options = config.initial_member_options::<M>(number, &directory.into()).map_err(StartError::Config)?;
         let sockets = bind_node_sockets(config, &options, number).await?;
-        Node::launch(config, options, number, sockets, None)
+        Node::launch(config, options, number, sockets, None).await
     }
 
     /// Starts the member for which [`Handle::add`] or [`Handle::replace`] returned `ticket`. The
@@ -81,7 +84,7 @@ impl<M: Hosted> Node<M> {
     pub async fn join(config: &Config, ticket: Ticket, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let options = config.joining_options::<M>(&ticket, &directory.into()).map_err(StartError::Config)?;
         let sockets = bind_node_sockets(config, &options, 0).await?;
-        Node::launch(config, options, 0, sockets, Some(&ticket))
+        Node::launch(config, options, 0, sockets, Some(&ticket)).await
     }
 
     /// Restarts the node in `directory`, regardless of how it was first started. Fails on an empty
@@ -117,9 +120,24 @@ impl<M: Hosted> Node<M> {
         }
     }
 
-    /// Opens the data directory of the node `options.nodes[index]`. Then starts that node, and the
-    /// background task that monitors its health.
-    pub(crate) fn launch(
+    /// Starts the node `options.nodes[index]`, and waits until its status and its members are those
+    /// of its stored state.
+    pub(crate) async fn launch(
+        config: &Config,
+        options: Options,
+        index: usize,
+        sockets: BoundSockets,
+        ticket: Option<&Ticket>,
+    ) -> Result<Node<M>, StartError> {
+        let node = Node::spawn(config, options, index, sockets, ticket)?;
+        // The wait fails only if the node has ended, which its health reports.
+        let _ = node.status().wait_for(|status| *status != Status::default()).await;
+        Ok(node)
+    }
+
+    /// Opens the data directory. Then starts the node, and the background task that monitors its
+    /// health.
+    fn spawn(
         config: &Config,
         mut options: Options,
         index: usize,

@@ -7,7 +7,7 @@
 use crate::copy_on_write::CopyOnWrite;
 use crate::json::FloatFindings;
 use crate::older_members::{OlderMembers, check_is_readable_by};
-use paxos_model::encoding::{EncodingFormat, encoded_bytes};
+use paxos_model::encoding::{EncodingFormat, ITEM_MAX, encoded_bytes};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Done;
@@ -120,7 +120,12 @@ impl<M: Hosted> SharedMachine<M> {
     fn check_item(place: &M::Place, item: &M::Item, older_member: Option<u64>) -> Result<(), String> {
         let what = || format!("the item at {:.100}", format!("{place:?}"));
         check_item_is_decodable::<M>(place, item)
-            .map_err(|why| FloatFindings::explain(&what(), &(place, item), why))?;
+            .map_err(|why| FloatFindings::explain(&what(), &(place, item), why))
+            .map_err(|why| {
+            let is_whole_state = size_of::<M::Place>() == 0 && encoded_bytes(item) > ITEM_MAX;
+            let remedy = ". This item is the whole state: shrink it, or implement `items` and `put`";
+            if is_whole_state { why + remedy } else { why }
+        })?;
         check_is_readable_by(older_member, what, &(place, item))
     }
 

@@ -49,16 +49,15 @@ impl FloatFindings {
 pub(super) fn to_json(value: &impl Serialize) -> serde_json::Result<String> {
     let mut bytes = Vec::new();
     let mut misread = None;
-    value.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, FloatChecker(&mut misread)))?;
-    let mut text = String::from_utf8(bytes).expect("JSON is UTF-8");
+    let written = value.serialize(&mut serde_json::Serializer::with_formatter(&mut bytes, FloatChecker(&mut misread)));
     if misread.is_some() {
-        text.insert(0, EXACT_FLOATS_MARK);
+        bytes.insert(0, EXACT_FLOATS_MARK as u8);
     }
     if let Some(FloatFindings { non_finite, misread_by_0_5 }) = FINDINGS.take() {
         let non_finite = non_finite.or_else(|| non_finite::find(value));
         FINDINGS.set(Some(FloatFindings { non_finite, misread_by_0_5: misread_by_0_5.or(misread) }));
     }
-    Ok(text)
+    written.map(|()| String::from_utf8(bytes).expect("JSON is UTF-8"))
 }
 
 pub(super) fn from_json<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> {
@@ -81,6 +80,11 @@ impl Formatter for FloatChecker<'_> {
     fn write_f32<W: ?Sized + Write>(&mut self, writer: &mut W, float: f32) -> io::Result<()> {
         let mut text = Vec::new();
         CompactFormatter.write_f32(&mut text, float)?;
+        // Under serde's `tag`, `untagged` and `flatten`, the text is read as an `f64` first. For
+        // 7.038531e-26 the two roundings give another float, so that one is written with more digits.
+        if serde_json::from_slice::<f64>(&text).is_ok_and(|read| read as f32 != float) {
+            return self.write_f64(writer, float.into());
+        }
         self.check(&text, |read| read as f32 == float);
         writer.write_all(&text)
     }

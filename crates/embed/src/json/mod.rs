@@ -14,8 +14,8 @@ use std::ops::{Deref, DerefMut};
 ///
 /// Use this wrapper for a type that has serde's `default`, `tag`, `untagged`, `flatten` or
 /// `skip_serializing_if`, or that will get more fields. The keys of its maps must be strings or
-/// numbers, and its floats must be finite. Wrapping a type changes its encoding, so wrap it before
-/// it is first stored.
+/// numbers, and only strings within `tag`, `untagged` or `flatten`. Its floats must be finite.
+/// Wrapping a type changes its encoding, so wrap it before it is first stored.
 ///
 /// In human-readable formats, such as JSON itself, the wrapper is transparent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

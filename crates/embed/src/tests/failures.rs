@@ -1,6 +1,6 @@
 //! Tests how nodes handle faults in a user's state machine.
 
-use super::cluster::{TestCluster, until_health, within_timeout, write};
+use super::cluster::{TestCluster, until_health, until_voters, within_timeout, write};
 use super::machine::{Command, IS_NEXT_VERSION, Shape, Shapes, UNREADABLE, number, put};
 use crate::shared::SharedMachine;
 use crate::{Error, Node, NodeState, StateMachine, Warning};
@@ -190,4 +190,18 @@ async fn every_node_still_accepts_deletes_when_all_stores_are_full() {
         within_timeout(async { while node_for(key).write(Command::Remove(number(key))).await.is_err() {} }).await;
     }
     within_timeout(async { while write(0).await.is_err() {} }).await;
+}
+
+#[tokio::test]
+async fn a_join_that_needs_a_first_snapshot_says_why_it_waits() {
+    let mut cluster = TestCluster::new(1);
+    cluster.config.options.snapshot_every = 1000;
+    let [node] = cluster.start().await;
+    node.write(Command::PutUnreadable).await.unwrap();
+    let ticket = node.handle().add(&cluster.addresses[1]).await.unwrap();
+    let new = Node::<Shapes>::join(&cluster.config, ticket, cluster.path(1)).await.unwrap();
+    until_health(&node.handle(), |health| health.warnings.iter().any(|it| matches!(it, Warning::NoSnapshot(_)))).await;
+
+    node.write(Command::Remove(Shape::Empty)).await.unwrap();
+    until_voters(&new.handle(), &[0, 1]).await;
 }

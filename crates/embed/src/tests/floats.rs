@@ -3,8 +3,9 @@
 use super::cluster::{TestCluster, until_health, write};
 use super::machine::{Command, Shape, in_json};
 use crate::json::FloatFindings;
-use crate::{Error, Warning};
+use crate::{Error, Json, Warning};
 use paxos_model::encoding::check_round_trip;
+use serde::{Serialize, Serializer};
 use std::fs;
 
 /// Release 0.5 reads this as 0.9092974268256816.
@@ -20,6 +21,24 @@ fn finite_floats_read_back_exactly() {
         misread += usize::from(FloatFindings::of(&value).misread_by_0_5.is_some());
     }
     assert!((500..2000).contains(&misread), "{misread}");
+}
+
+#[test]
+fn a_short_float_survives_being_read_as_a_long_one() {
+    let float = 7.038_531e-26_f32;
+    let Json(read): Json<f64> = postcard::from_bytes(&postcard::to_stdvec(&Json(float)).unwrap()).unwrap();
+    assert_eq!(read as f32, float);
+}
+
+#[test]
+fn a_key_that_is_not_finite_is_named() {
+    struct NanKey;
+    impl Serialize for NanKey {
+        fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            serializer.collect_map([(f64::NAN, ())])
+        }
+    }
+    assert_eq!(FloatFindings::of(&Json(NanKey)).non_finite.as_deref(), Some("the float NaN"));
 }
 
 #[test]

@@ -19,6 +19,9 @@ async fn a_learner_neither_votes_nor_leads_until_it_is_promoted() {
     );
     assert_eq!(a.move_leader(Some(1)).await, Err(Error::NotDone("node 1 is not a voter".into())));
     assert!(a.demote(0).await.is_err_and(|error| error.to_string().contains("no voter")));
+    for refused in [a.add(&cluster.addresses[1]).await, a.replace(1, &cluster.addresses[2]).await] {
+        assert!(refused.is_err_and(|error| error.to_string().contains("node 1 stays a learner")));
+    }
 
     b.promote(1).await.unwrap();
     until_voters(&a, &[0, 1]).await;
@@ -45,4 +48,18 @@ async fn a_restarted_node_reads_its_stored_state_without_a_majority() {
     assert!(handle.read_local_may_go_back(()).await.unwrap() >= 30);
     node.stop().await.unwrap();
     assert!(handle.read_local_may_go_back(()).await.is_err_and(|error| error.to_string().contains("has ended")));
+}
+
+#[tokio::test]
+async fn a_node_has_its_stored_status_and_members_as_soon_as_it_is_open() {
+    let cluster = TestCluster::new(1);
+    let [mut node] = cluster.start().await;
+    node.handle().add_learner(&cluster.addresses[1]).await.unwrap();
+    write(&node, 0..20).await;
+    for _ in 0..10 {
+        node.stop().await.unwrap();
+        node = cluster.open(0).await;
+        assert!(node.status().borrow().decided >= 20);
+        assert_eq!(node.handle().members().len(), 2);
+    }
 }

@@ -1,9 +1,11 @@
 //! Tests snapshots of a machine as one item.
 
-use crate::{Hosted, StateMachine, broken_law};
+#![allow(clippy::disallowed_types, reason = "users' machines may have them")]
+
+use crate::{Hosted, StateMachine, WholeState, broken_law};
 use paxos_model::encoding::Digest;
 use serde::{Deserialize, Serialize};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{Hash, Hasher};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,4 +56,15 @@ fn a_digest_tells_states_apart_but_not_the_orders_of_a_hash_map() {
     assert_eq!(digest(|key| key, 100), digest(|key| key, 100));
     assert_ne!(digest(|key| key, 100), digest(|key| 99 - key, 100));
     assert_ne!(digest(|_| 0, 1), digest(|_| 0, 0));
+}
+
+#[test]
+fn a_digest_sees_the_order_of_a_list_but_not_that_of_a_hash_set() {
+    fn digest(state: impl Serialize) -> u64 {
+        WholeState(state).serialize(Digest::default()).unwrap().hash
+    }
+    assert_ne!(digest(vec![1, 2]), digest(vec![2, 1]));
+    assert_ne!(digest(VecDeque::from([1, 2])), digest(VecDeque::from([2, 1])));
+    let sets = || vec![HashSet::<u8>::from_iter(0..100)];
+    assert_eq!(digest(sets()), digest(sets()));
 }

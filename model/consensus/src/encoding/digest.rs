@@ -7,6 +7,8 @@
 //! the CPU.
 
 use serde::ser::{self, Serialize, Serializer};
+use std::any::type_name;
+use std::collections::VecDeque;
 use std::fmt::Error;
 
 /// A running hash of serialized values. It is not cryptographic, because members are trusted.
@@ -23,7 +25,7 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Within a newtype struct of this name, the order of a list or a map does not affect the hash.
+    /// Within a newtype struct of this name, order affects the hash only in a `Vec` or a `VecDeque`.
     /// Equal values of a `HashMap` or a `HashSet` then have equal hashes.
     #[doc(hidden)]
     pub const UNORDERED: &str = "paxos::Unordered";
@@ -120,6 +122,20 @@ impl Serializer for Digest {
         serialize_struct(_: &str, _: usize) => self;
         serialize_struct_variant(_: &str, index: u32, _: &str, _: usize) => self.with_value_appended(&index);
     }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(mut self, elements: I) -> Result<Digest, Error> {
+        let add = if self.ignores_order && !is_list(type_name::<I>()) { Digest::push_unordered } else { Digest::push };
+        elements.into_iter().for_each(|element| add(&mut self, &element));
+        ser::SerializeSeq::end(self)
+    }
+}
+
+/// Whether the collection with this type name has an order of its own. Serde presents a `HashSet`
+/// exactly as it does a `Vec`, so only the name tells them apart. The names that it is compared with
+/// come from the same compiler.
+fn is_list(name: &str) -> bool {
+    let lists = [type_name::<&Vec<()>>(), type_name::<&VecDeque<()>>()];
+    lists.iter().any(|list| list.split('<').next() == name.split('<').next())
 }
 
 impl ser::SerializeSeq for Digest {
