@@ -24,6 +24,7 @@ use crate::report::method::{count_by_method, method_of_built_in};
 use crate::report::{ScopeReport, files};
 use paxos_digest::protocol::ScopesByMethod;
 use paxos_digest::{MODEL, Package, SourcesByCrate};
+use paxos_rules::collections::collect;
 use serde::{Deserialize, Serialize};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -257,7 +258,7 @@ pub fn verify(
         found.append(&mut by_name(counts(larger)));
     }
     recorded.retain(|name, _| whole || found.contains_key(name));
-    let names: BTreeSet<&String> = recorded.keys().chain(found.keys()).collect();
+    let names: BTreeSet<&String> = collect(recorded.keys().chain(found.keys()));
     what.extend(
         names
             .into_iter()

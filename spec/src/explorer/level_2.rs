@@ -5,6 +5,7 @@ use super::coarse::{DescribeWorld, TakenStep};
 use crate::display::listed;
 use paxos_model::mvcc::KeyRange;
 use paxos_model::replica::Role;
+use paxos_rules::collections::collect;
 use paxos_rules::scopes::identity::Event;
 use paxos_rules::scopes::level_2::{Action, Level2Scope, Seat, World};
 use serde_json::{Value, json};
@@ -45,7 +46,7 @@ impl DescribeWorld for World {
             Event::Message([from, to]) => Some((from.min(to), from.max(to))),
             _ => None,
         };
-        let pairs: BTreeSet<_> = taken.findings.events.iter().filter_map(pair).collect();
+        let pairs: BTreeSet<_> = collect(taken.findings.events.iter().filter_map(pair));
         let meets = pairs.iter().map(|(src, dst)| json!({"src": src, "dst": dst, "label": "messages"}));
         taken.to_step_json(changes, meets.collect(), &taken.action.to_string())
     }

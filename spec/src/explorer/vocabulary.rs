@@ -13,6 +13,7 @@ use paxos_model::machine::StateMachine;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::{Act, Done, Entry, Message, Operation, OperationId, Outcome, Request, Vote};
+use paxos_rules::collections::collect;
 use serde_json::{Value, json};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
@@ -129,7 +130,7 @@ impl<M: Specified> Vocabulary<M> {
 
     /// A line that explains the letters in `text`, after a line break. Empty if there are none.
     pub(super) fn legend_of(&self, text: &str) -> String {
-        let tokens: BTreeSet<&str> = text.split(|c: char| !c.is_alphanumeric()).collect();
+        let tokens: BTreeSet<&str> = collect(text.split(|c: char| !c.is_alphanumeric()));
         let all = self.values.iter().enumerate().map(|(index, value)| (letter(index), &value.words));
         let used: Vec<_> = all.filter(|(letter, _)| tokens.contains(letter.as_str())).collect();
         let meanings = display::listed(&used, |(letter, words)| format!("{letter} = {words}"));
@@ -173,7 +174,7 @@ impl<M: Specified> Vocabulary<M> {
     /// Returns whether `reason` must keep its operation IDs: it is about sessions, or its values
     /// differ only in their IDs.
     pub(super) fn needs_ids(&self, reason: &str) -> bool {
-        let values = |text: &str| text.split('`').skip(1).step_by(2).collect::<BTreeSet<_>>().len();
+        let values = |text: &str| collect::<BTreeSet<_>, _>(text.split('`').skip(1).step_by(2)).len();
         let short = self.with_letters(reason, false);
         ["session", "incarnation"].iter().any(|word| unquoted(reason).contains(word))
             || values(&short) < values(reason)

@@ -21,6 +21,7 @@ use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{Role, State, Timer};
 use paxos_model::trace::Input;
+use paxos_rules::collections::collect;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +57,7 @@ impl Progress {
         let frozen = seen.locals().filter_map(|local| {
             Some((local.node.into(), Frozen::new(&self.memo, local.state.replica()?.clone(), local.timers.clone())))
         });
-        let frozen: BTreeMap<_, _> = frozen.collect();
+        let frozen: BTreeMap<_, _> = collect(frozen);
         let mut schedules = self.links.iter().flat_map(|links| links.nodes().map(move |first| (links, first.into())));
         // Only `check` remembers the schedules that succeed.
         let (links, first) =

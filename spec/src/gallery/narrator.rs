@@ -17,6 +17,7 @@ use paxos_model::replica::message::{
 };
 use paxos_model::replica::{Role, State, Timer};
 use paxos_model::trace::Input;
+use paxos_rules::collections::collect;
 use paxos_rules::scopes::explanation::sentence;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
@@ -60,7 +61,7 @@ fn join_with_and(items: impl IntoIterator<Item = String>) -> String {
 
 /// Names nodes as in `node 1` or `nodes 0 and 2`.
 fn nodes(ids: impl IntoIterator<Item = Id>) -> String {
-    let all: BTreeSet<usize> = ids.into_iter().map(usize::from).collect();
+    let all: BTreeSet<usize> = collect(ids.into_iter().map(usize::from));
     format!("node{} {}", if all.len() == 1 { "" } else { "s" }, join_with_and(all.iter().map(usize::to_string)))
 }
 
@@ -399,7 +400,7 @@ impl<M: Specified> ReplicaStep<'_, M> {
             Message::Forward { .. } | Message::ReadIndex { .. } => "clients' requests",
             _ => "open questions",
         });
-        let kinds = join_with_and(kinds.collect::<BTreeSet<_>>().into_iter().map(String::from));
+        let kinds = join_with_and(collect::<BTreeSet<_>, _>(kinds).into_iter().map(String::from));
         if !self.led() && kinds.is_empty() {
             return format!("time passes at {}, so it may ask or answer again what it did before", self.me);
         }

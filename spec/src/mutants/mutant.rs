@@ -7,6 +7,7 @@ use mutant_patch::{
     Change,
     table::{self, Entry},
 };
+use paxos_rules::collections::collect;
 use std::{
     collections::BTreeSet,
     fs,
@@ -43,7 +44,7 @@ impl Mutant {
         let (Some(scope), Some(property)) = (entry.scope.clone(), entry.property.clone()) else {
             return Err(entry.error("give it a `scope` and a `property`"));
         };
-        let changed: BTreeSet<PathBuf> = entry.edits.iter().map(|edit| edit.file.clone()).collect();
+        let changed: BTreeSet<PathBuf> = collect(entry.edits.iter().map(|edit| edit.file.clone()));
         let Entry { name, bug: description, from, alone, table, .. } = entry.clone();
         let file = root.join(table);
         let changed = Vec::from_iter(changed);

@@ -22,6 +22,7 @@ use paxos_model::replica::message::MessageOf;
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::line::{At, Begin, Digest, Line, Outputs, Taken};
 use paxos_model::trace::{Input, OutputOf};
+use paxos_rules::collections::collect;
 use rustc_hash::FxHashSet;
 use stateright::actor::{Command as Output, Id};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -79,7 +80,7 @@ fn replay_with<M: Traced>(
 ) -> Result<Replayed, String> {
     let Traces { parts, begin, fully_traced, unseen_below } = files::find::<M>(paths)?;
     let paths = |parts: &Vec<TraceFile>| parts.iter().map(|part| part.path.clone()).collect();
-    let paths: BTreeMap<Id, Vec<PathBuf>> = parts.iter().map(|(node, parts)| (*node, paths(parts))).collect();
+    let paths: BTreeMap<Id, Vec<PathBuf>> = collect(parts.iter().map(|(node, parts)| (*node, paths(parts))));
     let mut history = History::new(begin.configuration.clone());
     history.fully_traced = fully_traced;
     history.unseen_below = unseen_below;
@@ -148,7 +149,7 @@ impl<M: Traced> Replayer<M> {
         // earliest node waits for a message, only the next node in time may overtake it: a node
         // that restarts much later must stay down until then.
         let unfinished = players.iter().filter(|player| player.next.is_some());
-        let times: BTreeSet<u64> = unfinished.map(|player| player.time().unwrap_or(0)).collect();
+        let times: BTreeSet<u64> = collect(unfinished.map(|player| player.time().unwrap_or(0)));
         for until in times {
             if self.turn_until(until.saturating_add(SLICE_US), players)?.moved {
                 return Ok(true);

@@ -9,6 +9,7 @@ use super::guarantees::{GUARANTEES, Guarantee};
 use super::method::{Method, count_by_method, exhaustive, method_of, using};
 use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
 use super::{OWN, RunReport, ScopeReport, Verdict, is_violated, properties_with, ranges};
+use paxos_rules::collections::collect;
 use paxos_rules::scopes::{OLDER_MODE, level_2};
 use paxos_rules::store::messages;
 use std::collections::BTreeSet;
@@ -133,7 +134,7 @@ fn add_guarantees(text: &mut Text, run: &RunReport, ended: &[&ScopeReport], cont
             }
         }
     }
-    let held: BTreeSet<&str> = ended.iter().flat_map(|scope| properties_with(scope, Verdict::Holds)).collect();
+    let held: BTreeSet<&str> = collect(ended.iter().flat_map(|scope| properties_with(scope, Verdict::Holds)));
     let has_no_row = |name: &&str| !rows.iter().any(|(guarantee, _)| guarantee.has(name));
     let others = held.into_iter().filter(has_no_row).filter(|name| !exercising(ended, name, context).is_empty());
     let others = quoted(others);

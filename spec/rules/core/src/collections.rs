@@ -12,7 +12,8 @@ use std::ops::Index;
 
 /// Collects `items` one by one. For a B-tree, the standard `collect()` would compile a separate
 /// sort for each type of iterator.
-pub(crate) fn collect<C: Default + Extend<T>, T>(items: impl IntoIterator<Item = T>) -> C {
+#[doc(hidden)]
+pub fn collect<C: Default + Extend<T>, T>(items: impl IntoIterator<Item = T>) -> C {
     let mut all = C::default();
     for item in items {
         // With one type of iterator, the collection's `extend` is compiled once.
