@@ -42,6 +42,7 @@ COUNTEREXAMPLE_LINES_MAX = 40
 NOT_RUN = {
     "cargo run --bin check -- run --wipe 1 --rejoin unchecked --property agreement": "spec/tests/readme.rs runs it",
     "spec/tests/browser.py --picture": "it overwrites a committed picture",
+    "cargo run --bin check -- --record": "it overwrites the committed record",
 }
 
 

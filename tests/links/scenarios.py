@@ -333,7 +333,9 @@ async def lease_outage(cluster: Cluster, report: Report) -> None:
 @scenario()
 async def stalled_sessions(cluster: Cluster, report: Report) -> None:
     """All disks stall for 15 s: 200 leases of 3 s on each stream stay, beside puts and grants."""
-    ttl_s, count, holders, keys = 3, 200, [], []
+    ttl_s, count = 3, 200
+    holders: list[StreamHolder] = []
+    keys: list[bytes] = []
 
     async def leased(client: Client, key: bytes) -> int:
         lease = await client.grant(ttl_s)

@@ -49,6 +49,7 @@ fn renewals_stay_in_memory_from_the_raise_on_and_again_after_restarts() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "the remaining time of a lease is tested")]
 fn a_node_that_missed_renewals_neither_ends_the_lease_nor_reports_less_time() {
     let cluster = start_registered_cluster(&[]);
     let leader = cluster.leader(0);
