@@ -5,10 +5,13 @@
 //! each has taken three more snapshots. It sends one write at a time, because batches would spread
 //! the cost of a snapshot over more writes. Finally, a second node joins each cluster.
 //!
-//! Also, states of 100 MB and 1 GB, with values of 1 KiB, each take a snapshot and are joined.
+//! Also, states of 100 MB and 1 GB, with values of 1 KiB, each take a snapshot and are joined. The
+//! small state is measured alone, and ten times in one process. Only the ten need as much memory as
+//! the large one, which matters in a virtual machine: its host may supply a page at its first use,
+//! which takes many times as long as using one that was just freed.
 //!
 //! The exit status is 1 if a write at any size takes more than twice the CPU time of a write at the
-//! smallest size, or if the join of 1 GB takes more than twelve times as long as that of 100 MB.
+//! smallest size, or if the join of 1 GB takes more than twelve times as long as one of the ten.
 
 #![allow(clippy::disallowed_methods, reason = "it measures time")]
 
@@ -17,14 +20,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::path::PathBuf;
-use std::process::ExitCode;
+use std::process::{Command, ExitCode, Stdio};
 use std::time::{Duration, Instant};
 
 const SIZES: [u64; 3] = [10, 100_000, 1_000_000];
 /// The number of writes to one node before the client moves to the next. It is chosen so that no
 /// snapshot coincides with the end of a turn.
 const WRITES_PER_TURN: u64 = 4096;
-const JOINED_MEGABYTES: [u64; 2] = [100, 1000];
 const JOINED_VALUE_BYTES: usize = 1024;
 const JOIN_RATIO_MAX: f64 = 12.0;
 
@@ -85,6 +87,11 @@ fn memory_mb() -> Result<u64, Box<dyn Error>> {
     Ok(procfs::process::Process::myself()?.status()?.rssanon.unwrap_or(0) * 1024 / 1_000_000)
 }
 
+/// Returns how much this process has written to files, in megabytes.
+fn written_mb() -> Result<u64, Box<dyn Error>> {
+    Ok(procfs::process::Process::myself()?.io()?.write_bytes / 1_000_000)
+}
+
 /// Adds a member, and returns it with the time until it has applied what `node` has.
 async fn join(
     config: &Config,
@@ -99,43 +106,94 @@ async fn join(
     Ok((new, begin.elapsed()))
 }
 
-/// Prints the row for a state of this size, and returns the time of the join.
-async fn measure_join(megabytes: u64) -> Result<Duration, Box<dyn Error>> {
-    let data = tempfile::tempdir()?;
-    let config = Config::new("bench", ["127.0.0.1:0"]);
+/// Starts a node with a state of this size.
+async fn restore(config: &Config, megabytes: u32, directory: PathBuf) -> Result<Node<Names>, Box<dyn Error>> {
     let value = "v".repeat(JOINED_VALUE_BYTES);
-    let entries = megabytes * 1_000_000 / JOINED_VALUE_BYTES as u64;
+    let entries = u64::from(megabytes) * 1_000_000 / JOINED_VALUE_BYTES as u64;
     let state = Backup::of(Names((0..entries).map(|key| (key, value.clone())).collect()));
-    let node = Node::<Names>::restore(&config, state, &free_address()?, data.path().join("first")).await?;
-    node.write((0, value.clone())).await?;
-    let memory_mb = memory_mb()?;
-    // A long log brings on a snapshot. The write after it copies the state.
-    let (status, mut pause, mut writes_after) = (node.status(), Duration::ZERO, 0);
+    let node = Node::<Names>::restore(config, state, &free_address()?, directory).await?;
+    node.write((0, value)).await?;
+    Ok(node)
+}
+
+/// Writes until a long log has brought on a snapshot, and returns the longest write. That is the one
+/// after the snapshot, which copies the state.
+async fn snapshot_pause(node: &Node<Names>) -> Result<Duration, Box<dyn Error>> {
+    let status = node.status();
     let first_snapshot = status.borrow().snapshot;
+    let mut pause = Duration::ZERO;
+    let mut writes_after = 0;
     while writes_after < 3 {
         let begin = Instant::now();
-        node.write((0, value.repeat(256))).await?;
+        node.write((0, "v".repeat(256 << 10))).await?;
         pause = pause.max(begin.elapsed());
         writes_after += u32::from(status.borrow().snapshot > first_snapshot);
     }
-    let before = cpu()?;
-    let (new, time) = join(&config, &node, data.path().join("new")).await?;
-    let cpu_s = (cpu()? - before).as_secs_f64();
-    println!("| {megabytes} | {memory_mb} | {} | {:.1} | {cpu_s:.1} |", pause.as_millis(), time.as_secs_f64());
-    new.stop().await?;
-    node.stop().await?;
-    Ok(time)
+    Ok(pause)
+}
+
+/// Prints the row for `clusters` clusters with a state of this size. Its figures are means.
+async fn measure_joins(clusters: u32, megabytes: u32) -> Result<(), Box<dyn Error>> {
+    let data = tempfile::tempdir()?;
+    let config = Config::new("bench", ["127.0.0.1:0"]);
+    let mut nodes = Vec::new();
+    for cluster in 0..clusters {
+        nodes.push(restore(&config, megabytes, data.path().join(format!("first-{cluster}"))).await?);
+    }
+    let memory_mb = memory_mb()? / u64::from(clusters);
+    let mut pause = Duration::ZERO;
+    for node in &nodes {
+        pause += snapshot_pause(node).await? / clusters;
+    }
+    let cpu_before = cpu()?;
+    let written_before = written_mb()?;
+    let mut time = Duration::ZERO;
+    let mut new_nodes = Vec::new();
+    for (cluster, node) in nodes.iter().enumerate() {
+        let (new, elapsed) = join(&config, node, data.path().join(format!("new-{cluster}"))).await?;
+        new_nodes.push(new);
+        time += elapsed / clusters;
+    }
+    let cpu_s = ((cpu()? - cpu_before) / clusters).as_secs_f64();
+    let written = (written_mb()? - written_before) / u64::from(clusters);
+    let pause_ms = pause.as_millis();
+    println!(
+        "| {clusters} × {megabytes} | {memory_mb} | {pause_ms} | {written} | {cpu_s:.2} | {:.2} |",
+        time.as_secs_f64()
+    );
+    for node in new_nodes.into_iter().chain(nodes) {
+        node.stop().await?;
+    }
+    Ok(())
+}
+
+/// Runs [`measure_joins`] in a new process, whose allocator has no free memory from earlier nodes.
+/// Returns the time of a join in seconds.
+fn join_seconds_in_child(clusters: u32, megabytes: u32) -> Result<f64, Box<dyn Error>> {
+    let arguments = ["joins".into(), clusters.to_string(), megabytes.to_string()];
+    let output = Command::new(std::env::current_exe()?).args(arguments).stderr(Stdio::inherit()).output()?;
+    let row = String::from_utf8(output.stdout)?;
+    print!("{row}");
+    let last_cell = row.rsplit('|').nth(1).filter(|_| output.status.success());
+    Ok(last_cell.ok_or("the measurement of joins has failed")?.trim().parse()?)
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<ExitCode, Box<dyn Error>> {
-    // The joins come first, because the allocator keeps what earlier nodes have freed.
-    println!("| state, MB | memory of a node, MB | pause of a snapshot, ms | join, s | its CPU at both nodes, s |");
-    println!("|---|---|---|---|---|");
-    let [small, large] = JOINED_MEGABYTES;
-    let (small, large) = (measure_join(small).await?, measure_join(large).await?);
-    let join_ratio = large.div_duration_f64(small);
-    println!("\nThe larger join takes {join_ratio:.1} times as long (at most {JOIN_RATIO_MAX}).\n");
+    if let [_, mode, clusters, megabytes] = &Vec::from_iter(std::env::args())[..]
+        && mode == "joins"
+    {
+        measure_joins(clusters.parse()?, megabytes.parse()?).await?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    println!("| states, MB | memory of a node, MB | pause of a snapshot, ms | join: written, MB | CPU, s | time, s |");
+    println!("|---|---|---|---|---|---|");
+    let one_small = join_seconds_in_child(1, 100)?;
+    let one_of_ten = join_seconds_in_child(10, 100)?;
+    let large = join_seconds_in_child(1, 1000)?;
+    let join_ratio = large / one_of_ten;
+    println!("\nThe join of 1 GB takes {join_ratio:.1} times as long as one of the ten (at most {JOIN_RATIO_MAX}),");
+    println!("and {:.1} times as long as the single one.\n", large / one_small);
     let are_writes_cheap = measure_writes().await?;
     Ok(u8::from(!are_writes_cheap || join_ratio > JOIN_RATIO_MAX).into())
 }

@@ -8,6 +8,7 @@
 //! performs the I/O.
 
 use super::SaveError;
+use super::chunk_pacing::ChunkPacer;
 use super::identity::Identity;
 use super::journal::files::StoreFiles;
 use super::lmdb::LmdbStore;
@@ -15,6 +16,7 @@ use super::lmdb::peek;
 use super::scrub::Scrubber;
 use super::space::reserve::free_reserve_and_retry_if_full;
 use super::{CommitError, DataSpace, OpenError, Store, Usage, journal};
+use crate::host::now;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::util::mutex::Mutex;
@@ -42,6 +44,7 @@ pub struct DiskStore<M: Hosted = Kv> {
     files: StoreFiles<M>,
     /// The durable state that the last call of `commit` saved. `None` if that call failed.
     last_committed: Option<StoredOf<M>>,
+    chunks: ChunkPacer<M>,
 }
 
 impl<M: Hosted> DiskStore<M> {
@@ -60,7 +63,7 @@ impl<M: Hosted> DiskStore<M> {
         let storage = free_reserve_and_retry_if_full(path, open)?;
         files.lmdb.budget.create_reserve_file();
         files.lmdb.refresh_free_disk_space();
-        Ok(DiskStore { storage, files, last_committed: None })
+        Ok(DiskStore { storage, files, last_committed: None, chunks: ChunkPacer::new() })
     }
 
     /// For simulations: returns the storage events since the last call. The first call also makes
@@ -126,7 +129,13 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
             return Ok(());
         }
         self.files.lmdb.free_page_buffers();
-        let committed = self.storage.commit(&mut self.files, value);
+        let partial = self.chunks.without_recent_chunks(value, now());
+        let committed = self.storage.commit(&mut self.files, partial.as_ref().unwrap_or(value));
+        if committed.is_err() {
+            self.chunks.record_failure();
+        } else if partial.is_none() {
+            self.chunks.record_commit(value, now());
+        }
         self.last_committed = committed.is_ok().then(|| value.clone());
         committed.map_err(|fault| SaveError::from_fault(&self.files.path, fault))
     }

@@ -19,6 +19,7 @@
 //! This module decides nothing about the protocol. The node decides what to refuse while a store is
 //! full.
 
+mod chunk_pacing;
 pub(crate) mod directory;
 pub mod disk;
 mod errors;
@@ -84,7 +85,7 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
 
     /// Atomically commits `value`, the replica's whole durable state. A store that is too full for
     /// new client data still accepts other commits, such as promises and deletes, if they fit on
-    /// the disk.
+    /// the disk. The newest chunks of a snapshot that is still arriving may be left for a later commit.
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError>;
 
     /// Like [`Store::commit`], but the error distinguishes damage from other failures.
