@@ -11,7 +11,8 @@ use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture, join_all};
 use paxos_model::mvcc::lease_quorum::Question;
 use paxos_model::mvcc::{
-    Call, Caller, Command, Contact, LEVEL, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc,
+    Call, Caller, Command, Contact, FEATURE_LEVEL_5, LEVEL, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance,
+    Mvcc,
 };
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
@@ -230,6 +231,7 @@ pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Optio
     let mut report = None;
     let mut consent = None;
     let mut renewals = None;
+    let mut level_5 = Some(wait_for_feature_level(node, FEATURE_LEVEL_5).boxed());
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
     let mut voter = timers.quorum.attach(node);
     loop {
@@ -246,6 +248,9 @@ pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Optio
             Some(slot) = OptionFuture::from(barrier.as_mut()) => (barrier, passed) = (None, slot),
             Some(()) = OptionFuture::from(consent.as_mut()) => consent = None,
             Some(()) = OptionFuture::from(renewals.as_mut()) => renewals = None,
+            // Run the voter's first barrier at once. Leases that are renewed before it has passed
+            // need one more write each.
+            Some(_) = OptionFuture::from(level_5.as_mut()) => level_5 = None,
         }
         let status = node.status().borrow().clone();
         // Subscribe to the applied states just long enough to get one. A permanent subscription
