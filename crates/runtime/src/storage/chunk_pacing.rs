@@ -17,8 +17,9 @@ use std::time::{Duration, Instant};
 const COLLECTING_TIME: Duration = Duration::from_millis(500);
 
 pub(super) struct ChunkPacer<M: Hosted> {
-    /// The part of the snapshot that the store has, and when its commit ended.
-    saved: Option<(Arriving<M>, Instant)>,
+    /// The part of the snapshot that the store has, and when its commit ended. The box keeps the
+    /// store `Unpin`.
+    saved: Option<(Box<Arriving<M>>, Instant)>,
     /// Is set once a commit has failed. Larger commits need more free space.
     saves_each_chunk: bool,
 }
@@ -33,13 +34,13 @@ impl<M: Hosted> ChunkPacer<M> {
         let (saved, saved_at) = self.saved.as_ref()?;
         let is_same_snapshot = value.arriving.as_ref()?.executor.applied == saved.executor.applied;
         (is_same_snapshot && now < *saved_at + COLLECTING_TIME)
-            .then(|| Durable { arriving: Some(saved.clone()), ..Durable::clone(value) }.into())
+            .then(|| Durable { arriving: Some(Arriving::clone(saved)), ..Durable::clone(value) }.into())
     }
 
     /// Notes that all of `value` was saved.
     pub(super) fn record_commit(&mut self, value: &StoredOf<M>, now: Instant) {
         if !self.saves_each_chunk {
-            self.saved = value.arriving.clone().map(|arriving| (arriving, now));
+            self.saved = value.arriving.clone().map(|arriving| (Box::new(arriving), now));
         }
     }
 
