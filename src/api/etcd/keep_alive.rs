@@ -57,8 +57,8 @@ struct Renewals {
 }
 
 /// The renewals for which the second lane's queue has no space yet. While a disk stalls, Go's client
-/// repeats each unanswered renewal twice a second, so repetitions are only counted. They then share
-/// one write. Otherwise they would go on renewing the lease long after its holder has died.
+/// repeats each unanswered renewal twice a second, so repetitions are only counted. Those of a short
+/// lease then share one write, or they would go on renewing it long after its holder has died.
 #[derive(Default)]
 struct Backlog {
     order: VecDeque<i64>,
@@ -83,11 +83,18 @@ impl Backlog {
         self.renewals += 1;
     }
 
-    /// Removes the renewals of the lease that has waited longest.
-    fn pop(&mut self) -> Option<Renewals> {
+    /// Removes the renewals of the lease that has waited longest: all of them if its responses
+    /// `may_overtake` those of other leases, and otherwise one.
+    fn pop(&mut self, may_overtake: impl FnOnce(i64) -> bool) -> Option<Renewals> {
         let id = self.order.pop_front()?;
-        let count = self.counts.remove(&id)?;
-        BACKLOG_LEASES.fetch_sub(1, Relaxed);
+        let waiting = self.counts.remove(&id)?;
+        let count = if waiting == 1 || may_overtake(id) { waiting } else { 1 };
+        if count < waiting {
+            self.counts.insert(id, waiting - count);
+            self.order.push_back(id);
+        } else {
+            BACKLOG_LEASES.fetch_sub(1, Relaxed);
+        }
         self.renewals -= count;
         if self.renewals == 0 {
             self.order.shrink_to_fit();
@@ -161,7 +168,7 @@ impl KeepAliveStream<'_> {
                     }
                 }
                 Ok(permit) = to_log.reserve(), if backlog.renewals > 0 => {
-                    if let Some(renewals) = backlog.pop() {
+                    if let Some(renewals) = backlog.pop(|id| self.call.service().store.suits_renewal_in_memory(id)) {
                         permit.send(renewals);
                     }
                 }
@@ -321,12 +328,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn repetitions_take_no_space_in_the_backlog_and_share_one_write() {
+    fn repetitions_take_no_space_in_the_backlog_and_share_one_write_or_take_turns() {
         let mut backlog = Backlog::default();
         [9, 9, 9, 1, 5, 1].into_iter().for_each(|id| backlog.push(id));
         assert_eq!(backlog.order.len(), 3);
-        let popped = Vec::from_iter(std::iter::from_fn(|| backlog.pop()));
-        assert_eq!(popped, [(9, 3), (1, 2), (5, 1)].map(|(id, count)| Renewals { id, count }));
+        let popped = Vec::from_iter(std::iter::from_fn(|| backlog.pop(|id| id == 9)));
+        assert_eq!(popped, [(9, 3), (1, 1), (5, 1), (1, 1)].map(|(id, count)| Renewals { id, count }));
         assert!(backlog.counts.is_empty() && backlog.renewals == 0);
     }
 }

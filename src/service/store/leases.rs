@@ -96,6 +96,12 @@ impl Store {
         WithRevision { revision: self.node.applied_revision(), repeated: false, value: ttls }
     }
 
+    /// Whether the lease `id` is short enough to be renewed in memory, at a level that does so.
+    pub(crate) fn suits_renewal_in_memory(&self, id: LeaseId) -> bool {
+        let lease = self.lease_timers.ttl_and_remaining_time(id);
+        self.gate.renews_in_memory() && lease.is_some_and(|it| it.ttl.as_secs() <= MARKED_TTL_MAX as u64)
+    }
+
     /// Whether this node can renew leases even without a leader.
     pub(crate) async fn can_renew_in_memory(&self) -> bool {
         self.node.check_may_serve_clients().is_ok() && self.lease_timers.can_renew_in_memory().await
