@@ -2,8 +2,8 @@
 //!
 //! A stream has two lanes. The first reads the requests, and renews what it can in the memory of a
 //! quorum. It passes the rest to the second, which renews through the log. So a renewal that waits
-//! for a disk holds up none that does not. Each lane answers in order, and clients tell the
-//! responses apart by their lease IDs.
+//! for a disk holds up none that does not. Clients tell the responses apart by their lease
+//! IDs. Below feature level 5 all renewals take the second lane, and are answered in order.
 
 use super::call::{Call, LongLivedCallGuard};
 use super::encoding::WireFormat;
@@ -28,14 +28,16 @@ use tokio::sync::{Mutex, Notify, mpsc};
 const DENIED_RENEWAL_BATCH_SPLIT_COUNT: usize = 32;
 /// How many batches of one stream may wait for the voters at a time.
 const ROUNDS_IN_FLIGHT_MAX: usize = 4;
-/// This many leases of any stream may wait for the second lane, before it is not read further.
-const BACKLOG_LEASES_OF_ANY_STREAM: usize = 16 << 10;
-/// More may wait while those of all streams are fewer than this. Each takes about 50 bytes.
-const BACKLOG_LEASES_OF_ALL_STREAMS: usize = 1 << 20;
+/// The backlog of any stream may have this many entries, before the stream is not read further.
+const BACKLOG_ENTRIES_OF_ANY_STREAM: usize = 16 << 10;
+/// It may have more while those of all streams are fewer than this. Each takes up to 60 bytes.
+const BACKLOG_ENTRIES_OF_ALL_STREAMS: usize = 1 << 20;
+/// In a backlog of this many entries, the repetitions of any lease share one entry.
+const BACKLOG_ENTRIES_IN_ORDER_MAX: usize = 64 << 10;
 /// The most renewals of one stream that may wait, counting each repetition.
 const BACKLOG_RENEWALS_MAX: usize = 16 << 20;
 
-static BACKLOG_LEASES: AtomicUsize = AtomicUsize::new(0);
+static BACKLOG_ENTRIES: AtomicUsize = AtomicUsize::new(0);
 
 /// What the two lanes of a stream share.
 struct KeepAliveStream<'a> {
@@ -56,48 +58,56 @@ struct Renewals {
     count: usize,
 }
 
-/// The renewals for which the second lane's queue has no space yet. While a disk stalls, Go's client
-/// repeats each unanswered renewal twice a second, so repetitions are only counted. Those of a short
-/// lease then share one write, or they would go on renewing it long after its holder has died.
+/// The renewals for which the second lane's queue has no space yet, in the order of their arrival.
+///
+/// While a disk stalls, Go's client repeats each unanswered renewal twice a second. Repetitions can
+/// share one entry, and so one write, at the price of overtaking the responses for other leases.
 #[derive(Default)]
 struct Backlog {
-    order: VecDeque<i64>,
-    counts: BTreeMap<i64, usize>,
+    entries: VecDeque<BacklogEntry>,
+    /// How many renewals each shared entry stands for, by lease.
+    shared_counts: BTreeMap<i64, usize>,
     renewals: usize,
+}
+
+struct BacklogEntry {
+    id: i64,
+    is_shared: bool,
 }
 
 impl Backlog {
     fn is_full(&self) -> bool {
-        let has_many = self.order.len() >= BACKLOG_LEASES_OF_ANY_STREAM;
-        has_many && BACKLOG_LEASES.load(Relaxed) >= BACKLOG_LEASES_OF_ALL_STREAMS
+        let has_many = self.entries.len() >= BACKLOG_ENTRIES_OF_ANY_STREAM;
+        has_many && BACKLOG_ENTRIES.load(Relaxed) >= BACKLOG_ENTRIES_OF_ALL_STREAMS
             || self.renewals >= BACKLOG_RENEWALS_MAX
     }
 
-    fn push(&mut self, id: i64) {
-        let count = self.counts.entry(id).or_default();
-        if *count == 0 {
-            self.order.push_back(id);
-            BACKLOG_LEASES.fetch_add(1, Relaxed);
-        }
-        *count += 1;
-        self.renewals += 1;
+    /// Whether repetitions would soon fill the backlog if each kept an entry of its own.
+    fn is_short_of_space(&self) -> bool {
+        self.entries.len() >= BACKLOG_ENTRIES_IN_ORDER_MAX
+            || BACKLOG_ENTRIES.load(Relaxed) >= BACKLOG_ENTRIES_OF_ALL_STREAMS / 2
     }
 
-    /// Removes the renewals of the lease that has waited longest: all of them if its responses
-    /// `may_overtake` those of other leases, and otherwise one.
-    fn pop(&mut self, may_overtake: impl FnOnce(i64) -> bool) -> Option<Renewals> {
-        let id = self.order.pop_front()?;
-        let waiting = self.counts.remove(&id)?;
-        let count = if waiting == 1 || may_overtake(id) { waiting } else { 1 };
-        if count < waiting {
-            self.counts.insert(id, waiting - count);
-            self.order.push_back(id);
-        } else {
-            BACKLOG_LEASES.fetch_sub(1, Relaxed);
+    fn push(&mut self, id: i64, is_shared: bool) {
+        self.renewals += 1;
+        if is_shared {
+            let count = self.shared_counts.entry(id).or_default();
+            *count += 1;
+            if *count > 1 {
+                return;
+            }
         }
+        self.entries.push_back(BacklogEntry { id, is_shared });
+        BACKLOG_ENTRIES.fetch_add(1, Relaxed);
+    }
+
+    fn pop(&mut self) -> Option<Renewals> {
+        let BacklogEntry { id, is_shared } = self.entries.pop_front()?;
+        BACKLOG_ENTRIES.fetch_sub(1, Relaxed);
+        let count = if is_shared { self.shared_counts.remove(&id)? } else { 1 };
         self.renewals -= count;
         if self.renewals == 0 {
-            self.order.shrink_to_fit();
+            self.entries.shrink_to_fit();
         }
         Some(Renewals { id, count })
     }
@@ -105,7 +115,7 @@ impl Backlog {
 
 impl Drop for Backlog {
     fn drop(&mut self) {
-        BACKLOG_LEASES.fetch_sub(self.order.len(), Relaxed);
+        BACKLOG_ENTRIES.fetch_sub(self.entries.len(), Relaxed);
     }
 }
 
@@ -149,18 +159,21 @@ impl KeepAliveStream<'_> {
         inbox: &mut RequestReceiver,
         to_log: mpsc::Sender<Renewals>,
     ) -> Result<Result<(), Status>, Status> {
+        let store = &self.call.service().store;
         let mut rounds = FuturesOrdered::new();
         let mut backlog = Backlog::default();
         let mut ended = None;
         let mut is_denied = false;
         loop {
-            let may_read = ended.is_none() && rounds.len() < ROUNDS_IN_FLIGHT_MAX && !backlog.is_full();
+            // Reading past waiting renewals is of use only if later ones can be renewed in memory.
+            let is_held_up = backlog.is_full() || backlog.renewals > 0 && !store.renews_in_memory();
+            let may_read = ended.is_none() && rounds.len() < ROUNDS_IN_FLIGHT_MAX && !is_held_up;
             tokio::select! {
                 biased;
                 Some(Round { answers, rest }) = rounds.next(), if !rounds.is_empty() => {
                     for id in rest {
                         if backlog.renewals > 0 || to_log.try_send(Renewals { id, count: 1 }).is_err() {
-                            backlog.push(id);
+                            backlog.push(id, self.should_share_entry(&backlog, id));
                         }
                     }
                     if !answers.is_empty() {
@@ -168,7 +181,7 @@ impl KeepAliveStream<'_> {
                     }
                 }
                 Ok(permit) = to_log.reserve(), if backlog.renewals > 0 => {
-                    if let Some(renewals) = backlog.pop(|id| self.call.service().store.suits_renewal_in_memory(id)) {
+                    if let Some(renewals) = backlog.pop() {
                         permit.send(renewals);
                     }
                 }
@@ -188,6 +201,13 @@ impl KeepAliveStream<'_> {
                 else => return Ok(ended.unwrap_or(Ok(()))),
             }
         }
+    }
+
+    /// Whether the waiting renewals of the lease `id` should share one write. Those of a short lease
+    /// do, or they would go on renewing it long after its holder has died.
+    fn should_share_entry(&self, backlog: &Backlog, id: i64) -> bool {
+        let store = &self.call.service().store;
+        store.renews_in_memory() && (backlog.is_short_of_space() || store.is_short_lease(id) == Some(true))
     }
 
     /// Returns the IDs of `first` and of the requests that have arrived after it. A client sends the
@@ -327,13 +347,22 @@ async fn renew_batch(
 mod tests {
     use super::*;
 
-    #[test]
-    fn repetitions_take_no_space_in_the_backlog_and_share_one_write_or_take_turns() {
+    fn pass_through_backlog(ids: &[i64], is_shared: impl Fn(i64) -> bool) -> Vec<(i64, usize)> {
         let mut backlog = Backlog::default();
-        [9, 9, 9, 1, 5, 1].into_iter().for_each(|id| backlog.push(id));
-        assert_eq!(backlog.order.len(), 3);
-        let popped = Vec::from_iter(std::iter::from_fn(|| backlog.pop(|id| id == 9)));
-        assert_eq!(popped, [(9, 3), (1, 1), (5, 1), (1, 1)].map(|(id, count)| Renewals { id, count }));
-        assert!(backlog.counts.is_empty() && backlog.renewals == 0);
+        ids.iter().for_each(|&id| backlog.push(id, is_shared(id)));
+        let popped = std::iter::from_fn(|| backlog.pop()).map(|Renewals { id, count }| (id, count)).collect();
+        assert!(backlog.shared_counts.is_empty() && backlog.renewals == 0);
+        popped
+    }
+
+    #[test]
+    fn renewals_that_share_no_entry_keep_their_order() {
+        let ids = [9, 9, 9, 1, 5, 1];
+        assert_eq!(pass_through_backlog(&ids, |_| false), ids.map(|id| (id, 1)));
+    }
+
+    #[test]
+    fn shared_repetitions_take_the_place_of_the_first() {
+        assert_eq!(pass_through_backlog(&[1, 9, 1, 9, 5, 9], |id| id == 9), [(1, 1), (9, 3), (1, 1), (5, 1)]);
     }
 }

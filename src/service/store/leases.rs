@@ -76,11 +76,8 @@ impl Store {
         context: &Context<'_>,
         ids: &[LeaseId],
     ) -> WithRevision<Vec<Option<i64>>> {
-        let is_too_long = |id: &LeaseId| {
-            self.lease_timers.ttl_and_remaining_time(*id).is_some_and(|it| it.ttl.as_secs() > MARKED_TTL_MAX as u64)
-        };
-        let may_ask = self.gate.renews_in_memory()
-            && !ids.iter().all(is_too_long)
+        let may_ask = self.renews_in_memory()
+            && !ids.iter().all(|id| self.is_short_lease(*id) == Some(false))
             && self.node.check_may_serve_clients().is_ok()
             && self
                 .gate
@@ -96,10 +93,15 @@ impl Store {
         WithRevision { revision: self.node.applied_revision(), repeated: false, value: ttls }
     }
 
-    /// Whether the lease `id` is short enough to be renewed in memory, at a level that does so.
-    pub(crate) fn suits_renewal_in_memory(&self, id: LeaseId) -> bool {
-        let lease = self.lease_timers.ttl_and_remaining_time(id);
-        self.gate.renews_in_memory() && lease.is_some_and(|it| it.ttl.as_secs() <= MARKED_TTL_MAX as u64)
+    /// Whether the cluster's feature level has renewals in memory.
+    pub(crate) fn renews_in_memory(&self) -> bool {
+        self.gate.renews_in_memory()
+    }
+
+    /// Whether the lease `id` is short enough to be renewed in memory. Returns `None` if this node
+    /// has no timer for it.
+    pub(crate) fn is_short_lease(&self, id: LeaseId) -> Option<bool> {
+        Some(self.lease_timers.ttl_and_remaining_time(id)?.ttl.as_secs() <= MARKED_TTL_MAX as u64)
     }
 
     /// Whether this node can renew leases even without a leader.
