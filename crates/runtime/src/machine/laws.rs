@@ -1,11 +1,12 @@
 //! Tests that a state machine obeys the laws of [`Hosted`]: the requirements that its methods
 //! document, and on which the storage layer relies.
 
+use super::Hosted;
 use super::readable::{
     LMDB_KEY_BYTES_MAX, check_command_is_allowed_and_decodable, check_item_is_decodable, check_reply_is_decodable,
 };
-use super::{Hosted, changed_items};
-use std::collections::BTreeMap;
+use serde::Serialize;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The number of steps for which [`broken_law`] cycles through the given commands.
 const LAW_CHECK_COMMAND_COUNT: usize = 200;
@@ -56,10 +57,32 @@ pub fn broken_law<M: Hosted>(commands: &[M::Command]) -> Option<String> {
 /// Checks that `after.changes(before)` reports exactly the entries in which the two machines
 /// differ. Returns a description of the mismatch, or `None` if there is none.
 fn find_misreported_changes<M: Hosted>(before: &M, after: &M) -> Option<String> {
-    let expected: Vec<_> = changed_items(before.items(None), after.items(None)).collect();
+    // This does not call `changed_items`, which is the default of `changes`, and so is under test.
+    let old: BTreeMap<_, _> = before.items(None).collect();
+    let new: BTreeMap<_, _> = after.items(None).collect();
+    let mut expected = Vec::new();
+    for place in old.keys().chain(new.keys()).collect::<BTreeSet<_>>() {
+        let old_entry = old.get_key_value(place);
+        let new_entry = new.get_key_value(place);
+        if let Some((old_place, _)) = old_entry
+            && !new_entry.is_some_and(|(new_place, _)| is_identical(old_place, new_place))
+        {
+            expected.push((old_place.clone(), None));
+        }
+        if let Some((new_place, item)) = new_entry
+            && !is_identical(&old_entry, &new_entry)
+        {
+            expected.push((new_place.clone(), Some(item.clone())));
+        }
+    }
     let reported: Vec<_> = after.changes(before).collect();
     (reported != expected)
         .then(|| format!("the method `changes` reports {reported:?}, but these items differ: {expected:?}"))
+}
+
+/// Whether two values are equal, and are encoded alike.
+fn is_identical<T: PartialEq + Serialize>(one: &T, other: &T) -> bool {
+    one == other && postcard::to_stdvec(one).ok() == postcard::to_stdvec(other).ok()
 }
 
 /// Checks that each entry of `machine` has its own key on disk, and that reading all records back
@@ -96,7 +119,7 @@ fn find_disk_round_trip_violation<M: Hosted>(machine: &M) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::broken_law;
-    use crate::machine::Hosted;
+    use crate::machine::{Hosted, changed_items};
     use paxos_model::kv::{Command, Kv, Put};
     use paxos_model::machine::StateMachine;
     use std::borrow::Cow;
@@ -112,12 +135,15 @@ mod tests {
     }
 
     /// A deliberately faulty machine whose state is two numbers. It stores both under one key on
-    /// disk. If `HIDES_CHANGES` is true, it has a second fault: its `changes` method reports
-    /// nothing.
+    /// disk, and may have a second fault.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-    struct FaultyMachine<const HIDES_CHANGES: bool>(u64, u64);
+    struct FaultyMachine<const FAULT: u8>(u64, u64);
 
-    impl<const HIDES_CHANGES: bool> StateMachine for FaultyMachine<HIDES_CHANGES> {
+    const NO_SECOND_FAULT: u8 = 0;
+    const HIDES_CHANGES: u8 = 1;
+    const HAS_UNSORTED_ITEMS: u8 = 2;
+
+    impl<const FAULT: u8> StateMachine for FaultyMachine<FAULT> {
         type Command = u64;
         type Reply = ();
         type Query = ();
@@ -137,7 +163,11 @@ mod tests {
 
         fn items(&self, after: Option<&bool>) -> impl Iterator<Item = (bool, u64)> {
             let after = after.copied();
-            [(false, self.0), (true, self.1)].into_iter().filter(move |(place, _)| after.is_none_or(|it| *place && !it))
+            let mut items = [(false, self.0), (true, self.1)];
+            if FAULT == HAS_UNSORTED_ITEMS {
+                items.reverse();
+            }
+            items.into_iter().filter(move |(place, _)| after.is_none_or(|it| *place && !it))
         }
 
         fn put(&mut self, place: bool, item: u64) {
@@ -153,13 +183,13 @@ mod tests {
         }
     }
 
-    impl<const HIDES_CHANGES: bool> Hosted for FaultyMachine<HIDES_CHANGES> {
+    impl<const FAULT: u8> Hosted for FaultyMachine<FAULT> {
         const NAME: &'static str = "pair";
 
         fn probe() {}
 
-        fn changes<'a>(&'a self, _: &'a Self) -> impl Iterator<Item = (bool, Option<u64>)> + 'a {
-            self.items(None).filter(|_| !HIDES_CHANGES).map(|(place, item)| (place, Some(item)))
+        fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (bool, Option<u64>)> + 'a {
+            changed_items(before.items(None), self.items(None)).filter(|_| FAULT != HIDES_CHANGES)
         }
 
         fn key(_: &bool) -> Option<Cow<'_, [u8]>> {
@@ -169,9 +199,15 @@ mod tests {
 
     #[test]
     fn an_unreported_change_and_a_shared_key_are_detected() {
-        let violation = broken_law::<FaultyMachine<true>>(&[1]).unwrap_or_default();
+        let violation = broken_law::<FaultyMachine<HIDES_CHANGES>>(&[1]).unwrap_or_default();
         assert!(violation.starts_with("the method `changes` reports []"), "{violation}");
-        let violation = broken_law::<FaultyMachine<false>>(&[1]).unwrap_or_default();
+        let violation = broken_law::<FaultyMachine<NO_SECOND_FAULT>>(&[1]).unwrap_or_default();
         assert!(violation.starts_with("false and true have the same `key`"), "{violation}");
+    }
+
+    #[test]
+    fn unsorted_items_that_mislead_the_default_changes_are_detected() {
+        let violation = broken_law::<FaultyMachine<HAS_UNSORTED_ITEMS>>(&[1]).unwrap_or_default();
+        assert!(violation.starts_with("the method `changes` reports [(true"), "{violation}");
     }
 }
