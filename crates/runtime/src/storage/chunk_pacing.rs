@@ -52,12 +52,18 @@ impl<M: Hosted> ChunkPacer<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::kv::Kv;
+    use paxos_model::kv::{Command, Kv, Put};
+    use paxos_model::machine::StateMachine;
     use paxos_model::replica::executor::Executor;
 
-    /// A state with a part of the snapshot of `slot`. The incarnation stands for all other fields.
-    fn receiving(slot: u64, incarnation: u64) -> StoredOf<Kv> {
-        let arriving = Arriving { executor: Executor { applied: slot, ..Executor::default() }, after: None };
+    /// A state with some chunks of the snapshot of `slot`. The incarnation stands for other fields.
+    fn receiving(slot: u64, chunks: u64, incarnation: u64) -> StoredOf<Kv> {
+        let mut executor = Executor::<Kv> { applied: slot, ..Executor::default() };
+        for chunk in 0..chunks {
+            let puts = vec![Put { key: chunk.to_string().into(), val: "v".into(), ver: None }];
+            StateMachine::apply(&mut executor.machine, &Command::Write { puts, atomic: false });
+        }
+        let arriving = Arriving { executor, after: None };
         Durable { arriving: Some(arriving), incarnation, ..Durable::default() }.into()
     }
 
@@ -65,16 +71,16 @@ mod tests {
     fn only_further_chunks_of_the_saved_snapshot_wait_and_not_for_long() {
         let begin = crate::host::now();
         let mut pacer = ChunkPacer::<Kv> { saved: None, saves_each_chunk: false };
-        assert_eq!(pacer.without_recent_chunks(&receiving(5, 1), begin), None);
-        pacer.record_commit(&receiving(5, 1), begin);
+        assert_eq!(pacer.without_recent_chunks(&receiving(5, 1, 1), begin), None);
+        pacer.record_commit(&receiving(5, 1, 1), begin);
 
-        assert_eq!(pacer.without_recent_chunks(&receiving(5, 2), begin), Some(receiving(5, 2)));
-        assert_eq!(pacer.without_recent_chunks(&receiving(5, 2), begin + COLLECTING_TIME), None);
-        assert_eq!(pacer.without_recent_chunks(&receiving(6, 2), begin), None, "another snapshot");
+        assert_eq!(pacer.without_recent_chunks(&receiving(5, 2, 2), begin), Some(receiving(5, 1, 2)));
+        assert_eq!(pacer.without_recent_chunks(&receiving(5, 2, 2), begin + COLLECTING_TIME), None);
+        assert_eq!(pacer.without_recent_chunks(&receiving(6, 2, 2), begin), None, "another snapshot");
         assert_eq!(pacer.without_recent_chunks(&StoredOf::<Kv>::default(), begin), None, "the end of the transfer");
 
         pacer.record_failure();
-        pacer.record_commit(&receiving(5, 1), begin);
-        assert_eq!(pacer.without_recent_chunks(&receiving(5, 2), begin), None);
+        pacer.record_commit(&receiving(5, 1, 1), begin);
+        assert_eq!(pacer.without_recent_chunks(&receiving(5, 2, 2), begin), None);
     }
 }
