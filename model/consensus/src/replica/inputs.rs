@@ -45,16 +45,31 @@ pub struct Mode {
     #[serde(skip)]
     #[doc(hidden)]
     pub saves_learned_entries: bool,
+    /// Whether the number of incarnations that a new disk skips depends on that disk. Up to 0.5.0
+    /// it did not, so two disks of one node could arrive at the same incarnation number.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[doc(hidden)]
+    pub varies_skip: bool,
 }
 
 impl Mode {
     /// The mode of the nodes of this release.
-    pub const CURRENT: Mode =
-        Mode { takes_shortcuts: true, saves_permissions: true, controls_flow: true, saves_learned_entries: true };
+    pub const CURRENT: Mode = Mode {
+        takes_shortcuts: true,
+        saves_permissions: true,
+        controls_flow: true,
+        saves_learned_entries: true,
+        varies_skip: true,
+    };
 
     /// The mode of the releases up to 0.3.0, and of [`Replica::new`].
-    pub const V0_3: Mode =
-        Mode { takes_shortcuts: false, saves_permissions: false, controls_flow: false, saves_learned_entries: false };
+    pub const V0_3: Mode = Mode {
+        takes_shortcuts: false,
+        saves_permissions: false,
+        controls_flow: false,
+        saves_learned_entries: false,
+        varies_skip: false,
+    };
 
     /// The mode of a node whose transport is supplied by the application, and provides no
     /// measurements of the network links.

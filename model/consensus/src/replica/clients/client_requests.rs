@@ -30,6 +30,9 @@ use std::time::Duration;
 /// after each restart. After its disk is replaced, the node skips this many numbers, so that it
 /// reuses none from the old disk.
 const INCARNATIONS_PER_DISK_MAX: u64 = 1 << 32;
+/// A new disk also skips up to this many numbers, depending on its own random first number. That
+/// leaves space in a `u64` for more than 40,000 disks of one node.
+const VARIABLE_SKIP_MAX: u64 = 1 << 48;
 
 /// This node's own session, in which it performs the writes of clients that have no session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -245,12 +248,23 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         if self.state.gateway.incarnation.is_none() {
             let lowest = self
                 .blocking_session_incarnation()
-                .map_or(0, |opened_by| opened_by.saturating_add(INCARNATIONS_PER_DISK_MAX));
+                .map_or(0, |opened_by| opened_by.saturating_add(self.incarnations_to_skip()));
             let durable = self.durable_mut();
             durable.incarnation = durable.incarnation.max(lowest) + 1;
             self.request_save();
             self.state.to_mut().gateway.incarnation = Some(self.state.durable.incarnation);
         }
+    }
+
+    /// How far a new disk moves beyond the incarnation that has opened this node's session.
+    ///
+    /// The node may still be catching up, and an earlier disk may have moved beyond the same
+    /// session. With the same distance, this disk would then take that disk's session for its own,
+    /// and the replies to that disk's writes for the replies to its own.
+    fn incarnations_to_skip(&self) -> u64 {
+        let variable =
+            if self.replica.mode.varies_skip { self.state.durable.incarnation % VARIABLE_SKIP_MAX } else { 0 };
+        INCARNATIONS_PER_DISK_MAX + variable
     }
 
     /// Checks whether this node's incarnation number is too low to open a new session. If so,

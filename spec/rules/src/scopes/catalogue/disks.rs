@@ -8,6 +8,7 @@ use crate::scopes::blocks::{pair, read_at, script, writer};
 use crate::scopes::prefix::Play;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Scope, Timers};
+use paxos_model::replica::Timer;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -35,5 +36,27 @@ pub(super) fn scopes() -> Vec<Scope> {
             "A node has a new disk, and the old one had counted more incarnations.",
             [1 << 4, 0],
         ),
+        replaced_twice(),
     ]
+}
+
+/// The second disk has skipped the incarnations of the first. The third catches up one entry at a
+/// time, so it may skip those of the first, too, before it has heard of the second.
+fn replaced_twice() -> Scope {
+    let mut prefix = vec![Play::ReplaceDisk(1, 1 << 12), elect(), Play::Admit(2)];
+    prefix.extend([Play::ReplaceDisk(1, 0), Play::Admit(3)]);
+    // The second disk catches up, opens its session, and writes.
+    prefix.extend([0, 1, 0].map(|node| Play::Fire(node, Timer::Resend)));
+    prefix.push(Play::ReplaceDisk(1, 1 << 6));
+    Scope {
+        learners: vec![1],
+        slots: 6,
+        rounds: 3,
+        timers: Timers { resend: true, ..CORE },
+        prefix,
+        clients: vec![writer(1, 1), writer(2, 1), writer(3, 1)],
+        progress: vec![Links::among(&[0, 1])],
+        witnesses: vec![Witness::CommandDone],
+        ..pair("disk-replaced-twice", "A node has its third disk, and the first had counted the most incarnations.")
+    }
 }

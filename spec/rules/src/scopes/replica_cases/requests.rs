@@ -210,10 +210,17 @@ fn relays(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
 /// A new store skips all numbers that the store before it may have used.
 fn incarnations(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    for (stored, expected) in [(7, 8), (6, 8 + (1 << 32))] {
+    const OPENED_BY: u64 = (1 << 48) + 7;
+    const FIXED_SKIP: u64 = 1 << 32;
+    for (stored, varies_skip, expected) in [
+        (OPENED_BY, true, OPENED_BY + 1),
+        (OPENED_BY - 1, true, OPENED_BY + FIXED_SKIP + 6 + 1),
+        (OPENED_BY - 1, false, OPENED_BY + FIXED_SKIP + 1),
+    ] {
         let mut snapshot = Executor::default();
-        snapshot.apply(0, &opening(7), cluster.settings.latest());
-        let mut node = cluster.start(0, snapshot, "incarnation 7 has a session, and the store has counted to 7 or 6");
+        snapshot.apply(0, &opening(OPENED_BY), cluster.settings.latest());
+        let mut node = cluster.start(0, snapshot, "the node has a session, and the store has counted as far or less");
+        node.mode.varies_skip = varies_skip;
         Arc::make_mut(&mut node.state.durable).incarnation = stored;
         node.deliver(CLIENT, write(1));
         node.expect("its incarnation", node.state.durable.incarnation, expected)?;
