@@ -158,7 +158,7 @@ pub const NEWEST_LEVEL: u32 = FEATURE_LEVEL_5;
 /// apart development builds that implement that level differently. While [`NEWEST_LEVEL`] is
 /// unreleased, increment this number whenever the level's behaviour or stored data changes.
 #[doc(hidden)]
-pub const FEATURE_LEVEL_DRAFT_VERSION: u32 = 1;
+pub const FEATURE_LEVEL_DRAFT_VERSION: u32 = 0;
 /// Whether integer overflow panics in this crate. See `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

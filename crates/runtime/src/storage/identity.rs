@@ -21,7 +21,8 @@ use std::fmt;
 /// - Format 7 can hold data of feature level 2, and its journal is a ring buffer.
 /// - Format 8 can hold data of feature level 3, and has a checksum in every journal sector.
 /// - Format 9 can hold data of feature level 4. Its layout is that of format 8.
-pub const FORMAT: u32 = 9;
+/// - Format 10 can hold data of feature level 5. Its layout is that of format 8.
+pub const FORMAT: u32 = 10;
 /// The factor in the version number of a disk format that is still in development. Each draft of
 /// such a format is numbered `format * DRAFT_FORMAT_MULTIPLIER + draft`. For example, 8007 was
 /// draft 7 of format 8.
@@ -41,8 +42,7 @@ pub(super) const fn format_for_feature_level(level: u32) -> u32 {
         2 => 7,
         3 => 8,
         4 => 9,
-        // Draft 1 of format 10, whose layout is that of format 8.
-        5.. => 10 * DRAFT_FORMAT_MULTIPLIER + 1,
+        5.. => 10,
     }
 }
 
