@@ -322,6 +322,7 @@ fn a_recovery_onto_too_small_a_disk_is_refused_and_leaves_no_files() {
 
 /// Until the delete is compacted, its history and its tombstones take more space than the keys.
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn one_large_delete_of_small_values_frees_a_full_disk() {
     let cluster = Cluster::new(1, &[]);
     let Some(_nodes) = MountedNodes::start(&cluster, Disk::Tmpfs(24)) else { return };
