@@ -116,8 +116,8 @@ async fn restore(config: &Config, megabytes: u32, directory: PathBuf) -> Result<
     Ok(node)
 }
 
-/// Writes until a long log has brought on a snapshot, and returns the longest write. That is the one
-/// after the snapshot, which copies the state.
+/// Writes until a long log has brought on a snapshot, and returns the longest write. That is the
+/// one after the snapshot, which copies the state.
 async fn snapshot_pause(node: &Node<Names>) -> Result<Duration, Box<dyn Error>> {
     let status = node.status();
     let first_snapshot = status.borrow().snapshot;

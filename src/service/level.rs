@@ -161,8 +161,8 @@ impl FeatureLevelRouter {
     /// Refuses a request that revokes a lease, or attaches a key to it, if the caller may not use
     /// that lease.
     ///
-    /// The state machine would refuse it, too. But until then it would keep the voters from renewing
-    /// the lease in memory, so any user could end another's session while the disks stall.
+    /// The state machine would refuse it, too. But until then it would keep the voters from
+    /// renewing the lease in memory, so any user could end another's session while the disks stall.
     pub(crate) async fn check_lease_permissions_early(
         &self,
         context: &Context<'_>,

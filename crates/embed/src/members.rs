@@ -89,9 +89,9 @@ impl<M: Hosted> Handle<M> {
         self.change_members(&Desired::Learns(node_id(number))).await.map(drop)
     }
 
-    /// Hands the leadership over to the voter `to`, or to the nearest one if that is `None`. Returns
-    /// the new leader. Call this at the leader: at another member it fails, and names the leader,
-    /// unless `to` leads already.
+    /// Hands the leadership over to the voter `to`, or to the nearest one if that is `None`.
+    /// Returns the new leader. Call this at the leader: at another member it fails, and names the
+    /// leader, unless `to` leads already.
     pub async fn move_leader(&self, to: Option<u64>) -> Result<u64, Error> {
         // A read confirms who leads, and shows the latest members.
         self.read(M::probe()).await?;

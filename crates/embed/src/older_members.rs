@@ -95,8 +95,8 @@ impl OlderMembers {
             .find(|member| *member != self.number && *releases.is_older.get(member).unwrap_or(&releases.was_upgraded))
     }
 
-    /// Like [`OlderMembers::find`], by the knowledge of this process's nodes in the cluster that has
-    /// these `settings`.
+    /// Like [`OlderMembers::find`], by the knowledge of this process's nodes in the cluster that
+    /// has these `settings`.
     pub(crate) fn find_in_cluster(settings: &Settings) -> Option<u64> {
         let members = || settings.latest().members.keys().map(|member| usize::from(*member) as u64);
         let is_in_cluster =

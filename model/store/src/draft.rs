@@ -1,8 +1,8 @@
 //! Evaluates a request without changing the store.
 //!
-//! A [`RequestEvaluator`] collects the writes of a request, and its reads see those writes on top of the
-//! store. The result is a list of records whose commit cannot fail. A request is therefore applied
-//! completely or not at all, whichever error it runs into.
+//! A [`RequestEvaluator`] collects the writes of a request, and its reads see those writes on top
+//! of the store. The result is a list of records whose commit cannot fail. A request is therefore
+//! applied completely or not at all, whichever error it runs into.
 
 use super::error::Error;
 use super::keyspace::merge_by_key;
@@ -56,8 +56,8 @@ pub(super) struct RequestEvaluator<'a> {
     /// revisions.
     keys_left: Cell<usize>,
     /// The number of keys that the transaction's range reads may still examine, in the mode
-    /// [`EvaluationMode::WriteAnySize`]. `None` once the limit is exceeded; later range reads are then
-    /// skipped, and the reply omits the records.
+    /// [`EvaluationMode::WriteAnySize`]. `None` once the limit is exceeded; later range reads are
+    /// then skipped, and the reply omits the records.
     range_keys_left: Option<usize>,
     /// The size of the records in the responses so far, in bytes.
     reply_bytes: usize,

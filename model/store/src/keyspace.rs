@@ -44,8 +44,8 @@ pub(super) struct HistoryCounters {
     pub(super) compacted: Revision,
     /// The highest revision that a client has compacted to.
     pub(super) compacted_by_client: Revision,
-    /// The position in the history at which [`Keyspace::sweep_compacted_records`] continues to free compacted
-    /// records. All earlier records have been processed.
+    /// The position in the history at which [`Keyspace::sweep_compacted_records`] continues to free
+    /// compacted records. All earlier records have been processed.
     pub(super) swept: Position,
     /// The total size of the records that are not the current value of a key, in bytes.
     pub(super) history_bytes: u64,
@@ -283,8 +283,8 @@ impl Keyspace {
     }
 
     /// Returns the record that each key in `range` had at the history position `until`, which may
-    /// lie within a revision. Like [`Keyspace::scan_at_revision`], it may include keys that did not exist then.
-    /// Calls `visit` for each superseded record that it examines.
+    /// lie within a revision. Like [`Keyspace::scan_at_revision`], it may include keys that did not
+    /// exist then. Calls `visit` for each superseded record that it examines.
     pub(super) fn scan_at_position<'a>(
         &'a self,
         range: &'a KeyRange,
@@ -505,9 +505,9 @@ impl Keyspace {
         self.counters.revision = self.counters.revision.max(revision);
     }
 
-    /// Returns the next record that [`Keyspace::sweep_compacted_records`] should process to free old history, if any.
-    /// Normally only records below the compacted revision qualify. While the history exceeds its
-    /// size limit, every record below the current revision qualifies.
+    /// Returns the next record that [`Keyspace::sweep_compacted_records`] should process to free
+    /// old history, if any. Normally only records below the compacted revision qualify. While the
+    /// history exceeds its size limit, every record below the current revision qualifies.
     pub(super) fn next_record_to_sweep(&self) -> Option<SharedRecordVersion> {
         let HistoryCounters { revision, compacted, swept, history_bytes, history_bytes_max, .. } = self.counters;
         let exempt_bytes = self.exempt_write.filter(|write| write.revision >= compacted).map_or(0, |write| write.bytes);
@@ -550,8 +550,8 @@ impl Keyspace {
         enough.map_or(last, |version| version.position().revision)
     }
 
-    /// Returns the number of bytes that [`Keyspace::sweep_compacted_records`] frees when it visits the record
-    /// `version`.
+    /// Returns the number of bytes that [`Keyspace::sweep_compacted_records`] frees when it visits
+    /// the record `version`.
     fn bytes_freed_by_sweeping(&self, version: &SharedRecordVersion) -> u64 {
         let record = &version.record;
         let older = self.older_records_of_key(version.position()).next().map(|older| older.record.clone());

@@ -13,8 +13,8 @@ const MEMBER_LABELS_MAX: usize = 256;
 /// The maximum length of a label's text, in bytes. A longer label is ignored.
 pub const LABEL_BYTES_MAX: usize = 2048;
 
-/// Which attribute of a member a [`MemberLabel`] holds. A list of URLs is stored as one comma-separated
-/// text.
+/// Which attribute of a member a [`MemberLabel`] holds. A list of URLs is stored as one
+/// comma-separated text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum MemberLabelKind {
     /// The member's name.

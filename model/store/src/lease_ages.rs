@@ -73,8 +73,8 @@ pub(super) struct LeaseAgeExchangeState {
     must_report: bool,
     /// `Some` while this node postpones its answer to a report of lease ages that lagged behind its
     /// own timers, because slow links or disks can explain the lag
-    /// ([`LeaseTimers::set_latency_allowance_ms`]). Holds the lag in milliseconds, minus the lag that is
-    /// always tolerated.
+    /// ([`LeaseTimers::set_latency_allowance_ms`]). Holds the lag in milliseconds, minus the lag
+    /// that is always tolerated.
     tolerated_lag_ms: Option<u64>,
     /// The time on the lease timers' clock at which the node stops waiting for other nodes to
     /// answer its report. `None` until that report is applied.
@@ -137,7 +137,8 @@ impl LeaseTimers {
     }
 
     /// Schedules a report of this node's lease timers if another node's last report lagged behind
-    /// them by more than slow links or disks can explain ([`LeaseTimers::set_latency_allowance_ms`]).
+    /// them by more than slow links or disks can explain
+    /// ([`LeaseTimers::set_latency_allowance_ms`]).
     ///
     /// Every report is somewhat out of date when it is applied, so without this tolerance, slow
     /// nodes would answer each other for ever. But a single stall can raise the tolerance far too
@@ -206,8 +207,8 @@ impl LeaseTimers {
 }
 
 /// Returns the granularity of a report of lease ages, in milliseconds: ages that are closer
-/// together share one entry. It is chosen so that the report has at most [`LEASE_AGES_PER_REPORT_MAX`]
-/// entries.
+/// together share one entry. It is chosen so that the report has at most
+/// [`LEASE_AGES_PER_REPORT_MAX`] entries.
 fn age_resolution_ms(ages: &[LeaseAge]) -> u64 {
     let oldest = ages.iter().map(|age| age.ms).max().filter(|_| ages.len() > LEASE_AGES_PER_REPORT_MAX);
     AGE_RESOLUTION_MS.max(oldest.unwrap_or(0) / LEASE_AGES_PER_REPORT_MAX as u64 + 1)

@@ -126,8 +126,8 @@ impl PendingScan {
 }
 
 impl TxnResponse {
-    /// Removes all key-value records from the response. [`Mvcc::read_omitted_records`] can later read them again
-    /// from the store's history.
+    /// Removes all key-value records from the response. [`Mvcc::read_omitted_records`] can later
+    /// read them again from the store's history.
     pub(super) fn drop_records(&mut self) {
         for response in &mut self.responses {
             match response {

@@ -2,8 +2,8 @@
 //!
 //! Each contender puts the key `NAME/LEASE`. The key that was created first holds the lock, and its
 //! `create_revision` is the fencing token. A contender runs
-//! [`join_lock_queue_txn`], and then repeats [`read_predecessor_txn`] until [`status_from_response`]
-//! says that it has won. To give up, it runs [`leave_lock_queue_txn`].
+//! [`join_lock_queue_txn`], and then repeats [`read_predecessor_txn`] until
+//! [`status_from_response`] says that it has won. To give up, it runs [`leave_lock_queue_txn`].
 //!
 //! A client may retry with the same lease while an earlier call is still running or has already
 //! won. All these calls share one key.

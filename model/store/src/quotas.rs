@@ -18,8 +18,8 @@ use std::sync::Arc;
 /// counted towards its size limit. This margin ensures that a request which etcd accepts under the
 /// same limit is accepted here, too.
 pub const REQUEST_OVERHEAD_BYTES_MAX: usize = 256 << 10;
-/// The maximum number of nodes whose memory quota and request size limit ([`DeclaredNodeLimits`]) the
-/// store remembers. If there are more, it forgets the node with the lowest number, which is the
+/// The maximum number of nodes whose memory quota and request size limit ([`DeclaredNodeLimits`])
+/// the store remembers. If there are more, it forgets the node with the lowest number, which is the
 /// oldest.
 const NODES_WITH_DECLARED_LIMITS_MAX: usize = 1024;
 
@@ -187,8 +187,8 @@ impl Mvcc {
         voter_ids(state).filter(|node| *node != leader && state.machine.declared_memory_quota(*node) > quota).collect()
     }
 
-    /// Returns the value of [`Mvcc::data_memory_bytes`] at which the cluster's memory quota is full, and
-    /// writes that add data are refused.
+    /// Returns the value of [`Mvcc::data_memory_bytes`] at which the cluster's memory quota is
+    /// full, and writes that add data are refused.
     #[doc(hidden)]
     pub fn data_bytes_at_full_quota(state: &Executor<Mvcc>) -> Option<u64> {
         Mvcc::cluster_memory_quota(state).map(|quota| state.machine.memory_footprint().data_memory_max(quota))

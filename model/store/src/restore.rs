@@ -33,7 +33,8 @@ const LOST_REVISIONS_MAX: Revision = 1 << 30;
 /// earlier time is assumed to be wrong.
 const PLAUSIBLE_CLOCK_US_MIN: i64 = 1 << 50;
 /// January 1, 2025, in microseconds since 1970. A revision that must have at most 14 digits is
-/// derived from the time since this date: see [`RevisionBumpOptions::revision_from_time_since_2025`].
+/// derived from the time since this date: see
+/// [`RevisionBumpOptions::revision_from_time_since_2025`].
 const START_OF_2025_US: i64 = 1_735_689_600_000_000;
 /// The number of microseconds per revision, when a restore derives a revision of at most 14 digits
 /// from the time. This allows for 100,000 revisions a second, more than any cluster creates on
@@ -202,8 +203,8 @@ fn revision_above_lost_revisions(known: Revision, clock: i64) -> Revision {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RevisionBumpOptions {
     /// Whether to choose a revision of at most 14 digits if possible, for clients that cannot
-    /// handle longer numbers. The revision is then derived from [`Self::revision_from_time_since_2025`] instead
-    /// of from the microseconds since 1970.
+    /// handle longer numbers. The revision is then derived from
+    /// [`Self::revision_from_time_since_2025`] instead of from the microseconds since 1970.
     pub prefers_14_digits: bool,
     /// A revision that the new cluster's first revision must exceed. The operator sets it if
     /// clients may have seen revisions that are far above the revision of the restored data.

@@ -46,9 +46,9 @@ pub struct HistoryTrimScheduler {
 }
 
 impl HistoryTrimScheduler {
-    /// Creates a `HistoryTrimScheduler` that trims the history only when it is too large, never because it is
-    /// old. Use it on a node where an [`AutoCompaction`](super::AutoCompaction) decides how long
-    /// revisions are kept.
+    /// Creates a `HistoryTrimScheduler` that trims the history only when it is too large, never
+    /// because it is old. Use it on a node where an [`AutoCompaction`](super::AutoCompaction)
+    /// decides how long revisions are kept.
     pub fn by_size_only() -> HistoryTrimScheduler {
         HistoryTrimScheduler { is_by_size_only: true, ..HistoryTrimScheduler::default() }
     }

@@ -78,7 +78,8 @@ impl Mvcc {
     /// not begun to restore that snapshot. Requests of an initial member pass.
     ///
     /// A node checks this before it proposes a request. Otherwise a single client write would make
-    /// the store non-empty ([`Mvcc::has_finished_initial_load`]), and the snapshot would never be restored.
+    /// the store non-empty ([`Mvcc::has_finished_initial_load`]), and the snapshot would never be
+    /// restored.
     #[doc(hidden)]
     pub fn check_initial_restore_begun(&self, caller: &Caller) -> Result<(), Error> {
         let has_begun = self.head.is_restoring || self.has_finished_initial_load();

@@ -232,8 +232,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         })
     }
 
-    /// The slow path of `true_node_and_history_predicates`: looks in the caches that all threads share,
-    /// and evaluates the predicates on a miss.
+    /// The slow path of `true_node_and_history_predicates`: looks in the caches that all threads
+    /// share, and evaluates the predicates on a miss.
     #[inline]
     fn true_predicates_via_shared_cache(&self, state: &State, key: &PredicateCacheKey, wanted: u64) -> u64 {
         let mut true_predicates = 0;

@@ -25,7 +25,8 @@ pub struct State {
     pub(crate) salt: u64,
     /// For each node, the interned number of its local state.
     pub(crate) locals: SmallVec<[u32; 8]>,
-    /// The messages in flight, without duplicates, sorted by [`Universe::compare_messages`](crate::Universe).
+    /// The messages in flight, without duplicates, sorted by
+    /// [`Universe::compare_messages`](crate::Universe).
     pub(crate) network: SmallVec<[u32; 24]>,
     /// The number that identifies the history of the run, as recorded by the observer (`Ghost`)
     /// that checks the rules.

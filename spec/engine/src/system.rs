@@ -51,8 +51,8 @@ pub(crate) struct PropertyTables {
     pub(crate) predicate_results: [SharedMap<PredicateCacheKey, u64>; 3],
     /// Cached results of the predicates that read only *facts*: small extracts of a state, such as
     /// its votes (see `facts.rs`). The key identifies all facts of one state, as
-    /// [`Universe::fact_ids_of_state`] returns them. The value has a bit set for each predicate that
-    /// holds.
+    /// [`Universe::fact_ids_of_state`] returns them. The value has a bit set for each predicate
+    /// that holds.
     pub(crate) results_by_state_facts: SharedMap<Box<[u32]>, u64>,
     /// A finer-grained cache of predicate results, used after a miss in `results_by_state_facts`.
     /// Its key covers only one *topic*: a group of extracts of a state (such as votes) that a

@@ -153,7 +153,8 @@ impl KeepAliveStream<'_> {
         self.outbox.send_encoded_messages(answers).await
     }
 
-    /// Runs the first lane. Returns how the requests have ended, once all are answered or passed on.
+    /// Runs the first lane. Returns how the requests have ended, once all are answered or passed
+    /// on.
     async fn renew_in_memory(
         &self,
         inbox: &mut RequestReceiver,
@@ -203,15 +204,16 @@ impl KeepAliveStream<'_> {
         }
     }
 
-    /// Whether the waiting renewals of the lease `id` should share one write. Those of a short lease
-    /// do, or they would go on renewing it long after its holder has died.
+    /// Whether the waiting renewals of the lease `id` should share one write. Those of a short
+    /// lease do, or they would go on renewing it long after its holder has died.
     fn should_share_entry(&self, backlog: &Backlog, id: i64) -> bool {
         let store = &self.call.service().store;
         store.renews_in_memory() && (backlog.is_short_of_space() || store.is_short_lease(id) == Some(true))
     }
 
-    /// Returns the IDs of `first` and of the requests that have arrived after it. A client sends the
-    /// renewals of all its leases together. Also returns how the requests have ended, if they have.
+    /// Returns the IDs of `first` and of the requests that have arrived after it. A client sends
+    /// the renewals of all its leases together. Also returns how the requests have ended, if they
+    /// have.
     fn read_batch(
         &self,
         first: Result<Option<LeaseId>, Status>,

@@ -59,8 +59,8 @@ pub(super) enum AdmissionClass {
     /// A long-lived RPC. It is exempt from the limits on concurrent calls, since it could otherwise
     /// block other calls for an unbounded time.
     Unqueued,
-    /// Like [`AdmissionClass::Unqueued`], for renewals of leases. If the client requires a leader, a
-    /// quorum that renews in memory will do.
+    /// Like [`AdmissionClass::Unqueued`], for renewals of leases. If the client requires a leader,
+    /// a quorum that renews in memory will do.
     Renewal,
 }
 

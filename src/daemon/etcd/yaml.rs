@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 /// The maximum nesting depth of a YAML value. Values are parsed and dropped recursively, so deeper
 /// nesting could overflow the stack.
 const YAML_DEPTH_MAX: usize = 64;
-/// The maximum memory for the copies that the anchors and aliases of a YAML file need. With aliases,
-/// even a short file can expand to gigabytes.
+/// The maximum memory for the copies that the anchors and aliases of a YAML file need. With
+/// aliases, even a short file can expand to gigabytes.
 const YAML_BYTES_MAX: usize = 32 << 20;
 
 /// A value, with all aliases and merges resolved.

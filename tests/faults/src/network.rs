@@ -22,8 +22,8 @@ pub(super) fn own_address(last: u8) -> Ipv4Addr {
     Ipv4Addr::new(127, 64 + (process >> 8 & 0x7f) as u8, (process & 0xff) as u8, last)
 }
 
-/// The addresses of one run: where nodes listen for peers (`rpc`) and for clients (`http_addresses`), and
-/// where the proxy between them listens (`links`).
+/// The addresses of one run: where nodes listen for peers (`rpc`) and for clients
+/// (`http_addresses`), and where the proxy between them listens (`links`).
 pub struct Addresses {
     pub rpc: Vec<SocketAddr>,
     pub http_addresses: Vec<SocketAddr>,

@@ -1,4 +1,5 @@
-//! Tests the features of level 5: leases are renewed in memory, and only memory limits their number.
+//! Tests the features of level 5: leases are renewed in memory, and only memory limits their
+//! number.
 
 use crate::identity::metric;
 use crate::levels::level_2::retry_until_ok;

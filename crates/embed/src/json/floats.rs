@@ -81,7 +81,8 @@ impl Formatter for FloatChecker<'_> {
         let mut text = Vec::new();
         CompactFormatter.write_f32(&mut text, float)?;
         // Under serde's `tag`, `untagged` and `flatten`, the text is read as an `f64` first. For
-        // 7.038531e-26 the two roundings give another float, so that one is written with more digits.
+        // 7.038531e-26 the two roundings give another float, so that one is written with more
+        // digits.
         if serde_json::from_slice::<f64>(&text).is_ok_and(|read| read as f32 != float) {
             return self.write_f64(writer, float.into());
         }

@@ -44,7 +44,8 @@ async fn a_restarted_node_reads_its_stored_state_without_a_majority() {
     }
     let node = cluster.open(0).await;
     let handle = node.handle();
-    // A node may save that a write is decided only with its next vote, so the last one can be missing.
+    // A node may save that a write is decided only with its next vote, so the last one can be
+    // missing.
     assert!(handle.read_local_may_go_back(()).await.unwrap() >= 30);
     node.stop().await.unwrap();
     assert!(handle.read_local_may_go_back(()).await.is_err_and(|error| error.to_string().contains("has ended")));

@@ -1,13 +1,15 @@
 //! Finds the snapshot items that differ between two states.
 //!
-//! `==` is not enough for this. It may call `0.0` and `-0.0` equal, or `1.0` and `1.00`, yet readers
-//! and the comparison of states between nodes can tell them apart. So encodings are compared, too.
+//! `==` is not enough for this. It may call `0.0` and `-0.0` equal, or `1.0` and `1.00`, yet
+//! readers and the comparison of states between nodes can tell them apart. So encodings are
+//! compared, too.
 
 use serde::Serialize;
 use std::cmp::Ordering;
 use std::mem::take;
 
-/// Compares the encodings of values. It keeps its buffers, since a state can have millions of items.
+/// Compares the encodings of values. It keeps its buffers, since a state can have millions of
+/// items.
 #[derive(Default)]
 struct EncodingComparer {
     buffers: [Vec<u8>; 2],
@@ -24,8 +26,8 @@ impl EncodingComparer {
     }
 }
 
-/// Compares two ordered lists of snapshot items, as [`Hosted::changes`](super::Hosted::changes) does
-/// by default.
+/// Compares two ordered lists of snapshot items, as [`Hosted::changes`](super::Hosted::changes)
+/// does by default.
 pub fn changed_items<P: Ord + Serialize, I: Eq + Serialize>(
     old: impl Iterator<Item = (P, I)>,
     new: impl Iterator<Item = (P, I)>,

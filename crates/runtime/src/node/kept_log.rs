@@ -100,8 +100,8 @@ impl LogSizeSnapshotTrigger {
         self.snapshot_failure.is_none()
     }
 
-    /// Whether `message` asks for a first snapshot, which is known to fail. The replica would examine
-    /// the whole state again for each such request, and so have no time for anything else.
+    /// Whether `message` asks for a first snapshot, which is known to fail. The replica would
+    /// examine the whole state again for each such request, and so have no time for anything else.
     pub(super) fn is_futile_fetch<M: Hosted>(&self, state: &State<M>, src: Id, message: &MessageOf<M>) -> bool {
         self.snapshot_failure.is_some()
             && matches!(message, Message::Fetch { from: 0, .. })

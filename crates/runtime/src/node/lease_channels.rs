@@ -1,5 +1,5 @@
-//! The queues between a node's voter for leases and its connections. The transport fills and empties
-//! them: see `transport/peers/reverse.rs`.
+//! The queues between a node's voter for leases and its connections. The transport fills and
+//! empties them: see `transport/peers/reverse.rs`.
 
 use super::side_frame::{LEASE_MESSAGE_BYTES_MAX, LeaseMessage};
 use crate::util::mutex::Mutex;

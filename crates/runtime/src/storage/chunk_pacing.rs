@@ -1,7 +1,8 @@
 //! Saves the chunks of an arriving snapshot in batches, for an application's own state machine.
 //!
 //! Its items arrive in the order of their keys, but LMDB orders them by their encoding, in which
-//! consecutive integers are far apart. A commit for each chunk would rewrite several pages per item.
+//! consecutive integers are far apart. A commit for each chunk would rewrite several pages per
+//! item.
 //!
 //! Chunks are saved only so that a transfer can resume after a restart. No promise depends on them,
 //! and the sender continues from wherever the receiver asks.

@@ -85,7 +85,8 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
 
     /// Atomically commits `value`, the replica's whole durable state. A store that is too full for
     /// new client data still accepts other commits, such as promises and deletes, if they fit on
-    /// the disk. The newest chunks of a snapshot that is still arriving may be left for a later commit.
+    /// the disk. The newest chunks of a snapshot that is still arriving may be left for a later
+    /// commit.
     fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError>;
 
     /// Like [`Store::commit`], but the error distinguishes damage from other failures.

@@ -25,8 +25,8 @@ pub struct Digest {
 }
 
 impl Digest {
-    /// Within a newtype struct of this name, order affects the hash only in a `Vec` or a `VecDeque`.
-    /// Equal values of a `HashMap` or a `HashSet` then have equal hashes.
+    /// Within a newtype struct of this name, order affects the hash only in a `Vec` or a
+    /// `VecDeque`. Equal values of a `HashMap` or a `HashSet` then have equal hashes.
     #[doc(hidden)]
     pub const UNORDERED: &str = "paxos::Unordered";
 
@@ -131,8 +131,8 @@ impl Serializer for Digest {
 }
 
 /// Whether the collection with this type name has an order of its own. Serde presents a `HashSet`
-/// exactly as it does a `Vec`, so only the name tells them apart. The names that it is compared with
-/// come from the same compiler.
+/// exactly as it does a `Vec`, so only the name tells them apart. The names that it is compared
+/// with come from the same compiler.
 fn is_list(name: &str) -> bool {
     let lists = [type_name::<&Vec<()>>(), type_name::<&VecDeque<()>>()];
     lists.iter().any(|list| list.split('<').next() == name.split('<').next())

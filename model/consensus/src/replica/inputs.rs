@@ -31,9 +31,9 @@ pub struct Mode {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub saves_permissions: bool,
-    /// Whether flow control ([`SendLimits`] and [`Window`]) limits what the replica sends. Without flow
-    /// control, the replica repeats every unanswered message, to every member, each time the resend
-    /// timer fires.
+    /// Whether flow control ([`SendLimits`] and [`Window`]) limits what the replica sends. Without
+    /// flow control, the replica repeats every unanswered message, to every member, each time the
+    /// resend timer fires.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub controls_flow: bool,

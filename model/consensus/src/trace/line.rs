@@ -176,7 +176,8 @@ pub struct StepTraceLine<T> {
 }
 
 /// A recorded step, together with two further inputs on which it depended: the protocol features
-/// that were enabled ([`Mode`]), and the values that the node had measured ([`RuntimeMeasurements`]).
+/// that were enabled ([`Mode`]), and the values that the node had measured
+/// ([`RuntimeMeasurements`]).
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepWithInputs<T> {

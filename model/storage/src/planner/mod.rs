@@ -3,8 +3,8 @@
 //! a restored etcd snapshot.
 //!
 //! Operators may run these operations twice, interrupt them, or leave a flag set by mistake. A node
-//! therefore first inspects its files, and describes them as [`DataDirectoryState`]. [`plan`] turns that
-//! description into a [`Refusal`] or a list of steps, which the node then carries out.
+//! therefore first inspects its files, and describes them as [`DataDirectoryState`]. [`plan`] turns
+//! that description into a [`Refusal`] or a list of steps, which the node then carries out.
 //!
 //! Invariants:
 //!

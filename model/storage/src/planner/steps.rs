@@ -6,8 +6,8 @@
 pub struct DataDirectoryPlan {
     /// Where the node's store comes from once the steps are carried out.
     pub result: Outcome,
-    /// The steps, in order. A step that fails ends the operation, unless [`DataDirectoryPlan::may_fail`] is true
-    /// for it.
+    /// The steps, in order. A step that fails ends the operation, unless
+    /// [`DataDirectoryPlan::may_fail`] is true for it.
     pub steps: Vec<Step>,
 }
 

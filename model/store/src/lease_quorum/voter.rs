@@ -194,8 +194,8 @@ impl LeaseVoter {
         self.timers.remaining_ms(id, lease)
     }
 
-    /// Returns the requests for consent that a voter should send now. `leads` says whether it is the
-    /// leader. Pass the answers to [`LeaseVoter::conclude`] before asking again.
+    /// Returns the requests for consent that a voter should send now. `leads` says whether it is
+    /// the leader. Pass the answers to [`LeaseVoter::conclude`] before asking again.
     pub fn due(&self, leads: bool) -> Vec<Question> {
         self.timers.due(leads)
     }

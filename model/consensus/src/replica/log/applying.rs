@@ -46,8 +46,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// later, together with this node's next vote, and this method does nothing.
     ///
     /// A non-voter never votes, so without this save a crash would lose everything that it has
-    /// learned since it started. A voter saves here only if [`RuntimeMeasurements::saves_decisions`] is
-    /// set, for example because disk space is low.
+    /// learned since it started. A voter saves here only if
+    /// [`RuntimeMeasurements::saves_decisions`] is set, for example because disk space is low.
     pub(crate) fn save_decisions_if_due(&mut self) {
         let RuntimeMeasurements { saves_decisions, is_full, .. } = self.replica.measured;
         let casts_no_vote = self.state.durable.decided > 0 && !self.is_voter_in_any_undecided_slot(self.id);

@@ -164,8 +164,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     }
 
     /// Takes an extra snapshot to free memory, if
-    /// [`crate::replica::inputs::RuntimeMeasurements::takes_snapshot`] asks for one. Runs when the resend
-    /// timer fires. The snapshot is saved at once, so that the storage layer also drops its
+    /// [`crate::replica::inputs::RuntimeMeasurements::takes_snapshot`] asks for one. Runs when the
+    /// resend timer fires. The snapshot is saved at once, so that the storage layer also drops its
     /// reference to the old one.
     pub(crate) fn snapshot_early_if_requested(&mut self) {
         let RuntimeMeasurements { takes_snapshot, is_full, .. } = self.replica.measured;
@@ -252,9 +252,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
 
     /// Asks `src` for further entries, after `src` has sent new entries or the end of a snapshot.
     ///
-    /// `src` sends no answer if it has no more entries. So, unlike `fetch_missing_entries`, this does not mark a
-    /// request as outstanding (the flag `fetching`), and the next heartbeat that shows missing
-    /// entries triggers another `Fetch` at once.
+    /// `src` sends no answer if it has no more entries. So, unlike `fetch_missing_entries`, this
+    /// does not mark a request as outstanding (the flag `fetching`), and the next heartbeat that
+    /// shows missing entries triggers another `Fetch` at once.
     pub(crate) fn fetch_more_entries(&mut self, src: Id) {
         self.state.to_mut().fetching = false;
         self.send_fetch(src);

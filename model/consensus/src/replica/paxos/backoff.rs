@@ -5,8 +5,8 @@
 //! as its leader, as a follower, or as an acceptor that has promised it. A replica whose pre-vote
 //! requests go unanswered abandons no ballot, so a long partition does not make the timeout grow.
 //!
-//! A [`ElectionBackoff`] is not part of the replica's state. The code that runs the replica's timers owns
-//! it.
+//! A [`ElectionBackoff`] is not part of the replica's state. The code that runs the replica's
+//! timers owns it.
 
 use super::ballot::Ballot;
 use crate::coverage::AddedCoveragePoint;

@@ -344,8 +344,8 @@ fn altered_files() -> Check {
     }
 }
 
-/// Checks `Storage::should_compact_to_free_space`, with calls in an order that no step of a search has. The outer
-/// error is an unexpected fault.
+/// Checks `Storage::should_compact_to_free_space`, with calls in an order that no step of a search
+/// has. The outer error is an unexpected fault.
 fn needed_space() -> Result<Check, Fault> {
     let mut codec = Codec::default();
     let files = Scope { sectors: (24, 24), ..PLAIN }.begin(&mut codec).map_err(Fault::Failed)?.files;

@@ -1,5 +1,5 @@
-//! Variants of other scopes in which the replicas receive [`RuntimeMeasurements`] of their links, disks
-//! and memory once the setup script has ended.
+//! Variants of other scopes in which the replicas receive [`RuntimeMeasurements`] of their links,
+//! disks and memory once the setup script has ended.
 //!
 //! No safety property may depend on measurements, so some are deliberately wrong: they claim that
 //! data is in flight which was never sent. `progress` is checked with a fair flow instead.

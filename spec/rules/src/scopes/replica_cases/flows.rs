@@ -1,5 +1,5 @@
-//! Cases of flow control: what a replica sends under a given [`SendLimits`] and [`Window`]. Also covers
-//! the backoff of the election timer.
+//! Cases of flow control: what a replica sends under a given [`SendLimits`] and [`Window`]. Also
+//! covers the backoff of the election timer.
 
 use super::requests::{CLIENT, follower, forwarded, named_write};
 use super::transfers::{chunk, decide, fetch, options, sender};

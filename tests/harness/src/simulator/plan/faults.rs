@@ -188,8 +188,8 @@ pub(super) fn draw_long_ones(random: &mut Random, duration: Duration) -> Vec<Fau
     faults
 }
 
-/// Draws disks that hang or are very slow, mostly all at once. They begin after the clients have had
-/// time for their first renewals, which need the disks.
+/// Draws disks that hang or are very slow, mostly all at once. They begin after the clients have
+/// had time for their first renewals, which need the disks.
 pub(super) fn draw_stalls(random: &mut Random, duration: Duration) -> Vec<Fault> {
     let mut faults = Vec::new();
     let mut at = ms(random.within(6000..8000));

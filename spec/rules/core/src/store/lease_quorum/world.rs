@@ -374,7 +374,8 @@ impl World {
         Ok(true)
     }
 
-    /// An expiry of an earlier serial number would change nothing, so only the current one is asked.
+    /// An expiry of an earlier serial number would change nothing, so only the current one is
+    /// asked.
     fn expiries(&self) -> Vec<Expiry> {
         Vec::from_iter(self.log.lease().map(|lease| Expiry { lease: LEASE, serial: lease.serial }))
     }
