@@ -53,7 +53,8 @@ ROOT_LOGIN = {1: b"root", 2: b"secret"}
 class Caller:
     """Calls one member. A row is a method, perhaps with a remark after a comma."""
 
-    def __init__(self, cluster: Cluster, node: int) -> None:
+    def __init__(self, cluster: Cluster, node: int, is_etcd: bool) -> None:
+        self.is_etcd = is_etcd
         self.cluster, self.node, self.grpc = cluster, node, importlib.import_module("grpc")
         target = f"ipv4:{client_ip(node)}:{CLIENT_PORT}"
         self.channel = self.grpc.insecure_channel(target, [("grpc.enable_http_proxy", 0)])
@@ -103,6 +104,9 @@ def kv(call: Caller) -> None:
     revision = decode(call("Put", put)[1])[3]
     call("Range", key)
     call("Range, serializable", {**key, 7: True})
+    # The reference is etcd 3.5, which lacks this call.
+    if not call.is_etcd:
+        call("RangeStream", key)
     call("Txn, reading", {2: encode({1: encode(key)})})
     call("Txn, writing", {1: encode({3: b"key", 4: 1}), 2: encode({2: encode(put)})})
     call("DeleteRange", key)
@@ -251,7 +255,7 @@ def measure(binaries: dict[str, Path], shaper: Path, folder: str, services: list
         processes.env["ETCD_BCRYPT_COST"] = "4"
         hosts = Hosts(processes, shaper, 5)
         cluster = Cluster(hosts, Setup([binaries[run.store]] * 3, "tcp", None), None)
-        call = Caller(cluster, run.node)
+        call = Caller(cluster, run.node, is_etcd=run.store == "etcd")
         call.members = asyncio.run(bootstrap(cluster))
         if run.has_users:
             call.add_root()
