@@ -1,6 +1,7 @@
 //! Fixed cases for what the searches of renewals in memory leave out: other sizes of quorums, many
 //! leases in one question, every kind of command as a vote, and the remaining time.
 
+use crate::scopes::probe::{applied, change_members};
 use crate::store::standalone::generator::all_commands;
 use crate::store::standalone::requests::{call, call_by, first_token, put_leased, set_user, write};
 use crate::store::standalone::{Case, Check, brief, raised};
@@ -22,7 +23,7 @@ use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionI
 use paxos_model::replica::settings::Settings;
 use paxos_rules_core::{ensure, same};
 
-pub(super) const CASES: [Case; 11] = [
+pub(super) const CASES: [Case; 15] = [
     ("a lease of 60 seconds is marked, and a longer one is not", marks),
     ("only equal answers of one membership are a quorum", quorums),
     ("an answer counts only for the question that has its ticket", tickets),
@@ -31,6 +32,10 @@ pub(super) const CASES: [Case; 11] = [
     ("a node may not vote, or its store is being restored", abstentions),
     ("a voter asks for consent, and waits for the others", asking),
     ("a voter makes up the time for which it was cut off", absence),
+    ("a voter counts time only after a sign of a quorum", signs_of_a_quorum),
+    ("a lease gets a new serial number, or is revoked", replaced_timers),
+    ("a voter starts, and waits for its first barrier", first_barrier),
+    ("the members change between two ticks", changed_members),
     ("slow links delay an expiry, and slow disks do not", grace),
     ("a restarted voter refuses many leases", many_refusals),
     ("leases take a quarter of a quota", lease_limit),
@@ -89,6 +94,23 @@ impl VotingNode {
 
     fn ask(&mut self, question: &Question) -> Vec<Verdict> {
         self.ask_as(Participation::Full, None, question)
+    }
+
+    /// Applies `requests` in one slot, and lets the voter see it.
+    fn apply(&mut self, requests: &[Request]) {
+        requests.iter().for_each(|request| drop(self.state.machine.apply(&call(request.clone()))));
+        self.state.applied += 1;
+        self.pass(0);
+    }
+
+    /// Lets `elapsed_ms` pass in one tick, without a barrier.
+    fn pass_idly(&mut self, elapsed_ms: u64) {
+        self.voter.tick(VoterTick { elapsed_ms, barrier: None, ..TICK }, &self.state);
+    }
+
+    /// The time that lease 1 has left by this node's timer.
+    fn remaining_ms(&self) -> u64 {
+        self.voter.remaining_ms(1, Lease { ttl: 5, serial: self.expiry(1).serial })
     }
 
     fn expiry(&self, id: LeaseId) -> Expiry {
@@ -154,6 +176,10 @@ fn quorums() -> Check {
     ensure!(!two_leases.is_settled(), "a round ends although the third voter can decide on its second lease");
     let two_memberships = tally(&renewal(&[1]), 3, &[(0, &[RENEWED]), (7, &[RENEWED])]);
     same!(two_memberships.renewed(0), None, "the renewal by voters of two memberships");
+    let mut of_two_sizes = tally(&renewal(&[1]), 3, &[(0, &[RENEWED][..]); 2]);
+    let of_seven = VoterAnswer { membership: Some(Membership { since: 7, voters: 7 }), verdicts: vec![newer] };
+    (2..5).for_each(|node| of_two_sizes.record(node, of_seven.clone()));
+    same!(of_two_sizes.renewed(0), Some(LEASE), "the renewal by two of three voters, beside three of seven");
     Ok(())
 }
 
@@ -184,6 +210,7 @@ fn remaining_times() -> Check {
             "the time from {times:?} of {voters}"
         );
     }
+    ensure!(tally(&question, 3, &[(0, &[][..]); 3]).is_settled(), "a round goes on although all have answered");
     let mut node = VotingNode::with_leases(1);
     node.pass(1200);
     let known = Lease { ttl: 5, serial: node.expiry(1).serial };
@@ -278,6 +305,7 @@ fn asking() -> Check {
     let later = |ms| [Verdict::Consented, Verdict::Remaining(ms)];
     let answers = tally(&question, 3, &[(0, &[Verdict::Consented; 2]), (0, &later(900)), (0, &later(700))]);
     same!(node.voter.conclude(&answers), [node.expiry(1)], "the agreed expiries");
+    same!(node.voter.due(true), [consent(&[node.expiry(1)])], "what is due until the expiry is applied");
     node.pass(699);
     same!(node.voter.due(false), [consent(&[node.expiry(1)])], "what a follower asks later");
     same!(node.voter.due(true), node.voter.due(false), "what is asked while the others have time left");
@@ -287,7 +315,7 @@ fn asking() -> Check {
     same!(node.voter.due(true), [], "what is asked again at once, after no voter has answered");
 
     ensure!(!node.voter.needs_read_barrier(&node.state.machine), "a voter runs barriers without need");
-    node.voter.tick(VoterTick { elapsed_ms: 100, barrier: None, ..TICK }, &node.state);
+    node.pass_idly(100);
     ensure!(node.voter.needs_read_barrier(&node.state.machine), "an idle voter never confirms its time");
     ensure!(LeaseVoter::default().needs_read_barrier(&raised()), "a voter that starts runs no barrier");
     Ok(())
@@ -307,10 +335,70 @@ fn absence() -> Check {
 
     let timer = |remaining_ms, uncounted_ms| [Verdict::Timer { remaining_ms, uncounted_ms }];
     let question = Question::Remaining { id: 1, lease: LEASE };
-    let (lagging, present) = (timer(4000, 3000), timer(1999, 999));
+    let (lagging, present) = (timer(2000, 1000), timer(1999, 999));
     ensure!(!tally(&question, 3, &[(0, &lagging), (0, &lagging)]).is_settled(), "two absent voters tell the time");
-    let answers = tally(&question, 3, &[(0, &lagging), (0, &present)]);
+    let answers = tally(&question, 3, &[(0, &timer(4000, 3000)), (0, &present)]);
     same!((answers.remaining_ms(), answers.is_settled()), (Some(1999), true), "the time beside an absent voter");
+    Ok(())
+}
+
+fn signs_of_a_quorum() -> Check {
+    let mut node = VotingNode::with_leases(1);
+    node.pass_idly(100);
+    same!(node.remaining_ms(), 5000, "the time left without a sign");
+    node.state.applied += 1;
+    node.pass_idly(100);
+    same!(node.remaining_ms(), 4800, "the time left after a slot was applied");
+    // A silence of up to two seconds and the allowance counts, but only as one long tick.
+    for (elapsed_ms, counted_ms) in [(2100, 600), (2101, 0)] {
+        let mut node = VotingNode::with_leases(1);
+        let slow = VoterTick { allowance_ms: 100, ..TICK };
+        node.voter.tick(slow, &node.state);
+        node.voter.tick(VoterTick { elapsed_ms, ..slow }, &node.state);
+        same!(5000 - node.remaining_ms(), counted_ms, "what counts of a silence of {elapsed_ms} ms");
+    }
+    Ok(())
+}
+
+fn replaced_timers() -> Check {
+    let granted_again = [Request::Grant { id: 1, ttl: 5 }, Request::RenewAndMark(vec![1])];
+    for slots in [&[&[Request::Renew(vec![1])][..]][..], &[&[Request::Revoke(1)], &granted_again]] {
+        let mut node = VotingNode::with_leases(1);
+        node.pass(3000);
+        slots.iter().for_each(|requests| node.apply(requests));
+        node.pass(4999);
+        same!(node.voter.due(true), [], "what is due within a TTL of {slots:?}");
+    }
+    let mut node = VotingNode::with_leases(1);
+    node.apply(&[Request::Revoke(1)]);
+    node.pass_idly(100);
+    ensure!(!node.voter.needs_read_barrier(&node.state.machine), "a voter without leases runs barriers");
+    Ok(())
+}
+
+fn first_barrier() -> Check {
+    let mut node = VotingNode { voter: LeaseVoter::default(), ..VotingNode::with_leases(1) };
+    // Before its restart, the voter may have consented to a serial number that it has yet to apply.
+    node.voter.tick(VoterTick { barrier: Some(node.state.applied + 1), ..TICK }, &node.state);
+    node.apply(&[Request::Renew(vec![1])]);
+    same!(node.ask(&renewal(&[1])), [Verdict::Refused], "the answer on a serial number from before the barrier");
+    let mut below_level_5 = Mvcc::default();
+    below_level_5.raise_level(4);
+    ensure!(!LeaseVoter::default().needs_read_barrier(&below_level_5), "a voter runs barriers below level 5");
+    Ok(())
+}
+
+fn changed_members() -> Check {
+    let first = Settings { level: 1, ..Settings::of_file(&Configuration::of_voters(3), &Options::default()) };
+    let changed = applied(&first, Some(change_members(1, &Configuration::of_voters(2))), 2).settings;
+    let complete_at = changed.as_ref().map_or(0, |settings| settings.complete_at());
+    ensure!(complete_at > 2, "the change of members is refused");
+    for (slot, expected) in [(complete_at - 1, &[][..]), (complete_at, &[Verdict::Refused])] {
+        let mut node = VotingNode::with_leases(1);
+        node.state.settings = changed.clone();
+        node.state.applied = slot;
+        same!(node.ask(&renewal(&[1])), expected, "the answer at slot {slot}, if the change ends at {complete_at}");
+    }
     Ok(())
 }
 
@@ -338,9 +426,10 @@ fn many_refusals() -> Check {
     node.pass(0);
     (1..=count).for_each(|id| drop(node.ask(&renewal(&[id]))));
     node.state.machine.apply(&call(Request::Renew(vec![1])));
+    node.state.machine.apply(&call(Request::Revoke(2)));
     let mut take =
         || Vec::from_iter(node.voter.take_renewals_to_log(&node.state.machine).into_iter().map(|it| it.request));
-    let expected = [vec![Request::Renew((2..count).collect())], vec![Request::Renew(vec![count])], Vec::new()];
+    let expected = [vec![Request::Renew((3..count).collect())], vec![Request::Renew(vec![count])], Vec::new()];
     same!([take(), take(), take()], expected, "the renewals that are logged");
     let mut node = VotingNode::with_leases(16 * LEASE_BATCH_MAX as LeaseId + 1);
     node.pass(5000);
