@@ -18,7 +18,7 @@ use std::time::Duration;
 ///
 /// The default is [`Mode::V0_3`]. Only the fields that recorded traces need are serialized, so a
 /// deserialized mode may differ from the original.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Mode {
     /// Whether a follower may answer its clients after a single round trip to the leader, if the
@@ -45,8 +45,9 @@ pub struct Mode {
     #[serde(skip)]
     #[doc(hidden)]
     pub saves_learned_entries: bool,
-    /// Whether the number of incarnations that a new disk skips depends on that disk. Up to 0.5.0
-    /// it did not, so two disks of one node could arrive at the same incarnation number.
+    /// Whether the number of incarnations that a new disk skips depends on that disk. Otherwise two
+    /// disks of one node can arrive at the same incarnation number. So this is false only in the
+    /// replay of a trace of 0.5.0 or earlier, which lacks the field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     #[doc(hidden)]
     pub varies_skip: bool,
@@ -68,13 +69,19 @@ impl Mode {
         saves_permissions: false,
         controls_flow: false,
         saves_learned_entries: false,
-        varies_skip: false,
+        varies_skip: true,
     };
 
     /// The mode of a node whose transport is supplied by the application, and provides no
     /// measurements of the network links.
     #[doc(hidden)]
     pub const WITHOUT_LINK_MEASUREMENTS: Mode = Mode { takes_shortcuts: false, controls_flow: false, ..Mode::CURRENT };
+}
+
+impl Default for Mode {
+    fn default() -> Mode {
+        Mode::V0_3
+    }
 }
 
 /// Limits on the next step, derived from the node's disks, memory and network links. The default
