@@ -335,7 +335,8 @@ fn absence() -> Check {
 
     let timer = |remaining_ms, uncounted_ms| [Verdict::Timer { remaining_ms, uncounted_ms }];
     let question = Question::Remaining { id: 1, lease: LEASE };
-    let (lagging, present) = (timer(2000, 1000), timer(1999, 999));
+    let lagging = timer(2000, 1000);
+    let present = timer(1999, 999);
     ensure!(!tally(&question, 3, &[(0, &lagging), (0, &lagging)]).is_settled(), "two absent voters tell the time");
     let answers = tally(&question, 3, &[(0, &timer(4000, 3000)), (0, &present)]);
     same!((answers.remaining_ms(), answers.is_settled()), (Some(1999), true), "the time beside an absent voter");
@@ -361,8 +362,11 @@ fn signs_of_a_quorum() -> Check {
 }
 
 fn replaced_timers() -> Check {
-    let granted_again = [Request::Grant { id: 1, ttl: 5 }, Request::RenewAndMark(vec![1])];
-    for slots in [&[&[Request::Renew(vec![1])][..]][..], &[&[Request::Revoke(1)], &granted_again]] {
+    // Each inner list has the requests of one slot.
+    let renewed = vec![vec![Request::Renew(vec![1])]];
+    let granted_again =
+        vec![vec![Request::Revoke(1)], vec![Request::Grant { id: 1, ttl: 5 }, Request::RenewAndMark(vec![1])]];
+    for slots in [renewed, granted_again] {
         let mut node = VotingNode::with_leases(1);
         node.pass(3000);
         slots.iter().for_each(|requests| node.apply(requests));
