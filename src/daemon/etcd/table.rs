@@ -69,7 +69,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     flag_group(
         Honoured,
         "quota-backend-bytes=0",
-        "if the value is 0, only the node's memory quota limits the size of the data",
+        "if the value is 0, the node's memory quota and a store of 64 GiB limit the data",
     ),
     flag_group(
         Honoured,
