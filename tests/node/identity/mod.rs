@@ -209,6 +209,27 @@ fn the_initial_member_of_a_grown_cluster_is_fenced_on_an_empty_disk_until_it_is_
     assert_healthy(&cluster, &[1, 2, 3], "answered");
 }
 
+#[test]
+fn a_refusal_is_no_longer_reported_once_the_node_is_back_on_its_own_disk() {
+    let mut cluster = Cluster::started(3, &[]);
+    write(&cluster, 2, "first");
+    (0..2).for_each(|node| until_disk_id_saved(&cluster, node, 2));
+    let refusals = |cluster: &Cluster| cluster.status(0)?["refuses"].as_array().map(Vec::len);
+    let unmounted = cluster.data(2).with_extension("unmounted");
+    cluster.kill(2);
+    fs::rename(cluster.data(2), &unmounted).expect("the disk can be moved");
+    cluster.start(2);
+    until("node 0 to refuse the empty disk", || refusals(&cluster).filter(|count| *count == 1));
+
+    wipe(&mut cluster, 2);
+    fs::rename(unmounted, cluster.data(2)).expect("the disk can be moved");
+    cluster.start(2);
+    // Without node 1, a write shows that node 0 has accepted node 2.
+    cluster.kill(1);
+    write(&cluster, 2, "second");
+    assert_eq!(refusals(&cluster), Some(0));
+}
+
 /// Nodes 1 and 2 come back empty beside node 0. The operator then admits them at the survivor.
 fn assert_survivor_admits_two_empty_disks(fields: &[(&str, Value)]) {
     let mut cluster = Cluster::started(3, fields);

@@ -145,6 +145,7 @@ impl AddressBook {
             pins.successor.send_replace(Some(record));
         }
         pins.apply_admission_decision(&greeting, checked)?;
+        pins.refused.clear_refusal(hello.from);
         pins.refused.other_clusters.forget_node_at_address(&advertised.address);
         pins.versions.update_capabilities(hello.from, |it| {
             it.draft = peer.draft;
