@@ -24,7 +24,7 @@ use crate::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use crate::memory::shares;
 use crate::node::LeaseChannels;
 use crate::{MessageOf, RequestOf};
-use crossbeam_channel::{Sender, bounded};
+use crossbeam_channel::{Sender, TrySendError, bounded};
 use paxos_model::identity::{Participation, View};
 use paxos_model::kv::Kv;
 use paxos_model::replica::State;
@@ -68,6 +68,15 @@ pub struct NodeHandle<M: Hosted = Kv> {
     pub(crate) links: Arc<super::Links>,
     pub(super) delegator: Arc<LeaseRenewalForwarder<M>>,
     pub(crate) lease_channels: Arc<LeaseChannels>,
+}
+
+/// What has become of a peer's message that was passed to the node loop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Delivery {
+    Accepted,
+    QueueFull,
+    /// The loop ends before the transport does, so this is normal during a shutdown.
+    NodeStopped,
 }
 
 /// A new handle, and the node loop's ends of its channels.
@@ -129,13 +138,13 @@ impl<M: Hosted> NodeHandle<M> {
     /// Queues a message from node `src`. Returns true if it was queued, and false if it was
     /// dropped, as happens when the queue is full. `message` must be of a kind that nodes exchange.
     pub fn deliver(&self, src: Id, message: MessageOf<M>) -> bool {
-        self.deliver_envelope(src, (message, None), false)
+        self.deliver_envelope(src, (message, None), false) == Delivery::Accepted
     }
 
     /// Like [`NodeHandle::deliver`], for a message that may carry its sender's report of free disk
     /// space. If `may_step` is true and the loop is idle, the calling thread may run the loop for
     /// this message itself: see `shared_loop.rs`.
-    pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>, may_step: bool) -> bool {
+    pub(crate) fn deliver_envelope(&self, src: Id, envelope: super::Envelope<M>, may_step: bool) -> Delivery {
         let bytes = sizes::message_memory_bytes::<M>(&envelope.0);
         self.memory.record_message_size(bytes);
         let queued_bytes = self.shared.signals.inbox_bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -144,15 +153,19 @@ impl<M: Hosted> NodeHandle<M> {
             && let Some(idle_loop) = self.shared.try_lock_idle()
         {
             idle_loop.handle_input(NodeLoopInput::Message(PeerMessage { src, envelope, bytes }));
-            return true;
+            return Delivery::Accepted;
         }
         let fits = queued_bytes == 0 || queued_bytes + bytes <= self.memory.share(shares::INBOX, INBOX_BYTES_MAX);
-        let is_queued = fits && self.peers.try_send(PeerMessage { src, envelope, bytes }).is_ok();
-        if !is_queued {
+        let delivery = match fits.then(|| self.peers.try_send(PeerMessage { src, envelope, bytes })) {
+            Some(Ok(())) => Delivery::Accepted,
+            Some(Err(TrySendError::Disconnected(_))) => Delivery::NodeStopped,
+            Some(Err(TrySendError::Full(_))) | None => Delivery::QueueFull,
+        };
+        if delivery != Delivery::Accepted {
             self.shared.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
         }
         self.ring();
-        is_queued
+        delivery
     }
 
     /// Queues a request and wakes the node loop. The returned receiver gets an answer at the latest
@@ -367,6 +380,16 @@ mod tests {
             (3, true, false)
         );
         drop((queued, others));
+    }
+
+    #[test]
+    fn a_message_for_a_stopped_loop_does_not_count_as_overload() {
+        let FakeLoop { handle, inbox, .. } = FakeLoop::default();
+        let deliver = || handle.deliver_envelope(1.into(), (Message::Decided { from: 0, entries: vec![] }, None), true);
+        while deliver() == Delivery::Accepted {}
+        assert_eq!(deliver(), Delivery::QueueFull);
+        drop(inbox);
+        assert_eq!(deliver(), Delivery::NodeStopped);
     }
 
     #[test]

@@ -70,6 +70,7 @@ pub use driver::output_router::{OutputRouter, Peers};
 pub use driver::{ReplicaDriver, Settings};
 #[doc(hidden)]
 pub use flow::{AddressedMessages, Links};
+pub(crate) use handle::Delivery;
 pub use handle::NodeHandle;
 #[doc(hidden)]
 pub use health::cluster_settings;

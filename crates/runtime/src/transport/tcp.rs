@@ -19,8 +19,8 @@ use crate::identity::pins::{Pins, node_id_from_number};
 use crate::identity::verification::HandshakeRefusal;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::node::NodeHandle;
 use crate::node::side_frame::SideFrame;
+use crate::node::{Delivery, NodeHandle};
 use crate::options::split_host_port;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, DisconnectReasons, count_and_log_dropped};
@@ -511,7 +511,7 @@ async fn receive_frames<M: Hosted>(
         if has_incomparable_digests::<M>(&envelope.0, || handshake.digests) {
             continue;
         }
-        if !to.upgrade()?.node.deliver_envelope(node_id_from_number(peer), envelope, true) {
+        if to.upgrade()?.node.deliver_envelope(node_id_from_number(peer), envelope, true) == Delivery::QueueFull {
             count_and_log_dropped("inputs_full", "the node's queue of incoming messages is full");
         }
     }

@@ -11,7 +11,7 @@ use crate::identity::pins::Pins;
 use crate::identity::verification::HandshakeRefusal;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::node::NodeHandle;
+use crate::node::{Delivery, NodeHandle};
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::count_and_log_dropped;
 use crate::wire::codec::{self, HEADER, Hello, Seal};
@@ -177,7 +177,7 @@ fn deliver_datagram<M: Hosted>(
         .ok_or_else(lazy_drop_reason("undecodable", "the message in the datagram cannot be decoded"))?;
     node.links.record_bytes_received(src, message.len(), message.len(), Duration::ZERO, Instant::now().into_std());
     let is_ignored = has_incomparable_digests::<M>(&envelope.0, || pins.versions.capabilities(hello.from).digests);
-    if is_ignored || node.deliver_envelope(src, envelope, true) {
+    if is_ignored || node.deliver_envelope(src, envelope, true) != Delivery::QueueFull {
         Ok(())
     } else {
         Err(lazy_drop_reason("inputs_full", "the node's queue of incoming messages is full")())
