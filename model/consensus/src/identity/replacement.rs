@@ -164,6 +164,10 @@ impl Identity {
             record.is_replacement = true;
             record.floor = floor.max(holder.registration_slot());
             record.registered = holder.registration_slot();
+        } else if matches!(holder, Holder::Forced(..)) && view.stored < floor {
+            // The peer has admitted an old copy that no node had fenced. The copy needs no
+            // permission to vote, but must not pass for the whole disk until it has caught up.
+            record.floor = record.floor.max(floor);
         }
         let follows = is_empty && evidence.history != History::Blank;
         if is_admitted || follows && record.fence.is_none() && record.origin != Origin::Awaiting {

@@ -124,6 +124,12 @@ fn admissions(tables: &Tables<'_>) {
     let copy = t.given(|c| c.record.fence = fence);
     copy.case("this run of a copy is forced in", |c| c.peer_reports(Forced(OWN, Some(1))), admitted(15, 0));
     copy.case("another run is forced in", |c| c.peer_reports(Forced(OWN, Some(2))), stays(fence, false));
+    let with_floor = |floor| (None, Origin::Implicit, false, floor, 0);
+    let unfenced = t.given(|c| c.peer_reports(Forced(OWN, Some(1)))).given(|c| c.view.stored = 14);
+    unfenced.is("a copy that was never fenced is forced in", with_floor(15));
+    unfenced.case("it has stored that floor", |c| c.view.stored = 15, with_floor(0));
+    unfenced.case("it has a higher floor", |c| c.record.floor = 16, with_floor(16));
+    unfenced.case("it is only registered", |c| c.peer_reports(Registered(OWN, 25)), with_floor(0));
 
     let t = tables.table("the cluster, and whether it began at level 1", |c| {
         (c.record_after_handshake().cluster, c.record_after_handshake().begins_at_level_1)

@@ -5,10 +5,10 @@
 
 use super::action::Founding;
 use super::safety::{FOREIGN_HANDSHAKE, ONE_CLUSTER_SERVES, UNDETECTABLE};
-use super::world::World;
+use super::world::{Disk, World};
 use crate::collections::VecMap;
 use crate::properties::audit::EntryOf;
-use paxos_model::identity::{Refusal, StoreNumber};
+use paxos_model::identity::{Greeting, Holder, Known, Refusal, StoreNumber};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::settings::Settings;
@@ -86,6 +86,8 @@ pub(super) struct DiskHistory {
     pub(super) is_old_copy: bool,
     /// Whether this is an old copy that the operator has forced to be the valid store.
     pub(super) is_forced_copy: bool,
+    /// The highest floor that a peer has reported to this forced copy.
+    pub(super) reported_floor: Slot,
     /// Whether this is a forced copy, and the original was seen by a peer that does not know of the
     /// forced replacement.
     pub(super) is_detected_copy: bool,
@@ -258,6 +260,7 @@ impl World {
             has_files_aside: false,
             is_old_copy: false,
             is_forced_copy: false,
+            reported_floor: 0,
             is_detected_copy: false,
             has_admitted_copy: false,
             is_lone_copy: false,
@@ -306,11 +309,35 @@ impl World {
         let is_unaware =
             !history.is_admitted && !history.has_evidence && history.bootstrap_mode != Some(Founding::RequireInit);
         let looks_whole = at_once && history.is_successor && (is_unaware || !history.has_voted && decided > 0);
+        let looks_whole = looks_whole || at_once && self.is_undetectably_incomplete_copy(host);
         let is_replaced = at_once && self.site(host).stores[&self.node(host)] != history.store;
         let site = self.site_mut(host);
         site.forced.extend(at_once.then_some(lost));
         site.declared_lost.insert(lost);
         site.is_given_up |= accepts_lost_writes || looks_whole || is_replaced;
+    }
+
+    /// Whether `host` is a forced copy that lacks a decided entry, although it has stored every
+    /// slot below the floor that it was told. Its peer was lost before the copy had caught up.
+    fn is_undetectably_incomplete_copy(&self, host: usize) -> bool {
+        let Disk { durable, history, .. } = self.hosts[host].disk();
+        let mut later_entries = (0..).zip(self.site(host).log.iter()).skip(durable.decided as usize);
+        history.is_forced_copy
+            && durable.decided >= history.reported_floor
+            && later_entries.any(|(slot, entry): (Slot, _)| durable.log.get(&slot) != Some(entry))
+    }
+
+    /// Records the floor that a forced copy at `host` learns from `handshake`.
+    pub(super) fn note_reported_floor(&mut self, host: usize, handshake: &Greeting) {
+        let report = handshake.testimony.as_ref().filter(|evidence| !evidence.is_excluded);
+        let own_store = self.hosts[host].disk().record.store;
+        let history = self.history_mut(host);
+        if let Some(Known::Pinned { holder: holder @ Holder::Forced(..), floor }) = report.map(|it| it.of_receiver)
+            && history.is_forced_copy
+            && holder.store() == Some(own_store)
+        {
+            history.reported_floor = history.reported_floor.max(floor);
+        }
     }
 
     /// Records that `host` leads. If its store has taken part in no log yet, it begins a new one.

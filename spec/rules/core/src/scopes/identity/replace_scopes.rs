@@ -25,6 +25,7 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
         replaced_in_a_pair(),
         replaced_by_an_empty_store(),
         both_of_a_pair_lost(),
+        pair_lost_after_a_copy(),
         pair_lost_in_turn(
             "pair-lost-after-a-vote",
             "One of two nodes is replaced, and then the other.",
@@ -220,6 +221,26 @@ fn both_of_a_pair_lost() -> IdentityScope {
         ],
         witnesses: vec![NEW_STORE_VOTES],
         ..scope("both-of-a-pair-lost", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
+    }
+}
+
+fn pair_lost_after_a_copy() -> IdentityScope {
+    let description = "An old copy replaces one of two nodes before it is fenced, and the other loses its disk.";
+    let script = [Image(0), write("10"), write("10"), write("10"), Restore(0, 0), Replace(1, 0)];
+    IdentityScope {
+        moves: vec![
+            (2, vec![Call(0, 1), Call(1, 0), Run(hosts_in("10")), WriteAndBreak(hosts_in("10")), Restart(0)]),
+            (1, vec![Empty(1, RequireInit)]),
+            (1, vec![Replace(0, 1)]),
+            (1, vec![write("01"), read("01")]),
+        ],
+        witnesses: vec![NEW_STORE_VOTES],
+        ..scope(
+            "pair-lost-after-a-copy",
+            description,
+            Seat::cluster(2, 2, false),
+            &[&bootstrapped("01", Implicit), &script],
+        )
     }
 }
 

@@ -78,23 +78,27 @@ pub(super) const LAWS: &[Law<Called>] = &[
         let fence = it.case.record.fence.filter(|_| it.call == Call::Meet)?;
         Some(it.fence_after().is_none() == it.is_admitted_despite(fence))
     }),
-    ("a disk that is admitted takes over the floor, and no handshake changes the floor otherwise", |it| {
-        let before = &it.case.record;
-        let after = it.after.record();
-        let is_admitted =
-            before.fence.is_some() && after.fence.is_none() || before.is_replacement != after.is_replacement;
-        (it.call == Call::Meet).then(|| match it.case.evidence.of_receiver {
-            Known::Pinned { holder, floor } if is_admitted => {
-                let is_confirmed = holder.store() == Some(OWN) && !matches!(holder, Holder::Met(_));
-                let has_floor = after.floor == floor.max(slot_of(holder)) && after.registered == slot_of(holder);
-                is_confirmed && has_floor && after.is_replacement && (it.is_empty() || before.fence.is_some())
-            }
-            _ => {
-                !is_admitted
-                    && (after.floor, after.registered, after.origin) == (before.floor, before.registered, before.origin)
-            }
-        })
-    }),
+    (
+        "a disk that is admitted, or forced in below the floor, takes over the floor; no other handshake changes it",
+        |it| {
+            let before = &it.case.record;
+            let after = it.after.record();
+            let is_admitted =
+                before.fence.is_some() && after.fence.is_none() || before.is_replacement != after.is_replacement;
+            (it.call == Call::Meet).then(|| match it.case.evidence.of_receiver {
+                Known::Pinned { holder, floor } if is_admitted => {
+                    let is_confirmed = holder.store() == Some(OWN) && !matches!(holder, Holder::Met(_));
+                    let has_floor = after.floor == floor.max(slot_of(holder)) && after.registered == slot_of(holder);
+                    is_confirmed && has_floor && after.is_replacement && (it.is_empty() || before.fence.is_some())
+                }
+                _ => {
+                    let floor = before.floor.max(it.missing_floor_of_forced_disk().unwrap_or(0));
+                    !is_admitted
+                        && (after.floor, after.registered, after.origin) == (floor, before.registered, before.origin)
+                }
+            })
+        },
+    ),
     ("the log fences a disk exactly if it was removed, or replaced later", |it| {
         let is_replaced = it.registered_disk(0.into()).is_some_and(|disk| disk != OWN) && it.is_replaced_in(SINCE);
         (it.call == Call::Observe).then(|| match it.standing(0.into()) {
@@ -210,5 +214,14 @@ impl Called {
             _ => false,
         };
         is_newer && (self.is_empty() || self.is_same_cluster())
+    }
+
+    /// The floor with which a credible peer has forced this disk in, if the disk has not stored it.
+    fn missing_floor_of_forced_disk(&self) -> Option<u64> {
+        let record = &self.case.record;
+        let evidence = self.evidence()?;
+        let Known::Pinned { holder: Holder::Forced(OWN, _), floor } = evidence.of_receiver else { return None };
+        let is_credible = self.is_peer_a_witness() || !evidence.is_excluded && record.fence.is_none();
+        (is_credible && !self.is_other_cluster(record) && self.case.view.stored < floor).then_some(floor)
     }
 }
