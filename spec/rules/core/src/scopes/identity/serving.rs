@@ -52,8 +52,10 @@ impl World {
                 caller == host && is_foreign(callee) || callee == host && is_foreign(caller)
             };
             if self.findings.events.iter().any(is_foreign_handshake) {
-                let is_answered = Transport::connected(&mut self.clone(), &quorum).write(host);
-                self.findings.require(QUORUM_SERVES, is_answered, || {
+                let mut probed = self.clone();
+                let is_answered = Transport::connected(&mut probed, &quorum).write(host);
+                // The write can complete a promotion, after which the hosts are too few.
+                self.findings.require(QUORUM_SERVES, is_answered || !probed.is_quorum_at_each(&quorum), || {
                     format!("hosts {quorum:?} have served on their original disks, and now answer no write")
                 });
             }
@@ -79,13 +81,18 @@ impl World {
         let serves = |host: usize| self.is_up(host).then(|| self.history(host).serves).flatten();
         let cluster = serves(host).filter(|_| self.history(host).pause == 0)?;
         let hosts = Vec::from_iter((0..self.hosts.len()).filter(|other| serves(*other) == Some(cluster)));
+        self.is_quorum_at_each(&hosts).then_some(hosts)
+    }
+
+    /// Whether each of `hosts` counts them as a quorum of all its undecided slots.
+    fn is_quorum_at_each(&self, hosts: &[usize]) -> bool {
         let nodes = BTreeSet::from_iter(hosts.iter().map(|host| self.node(*host)));
         let is_quorum = |host: &usize| {
             let state = self.hosts[*host].state();
             let configurations = state.executor.configurations(&self.seats[*host].replica.configurations);
             configurations.over(state.durable.decided..Slot::MAX).all(|members| members.is_quorum(&nodes))
         };
-        hosts.iter().all(is_quorum).then_some(hosts)
+        hosts.iter().all(is_quorum)
     }
 
     /// Records that `caller` reports to `host` what it knows about node `meant`, which may make
