@@ -7,7 +7,7 @@ use super::features::{Features, NODES};
 use super::workload::Workload;
 use super::{CHANGED, CHANGED_AS_SHIPPED, CHANGED_AT_NEWEST, CHANGED_TWICE, Draw, REGISTERED, SETTINGS_CHANGED};
 use crate::engine::Random;
-use crate::properties::audit::{AuditOf, Tagged};
+use crate::properties::audit::{AuditOf, LARGE, Tagged};
 use crate::properties::participants::WantOf;
 use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_model::replica::ballot::Slot;
@@ -182,7 +182,8 @@ impl<M: Workload> Operator<M> {
     /// A write to a key that the clients do not use. The values make a snapshot span several
     /// chunks.
     fn write(&mut self, random: &mut Random) -> Option<Act<Tagged<M::Command>>> {
-        self.tag = self.tag.checked_add(1)?;
+        // The tags from `LARGE` on would keep the nodes from taking snapshots.
+        self.tag = Some(self.tag + 1).filter(|tag| *tag < LARGE)?;
         Some(Act::Apply(Tagged {
             tag: self.tag,
             command: M::filler_write(&format!("l{}", random.next_below(6)), &"v".repeat(random.pick(&[1, 60]))),
