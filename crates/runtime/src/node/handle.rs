@@ -156,10 +156,14 @@ impl<M: Hosted> NodeHandle<M> {
             return Delivery::Accepted;
         }
         let fits = queued_bytes == 0 || queued_bytes + bytes <= self.memory.share(shares::INBOX, INBOX_BYTES_MAX);
-        let delivery = match fits.then(|| self.peers.try_send(PeerMessage { src, envelope, bytes })) {
-            Some(Ok(())) => Delivery::Accepted,
-            Some(Err(TrySendError::Disconnected(_))) => Delivery::NodeStopped,
-            Some(Err(TrySendError::Full(_))) | None => Delivery::QueueFull,
+        let delivery = if fits {
+            match self.peers.try_send(PeerMessage { src, envelope, bytes }) {
+                Ok(()) => Delivery::Accepted,
+                Err(TrySendError::Full(_)) => Delivery::QueueFull,
+                Err(TrySendError::Disconnected(_)) => Delivery::NodeStopped,
+            }
+        } else {
+            Delivery::QueueFull
         };
         if delivery != Delivery::Accepted {
             self.shared.signals.inbox_bytes.fetch_sub(bytes, Ordering::Relaxed);
