@@ -165,8 +165,8 @@ impl Identity {
             record.floor = floor.max(holder.registration_slot());
             record.registered = holder.registration_slot();
         } else if matches!(holder, Holder::Forced(..)) && view.stored < floor {
-            // The peer has admitted an old copy that no node had fenced. The copy needs no
-            // permission to vote, but must not pass for the whole disk until it has caught up.
+            // The operator has forced this disk in, but no fence is lifted here: it may be an old
+            // copy that no node had fenced. It must not pass for whole until it has caught up.
             record.floor = record.floor.max(floor);
         }
         let follows = is_empty && evidence.history != History::Blank;

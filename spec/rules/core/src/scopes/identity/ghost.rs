@@ -86,7 +86,7 @@ pub(super) struct DiskHistory {
     pub(super) is_old_copy: bool,
     /// Whether this is an old copy that the operator has forced to be the valid store.
     pub(super) is_forced_copy: bool,
-    /// The highest floor that a peer has reported to this forced copy.
+    /// The highest floor that a peer has reported to this forced copy, or should have reported.
     pub(super) reported_floor: Slot,
     /// Whether this is a forced copy, and the original was seen by a peer that does not know of the
     /// forced replacement.
@@ -106,6 +106,9 @@ pub(super) struct DiskHistory {
     /// For each node number, its latest store at the time when the operator last declared it lost
     /// at this node.
     pub(super) latest_store_at_declaration: VecMap<Id, Option<u64>>,
+    /// For each node number, the first undecided slot on this disk at the time when the operator
+    /// last forced that node's replacement here.
+    pub(super) decided_when_forced: VecMap<Id, Slot>,
 }
 
 /// The store and the incarnation of a peer at the time of its admission.
@@ -269,6 +272,7 @@ impl World {
             last_admitted: VecMap::new(),
             awaited_successors: VecMap::new(),
             latest_store_at_declaration: VecMap::new(),
+            decided_when_forced: VecMap::new(),
         }
     }
 
@@ -304,12 +308,15 @@ impl World {
         let latest = self.site(host).stores.get(&lost).copied();
         self.history_mut(host).awaited_successors.insert(lost, at_once);
         self.history_mut(host).latest_store_at_declaration.insert(lost, latest);
-        let history = self.history(host);
         let decided = self.hosts[host].disk().durable.decided;
+        if at_once {
+            self.history_mut(host).decided_when_forced.insert(lost, decided);
+        }
+        let history = self.history(host);
         let is_unaware =
             !history.is_admitted && !history.has_evidence && history.bootstrap_mode != Some(Founding::RequireInit);
-        let looks_whole = at_once && history.is_successor && (is_unaware || !history.has_voted && decided > 0);
-        let looks_whole = looks_whole || at_once && self.is_undetectably_incomplete_copy(host);
+        let is_undetected_successor = history.is_successor && (is_unaware || !history.has_voted && decided > 0);
+        let looks_whole = at_once && (is_undetected_successor || self.is_undetectably_incomplete_copy(host));
         let is_replaced = at_once && self.site(host).stores[&self.node(host)] != history.store;
         let site = self.site_mut(host);
         site.forced.extend(at_once.then_some(lost));
@@ -327,8 +334,10 @@ impl World {
             && later_entries.any(|(slot, entry): (Slot, _)| durable.log.get(&slot) != Some(entry))
     }
 
-    /// Records the floor that a forced copy at `host` learns from `handshake`.
-    pub(super) fn note_reported_floor(&mut self, host: usize, handshake: &Greeting) {
+    /// Records the floor that a forced copy at `host` learns from the `handshake` of `peer`. A peer
+    /// that reports less than its disk held excuses nothing.
+    pub(super) fn note_reported_floor(&mut self, host: usize, peer: usize, handshake: &Greeting) {
+        let least_floor = self.history(peer).decided_when_forced.get(&self.node(host)).copied().unwrap_or(0);
         let report = handshake.testimony.as_ref().filter(|evidence| !evidence.is_excluded);
         let own_store = self.hosts[host].disk().record.store;
         let history = self.history_mut(host);
@@ -336,7 +345,7 @@ impl World {
             && history.is_forced_copy
             && holder.store() == Some(own_store)
         {
-            history.reported_floor = history.reported_floor.max(floor);
+            history.reported_floor = history.reported_floor.max(floor).max(least_floor);
         }
     }
 

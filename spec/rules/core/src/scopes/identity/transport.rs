@@ -247,7 +247,7 @@ impl<'a> Transport<'a> {
         let is_release = self.world.hosts[host].is_release;
         self.note_claim(peer, host, host);
         self.world.note_handshake(host, peer, verdict);
-        self.world.note_reported_floor(host, handshake);
+        self.world.note_reported_floor(host, peer, handshake);
         let Process { identity, repairs, .. } = self.world.hosts[host].process_mut();
         let own = match verdict {
             _ if is_release => identity.admit(handshake, contact, &view),
