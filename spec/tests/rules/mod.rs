@@ -4,6 +4,7 @@ mod anywhere;
 mod collections;
 mod events;
 mod explanation;
+mod false_alarms;
 mod history;
 mod invariant;
 mod laws;

@@ -18,6 +18,7 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::inputs::{RuntimeMeasurements, Window};
 use paxos_model::replica::message::{Message, MessageOf, entry_bytes};
+use paxos_model::replica::operation::Entry;
 use paxos_model::replica::snapshot::{OutgoingTransfer, Sent};
 use paxos_model::replica::{Options, State, Timer};
 use paxos_model::trace::Input;
@@ -186,11 +187,10 @@ fn wrong_truncation<S: Judged>(
     }
     let first = durable.first();
     let needed = after.serving.values().map(|served| served.needs()).min().unwrap_or(slot);
-    let bytes = |slot| before.durable.log.get(&slot).or(durable.log.get(&slot)).map(entry_bytes::<S>);
+    let bytes = |slot| decided_entry(slot, seen, before, after).map(entry_bytes::<S>);
     let wrongly_kept_or_dropped = |(node, served): (&Id, &OutgoingTransfer<S>)| {
-        // If this node had no vote in a slot, it may receive the slot's entry and truncate it in
-        // the same step. The entry is then in the log neither before nor after the step. Its size
-        // is unknown, so this transfer is not checked.
+        // An entry that this node proposes, decides and truncates in one step is neither in a log
+        // nor in the message. Its size is unknown, so this transfer is not checked.
         let needs = (served.needs()..slot).map(bytes).sum::<Option<usize>>()?;
         let is_dropped = !after.serving.contains_key(node);
         let is_silent = counts_tick && served.silent >= options.patience;
@@ -219,6 +219,24 @@ fn wrong_truncation<S: Judged>(
     let fitted = slot - last <= tail_slots && (last..slot).filter_map(bytes).sum::<usize>() <= tail_bytes;
     (fitted && before.durable.log.contains_key(&last))
         .then(|| format!("cuts slot {last} off the log, which belongs to the tail before slot {slot}"))
+}
+
+/// The entry that is decided in `slot` after the step. The step may have replaced a vote for
+/// another entry there, and truncated the slot at once.
+fn decided_entry<'a, S: Judged>(
+    slot: Slot,
+    seen: &'a Seen<'_, S>,
+    before: &'a State<S>,
+    after: &'a State<S>,
+) -> Option<&'a Entry<S::Command>> {
+    let received = match seen.delivered().filter(|_| slot >= before.durable.decided) {
+        Some((_, Message::Decided { from, entries })) => {
+            slot.checked_sub(*from).and_then(|at| entries.get(at as usize))
+        }
+        Some((_, Message::Accept { slot: proposed, entry, .. })) if *proposed == slot => Some(entry),
+        _ => None,
+    };
+    after.durable.log.get(&slot).or(received).or(before.durable.log.get(&slot))
 }
 
 /// Checks two counters that a replica keeps for each outgoing transfer, by computing them again:

@@ -46,12 +46,14 @@ impl World {
     }
 
     /// Whether the store of `host` has asked for a repair, and the log has registered another
-    /// since.
+    /// since. If the log has registered the old store again, that counts once `host` has applied it.
     pub(super) fn is_repaired(&self, host: usize) -> bool {
         let site = self.site(host);
         let store = self.history(host).store;
         let registered = site.settings.as_ref().and_then(|settings| registered_store(settings, self.node(host)));
-        site.alarms.contains(&store) && registered != Some(store)
+        let applied = self.hosts[host].state().executor.applied;
+        let is_unaware_of_return = site.taken_back.get(&store).is_some_and(|slot| applied < *slot);
+        site.alarms.contains(&store) && (registered != Some(store) || is_unaware_of_return)
     }
 
     /// Lets the damaged `host` set its files aside, and start on the new store `successor`.

@@ -1,0 +1,23 @@
+//! Random runs in which the replicas are right, and a careless property would blame them.
+
+use paxos_rules::scopes::combinations::walk;
+
+fn assert_holds(seed: u64, run: u64) {
+    let violation = walk(seed, run).counterexample.map(|found| (found.property, found.explanation));
+    assert_eq!(violation, None);
+}
+
+#[test]
+fn a_trial_write_may_complete_a_promotion() {
+    assert_holds(0, 2393);
+}
+
+#[test]
+fn a_disk_that_is_registered_again_stays_fenced_until_it_hears_of_that() {
+    assert_holds(11, 1547);
+}
+
+#[test]
+fn the_tail_counts_the_decided_entry_and_not_the_vote_that_it_replaces() {
+    assert_holds(12, 404);
+}
