@@ -21,3 +21,8 @@ fn a_disk_that_is_registered_again_stays_fenced_until_it_hears_of_that() {
 fn the_tail_counts_the_decided_entry_and_not_the_vote_that_it_replaces() {
     assert_holds(12, 404);
 }
+
+#[test]
+fn the_first_fetch_of_a_joining_node_may_arrive_after_its_second() {
+    assert_holds(20, 3068);
+}

@@ -269,13 +269,14 @@ fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) ->
 }
 
 /// Reports a replica that truncates a slot which a lagging member will ask for next. A joining node
-/// asks for slot 0, but needs no entry before its snapshot.
+/// asks for slot 0, but needs no entry before its snapshot. That request may arrive late, when the
+/// node has installed the snapshot.
 fn truncated_too_early<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let first = state.durable.first();
     if let Some((src, Message::Fetch { from, .. })) = seen.delivered()
         && let Some(served) = state.serving.get(&src)
         && (first..served.needs()).contains(from)
-        && !(*from == 0 && state.executor.level() > 0 && matches!(served.sent, Sent::Parts(..)))
+        && !(*from == 0 && state.executor.level() > 0)
     {
         let other = usize::from(src);
         let needs = served.needs();
