@@ -3,7 +3,7 @@
 //! be detected.
 //!
 //! ```bash
-//! cargo must-fail                        # all mutants, in about half an hour
+//! cargo must-fail                        # all mutants, in under an hour
 //! cargo must-fail reply-before-commit    # one mutant, by its name
 //! cargo must-fail --by simulation        # by simulation, in one build
 //! cargo must-fail --by round-trip        # by replaying counterexamples of `check` in a node
