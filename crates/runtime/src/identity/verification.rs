@@ -44,6 +44,13 @@ impl HandshakeRefusal {
         )
     }
 
+    /// Whether the peer has started again since its handshake. If this ends an open connection,
+    /// it is no sign of a copy: a process that loses power leaves its connections open. If the
+    /// old process does still run, its next handshake is refused with the reason.
+    pub(crate) fn is_for_earlier_run(&self) -> bool {
+        matches!(self, HandshakeRefusal::Store(Refusal::Displaced))
+    }
+
     /// Converts the reason to a [`Rejection`], the wire format that every release understands.
     /// `hello` is the `Hello` of the refused peer.
     pub(crate) fn to_rejection(&self, hello: &Hello) -> Rejection {

@@ -147,9 +147,10 @@ async fn run_peer_sender(
                 let ended = tokio::select! {
                     biased;
                     why = distrusted => Err(io::Error::other(format!("the peer's certificate is no longer accepted: {why}"))),
-                    refused = book.wait_until_peer_refused(&peer, &pins) => {
-                        Err(io::Error::other(book.explain_refusal(&refused, &peer.hello, &pins)))
-                    }
+                    refused = book.wait_until_peer_refused(&peer, &pins) => match refused.is_for_earlier_run() {
+                        true => Err(io::Error::other("the peer has restarted")),
+                        false => Err(io::Error::other(book.explain_refusal(&refused, &peer.hello, &pins))),
+                    },
                     error = reverse.read_frames(node_id_from_number(node), from_peer, seal) => Err(error),
                     ended = write_queued_messages(to_peer, seal, &mut queue, peer.reads_delegations) => ended,
                     never = stalls => match never {},
@@ -379,7 +380,7 @@ pub async fn listen<M: Hosted>(
 
 /// Receives the messages of one connection until it ends. Returns the reason if the handshake
 /// fails, or if this node rejects the peer or one of its frames. Returns `None` if the connection
-/// ends otherwise, for example because the peer closes it.
+/// ends otherwise, for example because the peer closes it or has restarted.
 async fn serve_incoming_connection<M: Hosted>(
     stream: Stream,
     from: SocketAddr,
@@ -428,6 +429,9 @@ async fn serve_incoming_connection<M: Hosted>(
         _ = reverse.write_frames(node_id_from_number(peer.hello.from), &mut to_peer, seal), if reads_reverse => return None,
         refused = book.wait_until_peer_refused(&peer, &pins) => refused,
     };
+    if refused.is_for_earlier_run() {
+        return None;
+    }
     Some(DropReason {
         label: refused.to_rejection(&peer.hello).name(),
         why: book.explain_refusal(&refused, &peer.hello, &pins),

@@ -68,6 +68,11 @@ pub(super) fn violate(rule: &str, why: impl Display) {
     }
 }
 
+/// Returns the first line of the history that has all of `phrases`.
+pub(super) fn find_line(phrases: &[&str]) -> Option<String> {
+    journal().lines.iter().find(|line| phrases.iter().all(|phrase| line.contains(phrase))).cloned()
+}
+
 pub(super) fn has_failed() -> bool {
     journal().failed_at_line.is_some()
 }

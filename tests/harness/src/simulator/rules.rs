@@ -26,6 +26,7 @@ pub const LONG_POLLS: &str = "a wait for a key ends with its next write, and not
 pub const REFERENCE_MODEL: &str = "calls are answered as by the reference model";
 pub const PERMISSIONS: &str = "a user may do exactly what its roles allow";
 pub const DIAGNOSIS: &str = "the diagnosis notices a member that is down, and raises no false alarm";
+pub const NO_FALSE_COPY: &str = "no log says that a node runs on a copy of its disk unless it does";
 pub const GOODPUT: &str = "goodput: requests succeed on slow links and disks";
 pub const LEADER_STAYS: &str = "load and a partial partition depose no leader";
 pub const TRAFFIC: &str = "a value is not sent much more often than it must be";

@@ -113,6 +113,10 @@ async fn run(cluster: &'static Cluster) -> Option<()> {
         tokio::join!(faults::inject_all(cluster), at_expiry, sleep(cluster.plan.duration));
         journal::note("all faults have ended");
         within(cluster, OPERATOR_TIMEOUT, rules::ADMINISTRATION, "the operator is not done", operator).await;
+        // Only an accident starts a copy, and none has happened yet.
+        if let Some(line) = journal::find_line(&["a copy of", "data directory"]) {
+            journal::violate(rules::NO_FALSE_COPY, line);
+        }
         if let Some(accident) = cluster.plan.features.accident {
             let accident = accidents::run(Client::new(cluster, load, 5), accident);
             within(cluster, STEP_TIMEOUT, rules::EXCLUDED, "the accident is not over", accident).await;
