@@ -6,7 +6,7 @@ paxos_harness::replace_c_library!();
 
 const LAUNCHER: Launcher = Launcher { arguments: &["--exact", "seeds::launched_run", "--ignored"], is_verbose: false };
 
-/// Short runs of every focus, which together have most features and faults.
+/// Short runs, which together have most features and faults.
 const SEEDS: [u64; 6] = [2, 5, 7, 9, 12, 16];
 /// What those runs must count between them. Otherwise they have become less varied than intended.
 const REQUIRED_COUNTS: &[&str] = &[

@@ -99,6 +99,7 @@ impl Mutant {
             | "timed-out-writes-are-forgotten"
             | "repeated-heartbeats-renew-their-own-age" => Some("capacity"),
             "failed-checkpoint-forgets-the-stored-state" => Some("elections"),
+            "follower-backs-off-without-a-leader" => Some("recoveries"),
             _ => None,
         }
     }

@@ -188,6 +188,23 @@ pub(super) fn draw_long_ones(random: &mut Random, duration: Duration) -> Vec<Fau
     faults
 }
 
+/// Repeats one fault of which the peers get no sign, so that their connections go stale. After a
+/// short pause their timers back off further, and after a long one their recovery is due.
+pub(super) fn draw_silent_ones(random: &mut Random, duration: Duration) -> Vec<Fault> {
+    let cut = FaultKind::Cut { outgoing: true, incoming: true, only_one_peer: false };
+    let outages = [FaultKind::Pause, FaultKind::PowerCut(Moment::Now), cut];
+    let kind = if random.percent(50) { FaultKind::DiskHangs } else { *random.pick(&outages) };
+    let mut faults = Vec::new();
+    let mut at = ms(random.within(1000..3000));
+    while at < duration {
+        let target = if random.percent(60) { Target::Leader } else { draw_target(random) };
+        let lasts = ms(random.within(10_000..25_000));
+        faults.push(Fault::new(at, lasts, kind, target));
+        at += lasts + ms(*random.pick(&[3000, 12_000]));
+    }
+    faults
+}
+
 /// Draws disks that hang or are very slow, mostly all at once. They begin after the clients have
 /// had time for their first renewals, which need the disks.
 pub(super) fn draw_stalls(random: &mut Random, duration: Duration) -> Vec<Fault> {

@@ -44,6 +44,8 @@ pub enum Focus {
     Elections,
     /// Few clients, and one long fault after the other.
     Outages,
+    /// Few clients, and the same silent fault again and again, with time to recover in between.
+    Recoveries,
     /// Half of the load that slow links and disks can carry, and one fault.
     Capacity,
     /// Short leases, and either stalled disks or faults at the moment of expiry.
@@ -56,6 +58,7 @@ impl Focus {
             0 => Focus::Capacity,
             2 | 6 | 10 | 14 => Focus::Elections,
             4 | 8 | 12 => Focus::Outages,
+            13 => Focus::Recoveries,
             15 => Focus::Leases,
             _ => Focus::Features,
         }
@@ -134,6 +137,7 @@ impl Plan {
             Focus::Features => Plan::draw_features(seed, random),
             Focus::Elections => Plan::draw_elections(seed, random),
             Focus::Outages => Plan::draw_outages(seed, random),
+            Focus::Recoveries => Plan::draw_recoveries(seed, random),
             Focus::Leases => Plan::draw_leases(seed, random),
             Focus::Capacity => Plan::of_capacity(seed, Capacity::draw(random)),
         }
@@ -222,6 +226,20 @@ impl Plan {
             plan.faults = faults::draw_failover_beside_lagging_member(random, duration);
         }
         plan
+    }
+
+    fn draw_recoveries(seed: u64, random: &mut Random) -> Plan {
+        let plan = Plan::draw_features(seed, random);
+        let duration = ms(random.within(80_000..120_000));
+        Plan {
+            // Of two members, neither can make up for the other's slow recovery.
+            members: *random.pick(&[2, 2, 2, 3]),
+            tuning: Tuning { store_mib: None, ..plan.tuning },
+            features: Features { accident: None, ..Features::draw_few(random) },
+            duration,
+            faults: faults::draw_silent_ones(random, duration),
+            ..plan
+        }
     }
 
     fn draw_leases(seed: u64, random: &mut Random) -> Plan {
