@@ -3,21 +3,36 @@
 
 use super::grpc::{Client, WATCH, message};
 use crate::monitoring::shared_limits::{one_node, until_healthy, until_warned, used_fraction};
+use paxos_harness::Cluster;
+use serde_json::json;
+
+/// Asserts that the warning about leases begins with the first lease above four fifths of `max`.
+fn assert_warned_of_leases(cluster: &Cluster, max: usize) {
+    let client = Client::at(&cluster.http_addresses[0]);
+    let four_fifths = max * 4 / 5;
+    for granted in (0..four_fifths).step_by(250) {
+        let grant = |_| client.begin("/etcdserverpb.Lease/LeaseGrant", message().with_number(1, 3600));
+        let calls = Vec::from_iter((granted..four_fifths).take(250).map(grant));
+        calls.into_iter().for_each(|mut call| drop(call.next().unwrap()));
+    }
+    until_healthy(cluster);
+    client.grant(1);
+    let finding = until_warned(cluster, "leases", "reuse its leases");
+    assert!(finding["detail"].to_string().contains(&format!("{} of {max}", four_fifths + 1)), "{finding}");
+    Client::at(&cluster.http_addresses[0]).grant(2);
+}
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn leases_are_reported_while_other_clients_still_get_one() {
-    let cluster = one_node(&[], &[]);
-    let client = Client::at(&cluster.http_addresses[0]);
-    for _ in 0..80_000 / 250 {
-        let grant = |_| client.begin("/etcdserverpb.Lease/LeaseGrant", message().with_number(1, 3600));
-        Vec::from_iter((0..250).map(grant)).into_iter().for_each(|mut call| drop(call.next().unwrap()));
-    }
-    until_healthy(&cluster);
-    client.grant(1);
-    let finding = until_warned(&cluster, "leases", "reuse its leases");
-    assert!(finding["detail"].to_string().contains("80001 of 100000"), "{finding}");
-    Client::at(&cluster.http_addresses[0]).grant(2);
+    // A quarter of the quota, at 448 bytes each.
+    assert_warned_of_leases(&one_node(&[], &["--memory-max-mib", "64"]), 37_449);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn below_level_5_leases_are_reported_near_their_fixed_limit() {
+    assert_warned_of_leases(&one_node(&[("initial_feature_level", json!(4))], &[]), 100_000);
 }
 
 #[test]

@@ -25,13 +25,17 @@ pub(crate) fn used_fraction(cluster: &Cluster, limit: &str) -> f64 {
     gauge(cluster, "used", limit) / gauge(cluster, "max", limit)
 }
 
-/// Runs `kv doctor`, and returns its findings without the notes.
+/// Runs `kv doctor`, and returns its findings without the notes. If the test has asked for an older
+/// feature level, the warning about the unfinished upgrade is left out, too.
 fn problems(cluster: &Cluster) -> Vec<Value> {
     let (status, printed, _) = kv(&cluster.http_addresses, &["doctor", "--json"]);
     let diagnosis: Value = serde_json::from_str(&printed).expect("JSON");
     let findings = diagnosis["findings"].as_array().expect("findings").iter();
-    let problems = Vec::from_iter(findings.filter(|it| it["severity"] != "note").cloned());
+    let mut problems = Vec::from_iter(findings.filter(|it| it["severity"] != "note").cloned());
     assert_eq!(status, i32::from(!problems.is_empty()), "{printed}");
+    if std::fs::read_to_string(&cluster.config).expect("the configuration").contains("initial_feature_level") {
+        problems.retain(|it| it["code"] != "upgrade");
+    }
     problems
 }
 
