@@ -135,7 +135,9 @@ async fn snapshot_pause(node: &Node<Names>) -> Result<Duration, Box<dyn Error>> 
 /// Prints the row for `clusters` clusters with a state of this size. Its figures are means.
 async fn measure_joins(clusters: u32, megabytes: u32) -> Result<(), Box<dyn Error>> {
     let data = tempfile::tempdir()?;
-    let config = Config::new("bench", ["127.0.0.1:0"]);
+    let mut config = Config::new("bench", ["127.0.0.1:0"]);
+    // The pause is to be measured, also if it is longer than the default timeout.
+    config.options.request_timeout_ms = 60_000;
     let mut nodes = Vec::new();
     for cluster in 0..clusters {
         nodes.push(restore(&config, megabytes, data.path().join(format!("first-{cluster}"))).await?);

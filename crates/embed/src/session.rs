@@ -20,6 +20,8 @@ const REQUEST_RETRY_PAUSE: Duration = Duration::from_millis(20);
 const STORE_FULL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to keep waiting for a response after the request's deadline.
 const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(500);
+const NODE_BLOCKED_MESSAGE: &str = "the node did not answer within `request_timeout_ms`: it was blocked by its disk, \
+                                    a slow command, or the snapshot of a large state";
 
 const STORE_FULL_MESSAGE: &str = "the disk of this node is full, or a majority lacks disk space or memory. \
     If the disks have space, delete data or raise `store_max_mib`";
@@ -95,10 +97,11 @@ impl<M: Hosted> Handle<M> {
                     (describe_uncertainty(reason), Some(Some(reason)))
                 }
                 Ok(Ok(ClientAnswer::Outcome(outcome))) => return Ok(outcome),
-                Ok(Ok(ClientAnswer::Interrupted) | Err(_)) | Err(_) => (
+                Ok(Ok(ClientAnswer::Interrupted) | Err(_)) => (
                     "the node restarted its replica, stopped, or was blocked by its disk before it could answer",
                     Some(None),
                 ),
+                Err(()) => (NODE_BLOCKED_MESSAGE, Some(None)),
             };
             may_have_executed |= uncertainty.is_some();
             let gives_up = uncertainty.is_some_and(|reason| !may_repeat(reason))

@@ -1,7 +1,7 @@
 //! Tests how nodes handle faults in a user's state machine.
 
 use super::cluster::{TestCluster, until_health, until_voters, within_timeout, write};
-use super::machine::{Command, IS_NEXT_VERSION, Shape, Shapes, UNREADABLE, number, put};
+use super::machine::{Command, IS_NEXT_VERSION, Shape, Shapes, UNBLOCK, UNREADABLE, number, put};
 use crate::shared::SharedMachine;
 use crate::{Error, Node, NodeState, StateMachine, Warning};
 use paxos_model::mvcc::Mvcc;
@@ -118,6 +118,17 @@ async fn a_diverged_node_fails_and_refuses_to_restart() {
     .await;
     let again = Node::<Shapes>::open(&cluster.config, cluster.path(nodes.iter().position(has_failed).unwrap())).await;
     assert!(again.err().unwrap().to_string().contains("is not that of a majority"));
+}
+
+#[tokio::test]
+async fn a_write_that_outlasts_its_timeout_names_the_option() {
+    let mut cluster = TestCluster::new(1);
+    cluster.config.options.request_timeout_ms = 4000;
+    let [node] = cluster.start().await;
+    let result = node.write(Command::Block).await;
+    assert!(matches!(&result, Err(Error::Unknown(why)) if why.contains("request_timeout_ms")), "{result:?}");
+    UNBLOCK.wait();
+    node.write(put(0)).await.unwrap();
 }
 
 #[tokio::test]

@@ -7,6 +7,7 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::CString;
 use std::ops::Bound::{Excluded, Unbounded};
+use std::sync::Barrier;
 
 macro_rules! derive_value_traits {
     ($($item:item)*) => {$(#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)] $item)*};
@@ -57,6 +58,7 @@ derive_value_traits! {
         PutAtOneNode,
         Panic,
         PutFloat(u64),
+        Block,
     }
 }
 
@@ -90,6 +92,9 @@ pub(super) fn number(number: u64) -> Shape {
 pub(super) fn in_json(short: f32, long: f64) -> Shape {
     Shape::InJson(Json(Measured { load: (short, long).into() }))
 }
+
+/// `Command::Block` is applied until a test waits here, too.
+pub(super) static UNBLOCK: Barrier = Barrier::new(2);
 
 /// A query panics while the state has this key.
 pub(super) const PANICS: Shape = Shape::Maybe(None);
@@ -136,6 +141,7 @@ impl StateMachine for Shapes {
                 ONCE.call_once(|| self.put(Shape::Empty, Shape::Empty));
             }
             Command::PutFloat(bits) => self.put(Shape::Empty, in_json(0.0, f64::from_bits(bits))),
+            Command::Block => _ = UNBLOCK.wait(),
             Command::Panic => panic!("as commanded"),
         }
         None
