@@ -158,10 +158,11 @@ pub(crate) fn explain_handshake_refusal(refusal: Refusal, refuser: u64, refused:
                 "node {refused} runs on a copy of its data directory: node {refuser} has been connected to the original"
             )
         }
+        // One handshake cannot show whether the process that sent it still runs.
         Refusal::Displaced => {
             format!(
-                "a copy of the data directory of node {refused} was started, and node {refuser} has admitted the \
-                 copy instead"
+                "node {refuser} knows a later start of node {refused}. Once, this is a delayed handshake from before \
+                 a restart. If it repeats, node {refused} was started twice, and the later process runs on a copy"
             )
         }
         Refusal::PeerExcluded => format!("node {refused} is fenced, so it neither votes nor serves: its log says why"),

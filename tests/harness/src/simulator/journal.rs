@@ -68,9 +68,9 @@ pub(super) fn violate(rule: &str, why: impl Display) {
     }
 }
 
-/// Returns the first line of the history that has all of `phrases`.
-pub(super) fn find_line(phrases: &[&str]) -> Option<String> {
-    journal().lines.iter().find(|line| phrases.iter().all(|phrase| line.contains(phrase))).cloned()
+/// Returns the first line of the history that contains `phrase`.
+pub(super) fn find_line(phrase: &str) -> Option<String> {
+    journal().lines.iter().find(|line| line.contains(phrase)).cloned()
 }
 
 pub(super) fn has_failed() -> bool {

@@ -114,7 +114,7 @@ async fn run(cluster: &'static Cluster) -> Option<()> {
         journal::note("all faults have ended");
         within(cluster, OPERATOR_TIMEOUT, rules::ADMINISTRATION, "the operator is not done", operator).await;
         // Only an accident starts a copy, and none has happened yet.
-        if let Some(line) = journal::find_line(&["a copy of", "data directory"]) {
+        if let Some(line) = journal::find_line("runs on a copy of its data directory") {
             journal::violate(rules::NO_FALSE_COPY, line);
         }
         if let Some(accident) = cluster.plan.features.accident {

@@ -90,10 +90,21 @@ pub(crate) fn by_simulation(cli: &Cli, programs: &Path, mutant: &Mutant, joined_
         printed.lines().find_map(|line| Some(line.split_once(" in ").filter(|_| line.contains(" runs in "))?.0));
     let summary = summary.unwrap_or("no runs");
     match failures.iter().find(|why| why.contains(rule)) {
+        Some(why) if joined_as != 0 && fails_without_mutant(programs, why)? => {
+            Err(format!("NOT CHECKED: the run also fails without the mutant: {why:.300}"))
+        }
         Some(why) => Ok(format!("found in {summary}: {why:.300}")),
         None if failures.is_empty() => Err(format!("SURVIVED {summary}")),
         None => Err(format!("found, but not by {rule:?}, in {summary}: {:.300}", failures[0])),
     }
+}
+
+/// Repeats the run that `failure` reports, with all mutants of the program switched off.
+fn fails_without_mutant(programs: &Path, failure: &str) -> Result<bool, String> {
+    let seed = failure.trim_start_matches("seed ").split(':').next().unwrap_or_default();
+    let mut simulate = Command::new(programs.join("simulate"));
+    let output = simulate.env(SWITCH, "0").args(["--seed", seed, "--runs", "1"]).output();
+    Ok(!output.map_err(|error| format!("NOT CHECKED: {error}"))?.status.success())
 }
 
 /// Runs the model checker, `check`, to find a counterexample for the mutant, and replays the
