@@ -1,6 +1,6 @@
 # The image of `paxos-etcd`, `paxos-node` and `paxos-kv`: see docs/operate/etcd-image.md.
 # `packaging/image` decides what it contains. This file builds with and without BuildKit.
-ARG BUILDER=rust:1.95-bookworm
+ARG BUILDER=rust:1.100-bookworm
 
 FROM ${BUILDER} AS build
 WORKDIR /src

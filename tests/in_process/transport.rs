@@ -112,7 +112,7 @@ impl Listener {
     /// Opens a connection and introduces itself by `hello`. Also returns the node's answer.
     fn handshake(&self, hello: &Hello) -> (TcpStream, Result<Hello, Rejection>) {
         let mut stream = connect(self.address);
-        stream.write_all(&framed(Seal::NONE, &postcard::to_stdvec(hello).unwrap())).unwrap();
+        stream.write_all(&framed(Seal::NONE, &postcard::to_vec(hello).unwrap())).unwrap();
         let answer = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).expect("an answer")).unwrap();
         (stream, answer)
     }
@@ -306,7 +306,7 @@ fn an_invalid_frame_closes_only_its_own_connection() {
 fn a_malformed_handshake_closes_the_connection() {
     let listener = Listener::new();
     let noise: Vec<u8> = (0..5000u32).map(|at| at.wrapping_mul(2_654_435_761).to_le_bytes()[3]).collect();
-    let hello = postcard::to_stdvec(&hello(1, 0, 1)).unwrap();
+    let hello = postcard::to_vec(&hello(1, 0, 1)).unwrap();
     for bytes in [noise, framed(Seal::NONE, b"hello"), framed(Seal::NONE, &hello[..hello.len() - 1]), vec![0; 8]] {
         assert_dropped("introduction", || {
             let mut stream = connect(listener.address);
@@ -333,7 +333,7 @@ fn datagrams_are_validated_like_connections() {
     let listener = Listener::new();
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
     let datagram = |hello: &Hello, message: &[u8]| {
-        framed(Seal::NONE, &[postcard::to_stdvec(hello).unwrap().as_slice(), message].concat())
+        framed(Seal::NONE, &[postcard::to_vec(hello).unwrap().as_slice(), message].concat())
     };
     let send = |bytes: &[u8]| {
         socket.send_to(bytes, listener.address).unwrap();
@@ -412,7 +412,7 @@ fn accept_as(listener: &TcpListener, me: &Hello) -> (TcpStream, Seal) {
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let theirs: Hello = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).unwrap()).unwrap();
     let answer: Result<Hello, Rejection> = Ok(me.clone());
-    stream.write_all(&framed(Seal::NONE, &postcard::to_stdvec(&answer).unwrap())).unwrap();
+    stream.write_all(&framed(Seal::NONE, &postcard::to_vec(&answer).unwrap())).unwrap();
     (stream, Seal::of(&theirs))
 }
 

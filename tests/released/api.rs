@@ -5,7 +5,7 @@
 //! compiler only checks types.
 
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::LazyLock;
@@ -31,10 +31,18 @@ fn cargo(arguments: &str) -> String {
     run(cargo.args(arguments.split(' ')).current_dir(Path::new(HERE).join("../..")))
 }
 
-/// The compiled dependencies of this package, by their names in Rust. They are built already.
-fn libraries() -> BTreeMap<String, PathBuf> {
+/// The compiled dependencies of this package.
+struct Libraries {
+    /// The metadata of the direct ones, by their names in Rust.
+    direct: BTreeMap<String, PathBuf>,
+    /// Where the compiler finds the indirect ones. Each has a directory of its own.
+    directories: BTreeSet<PathBuf>,
+}
+
+/// Asks cargo for the libraries, which are built already.
+fn libraries() -> Libraries {
     let program = std::env::current_exe().expect("this test has a path");
-    let directory = program.ancestors().nth(2).and_then(Path::file_name).expect("it is in PROFILE/deps");
+    let directory = program.ancestors().nth(5).and_then(Path::file_name).expect("it is in PROFILE/build/*/*/out");
     let profile = if directory == "debug" { "dev".into() } else { directory.to_string_lossy() };
     let messages = cargo(&format!("build --locked --test api --profile {profile} --message-format json"));
     let messages: Vec<Value> = messages.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
@@ -51,23 +59,31 @@ fn libraries() -> BTreeMap<String, PathBuf> {
         });
         // Build scripts have copies of some libraries. Those are not optimised.
         let built = built.max_by_key(|message| message["profile"]["opt_level"].as_str());
-        let file = built.and_then(|message| message["filenames"][0].as_str());
+        // A procedural macro has no file of metadata.
+        let file =
+            built.into_iter().flat_map(files).max_by_key(|file| file.extension().is_some_and(|it| it == "rmeta"));
         (name, file.unwrap_or_else(|| panic!("cargo has not built {line}")).into())
     });
-    libraries.collect()
+    let directories = messages.iter().flat_map(files).filter_map(Path::parent).map(PathBuf::from).collect();
+    Libraries { direct: libraries.collect(), directories }
+}
+
+/// The files that a message of cargo reports as built.
+fn files(message: &Value) -> impl Iterator<Item = &Path> {
+    message["filenames"].as_array().into_iter().flatten().filter_map(Value::as_str).map(Path::new)
 }
 
 /// Type-checks `programs` in `directory`, without generating code. They may use `own_libraries`,
 /// which are given with their names and are checked first.
 fn type_check(directory: &Path, own_libraries: &[(&str, &str)], programs: &[&str]) {
-    static LIBRARIES: LazyLock<BTreeMap<String, PathBuf>> = LazyLock::new(libraries);
-    let mut libraries = LIBRARIES.clone();
-    let dependencies = LIBRARIES["serde"].parent().expect("a library is in a directory");
+    static LIBRARIES: LazyLock<Libraries> = LazyLock::new(libraries);
+    let mut libraries = LIBRARIES.direct.clone();
     let own_libraries = own_libraries.iter().map(|&(name, source)| ("lib", name, source));
     for (kind, name, source) in own_libraries.chain(programs.iter().map(|&source| ("bin", "program", source))) {
         let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
-        rustc.args([source, "--edition=2024", "--emit=metadata", "--cap-lints=allow", "-L", ".", "-L"]);
-        rustc.arg(dependencies).args(["--crate-type", kind, "--crate-name", name]);
+        rustc.args([source, "--edition=2024", "--emit=metadata", "--cap-lints=allow", "-L", "."]);
+        rustc.args(LIBRARIES.directories.iter().map(|directory| format!("-Ldependency={}", directory.display())));
+        rustc.args(["--crate-type", kind, "--crate-name", name]);
         // The default feature of the work queue.
         rustc.arg(r#"--cfg=feature="check""#);
         rustc.args(libraries.iter().map(|(name, file)| format!("--extern={name}={}", file.display())));

@@ -366,7 +366,7 @@ impl Client {
         // Do not follow redirects: their target would not be a node.
         let agent = || Agent::config_builder().http_status_as_error(false).max_redirects(0).tls_config(tls.clone());
         let direct = not_sent::agent(agent().proxy(None).build());
-        let proxied = not_sent::agent(agent().build());
+        let proxied = not_sent::agent(agent().proxy(proxies::tunnelling_proxy()).build());
         let authorization = token.map(|token| format!("Bearer {token}"));
         let last_answered = AtomicUsize::new(0);
         let mut client = Client {

@@ -6,11 +6,40 @@
 //! proxy's response instead of the node's.
 
 use std::net::IpAddr;
+use ureq::{Proxy, ProxyBuilder, ProxyProtocol};
+
+/// Returns the proxy of the environment, set to tunnel plain HTTP with `CONNECT`, too. If it
+/// forwarded requests, its own 503 could pass for a node's, which says that a write was not done.
+pub(crate) fn tunnelling_proxy() -> Option<Proxy> {
+    let given = Proxy::try_from_env()?;
+    if !matches!(given.protocol(), ProxyProtocol::Http | ProxyProtocol::Https) {
+        return Some(given);
+    }
+    let mut proxy = Proxy::builder(given.protocol()).host(given.host()).port(given.port()).force_tunnel(true);
+    if let Some(username) = given.username() {
+        proxy = proxy.username(username);
+    }
+    if let Some(password) = given.password() {
+        proxy = proxy.password(password);
+    }
+    // `ureq` knows a few more patterns than `is_listed`, such as `192.168.*`.
+    let proxy = no_proxy_lists()
+        .iter()
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .filter(|entry| !entry.is_empty())
+        .fold(proxy, ProxyBuilder::no_proxy);
+    // `given` has the same parts, so this does not fail.
+    Some(proxy.build().unwrap_or(given))
+}
+
+fn no_proxy_lists() -> [String; 2] {
+    ["no_proxy", "NO_PROXY"].map(|name| std::env::var(name).unwrap_or_default())
+}
 
 /// Returns whether connections to `host` bypass the proxy.
 pub(crate) fn is_direct(host: &str) -> bool {
-    let listed = ["no_proxy", "NO_PROXY"].map(|name| std::env::var(name).unwrap_or_default());
-    is_loopback(host) || listed.iter().any(|list| is_listed(host, list))
+    is_loopback(host) || no_proxy_lists().iter().any(|list| is_listed(host, list))
 }
 
 /// Returns the host in lowercase, without a trailing dot and without the brackets of an IPv6

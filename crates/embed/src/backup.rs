@@ -66,16 +66,16 @@ impl<M: Hosted> Backup<M> {
             .map_err(invalid_data)?;
             let mut file = BufWriter::new(NewFile::create_for_user_given_path(path.as_ref())?);
             let mut checksum = crc32fast::Hasher::new();
-            let mut write = |bytes: postcard::Result<Vec<u8>>| {
+            let mut write = |bytes: Result<Vec<u8>, postcard::SerializerError<_, _>>| {
                 let bytes = bytes.map_err(invalid_data)?;
                 checksum.update(&bytes);
                 file.write_all(&bytes)
             };
-            write(postcard::to_extend(&(M::NAME, M::VERSION, self.level), FILE_MAGIC.to_vec()))?;
+            write(postcard::serialize_with_flavor(&(M::NAME, M::VERSION, self.level), FILE_MAGIC.to_vec()))?;
             for (place, item) in self.state.items(None) {
-                write(postcard::to_stdvec(&Some((place, item))))?;
+                write(postcard::to_vec(&Some((place, item))))?;
             }
-            write(postcard::to_stdvec(&None::<()>))?;
+            write(postcard::to_vec(&None::<()>))?;
             file.write_all(&checksum.finalize().to_le_bytes())?;
             file.into_inner()?.finish(true)
         };

@@ -67,7 +67,7 @@ impl fmt::Display for Ticket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Ticket { cluster, machine, cluster_id, number, address, hosts } = self;
         let mut bytes =
-            postcard::to_stdvec(&(cluster, machine, cluster_id, number, address, hosts)).map_err(|_| fmt::Error)?;
+            postcard::to_vec(&(cluster, machine, cluster_id, number, address, hosts)).map_err(|_| fmt::Error)?;
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         write!(f, "{TICKET_PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }

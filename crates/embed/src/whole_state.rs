@@ -42,7 +42,7 @@ impl<M: Serialize> Serialize for WholeState<M> {
 /// Items must have an order, for the model check, but a machine need not have one.
 impl<M: Eq + Serialize> Ord for WholeState<M> {
     fn cmp(&self, other: &Self) -> Ordering {
-        let encoded = |state: &Self| postcard::to_stdvec(state).ok();
+        let encoded = |state: &Self| postcard::to_vec(state).ok();
         if self == other { Ordering::Equal } else { encoded(self).cmp(&encoded(other)) }
     }
 }

@@ -96,7 +96,11 @@ impl Workshop {
 #[cfg(test)]
 mod tests {
     use super::Workshop;
-    use std::{fs, path::Path, process::Command};
+    use std::{
+        fs,
+        path::{Path, PathBuf},
+        process::Command,
+    };
 
     #[test]
     #[cfg(unix)]
@@ -112,7 +116,7 @@ mod tests {
         put("other/Cargo.toml", &package("other"));
         put("other/src/lib.rs", "");
         put("toy/Cargo.toml", &format!("{}[dependencies]\nother.path = '{}'\n", package("toy"), other.display()));
-        put("toy/src/main.rs", "fn main() { print!(\"original\") }");
+        put("toy/src/main.rs", "use other as _; fn main() { print!(\"original\") }");
         let root = directory.path().join("toy");
         let printed = |directory: &Path| Command::new(directory.join("toy")).output().unwrap().stdout;
         let original = || {
@@ -122,7 +126,8 @@ mod tests {
             printed(&root.join("target/debug"))
         };
         let library = || {
-            let files = fs::read_dir(root.join("target/debug/deps")).unwrap().map(|entry| entry.unwrap().path());
+            let entries = |directory: PathBuf| fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+            let files = entries(root.join("target/debug/build/other")).flat_map(|unit| entries(unit.join("out")));
             let libraries = files.filter(|file| file.extension().is_some_and(|extension| extension == "rlib"));
             libraries.map(|file| fs::metadata(file).unwrap().modified().unwrap()).collect::<Vec<_>>()
         };
@@ -133,7 +138,7 @@ mod tests {
         fs::write(workshop.copy().join("src/main.rs"), "fn main() { print!(\"mutant\") }").unwrap();
         let built = workshop.build(&["toy"], &[]).unwrap();
         assert_eq!(printed(&built), b"mutant");
-        assert!(before.len() == 1 && library() == before && !built.join("deps").exists());
+        assert!(before.len() == 1 && library() == before && !built.join("build/other").exists());
         assert_eq!(printed(&root.join("target/debug")), b"original");
         assert_eq!(original(), b"original");
     }

@@ -213,7 +213,8 @@ impl<'a> RequestEvaluator<'a> {
             (EvaluationMode::WriteAnySize, Some(left)) => {
                 let other_keys_left = self.keys_left.replace(left);
                 let found = self.read_range(range, revision).ok();
-                self.range_keys_left = Some(self.keys_left.replace(other_keys_left)).filter(|_| found.is_some());
+                let left = self.keys_left.replace(other_keys_left);
+                self.range_keys_left = found.is_some().then_some(left);
                 Ok(found.unwrap_or(outline))
             }
             (EvaluationMode::Write | EvaluationMode::Read, _) => self.read_range(range, revision),

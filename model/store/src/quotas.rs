@@ -148,7 +148,7 @@ impl Mvcc {
     /// For three voters with 1, 2 and 4 GiB, it is 2 GiB. Returns `None` if there is no limit.
     #[doc(hidden)]
     pub fn cluster_memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
-        let mut quotas = smallvec::SmallVec::<[u64; 9]>::from_iter(
+        let mut quotas = smallvec::SmallVec::<u64, 9>::from_iter(
             voter_ids(state).map(|node| state.machine.declared_memory_quota(node)),
         );
         quotas.sort_unstable();

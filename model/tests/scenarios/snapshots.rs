@@ -25,8 +25,8 @@ fn the_log_holds_no_more_than_a_snapshot_interval_and_a_tail() {
     cluster.fire_timer(0, Timer::Election);
     cluster.run_until_idle();
     write_many(&mut cluster, 1, 100);
-    for node in 0..3 {
-        let durable = &cluster.nodes[node].durable;
+    for (node, state) in cluster.nodes.iter().enumerate() {
+        let durable = &state.durable;
         assert!(durable.decided > 100 && durable.log.len() <= 12, "node {node} keeps {} slots", durable.log.len());
         assert_eq!(durable.snapshot.applied, durable.decided / 8 * 8);
     }

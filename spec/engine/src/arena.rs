@@ -14,7 +14,7 @@ pub(crate) type SharedMap<K, V> = DashMap<K, V, FxBuildHasher>;
 /// poor `Hash` implementation cannot make two different items collide.
 pub struct Arena<T> {
     items: boxcar::Vec<T>,
-    index: SharedMap<u64, SmallVec<[u32; 2]>>,
+    index: SharedMap<u64, SmallVec<u32, 2>>,
 }
 
 impl<T: Eq + Hash> Default for Arena<T> {

@@ -5,7 +5,7 @@
 //! is instantiated once for each index.
 
 use crate::cache::{self, CachedPredicates};
-use crate::state::{PredicateCacheKey, State};
+use crate::state::{PredicateCacheKey, State, copy_of};
 use crate::system::System;
 use crate::{Depends, Ghost, Subject, View};
 use smallvec::SmallVec;
@@ -223,7 +223,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                 .map(|last_evaluation| last_evaluation.true_predicates)
         });
         last_result.unwrap_or_else(|| {
-            let key: PredicateCacheKey = (SmallVec::from_slice(&state.locals), state.ghost);
+            let key: PredicateCacheKey = (copy_of(&state.locals), state.ghost);
             let true_predicates = self.true_predicates_via_shared_cache(state, &key, wanted);
             cache::with_thread_cache(self.universe.number, |cache| {
                 cache.last_evaluation = Some(CachedPredicates { key, wanted, true_predicates })
@@ -243,8 +243,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             }
             let part: PredicateCacheKey = match depends {
                 Depends::Record => (SmallVec::new(), key.1),
-                Depends::Locals => (SmallVec::from_slice(&key.0), u32::MAX),
-                _ => (SmallVec::from_slice(&key.0), key.1),
+                Depends::Locals => (copy_of(&key.0), u32::MAX),
+                _ => (copy_of(&key.0), key.1),
             };
             let shared_cache = &self.property_tables.predicate_results[depends as usize];
             let known = shared_cache.get(&part).map(|true_predicates| *true_predicates);

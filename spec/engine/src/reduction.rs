@@ -30,7 +30,7 @@
 //! [`dropped_messages`](crate::dropped_messages).
 
 use crate::cache::{self, CachedStep, DeliveryLiveness};
-use crate::state::State;
+use crate::state::{State, copy_of};
 use crate::step::NodeLocalStep;
 use crate::universe::{HistoryUpdate, InternedNumbers, RESTART_INPUT, Universe};
 use crate::{Ghost, Subject, properties};
@@ -50,13 +50,13 @@ pub(crate) enum DeliveryEffect {
 /// What delivering each message in flight does in one state. The search computes this once, and
 /// uses it for all successors of that state.
 pub(crate) struct DeliveryEffectsInState {
-    locals: SmallVec<[u32; 8]>,
-    network: SmallVec<[u32; 24]>,
+    locals: SmallVec<u32, 8>,
+    network: SmallVec<u32, 24>,
     /// For each message in `network`, the index in `Universe::steps` of the step that delivers it.
-    deliveries: SmallVec<[u32; 24]>,
+    deliveries: SmallVec<u32, 24>,
     /// The messages in flight whose delivery changes the receiver or breaks a rule. Each pair holds
     /// the receiver and the message.
-    live: SmallVec<[(usize, u32); 24]>,
+    live: SmallVec<(usize, u32), 24>,
 }
 
 impl DeliveryEffectsInState {
@@ -92,8 +92,8 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         });
         cached.unwrap_or_else(|| {
             let mut expansion = DeliveryEffectsInState {
-                locals: SmallVec::from_slice(&state.locals),
-                network: SmallVec::from_slice(&state.network),
+                locals: copy_of(&state.locals),
+                network: copy_of(&state.network),
                 deliveries: SmallVec::new(),
                 live: SmallVec::new(),
             };
@@ -174,7 +174,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
             if restart.panicked.is_some() || !is_quiet(after_restart) {
                 return DeliveryEffect::Live;
             }
-            outputs.extend_from_slice(&after_restart.sends);
+            outputs.extend_from_slice_copy(&after_restart.sends);
         }
         outputs.sort_unstable();
         outputs.dedup();
@@ -229,7 +229,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let mut next_live = live.next();
         let mut broken = 0;
         let mut closure = InternedNumbers::new();
-        let mut kept: SmallVec<[u32; 24]> = SmallVec::new();
+        let mut kept: SmallVec<u32, 24> = SmallVec::new();
         for message in &state.network {
             if next_live == Some(*message) {
                 next_live = live.next();

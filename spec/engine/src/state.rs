@@ -9,7 +9,7 @@ use std::sync::{Arc, RwLock, Weak};
 /// The key under which the results of predicates are cached. It consists of the numbers that
 /// identify each node's local state, and the number that identifies the recorded history of the
 /// run.
-pub(crate) type PredicateCacheKey = (SmallVec<[u32; 8]>, u32);
+pub(crate) type PredicateCacheKey = (SmallVec<u32, 8>, u32);
 
 /// A state of the whole system.
 ///
@@ -24,16 +24,16 @@ pub struct State {
     pub(crate) universe: u32,
     pub(crate) salt: u64,
     /// For each node, the interned number of its local state.
-    pub(crate) locals: SmallVec<[u32; 8]>,
+    pub(crate) locals: SmallVec<u32, 8>,
     /// The messages in flight, without duplicates, sorted by
     /// [`Universe::compare_messages`](crate::Universe).
-    pub(crate) network: SmallVec<[u32; 24]>,
+    pub(crate) network: SmallVec<u32, 24>,
     /// The number that identifies the history of the run, as recorded by the observer (`Ghost`)
     /// that checks the rules.
     pub(crate) ghost: u32,
     /// Counters that bound a run. For each limit on a kind of step (`Settings::caps`), the number
     /// of such steps so far.
-    pub(crate) counters: SmallVec<[u8; 8]>,
+    pub(crate) counters: SmallVec<u8, 8>,
     /// The number of restarts so far, if the system bounds them.
     pub(crate) restarts: u8,
     /// A bit mask of the rules that the step into this state broke.
@@ -58,15 +58,21 @@ impl State {
     }
 }
 
-// `Clone` is not derived, because copying a `SmallVec` of integers from a slice is far faster than
-// cloning it item by item.
+/// Copies `items` at once. `SmallVec::from` and `clone` copy them one by one, which is far slower.
+#[inline]
+pub(crate) fn copy_of<T: Copy, const N: usize>(items: &[T]) -> SmallVec<T, N> {
+    let mut copy = SmallVec::new();
+    copy.extend_from_slice_copy(items);
+    copy
+}
+
 impl Clone for State {
     #[inline]
     fn clone(&self) -> Self {
         State {
-            locals: SmallVec::from_slice(&self.locals),
-            network: SmallVec::from_slice(&self.network),
-            counters: SmallVec::from_slice(&self.counters),
+            locals: copy_of(&self.locals),
+            network: copy_of(&self.network),
+            counters: copy_of(&self.counters),
             ..*self
         }
     }

@@ -120,7 +120,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
 
         let after = self.local_state(step.next);
         let sent = step.sends_all.iter().map(|send| self.envelope(*send));
-        let sends: SmallVec<[(Id, &A::Msg); 8]> = sent.map(|envelope| (envelope.dst, &envelope.msg)).collect();
+        let sends: SmallVec<(Id, &A::Msg), 8> = sent.map(|envelope| (envelope.dst, &envelope.msg)).collect();
         let view = StepView {
             node,
             input: &decoded_input,

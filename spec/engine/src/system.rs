@@ -450,7 +450,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
 #[inline]
 pub(crate) fn insert_message<A: Subject, G: Ghost<A>>(
     universe: &Universe<A, G>,
-    network: &mut SmallVec<[u32; 24]>,
+    network: &mut SmallVec<u32, 24>,
     message: u32,
 ) {
     if !network.contains(&message) {
@@ -468,7 +468,7 @@ fn initial_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
         locals: SmallVec::new(),
         network: SmallVec::new(),
         ghost: universe.intern_history_record(universe.ghost.initial()),
-        counters: SmallVec::from_elem(0, universe.settings.caps.len()),
+        counters: universe.settings.caps.iter().map(|_| 0).collect(),
         restarts: 0,
         broken: 0,
     };

@@ -272,10 +272,10 @@ mod tests {
         let (replay, steps) = example(scope.name, 2);
         assert_eq!(replay.steps[replay.beginning..], steps[..]);
         let begun = scope.begin(None).unwrap();
-        for node in 0..replay.replicas {
+        for (node, seat) in begun.seats[..replay.replicas].iter().enumerate() {
             let last = replay.steps[..replay.beginning].iter().rev();
             let saved = last.filter(|step| step.node == node).find_map(|step| step.saves.as_ref());
-            assert_eq!(saved, begun.seats[node].stored.as_ref().map(Saved::of).as_ref(), "{}", scope.name);
+            assert_eq!(saved, seat.stored.as_ref().map(Saved::of).as_ref(), "{}", scope.name);
         }
     }
 

@@ -407,7 +407,7 @@ impl ClusterAdmin {
         }
         // A removed node receives no more log entries, so it cannot learn from the log that its
         // removal is complete. Its peers notify it instead.
-        match Some(to_node_id(self.node.about.node)).filter(|_| self.node.is_removed()) {
+        match self.node.is_removed().then(|| to_node_id(self.node.about.node)) {
             Some(own) if *desired != Desired::Gone(own) => Err(Error::unknown_write_outcome(
                 "this node was removed during the change; repeat the request at another node",
             )),

@@ -36,10 +36,10 @@ fn until<T>(what: &str, nodes: &mut Nodes<'_>, mut attempt: impl FnMut() -> Opti
 pub(crate) fn check_progress(load: &Load, nodes: &mut Nodes<'_>) -> Result<u64, String> {
     let sender = Sender::of(load);
     let begin = load.now();
-    for node in 0..nodes.count() {
+    for (node, &address) in load.http_addresses[..nodes.count()].iter().enumerate() {
         let write = HttpRequest::new("PUT", "/kvstore/filling-progress", r#"{"val": "x"}"#);
         until(&format!("node {node} does no write"), nodes, || {
-            matches!(sender.send(load.http_addresses[node], write, &[], 2000), Attempt::Answer(200, _)).then_some(())
+            matches!(sender.send(address, write, &[], 2000), Attempt::Answer(200, _)).then_some(())
         })?;
     }
     Ok(load.now() - begin)

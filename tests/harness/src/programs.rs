@@ -9,12 +9,18 @@ use std::sync::Once;
 
 /// The directory in which Cargo puts binaries, such as `target/debug`.
 ///
-/// Cargo puts test binaries into its subdirectory `deps`, and examples into `examples`.
+/// Cargo puts examples into its subdirectory `examples`, and tests deeper below it.
 pub fn directory() -> PathBuf {
     let program = std::env::current_exe().expect("this program has a path");
-    let directory = program.parent().expect("a program lies in a directory");
-    let is_below = ["deps", "examples"].iter().any(|name| directory.ends_with(name));
-    if is_below { directory.parent().unwrap_or(directory) } else { directory }.to_path_buf()
+    let parent = program.parent().expect("a program lies in a directory");
+    let above_examples = parent.parent().filter(|_| parent.ends_with("examples"));
+    profile_directory_of_test(&program).or(above_examples).unwrap_or(parent).to_path_buf()
+}
+
+/// Returns `PROFILE` if `program` lies in `PROFILE/build/PACKAGE/HASH/out`, where Cargo runs tests.
+fn profile_directory_of_test(program: &Path) -> Option<&Path> {
+    let build = program.ancestors().nth(4).filter(|it| it.ends_with("build"))?;
+    build.parent().filter(|_| program.parent().is_some_and(|it| it.ends_with("out")))
 }
 
 /// The directory of the workspace, with the sources that this binary was built from.
@@ -35,7 +41,7 @@ pub fn program(name: &str) -> PathBuf {
 }
 
 fn is_test() -> bool {
-    std::env::current_exe().is_ok_and(|this| this.parent().is_some_and(|parent| parent.ends_with("deps")))
+    std::env::current_exe().is_ok_and(|this| profile_directory_of_test(&this).is_some())
 }
 
 /// The path of `check`, which replays traces.

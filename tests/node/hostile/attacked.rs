@@ -152,11 +152,11 @@ pub(crate) fn framed(seal: Seal, body: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn handshake_frame(hello: &Hello) -> Vec<u8> {
-    framed(Seal::NONE, &postcard::to_stdvec(hello).expect("the value can be encoded"))
+    framed(Seal::NONE, &postcard::to_vec(hello).expect("the value can be encoded"))
 }
 
 pub(crate) fn datagram(hello: &Hello, message: &[u8]) -> Vec<u8> {
-    framed(Seal::NONE, &[postcard::to_stdvec(hello).expect("the value can be encoded").as_slice(), message].concat())
+    framed(Seal::NONE, &[postcard::to_vec(hello).expect("the value can be encoded").as_slice(), message].concat())
 }
 
 pub(crate) fn socket() -> UdpSocket {

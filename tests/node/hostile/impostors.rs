@@ -103,7 +103,7 @@ fn replayed_datagrams_change_nothing() {
         let (mut stream, _) = listener.accept().expect("a connection");
         read_frame(&mut stream, Seal::NONE);
         let answer = Ok::<_, Rejection>(hello(2, node as u64, store.0));
-        let answer = postcard::to_stdvec(&answer).expect("bytes");
+        let answer = postcard::to_vec(&answer).expect("bytes");
         stream.write_all(&framed(Seal::NONE, &answer)).expect("the answer is sent");
         stream
     });

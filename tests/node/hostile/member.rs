@@ -264,9 +264,9 @@ fn messages_that_would_decode_to_huge_values_are_dropped() {
     let bytes = |value: &Msg| codec::encode(value).expect("the message is small enough");
     let [tag, 0, relayed] = bytes(&none)[..] else { panic!("the form of messages is another one") };
     let [decided, from, 0] = bytes(&nothing)[..] else { panic!("the form of messages is another one") };
-    let one = postcard::to_stdvec(&open).expect("the value can be encoded");
+    let one = postcard::to_vec(&open).expect("the value can be encoded");
     let count = |each: usize| (MESSAGE_MAX - 64) / each;
-    let length = |each: usize| postcard::to_stdvec(&count(each)).expect("the value can be encoded");
+    let length = |each: usize| postcard::to_vec(&count(each)).expect("the value can be encoded");
     let operations = [&[tag], &length(one.len())[..], &one.repeat(count(one.len())), &[relayed]].concat();
     let entries = [&[decided, from], &length(1)[..], &vec![0; count(1)]].concat();
     for (dropped, body) in (1..).zip([operations, entries]) {

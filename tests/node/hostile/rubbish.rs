@@ -28,7 +28,7 @@ fn random_and_corrupted_handshakes_and_frames_are_dropped() {
     let peer = (leader + 1) % 3;
     let at = attacked.rpc[leader];
     let hello = attacked.hello(peer, leader);
-    let bytes = postcard::to_stdvec(&hello).expect("the value can be encoded");
+    let bytes = postcard::to_vec(&hello).expect("the value can be encoded");
     let mut random = Random::new(seed(), 1);
     for case in 0..1500 {
         let garbage = match case % 3 {
@@ -58,7 +58,7 @@ fn random_and_corrupted_datagrams_are_dropped() {
     let peer = (leader + 1) % 3;
     let hello = attacked.hello(peer, leader);
     let whole = datagram(&hello, &stale_heartbeat());
-    let introduction = postcard::to_stdvec(&hello).expect("the value can be encoded");
+    let introduction = postcard::to_vec(&hello).expect("the value can be encoded");
     let socket = socket();
     let mut random = Random::new(seed(), 2);
     for case in 0..6000 {

@@ -184,7 +184,7 @@ fn an_unanswered_handshake_is_retried_soon_and_then_with_longer_timeouts() {
     // The node has given up the first connection after a shorter time than this.
     std::thread::park_timeout(Duration::from_millis(700));
     let answer: Result<Hello, Rejection> = Ok(hello(1, 0, 1));
-    let answer = postcard::to_stdvec(&answer).expect("the value can be encoded");
+    let answer = postcard::to_vec(&answer).expect("the value can be encoded");
     third.write_all(&framed(Seal::NONE, &answer)).expect("the connection takes all bytes");
     assert!(codec::decode(&read_frame(&mut third, Seal::of(&theirs))).is_some(), "messages follow");
     attacked.assert_stops_cleanly(MIB_MAX);

@@ -366,7 +366,7 @@ fn peer_messages_are_encoded_as_in_the_first_release() {
         let introduction = take_frame(&mut rest, Seal::NONE);
         let hello: Hello = postcard::from_bytes(introduction).expect("an introduction");
         assert_eq!((hello.protocol, hello.cluster.as_str()), (3, "released"));
-        assert_eq!(postcard::to_stdvec(&hello).expect("bytes"), introduction);
+        assert_eq!(postcard::to_vec(&hello).expect("bytes"), introduction);
         while !rest.is_empty() {
             let body = take_frame(&mut rest, Seal::of(&hello));
             let message = codec::decode(body).expect("a message");

@@ -26,7 +26,7 @@ fn finite_floats_read_back_exactly() {
 #[test]
 fn a_short_float_survives_being_read_as_a_long_one() {
     let float = 7.038_531e-26_f32;
-    let Json(read): Json<f64> = postcard::from_bytes(&postcard::to_stdvec(&Json(float)).unwrap()).unwrap();
+    let Json(read): Json<f64> = postcard::from_bytes(&postcard::to_vec(&Json(float)).unwrap()).unwrap();
     assert_eq!(read as f32, float);
 }
 
@@ -43,7 +43,7 @@ fn a_key_that_is_not_finite_is_named() {
 
 #[test]
 fn only_a_text_that_release_0_5_would_misread_has_another_encoding() {
-    let text = |float| String::from_utf8(postcard::to_stdvec(&in_json(0.5, float)).unwrap()[2..].into()).unwrap();
+    let text = |float| String::from_utf8(postcard::to_vec(&in_json(0.5, float)).unwrap()[2..].into()).unwrap();
     assert_eq!(text(0.1), r#"{"load":[0.5,0.1]}"#);
     assert_eq!(text(MISREAD), r#"={"load":[0.5,0.9092974268256817]}"#);
 }

@@ -67,7 +67,7 @@ fn after_any_five_commands_a_restart_restores_the_applied_state() {
             let mut node = before.clone();
             node.decide(command.clone());
             let State { durable, executor, .. } = &node.state;
-            let read: Durable<Machine> = postcard::from_bytes(&postcard::to_stdvec(durable).unwrap()).unwrap();
+            let read: Durable<Machine> = postcard::from_bytes(&postcard::to_vec(durable).unwrap()).unwrap();
             assert_eq!(node.replica.on_start(1.into(), &Some(Arc::new(read)), &mut Out::new()).executor, *executor);
             let is_readable =
                 command != Command::ReplyUnreadable && !executor.machine.0.get().0.contains_key(&Shape::Empty);

@@ -90,7 +90,7 @@ pub(crate) struct Handshake {
 }
 
 fn append_serialized(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
-    postcard::to_extend(part, bytes).expect("serializing a handshake into a vector should not fail")
+    postcard::serialize_with_flavor(part, bytes).expect("serializing a handshake into a vector should not fail")
 }
 
 /// Decodes the next field. Once a field is missing or malformed, all later calls return `None`.

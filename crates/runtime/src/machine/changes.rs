@@ -20,7 +20,7 @@ impl EncodingComparer {
     fn are_equal<T: Serialize>(&mut self, one: &T, other: &T) -> bool {
         for (buffer, value) in self.buffers.iter_mut().zip([one, other]) {
             buffer.clear();
-            *buffer = postcard::to_extend(value, take(buffer)).unwrap_or_default();
+            *buffer = postcard::serialize_with_flavor(value, take(buffer)).unwrap_or_default();
         }
         self.buffers[0] == self.buffers[1]
     }

@@ -82,7 +82,7 @@ fn find_misreported_changes<M: Hosted>(before: &M, after: &M) -> Option<String> 
 
 /// Whether two values are equal, and are encoded alike.
 fn is_identical<T: PartialEq + Serialize>(one: &T, other: &T) -> bool {
-    one == other && postcard::to_stdvec(one).ok() == postcard::to_stdvec(other).ok()
+    one == other && postcard::to_vec(one).ok() == postcard::to_vec(other).ok()
 }
 
 /// Checks that each entry of `machine` has its own key on disk, and that reading all records back

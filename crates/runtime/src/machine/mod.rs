@@ -344,7 +344,8 @@ fn shorten_key(mut key: Vec<u8>) -> Vec<u8> {
 
 /// Encodes `value`, and appends the bytes to `to`.
 pub(crate) fn append_encoded<T: Serialize + ?Sized>(value: &T, to: Vec<u8>) -> Vec<u8> {
-    postcard::to_io(value, to).expect("encoding should succeed, because the state machine's types must be serializable")
+    postcard::serialize_with_flavor(value, to)
+        .expect("encoding should succeed, because the state machine's types must be serializable")
 }
 
 /// Decodes a value that must span all of `bytes`. An error describes what is wrong with them.

@@ -121,7 +121,7 @@ pub(super) fn encode_join_response(request: &JoinRequest, book: &AddressBook, pi
     let encode_with = |mut hosts: BTreeMap<u64, String>| {
         hosts.extend(own_host.clone().map(|host| (book.me.from, host)));
         let answer = JoinResponse { join_answer: join_answer.clone(), cluster: book.me.cluster.clone(), hosts };
-        postcard::to_stdvec(&answer).expect("a join response should serialize, because it holds only plain data")
+        postcard::to_vec(&answer).expect("a join response should serialize, because it holds only plain data")
     };
     let whole = pins.tls.as_ref().map(|_| encode_with(pins.roster.expected_certificate_hosts(book)));
     // If the answer is too long with the hosts of the other members, omit them. The new node learns
@@ -156,7 +156,7 @@ async fn send_join_request_on_stream(
             .map_err(|it| describe_io_error(&it))?,
         None => MaybeTlsStream::plain(stream),
     };
-    let request = postcard::to_stdvec(&(JOIN_REQUEST_TAG, request))
+    let request = postcard::to_vec(&(JOIN_REQUEST_TAG, request))
         .expect("a join request should serialize, because it holds only plain data");
     write_frame(&mut stream, &request).await.map_err(|error| describe_io_error(&error))?;
     let answer = read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok();
@@ -311,7 +311,7 @@ async fn answer_join_requests_before_start(
         decode_join_request(&read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok()?)?;
         let answer =
             JoinResponse { join_answer: JoinAnswer::Unknown, cluster: config.cluster.clone(), hosts: BTreeMap::new() };
-        write_frame(&mut stream, &postcard::to_stdvec(&answer).ok()?).await.ok()
+        write_frame(&mut stream, &postcard::to_vec(&answer).ok()?).await.ok()
     };
     let callers = stream::unfold((), async |()| Some((listeners.accept_stream().await.ok()?.0, ())));
     // The timeout keeps a silent connection from counting against the limit on concurrent requests

@@ -88,7 +88,7 @@ impl<M: Hosted> Network<M> {
         messages: impl IntoIterator<Item = (impl IntoIterator<Item = Id>, MessageOf<M>)>,
         report: Option<Report>,
     ) {
-        let mut by_tcp = SmallVec::<[(Id, EncodedMessage); 8]>::new();
+        let mut by_tcp = SmallVec::<(Id, EncodedMessage), 8>::new();
         for (to, message) in messages {
             observe::<M>(|observer| observer.sent(&message));
             let Some(encoded) = codec::encode_for::<M>(&message) else {

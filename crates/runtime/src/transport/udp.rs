@@ -85,7 +85,7 @@ pub(crate) fn start_peer_queues(book: &Arc<AddressBook>, sockets: UdpSockets, me
 
 /// Sends what is queued for one peer, until the queue is closed.
 async fn run_peer_sender(address: String, mut queue: PeerQueueReceiver, hello: Hello, sockets: UdpSockets) {
-    let hello = postcard::to_stdvec(&hello).expect("serializing a `Hello` into a vector should never fail");
+    let hello = postcard::to_vec(&hello).expect("serializing a `Hello` into a vector should never fail");
     let mut name = HostName::new(address.clone());
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels_with_group(&[]));
     // Use the first resolved address until a TCP connection shows which one works.

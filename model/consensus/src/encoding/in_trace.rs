@@ -14,7 +14,7 @@ pub(crate) fn serialize<M: StateMachine, T: Serialize, S: Serializer>(
     if const { matches!(M::ENCODING_FORMAT, EncodingFormat::Json) } {
         value.serialize(serializer)
     } else {
-        postcard::to_stdvec(value).map_err(ser::Error::custom)?.serialize(serializer)
+        postcard::to_vec(value).map_err(ser::Error::custom)?.serialize(serializer)
     }
 }
 

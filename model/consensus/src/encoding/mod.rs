@@ -62,7 +62,7 @@ impl Bounds {
 /// Returns the encoded length of `value` in a message or on disk, in bytes; 0 if it cannot be
 /// encoded.
 pub fn encoded_bytes(value: &impl Serialize) -> usize {
-    postcard::serialize_with_flavor(value, postcard::ser_flavors::Size::default()).unwrap_or(0)
+    postcard::serialized_size(value).unwrap_or(0)
 }
 
 /// Checks that `value` can be encoded and decoded again to an equal value, with no bytes left over.
@@ -73,7 +73,7 @@ pub fn check_round_trip<T: Serialize + DeserializeOwned + Eq>(
     bytes_max: usize,
     nesting_max: usize,
 ) -> Result<(), String> {
-    let bytes = postcard::to_stdvec(value).map_err(|_| encoding_error("cannot be encoded"))?;
+    let bytes = postcard::to_vec(value).map_err(|_| encoding_error("cannot be encoded"))?;
     if bytes.len() > bytes_max {
         return Err(format!(
             "has {} bytes, but the limit is {bytes_max} bytes: split it into smaller values",

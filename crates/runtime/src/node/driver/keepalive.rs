@@ -69,7 +69,6 @@ mod tests {
     use crate::host::now;
     use crate::node::flow::SharedOutboundFilter;
     use paxos_model::replica::{ballot::Ballot, message::Message};
-    use smallvec::smallvec;
     use stateright::actor::Id;
 
     #[test]
@@ -82,7 +81,7 @@ mod tests {
         let before = now();
         let outbound = SharedOutboundFilter::<paxos_model::kv::Kv>::default();
         outbound.lock().messages_to_send_now(
-            smallvec![(smallvec![peer], heartbeat.clone()), (smallvec![peer], Message::Prepare { ballot })],
+            [([peer].into(), heartbeat.clone()), ([peer].into(), Message::Prepare { ballot })].into(),
             before,
         );
         let later = before + pause;
@@ -90,7 +89,7 @@ mod tests {
         assert_eq!(due(later), [], "the loop sleeps");
         keepalive.begin_iteration(1);
         assert_eq!(due(later), [], "the iteration has just begun");
-        assert_eq!(due(later), [(smallvec![peer], heartbeat)]);
+        assert_eq!(due(later), [([peer].into(), heartbeat)]);
         assert_eq!([due(before), due(later + HEARTBEAT_REPEAT_TIME_DURING_STEP)], [[], []]);
         keepalive.begin_iteration(0);
         keepalive.set_heartbeat_repeat_time_for_commit(2 * pause);

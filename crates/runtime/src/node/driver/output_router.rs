@@ -184,7 +184,7 @@ impl<M: Hosted> OutputRouter<M> {
                     self.round_trips.record_sent::<M>(dst, &message, now);
                     match to_peers.last_mut() {
                         Some((to, previous)) if *previous == message => to.push(dst),
-                        _ => to_peers.push((smallvec::smallvec![dst], message)),
+                        _ => to_peers.push(([dst].into(), message)),
                     }
                 }
             }

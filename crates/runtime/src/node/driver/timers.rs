@@ -50,7 +50,7 @@ impl Timers {
     }
 
     /// Returns the timers that have expired by `now`, earliest first. They stay set.
-    pub(crate) fn expired_timers(&self, now: Instant) -> smallvec::SmallVec<[(Instant, Timer); 2]> {
+    pub(crate) fn expired_timers(&self, now: Instant) -> smallvec::SmallVec<(Instant, Timer), 2> {
         self.by_expiry.keys().take_while(|(at, _)| *at <= now).cloned().collect()
     }
 

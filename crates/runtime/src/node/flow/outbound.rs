@@ -25,7 +25,7 @@ use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::inputs::{SendLimits, Window};
 use paxos_model::replica::message::Message;
 use paxos_model::replica::{Role, State};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -38,9 +38,9 @@ const HEARTBEAT_HOLD_TIME: Duration = Duration::from_millis(2);
 /// early as possible, because one of the peer's clients may be waiting.
 const FORWARDED_REQUEST_RECENCY_WINDOW: Duration = Duration::from_secs(1);
 
-type Receivers = SmallVec<[Id; 4]>;
+type Receivers = SmallVec<Id, 4>;
 /// Messages, each with its receivers. The messages for one request fit without a heap allocation.
-pub type AddressedMessages<M> = SmallVec<[(Receivers, MessageOf<M>); 2]>;
+pub type AddressedMessages<M> = SmallVec<(Receivers, MessageOf<M>), 2>;
 
 /// The flow control state for one peer: which proposals, log or snapshot chunks, and promise are in
 /// flight to it.
@@ -296,7 +296,7 @@ impl<M: Hosted> OutboundMessageFilter<M> {
         let last = self.peers.iter().filter_map(|(peer, it)| Some((*peer, it.last_heartbeat_or_ack.as_ref()?)));
         let due = last.filter(|(_, (.., at))| ages.contains(&(now - *at)));
         self.coalesce_heartbeats_and_acks(
-            due.map(|(peer, (_, message, _))| (smallvec![peer], message.clone())).collect(),
+            due.map(|(peer, (_, message, _))| ([peer].into(), message.clone())).collect(),
             now,
         )
     }
@@ -380,7 +380,7 @@ mod tests {
         let begin = now();
         sent.map(|(ms, peer, message)| {
             outbound
-                .messages_to_send_now(smallvec![(smallvec![peer.into()], message)], begin + Duration::from_millis(ms))
+                .messages_to_send_now([([peer.into()].into(), message)].into(), begin + Duration::from_millis(ms))
                 .len()
         })
     }

@@ -7,7 +7,7 @@
 
 use super::file_names::DATA_FILE;
 use super::layout::{PAGE_BYTES, empty_data_file_bytes};
-use super::map::{allocate_reader_table, commit_durably, open_environment_with_raw_error};
+use super::map::{allocate_reader_table, open_environment_with_raw_error, write_with_opener};
 use super::schema::Tables;
 use crate::storage::directory::{LOCK_FILE, sync};
 use crate::storage::identity::Identity;
@@ -102,16 +102,15 @@ fn build_data_file(build_directory: &Path, identity: &Identity, bytes_max: usize
         file.write_all(&empty_data_file_bytes())?;
     }
     let env = open_environment_with_raw_error(build_directory, Some(bytes_max))?;
-    let mut txn = env.write_txn()?;
-    let tables = Tables::create(&env, &mut txn, identity.format)?;
-    tables.write_identity(&mut txn, identity)?;
-    commit_durably(&env, txn)?;
+    write_with_opener(&env, |opener, txn| {
+        Tables::create(opener, txn, identity.format)?.write_identity(txn, identity)
+    })??;
     // LMDB alternates between two meta pages, one per commit. The integrity check expects each of
     // these two commits to have written its transaction number to the record `stamp`, so commit a
     // second time.
-    let mut txn = env.write_txn()?;
-    tables.write_transaction_number(&mut txn)?;
-    commit_durably(&env, txn)?;
+    write_with_opener(&env, |opener, txn| {
+        Tables::create(opener, txn, identity.format)?.write_transaction_number(txn)
+    })??;
     env.prepare_for_closing().wait();
     Ok(())
 }

@@ -12,7 +12,7 @@ use crate::platform::{self, is_on_copy_on_write_file_system};
 use crate::storage::OpenError;
 use crate::storage::directory::{Lock, is_in_use};
 use crate::util::private_files;
-use heed::{Env, EnvFlags, EnvOpenOptions, RwTxn, WithoutTls};
+use heed::{CommitOrAbort, DatabaseOpener, Env, EnvFlags, EnvOpenOptions, RwTxn, WithoutTls};
 use rustix::io::Errno;
 use std::fs;
 use std::io;
@@ -123,6 +123,28 @@ fn close_on_exec(file: &fs::File) -> io::Result<()> {
 /// cut, this function therefore syncs the file once more.
 pub(crate) fn commit_durably(env: &Env<WithoutTls>, txn: RwTxn) -> heed::Result<()> {
     txn.commit()?;
+    sync_meta_page(env)
+}
+
+/// Opens or creates tables in one transaction. Their handles end with it, unless it commits.
+pub(crate) type TableOpener<'e> = DatabaseOpener<'e, WithoutTls>;
+
+/// Runs `work` in a write transaction that may open and create tables, and commits like
+/// [`commit_durably`]. If `work` fails, nothing is committed, and the inner result has its error.
+pub(crate) fn write_with_opener<'e, E>(
+    env: &'e Env<WithoutTls>,
+    work: impl FnOnce(&TableOpener<'e>, &mut RwTxn<'e>) -> Result<(), E>,
+) -> heed::Result<Result<(), E>> {
+    let outcome = env.create_databases_and_commit(env.write_txn()?, |opener, txn| {
+        heed::Result::Ok(work(opener, txn).map_or_else(CommitOrAbort::Abort, CommitOrAbort::Commit))
+    })?;
+    match outcome {
+        CommitOrAbort::Commit(()) => sync_meta_page(env).map(Ok),
+        CommitOrAbort::Abort(error) => Ok(Err(error)),
+    }
+}
+
+fn sync_meta_page(env: &Env<WithoutTls>) -> heed::Result<()> {
     if !platform::DSYNC_IS_DURABLE {
         // The commit is already visible. So hide the error's kind, or the caller could mistake it
         // for a full disk and retry.

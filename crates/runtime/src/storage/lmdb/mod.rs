@@ -37,7 +37,7 @@ use crate::memory::Gauge;
 use checkpoint::Checkpoint;
 use create::create;
 use file_names::DATA_FILE;
-use heed::{Env, MdbError, WithoutTls};
+use heed::{CommitOrAbort, Env, MdbError, WithoutTls};
 use map::{allocate_reader_table, open_environment};
 use open_check::{
     VerifiedStore, complete_unnumbered_commit, find_unnumbered_commit, sync_data_file_at_open, verify_store,
@@ -65,7 +65,7 @@ const ENVIRONMENT_CLOSED_MESSAGE: &str = "LMDB was closed, and could not be reop
 /// The LMDB environment of a store, open for writing.
 struct Environment {
     env: Env<WithoutTls>,
-    tables: Tables,
+    tables: Tables<'static>,
 }
 
 /// A newly opened environment, with the values that were read from its tables.
@@ -525,12 +525,18 @@ impl Environment {
     fn open_tables(path: &Path, env: Env<WithoutTls>, writer: &WriterLock) -> Result<OpenedEnvironment, OpenError> {
         let unreadable = |error| OpenError::from_lmdb(path, error);
         let txn = env.read_txn().map_err(unreadable)?;
-        let tables = Tables::open(&env, &txn, FORMAT).map_err(|why| OpenError::Damaged(path.into(), why))?;
+        let opened = env.open_databases_and_commit(txn, |opener, txn| {
+            Ok(Tables::open(opener, txn, FORMAT).map_or_else(CommitOrAbort::Abort, CommitOrAbort::Commit))
+        });
+        let tables = match opened.map_err(unreadable)? {
+            CommitOrAbort::Commit(tables) => tables,
+            CommitOrAbort::Abort(why) => return Err(OpenError::Damaged(path.into(), why)),
+        };
+        let txn = env.read_txn().map_err(unreadable)?;
         let used = tables.used_bytes(&txn).map_err(unreadable)?;
         let journal_start = tables.read_journal_start(&txn).map_err(|why| OpenError::Damaged(path.into(), why))?;
         *writer.lock() = Some(txn.id() as u64);
-        // LMDB closes the handles of the tables if the transaction that opened them is dropped.
-        txn.commit().map_err(unreadable)?;
+        drop(txn);
         Ok(OpenedEnvironment { environment: Environment { env, tables }, journal_start, used })
     }
 }

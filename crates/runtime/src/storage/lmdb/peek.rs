@@ -1,7 +1,9 @@
 //! Reads a store that another process may be writing.
 
 use super::file_names::DATA_FILE;
-use super::map::{allocate_reader_table, open_environment_for_concurrent_read, open_environment_under_lock};
+use super::map::{
+    TableOpener, allocate_reader_table, open_environment_for_concurrent_read, open_environment_under_lock,
+};
 use super::open_check::{decode_identity, find_unnumbered_commit, verify_despite_concurrent_writer};
 use super::schema::{self, Tables};
 use crate::StoredOf;
@@ -9,6 +11,7 @@ use crate::machine::Hosted;
 use crate::storage::OpenError;
 use crate::storage::directory::{Lock, is_in_use};
 use crate::storage::identity::Identity;
+use heed::{CommitOrAbort, RoTxn, WithoutTls};
 use paxos_model::storage::Start;
 use std::io::ErrorKind;
 use std::path::Path;
@@ -70,22 +73,33 @@ fn try_read_store<M: Hosted, T>(
     lock: Option<&Lock>,
     read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
 ) -> Result<Option<PeekedStore<M, T>>, OpenError> {
-    let damaged = |why| OpenError::Damaged(path.into(), why);
+    let unreadable = |error| OpenError::from_lmdb(path, error);
     let env = lock
         .map_or_else(|| open_environment_for_concurrent_read(path), |lock| open_environment_under_lock(path, lock))?;
-    let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(path, error))?;
+    let read = env.open_databases_and_commit(env.read_txn().map_err(unreadable)?, |opener, txn| {
+        Ok(CommitOrAbort::<(), _>::Abort(read_in_transaction(path, opener, txn, read_journal)))
+    });
+    read.map_err(unreadable)?.abort().expect("a read should never commit")
+}
+
+fn read_in_transaction<'e, M: Hosted, T>(
+    path: &Path,
+    opener: &TableOpener<'e>,
+    txn: &RoTxn<'e, WithoutTls>,
+    read_journal: &mut impl FnMut(&Identity, Start, bool) -> Result<T, OpenError>,
+) -> Result<Option<PeekedStore<M, T>>, OpenError> {
+    let damaged = |why| OpenError::Damaged(path.into(), why);
     // A node may start during this read and upgrade the store's format. The identity names the
     // format, so read it in the same transaction as the durable state.
-    let identity = decode_identity(path, schema::read_identity_record(&env, &txn).map_err(damaged)?)?;
+    let identity = decode_identity(path, schema::read_identity_record(opener, txn).map_err(damaged)?)?;
     identity.check_format_supported::<M>(path)?;
-    let tables = Tables::open(&env, &txn, identity.format).map_err(damaged)?;
+    let tables = Tables::open(opener, txn, identity.format).map_err(damaged)?;
     let has_writer = is_in_use(path);
-    let records = match read_journal(&identity, tables.read_journal_start(&txn).map_err(damaged)?, has_writer) {
+    let records = match read_journal(&identity, tables.read_journal_start(txn).map_err(damaged)?, has_writer) {
         Ok(records) => records,
         Err(error) if !has_writer && !is_in_use(path) => return Err(error),
         Err(_) => return Ok(None),
     };
-    let stored =
-        tables.read_durable_state(&txn, &mut |_| Ok(())).map_err(damaged)?.map(|loaded| Arc::new(loaded.value));
+    let stored = tables.read_durable_state(txn, &mut |_| Ok(())).map_err(damaged)?.map(|loaded| Arc::new(loaded.value));
     Ok(Some(PeekedStore { identity, stored, journal: records }))
 }

@@ -24,12 +24,13 @@
 
 use super::codec::DecodeMemoryCheck;
 use super::codec::{decode, encode};
+use super::map::TableOpener;
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{SnapshotHeader, SnapshotTables};
 use crate::machine::Hosted;
 use crate::storage::identity::Identity;
 use crate::storage::journal;
-use heed::{Env, RoTxn, RwTxn, WithoutTls};
+use heed::{CommitToken, OnCommit, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::durable::Durable;
@@ -112,11 +113,11 @@ pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
 
 /// Returns the undecoded bytes of the store's [`Identity`] record. Works for every version of the
 /// disk format.
-pub(crate) fn read_identity_record<'t>(
-    env: &Env<WithoutTls>,
-    txn: &'t RoTxn<'_, WithoutTls>,
+pub(crate) fn read_identity_record<'t, 'e>(
+    opener: &TableOpener<'e>,
+    txn: &'t RoTxn<'e, WithoutTls>,
 ) -> Result<Option<&'t [u8]>, String> {
-    let meta: Option<Table> = env.open_database(txn, Some(META_TABLE)).map_err(error_text)?;
+    let meta: Option<Table> = opener.open_database(txn, Some(META_TABLE)).map_err(error_text)?;
     meta.map_or(Ok(None), |meta| meta.get(txn, IDENTITY_KEY).map_err(error_text))
 }
 
@@ -183,13 +184,22 @@ pub(crate) struct TablesWriteSummary {
 
 /// The handles of all LMDB tables of a store.
 #[derive(Clone, Copy)]
-pub(crate) struct Tables {
-    meta: Table,
-    log: SplitTable,
-    votes: SplitTable,
+pub(crate) struct Tables<'e> {
+    meta: Table<'e>,
+    log: SplitTable<'e>,
+    votes: SplitTable<'e>,
     /// The two pairs of snapshot tables. `None` in disk format 1, which has no snapshots. A store
     /// of that format is upgraded before anything is written to it.
-    states: Option<[SnapshotTables; 2]>,
+    states: Option<[SnapshotTables<'e>; 2]>,
+}
+
+impl OnCommit for Tables<'_> {
+    type Committed = Tables<'static>;
+
+    fn on_commit(self, token: &CommitToken) -> Tables<'static> {
+        let (meta, log, votes, states) = (self.meta, self.log, self.votes, self.states).on_commit(token);
+        Tables { meta, log, votes, states }
+    }
 }
 
 /// The size in bytes of the pages that the tables occupy: all tables, and the log alone.
@@ -199,26 +209,28 @@ pub(crate) struct TableSizes {
     pub(crate) log: u64,
 }
 
-impl Tables {
+impl<'e> Tables<'e> {
     /// Opens the tables of a store in `format`.
-    pub(crate) fn open(env: &Env<WithoutTls>, txn: &RoTxn<'_, WithoutTls>, format: u32) -> Result<Tables, String> {
-        Tables::collect_table_handles(format, |name| match env.open_database(txn, Some(name)).map_err(error_text)? {
-            Some(records) => Ok(records),
-            None => Err(format!("the database lacks the table {name}")),
+    pub(crate) fn open(opener: &TableOpener<'e>, txn: &RoTxn<'e, WithoutTls>, format: u32) -> Result<Self, String> {
+        Tables::collect_table_handles(format, |name| {
+            match opener.open_database(txn, Some(name)).map_err(error_text)? {
+                Some(records) => Ok(records),
+                None => Err(format!("the database lacks the table {name}")),
+            }
         })
     }
 
     /// Opens the tables of a store in `format`, and creates the missing ones.
-    pub(crate) fn create(env: &Env<WithoutTls>, txn: &mut RwTxn<'_>, format: u32) -> heed::Result<Tables> {
-        Tables::collect_table_handles(format, |name| env.create_database(txn, Some(name)))
+    pub(crate) fn create(opener: &TableOpener<'e>, txn: &mut RwTxn<'e>, format: u32) -> heed::Result<Self> {
+        Tables::collect_table_handles(format, |name| opener.create_database(txn, Some(name)))
     }
 
     /// Collects the handles of all tables of the disk format `format`. `find` opens one table by
     /// its name.
     fn collect_table_handles<E>(
         format: u32,
-        mut find: impl FnMut(&'static str) -> Result<Table, E>,
-    ) -> Result<Tables, E> {
+        mut find: impl FnMut(&'static str) -> Result<Table<'e>, E>,
+    ) -> Result<Self, E> {
         let mut table = |name| {
             let rests = record_tail_table_name(name, format).map(&mut find).transpose()?;
             Ok(SplitTable { records: find(name)?, rests })
@@ -232,12 +244,12 @@ impl Tables {
 
     /// Upgrades a store from format `from` to the format in `identity`.
     pub(crate) fn upgrade<M: Hosted>(
-        env: &Env<WithoutTls>,
-        txn: &mut RwTxn<'_>,
+        opener: &TableOpener<'e>,
+        txn: &mut RwTxn<'e>,
         identity: &Identity,
         from: u32,
     ) -> Result<(), String> {
-        let tables = Tables::create(env, txn, identity.format).map_err(error_text)?;
+        let tables = Tables::create(opener, txn, identity.format).map_err(error_text)?;
         if from == 1
             && let Some(record) = tables.meta.get(txn, REPLICA_METADATA_KEY).map_err(error_text)?
         {
@@ -497,14 +509,14 @@ pub(crate) fn highest_feature_level_of_entries<'a, M: Hosted>(
 /// The two pairs of snapshot tables, named by what they currently hold.
 struct SnapshotTablesByRole<'a> {
     /// The tables with the replica's own snapshot.
-    active: &'a SnapshotTables,
+    active: &'a SnapshotTables<'a>,
     /// The tables for a snapshot that is arriving from a peer.
-    other: &'a SnapshotTables,
+    other: &'a SnapshotTables<'a>,
 }
 
 /// Returns the two pairs of snapshot tables by their roles. `uses_second_pair` says whether the
 /// second pair holds the replica's own snapshot.
-fn active_and_other_tables(states: &[SnapshotTables; 2], uses_second_pair: bool) -> SnapshotTablesByRole<'_> {
+fn active_and_other_tables<'a>(states: &'a [SnapshotTables; 2], uses_second_pair: bool) -> SnapshotTablesByRole<'a> {
     let [first, last] = states;
     if uses_second_pair {
         SnapshotTablesByRole { active: last, other: first }

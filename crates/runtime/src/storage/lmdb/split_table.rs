@@ -15,20 +15,28 @@
 
 use super::layout::{PAGE_BYTES, PAGE_HEADER_BYTES};
 use heed::types::Bytes;
-use heed::{Database, MdbError, PutFlags, RoTxn, RwTxn, WithoutTls};
+use heed::{CommitToken, Database, MdbError, OnCommit, PutFlags, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use std::borrow::Cow;
 
-pub(crate) type Table = Database<Bytes, Bytes>;
+pub(crate) type Table<'e> = Database<'e, Bytes, Bytes>;
 /// A key and its whole record. A record that was split has been joined again.
 type KeyAndRecord<'t> = (&'t [u8], Cow<'t, [u8]>);
 
 #[derive(Clone, Copy)]
-pub(crate) struct SplitTable {
-    pub(crate) records: Table,
+pub(crate) struct SplitTable<'e> {
+    pub(crate) records: Table<'e>,
     /// The table for the cut-off ends of long records. `None` if this table does not split records.
-    pub(crate) rests: Option<Table>,
+    pub(crate) rests: Option<Table<'e>>,
+}
+
+impl OnCommit for SplitTable<'_> {
+    type Committed = SplitTable<'static>;
+
+    fn on_commit(self, token: &CommitToken) -> SplitTable<'static> {
+        SplitTable { records: self.records.on_commit(token), rests: self.rests.on_commit(token) }
+    }
 }
 
 /// Returns how many bytes a record of length `bytes` occupies on its last page, or 0 if it fills
@@ -69,10 +77,10 @@ fn append_or_put(table: Table, txn: &mut RwTxn<'_>, key: &[u8], record: &[u8]) -
     }
 }
 
-impl SplitTable {
+impl<'e> SplitTable<'e> {
     /// Returns the underlying LMDB tables: the main table and, if records are split, the table for
     /// their cut-off ends.
-    pub(crate) fn underlying_tables(self) -> impl Iterator<Item = Table> {
+    pub(crate) fn underlying_tables(self) -> impl Iterator<Item = Table<'e>> {
         [Some(self.records), self.rests].into_iter().flatten()
     }
 

@@ -20,7 +20,7 @@ use super::codec::DecodeMemoryCheck;
 use super::codec::{decode, encode, encode_into_buffer, verify_and_strip_checksum};
 use super::split_table::{SplitTable, write_changes};
 use crate::machine::Hosted;
-use heed::{RoTxn, RwTxn, WithoutTls};
+use heed::{CommitToken, OnCommit, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
 use paxos_model::replica::ballot::Slot;
@@ -46,12 +46,20 @@ impl SnapshotHeader {
 
 /// The pair of tables that holds one snapshot.
 #[derive(Clone, Copy)]
-pub(crate) struct SnapshotTables {
-    pub(crate) items: SplitTable,
-    pub(crate) sessions: SplitTable,
+pub(crate) struct SnapshotTables<'e> {
+    pub(crate) items: SplitTable<'e>,
+    pub(crate) sessions: SplitTable<'e>,
 }
 
-impl SnapshotTables {
+impl OnCommit for SnapshotTables<'_> {
+    type Committed = SnapshotTables<'static>;
+
+    fn on_commit(self, token: &CommitToken) -> SnapshotTables<'static> {
+        SnapshotTables { items: self.items.on_commit(token), sessions: self.sessions.on_commit(token) }
+    }
+}
+
+impl SnapshotTables<'_> {
     pub(crate) fn is_empty(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
         Ok(self.items.is_empty(txn)? && self.sessions.is_empty(txn)?)
     }

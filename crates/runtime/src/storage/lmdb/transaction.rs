@@ -24,7 +24,7 @@ pub(crate) type WriterLock = Arc<Mutex<Option<u64>>>;
 pub(crate) struct Transaction<M: Hosted> {
     pub(crate) path: PathBuf,
     pub(crate) env: Env<WithoutTls>,
-    pub(crate) tables: Tables,
+    pub(crate) tables: Tables<'static>,
     pub(crate) before: StoredOf<M>,
     /// Whether the snapshot that is stored before this transaction is in the LMDB tables `items1`
     /// and `sessions1`. A store has two such pairs of tables, and keeps its snapshot in one of

@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::map::commit_durably;
+use super::map::write_with_opener;
 use super::schema::Tables;
 use crate::machine::Hosted;
 use crate::storage::directory::sync;
@@ -36,25 +36,26 @@ pub(crate) fn upgrade_disk_format<M: Hosted>(
         fault => OpenError::from_fault(path, fault),
     };
     let damaged = |why| OpenError::Damaged(path.into(), why);
-    let mut txn = env.write_txn().map_err(failed)?;
-    if from >= journal::FIRST_FORMAT_WITH_JOURNAL {
-        // The journal's records are valid only on top of transaction `newest`. They will be ignored
-        // once the upgrade has committed a newer transaction. So write their changes into LMDB as
-        // part of the upgrade.
-        let tables = Tables::open(env, &txn, from).map_err(damaged)?;
-        let loaded = tables.read_durable_state::<M>(&txn, &mut |_| Ok(())).map_err(damaged)?;
-        let (stored, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
-        let before = stored.map(Arc::new);
-        let records = journal::read_records(path, identity, Start::after(newest, journal::SECTOR_COUNT), false)?;
-        if let Some(value) = journal::replay(path, before.clone(), &records)? {
-            let before = before.unwrap_or_default();
-            tables
-                .write_durable_state(&mut txn, &before, uses_second_pair.unwrap_or_default(), &value)
-                .map_err(failed)?;
+    let upgraded = write_with_opener(env, |opener, txn| {
+        if from >= journal::FIRST_FORMAT_WITH_JOURNAL {
+            // The journal's records are valid only on top of transaction `newest`. They will be ignored
+            // once the upgrade has committed a newer transaction. So write their changes into LMDB as
+            // part of the upgrade.
+            let tables = Tables::open(opener, txn, from).map_err(damaged)?;
+            let loaded = tables.read_durable_state::<M>(txn, &mut |_| Ok(())).map_err(damaged)?;
+            let (stored, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
+            let before = stored.map(Arc::new);
+            let records = journal::read_records(path, identity, Start::after(newest, journal::SECTOR_COUNT), false)?;
+            if let Some(value) = journal::replay(path, before.clone(), &records)? {
+                let before = before.unwrap_or_default();
+                tables
+                    .write_durable_state(txn, &before, uses_second_pair.unwrap_or_default(), &value)
+                    .map_err(failed)?;
+            }
         }
-    }
-    Tables::upgrade::<M>(env, &mut txn, identity, from).map_err(damaged)?;
-    commit_durably(env, txn).map_err(failed)
+        Tables::upgrade::<M>(opener, txn, identity, from).map_err(damaged)
+    });
+    upgraded.map_err(failed)?
 }
 
 /// Creates the journal for a store whose disk format had none. Call this before the new format is

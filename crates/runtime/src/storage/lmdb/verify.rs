@@ -267,7 +267,7 @@ impl<'f> TreeWalk<'f> {
             Ok(())
         })?;
         for list in lists {
-            let numbers: Vec<u64> = list.chunks_exact(8).map(|bytes| u64_at(bytes, 0)).collect();
+            let numbers: Vec<u64> = list.as_chunks::<8>().0.iter().map(|bytes| u64_at(bytes, 0)).collect();
             let free = match numbers.split_first() {
                 Some((count, rest)) => rest.get(..usize::try_from(*count).unwrap_or(usize::MAX)),
                 None => None,

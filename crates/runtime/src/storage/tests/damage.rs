@@ -8,10 +8,11 @@ use super::{STORE_LIMIT, change_tables, entry, open, open_lmdb, table, value};
 use crate::Stored;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::codec::encode;
+use crate::storage::lmdb::map::TableOpener;
 use crate::storage::lmdb::peek::peek_store;
 use crate::storage::lmdb::schema::REPLICA_METADATA_KEY;
 use crate::storage::{OpenError, Store, directory, disk};
-use heed::{Env, RwTxn, WithoutTls};
+use heed::RwTxn;
 use paxos_model::kv::{Kv, Versioned};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Done;
@@ -348,24 +349,26 @@ fn a_value_that_no_replica_saves_is_refused() {
 
 #[test]
 fn orphaned_and_malformed_records_are_found() {
-    type Change = fn(&Env<WithoutTls>, &mut RwTxn<'_>);
+    type Change = for<'e> fn(&TableOpener<'e>, &mut RwTxn<'e>);
     let changes: [(&str, Change); 6] = [
-        ("belongs to no session", |env, txn| {
-            let sessions = table(env, txn, "sessions0");
+        ("belongs to no session", |opener, txn| {
+            let sessions = table(opener, txn, "sessions0");
             let keys: Vec<Vec<u8>> = sessions.iter(txn).unwrap().map(|record| record.unwrap().0.to_vec()).collect();
             keys.iter().filter(|key| key.len() == 12).for_each(|key| assert!(sessions.delete(txn, key).unwrap()));
         }),
-        ("of another kind", |env, txn| {
+        ("of another kind", |opener, txn| {
             let item: SnapshotItemOf<Kv> = SnapshotItem::Done(Done::Expired);
-            table(env, txn, "sessions0").put(txn, &[7; 12], &encode(&[7; 12], &item)).unwrap();
+            table(opener, txn, "sessions0").put(txn, &[7; 12], &encode(&[7; 12], &item)).unwrap();
         }),
-        ("wrong length", |env, txn| table(env, txn, "sessions0").put(txn, b"key", b"record").unwrap()),
-        ("not UTF-8", |env, txn| {
+        ("wrong length", |opener, txn| table(opener, txn, "sessions0").put(txn, b"key", b"record").unwrap()),
+        ("not UTF-8", |opener, txn| {
             let item = Versioned { val: "v".into(), ver: 1 };
-            table(env, txn, "items0").put(txn, &[0xff], &encode(&[0xff], &item)).unwrap();
+            table(opener, txn, "items0").put(txn, &[0xff], &encode(&[0xff], &item)).unwrap();
         }),
-        ("partly received from a peer", |env, txn| table(env, txn, "items1").put(txn, b"key", b"record").unwrap()),
-        ("no marks", |env, txn| assert!(table(env, txn, "meta").delete(txn, REPLICA_METADATA_KEY).unwrap())),
+        ("partly received from a peer", |opener, txn| {
+            table(opener, txn, "items1").put(txn, b"key", b"record").unwrap()
+        }),
+        ("no marks", |opener, txn| assert!(table(opener, txn, "meta").delete(txn, REPLICA_METADATA_KEY).unwrap())),
     ];
     for (expected, change) in changes {
         let directory = tempfile::tempdir().unwrap();

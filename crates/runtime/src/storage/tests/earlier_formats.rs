@@ -25,8 +25,8 @@ use std::sync::Arc;
 
 /// Creates a store in format 1, as the versions with that format wrote it.
 fn create_format_1(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
-    change_tables(path, |env, txn| {
-        let [log, meta, votes] = ["log", "meta", "votes"].map(|name| table(env, txn, name));
+    change_tables(path, |opener, txn| {
+        let [log, meta, votes] = ["log", "meta", "votes"].map(|name| table(opener, txn, name));
         meta.put(txn, IDENTITY_KEY, &encode(IDENTITY_KEY, identity)).unwrap();
         let Some(value) = value else { return };
         let Durable { promised, promised_at, decided, incarnation, .. } = *value;
@@ -63,9 +63,9 @@ fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable
         before.accepted.remove(&value.decided).unwrap();
     }
     let mut base = 0;
-    change_tables(path, |env, txn| {
+    change_tables(path, |opener, txn| {
         base = txn.id() as u64;
-        let trees = Tables::open(env, txn, identity.format).unwrap();
+        let trees = Tables::open(opener, txn, identity.format).unwrap();
         trees.write_durable_state(txn, &Durable::default(), false, &before).unwrap();
     });
     if has_journal {
@@ -231,8 +231,8 @@ fn a_damaged_store_of_an_earlier_format_is_not_changed() {
     let directory = tempfile::tempdir().unwrap();
     let old = Identity { format: 1, ..Identity::new("c", 1) };
     create_format_1(directory.path(), &old, Some(&value(4, 2)));
-    change_tables(directory.path(), |env, txn| {
-        table(env, txn, "meta").put(txn, REPLICA_METADATA_KEY, b"marks").unwrap()
+    change_tables(directory.path(), |opener, txn| {
+        table(opener, txn, "meta").put(txn, REPLICA_METADATA_KEY, b"marks").unwrap()
     });
     let before = std::fs::read(directory.path().join("data.mdb")).unwrap();
     let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();

@@ -23,12 +23,12 @@ use super::disk::DiskStore;
 use super::identity::Identity;
 use super::lmdb::LmdbStore;
 use super::lmdb::codec::encode;
-use super::lmdb::map::open_environment_with_raw_error;
+use super::lmdb::map::{TableOpener, open_environment_with_raw_error, write_with_opener};
 use super::lmdb::schema::TRANSACTION_NUMBER_KEY;
 use super::lmdb::split_table::Table;
 use super::{CommitError, OpenError, SpaceClass, Store, Usage};
 use crate::{Command, Stored};
-use heed::{Env, RwTxn, WithoutTls};
+use heed::RwTxn;
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::durable::Durable;
@@ -94,18 +94,17 @@ impl Store for LmdbStore {
 
 /// Lets `work` edit the LMDB tables of a closed store in one transaction. Also writes that
 /// transaction's ID to the store's `stamp` record.
-fn change_tables(path: &Path, work: impl FnOnce(&Env<WithoutTls>, &mut RwTxn<'_>)) {
+fn change_tables(path: &Path, work: impl for<'e> FnOnce(&TableOpener<'e>, &mut RwTxn<'e>)) {
     let env = open_environment_with_raw_error(path, Some(STORE_LIMIT)).unwrap();
-    let mut txn = env.write_txn().unwrap();
-    work(&env, &mut txn);
-    let stamp = txn.id() as u64;
-    table(&env, &mut txn, "meta")
-        .put(&mut txn, TRANSACTION_NUMBER_KEY, &encode(TRANSACTION_NUMBER_KEY, &stamp))
-        .unwrap();
-    txn.commit().unwrap();
+    let changed = write_with_opener(&env, |opener, txn| {
+        work(opener, txn);
+        let stamp = txn.id() as u64;
+        table(opener, txn, "meta").put(txn, TRANSACTION_NUMBER_KEY, &encode(TRANSACTION_NUMBER_KEY, &stamp))
+    });
+    changed.unwrap().unwrap();
     env.prepare_for_closing().wait();
 }
 
-fn table(env: &Env<WithoutTls>, txn: &mut RwTxn<'_>, name: &str) -> Table {
-    env.create_database(txn, Some(name)).unwrap()
+fn table<'e>(opener: &TableOpener<'e>, txn: &mut RwTxn<'e>, name: &str) -> Table<'e> {
+    opener.create_database(txn, Some(name)).unwrap()
 }

@@ -4,7 +4,7 @@
 
 use super::{STORE_LIMIT, change_tables, entry, open, open_lmdb, table, value};
 use crate::storage::lmdb::file_names::DATA_FILE;
-use crate::storage::lmdb::map::open_environment_with_raw_error;
+use crate::storage::lmdb::map::{open_environment_with_raw_error, write_with_opener};
 use crate::storage::lmdb::schema::META_TABLE;
 use crate::storage::lmdb::verify;
 use crate::storage::{Store, disk};
@@ -80,25 +80,27 @@ fn the_verifier_accepts_every_commit_of_random_puts_and_deletes() {
         let env = open_environment_with_raw_error(path, Some(16 * STORE_LIMIT)).unwrap();
         let mut meta = verify(path).unwrap();
         for round in 0..60 {
-            let mut txn = env.write_txn().unwrap();
-            let small = table(&env, &mut txn, META_TABLE);
-            let large = table(&env, &mut txn, "log");
-            for _ in 0..random.random_range(1..8) {
-                let key = vec![random.random_range(0..3)];
-                let record = vec![round; random_record_length(&mut random)];
-                small.put(&mut txn, &key, &record).unwrap();
-                meta.insert(key, record);
-            }
-            for _ in 0..1 << random.random_range(0..11) {
-                let number: usize = random.random_range(0..600);
-                let key = format!("{number:0width$}", width = number % 511).into_bytes();
-                match random.random_range(0..1000) {
-                    0 => large.clear(&mut txn).unwrap(),
-                    1..400 => drop(large.delete(&mut txn, &key).unwrap()),
-                    _ => large.put(&mut txn, &key, &vec![round; random_record_length(&mut random)]).unwrap(),
+            let written = write_with_opener(&env, |opener, txn| {
+                let small = table(opener, txn, META_TABLE);
+                let large = table(opener, txn, "log");
+                for _ in 0..random.random_range(1..8) {
+                    let key = vec![random.random_range(0..3)];
+                    let record = vec![round; random_record_length(&mut random)];
+                    small.put(txn, &key, &record).unwrap();
+                    meta.insert(key, record);
                 }
-            }
-            txn.commit().unwrap();
+                for _ in 0..1 << random.random_range(0..11) {
+                    let number: usize = random.random_range(0..600);
+                    let key = format!("{number:0width$}", width = number % 511).into_bytes();
+                    match random.random_range(0..1000) {
+                        0 => large.clear(txn).unwrap(),
+                        1..400 => drop(large.delete(txn, &key).unwrap()),
+                        _ => large.put(txn, &key, &vec![round; random_record_length(&mut random)]).unwrap(),
+                    }
+                }
+                heed::Result::Ok(())
+            });
+            written.unwrap().unwrap();
             let verified = verify(path).unwrap_or_else(|why| panic!("seed {seed}, round {round}: {why}"));
             assert!(verified == meta, "seed {seed}, round {round}");
         }
@@ -111,8 +113,8 @@ fn a_wrong_number_of_overflow_pages_is_found_where_a_record_has_spare_ones() {
     let path = directory.path();
     let record = b"on five pages";
     drop(open_lmdb(path));
-    change_tables(path, |env, txn| {
-        let log = table(env, txn, "log");
+    change_tables(path, |opener, txn| {
+        let log = table(opener, txn, "log");
         log.put(txn, b"key", &[0; 4 * PAGE_BYTES]).unwrap();
         log.put(txn, b"key", record).unwrap();
     });

@@ -349,7 +349,7 @@ mod tests {
                 let (mut stream, _) = peer.accept().await.unwrap();
                 read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
                 let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
-                write_frame(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
+                write_frame(&mut stream, &postcard::to_vec(&answer).unwrap()).await.unwrap();
             }
         });
         let time_limit = Duration::from_millis(300);

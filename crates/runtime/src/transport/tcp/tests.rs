@@ -14,7 +14,7 @@ async fn accept_and_close(listener: &TcpListener) {
     let (mut stream, _) = timeout(Duration::from_secs(20), listener.accept()).await.expect("it comes here").unwrap();
     read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
     let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
-    write_frame(&mut stream, &postcard::to_stdvec(&answer).unwrap()).await.unwrap();
+    write_frame(&mut stream, &postcard::to_vec(&answer).unwrap()).await.unwrap();
 }
 
 #[tokio::test]

@@ -100,7 +100,7 @@ pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
 /// Returns the `encoded` message followed by `report`, the sender's report of its free disk space.
 #[doc(hidden)]
 pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
-    postcard::to_extend(report, encoded.to_vec())
+    postcard::serialize_with_flavor(report, encoded.to_vec())
         .expect("a free-space report should serialize, because it holds only plain data")
 }
 
@@ -135,8 +135,7 @@ impl Seal {
     /// Returns the checksum seed for the frames that follow `hello` on a connection.
     pub fn of(hello: &Hello) -> Seal {
         Seal(crc32fast::hash(
-            &postcard::to_stdvec(hello)
-                .expect("a handshake message should serialize, because it holds only plain data"),
+            &postcard::to_vec(hello).expect("a handshake message should serialize, because it holds only plain data"),
         ))
     }
 

@@ -254,7 +254,7 @@ proptest! {
         let versions = PeerVersions::default();
         versions.record_and_check_versions(1, Versions::RELEASED).expect("the first release speaks protocol 3");
         prop_assert_eq!(versions.can_peer_read_message(1.into(), &message), message.is_of_first_release());
-        let variant = postcard::to_stdvec(&message).expect("encoding succeeds")[0];
+        let variant = postcard::to_vec(&message).expect("encoding succeeds")[0];
         prop_assert_eq!(message.properties().level == 0, variant < 16);
     }
 
@@ -268,7 +268,7 @@ proptest! {
     /// must never be less than the encoded size.
     #[test]
     fn an_encoded_operation_is_no_larger_than_its_estimate(operation in operation()) {
-        let bytes = postcard::to_stdvec(&operation).expect("encoding succeeds");
+        let bytes = postcard::to_vec(&operation).expect("encoding succeeds");
         prop_assert!(bytes.len() <= operation_bytes::<Kv>(&operation), "{}", bytes.len());
     }
 
@@ -280,14 +280,14 @@ proptest! {
         let estimate = Kv::item_size(&place, &item);
         let place: SnapshotKeyOf<Kv> = SnapshotKey::Item(place);
         let piece: SnapshotItemOf<Kv> = SnapshotItem::Item(item);
-        let bytes = postcard::to_stdvec(&(place, piece)).expect("encoding succeeds");
+        let bytes = postcard::to_vec(&(place, piece)).expect("encoding succeeds");
         prop_assert!(bytes.len() <= estimate, "{}", bytes.len());
         if let Done::Applied(reply) = &reply {
             let overhead = 64;
             let estimate = overhead + Kv::reply_size(reply);
             let session = SessionId { slot: u64::MAX, position: u32::MAX };
             let place: SnapshotKeyOf<Kv> = SnapshotKey::Done(OperationId { session, sequence: u64::MAX });
-            let bytes = postcard::to_stdvec(&(place, SnapshotItemOf::<Kv>::Done(Done::Applied(reply.clone()))));
+            let bytes = postcard::to_vec(&(place, SnapshotItemOf::<Kv>::Done(Done::Applied(reply.clone()))));
             prop_assert!(bytes.expect("encoding succeeds").len() <= estimate);
         }
     }

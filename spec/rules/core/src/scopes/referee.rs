@@ -82,7 +82,7 @@ pub struct Referee<M: Specified = Kv> {
     witnesses: Vec<WitnessRule<Referee<M>, M>>,
     state_properties: Vec<StateProperty>,
     schedules: Memo<M>,
-    progress: DashMap<(usize, SmallVec<[u32; 5]>), bool, FxBuildHasher>,
+    progress: DashMap<(usize, SmallVec<u32, 5>), bool, FxBuildHasher>,
     /// Whether `recovery` holds, by the node and the digest of what it has stored.
     recovered: DashMap<(usize, u64), bool, FxBuildHasher>,
     /// The mask of the rules that some step has exercised so far.

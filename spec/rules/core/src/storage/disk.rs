@@ -18,7 +18,7 @@ pub(super) struct Sector {
     /// The contents in the page cache, which a read returns.
     pub(super) cached: Bytes,
     /// Earlier contents that the medium may still hold.
-    others: SmallVec<[Bytes; 1]>,
+    others: SmallVec<Bytes, 1>,
     /// Whether the next sync writes this sector. A failed sync also clears this flag.
     is_dirty: bool,
     /// If the sector is damaged, its contents before the damage.

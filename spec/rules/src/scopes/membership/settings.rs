@@ -265,7 +265,7 @@ impl Operations {
         if values.iter().any(|change| change.to(11).value() != 11 || change.to(11).to(change.value()) != *change) {
             return Some("turns a change of one setting into that of another".into());
         }
-        let sent = postcard::to_stdvec(&**settings).unwrap_or_default();
+        let sent = postcard::to_vec(&**settings).unwrap_or_default();
         if postcard::from_bytes::<Settings>(&sent).as_ref() != Ok(settings) {
             return Some("has settings that are not read as they were written".into());
         }

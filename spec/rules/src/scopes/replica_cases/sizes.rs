@@ -84,12 +84,12 @@ fn sizes(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let state = Executor { settings: Some(settings.into()), ..cluster.raised(1) };
     let items = state.pieces(None).all(|(key, item)| covers(Executor::<Audit>::piece_bytes(&key, &item), &(key, item)));
     node.expect("whether it counts the bytes of sessions and of many members", items, true)?;
-    let read = postcard::to_stdvec(&state).and_then(|bytes| postcard::from_bytes::<Executor<Audit>>(&bytes));
-    node.expect("whether it reads the state that it has written", read.is_ok_and(|read| read == state), true)
+    let read = postcard::to_vec(&state).ok().and_then(|bytes| postcard::from_bytes::<Executor<Audit>>(&bytes).ok());
+    node.expect("whether it reads the state that it has written", read == Some(state), true)
 }
 
 fn covers(estimate: usize, value: &impl serde::Serialize) -> bool {
-    postcard::to_stdvec(value).is_ok_and(|sent| sent.len() <= estimate)
+    postcard::to_vec(value).is_ok_and(|sent| sent.len() <= estimate)
 }
 
 fn numbers(cluster: &Cluster<'_>) -> Result<(), Broken> {

@@ -161,8 +161,7 @@ fn settings(cluster: &Cluster<'_>) -> Result<(), Broken> {
         let list = |(from, role): &(Slot, Role)| (*from, vec![(Id::from(0), *role)], 1usize, 1u64);
         let listed: Vec<_> = configurations.iter().map(list).collect();
         // The fields of `Settings`, in their order.
-        let bytes =
-            postcard::to_stdvec(&(1u32, 0u64, 0u64, listed, 1usize, Vec::<u8>::new(), 1u64, 1u64, 0u64)).ok()?;
+        let bytes = postcard::to_vec(&(1u32, 0u64, 0u64, listed, 1usize, Vec::<u8>::new(), 1u64, 1u64, 0u64)).ok()?;
         postcard::from_bytes::<Settings>(&bytes).ok().map(|settings| settings.are_valid())
     };
     node.expect("whether plain settings are valid", is_valid(&[(0, Role::Voter)]), Some(true))?;
@@ -174,7 +173,7 @@ fn settings(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for act in [Act::RaiseLevel(many.into()), Act::Register { based_on: 1, node: 0.into(), registration }] {
         let operation = operation(1, act);
         let is_counted =
-            postcard::to_stdvec(&operation).is_ok_and(|sent| sent.len() <= operation_bytes::<Audit>(&operation));
+            postcard::to_vec(&operation).is_ok_and(|sent| sent.len() <= operation_bytes::<Audit>(&operation));
         node.expect("whether it counts all bytes of many members, or of a long registration", is_counted, true)?;
     }
     node.expect("how many of three voters may fail", cluster.settings.latest().may_fail(), 1)

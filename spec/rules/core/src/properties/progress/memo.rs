@@ -57,7 +57,7 @@ pub struct Situation {
     /// Whether a single probe was given, which only has to be answered.
     pub(super) lone: bool,
     /// Each node's state, as an index into the [`Memo`].
-    pub(super) nodes: SmallVec<[(Id, u32); 5]>,
+    pub(super) nodes: SmallVec<(Id, u32), 5>,
     /// For each timer, the number of rounds until it is due.
     pub(super) due: Vec<(Id, Timer, u64)>,
     pub(super) earlier: Vec<(Id, Id, u64)>,

@@ -62,7 +62,7 @@ pub(crate) fn property() -> Option<&'static str> {
 #[doc(hidden)]
 pub fn is_only_shown(ui: Ui, model: Option<SpaceModel>) -> bool {
     CONTEXT.with_borrow_mut(|context| {
-        context.ui = Some((ui, model)).filter(|_| context.wants_ui);
+        context.ui = context.wants_ui.then_some((ui, model));
         context.wants_ui
     })
 }

@@ -81,7 +81,7 @@ pub(super) struct Node {
     /// Its answer to the current renewal, if it has renewed. A refusal is like a lost question.
     renewal: Option<Arc<VoterAnswer>>,
     /// Its consents to the expiry of the current serial number. They may arrive at any later time.
-    consents: SmallVec<[Arc<VoterAnswer>; 2]>,
+    consents: SmallVec<Arc<VoterAnswer>, 2>,
 }
 
 /// A renewal that is not acknowledged yet.
@@ -98,7 +98,7 @@ struct Round {
 #[derive(Clone, Debug)]
 pub(super) struct World {
     pub(super) log: Log,
-    pub(super) nodes: SmallVec<[Node; 5]>,
+    pub(super) nodes: SmallVec<Node, 5>,
     round: Option<Round>,
     /// Ghost state: the steps of time for which the holder may still rely on the lease.
     promised: u8,
@@ -135,7 +135,8 @@ impl World {
         for state in [&log::state_before_grant(scope), log.latest()] {
             voter.tick(scope.tick(0, Some(state.applied)), state);
         }
-        let nodes = smallvec::smallvec![Node { voter: voter.into(), ..Node::default() }; log::node_count(scope)];
+        let nodes =
+            std::iter::repeat_n(Node { voter: voter.into(), ..Node::default() }, log::node_count(scope)).collect();
         let unmarked_left = if scope.level < FEATURE_LEVEL_5 { scope.ttl_steps } else { 0 };
         World { log, nodes, round: None, promised: scope.ttl_steps, unmarked_left, granted_serial: 0 }
     }
@@ -147,9 +148,9 @@ impl World {
             let votes = self.log.0.iter().fold(0, |bits, decided| bits << 1 | u32::from(decided.votes >> number & 1));
             salted(salt, &(roles, votes, node))
         };
-        let mut nodes = SmallVec::<[u64; 5]>::from_iter(self.nodes.iter().enumerate().map(of_node));
+        let mut nodes = SmallVec::<u64, 5>::from_iter(self.nodes.iter().enumerate().map(of_node));
         nodes.sort_unstable();
-        let changes = SmallVec::<[_; 12]>::from_iter(self.log.0.iter().map(|decided| decided.change));
+        let changes = SmallVec::<_, 12>::from_iter(self.log.0.iter().map(|decided| decided.change));
         salted(salt, &(nodes, changes, self.round, self.promised, self.unmarked_left))
     }
 

@@ -17,7 +17,7 @@ struct Stores {
 /// Checks that both values have the same bytes and the same JSON, and that ours can be read back.
 fn alike<T: Value>(ours: &T, released: &impl Value) -> Check {
     same!(serde_json::to_string(ours).ok(), serde_json::to_string(released).ok(), "the JSON");
-    same!(postcard::to_stdvec(ours).ok(), postcard::to_stdvec(released).ok(), "the bytes");
+    same!(postcard::to_vec(ours).ok(), postcard::to_vec(released).ok(), "the bytes");
     snapshot::check_round_trip(ours, usize::MAX)
 }
 

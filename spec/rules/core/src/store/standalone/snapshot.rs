@@ -22,7 +22,7 @@ pub fn check_round_trip<T: Value>(value: &T, size: usize) -> Check {
     if ROUND_TRIPPED.with_borrow(|known| known.contains(&hash)) {
         return Ok(());
     }
-    let bytes = postcard::to_stdvec(value).map_err(|error| error.to_string())?;
+    let bytes = postcard::to_vec(value).map_err(|error| error.to_string())?;
     ensure!(bytes.len() <= size, "`{}` takes {} bytes, but its size is {size}", brief(value), bytes.len());
     let back = postcard::take_from_bytes::<T>(&bytes).ok().filter(|(_, rest)| rest.is_empty());
     ensure!(back.is_some_and(|(back, _)| back == *value), "`{}` does not come back from a message", brief(value));

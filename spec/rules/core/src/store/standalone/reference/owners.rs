@@ -87,9 +87,9 @@ impl Reference {
             match item {
                 (ItemKey::Remembered(serial), _) => remembered.push(serial),
                 (ItemKey::Ownership(id), Item::Table(TableItem::Ownership(ownership))) => {
-                    let fields = postcard::to_stdvec(&ownership).and_then(|bytes| postcard::from_bytes(&bytes));
+                    let bytes = postcard::to_vec(&ownership).map_err(|error| error.to_string())?;
                     let (serial, is_lent, origin): (Option<u64>, bool, u8) =
-                        fields.map_err(|error| error.to_string())?;
+                        postcard::from_bytes(&bytes).map_err(|error| error.to_string())?;
                     owners.push((
                         id,
                         serial.and_then(|serial| Some((*self.users.serials.get(&serial)?, is_lent))),

@@ -53,7 +53,7 @@ fn limits() -> Check {
     }
     let hashes = [96, 97].map(|length| PasswordHash::new(&vec![b'h'; length]));
     same!(hashes.each_ref().map(Option::is_some), [true, false], "whether hashes of 96 and 97 bytes are taken");
-    let message = postcard::to_stdvec(&hashes[0]).unwrap_or_default();
+    let message = postcard::to_vec(&hashes[0]).unwrap_or_default();
     let back = |bytes: &[u8]| {
         postcard::from_bytes::<Option<PasswordHash>>(bytes).ok().flatten().map(|hash| hash.expose_secret().len())
     };
