@@ -29,8 +29,8 @@ from api_union import Union, alias
 from releases import ROOT, released_sources
 
 Json = dict[str, Any]
-# The version of rustdoc's JSON that this script reads: that of Rust 1.95.
-FORMAT = 57
+# The version of rustdoc's JSON that this script reads: that of Rust 1.100.
+FORMAT = 61
 PROGRAMS = ["examples", "model/examples"]
 # The verification tools keep the items that 0.3.0 released, and promise no others.
 TOOLS = {"mutant_patch", "paxos_digest", "paxos_engine", "paxos_original", "paxos_rules", "paxos_spec"}
@@ -338,7 +338,7 @@ class Program:
         elif item.kind in TYPES:
             self.type(item, paths)
         else:
-            assert item.kind == "proc_macro", f"this script does not know the {item.kind} {paths[0]}"
+            assert item.kind in ("macro", "proc_macro"), f"this script does not know the {item.kind} {paths[0]}"
 
     def type(self, item: Item, paths: list[str]) -> None:
         generics, name = item.inner["generics"], self.api.short(item)
@@ -538,7 +538,7 @@ def main() -> None:
     flags = parser.parse_args()
     crates = {file.stem: json.loads(file.read_text()) for file in flags.json or documented(flags.commit)}
     if {crate["format_version"] for crate in crates.values()} != {FORMAT}:
-        raise SystemExit(f"this script reads format {FORMAT} of rustdoc's JSON: adapt it, or use Rust 1.95")
+        raise SystemExit(f"this script reads format {FORMAT} of rustdoc's JSON: adapt it, or use Rust 1.100")
     directory = ROOT / "tests/data/api"
     union = Union.parse((directory / "items.rs").read_text())
     program = Program(Api(crates, set(union.imports.values())))
