@@ -159,7 +159,7 @@ impl Operator {
         new.state().id = Some((number as usize).into());
         new.set_arguments(Some(Arguments::Joining { number, cluster_id, peers }));
         self.client.load.change_targets(|targets| targets.push(new.index));
-        if self.client.random.percent(40) {
+        if self.client.random.percent(60) {
             self.disturb_join(new).await;
         }
         if as_learner {
@@ -178,9 +178,14 @@ impl Operator {
             || cluster.settings().zip(new.state().id).is_some_and(|(all, id)| all.registration(id).is_some());
         let end = system::elapsed() + Duration::from_secs(*self.client.random.pick(&[0, 2]));
         while !is_registered() && system::elapsed() < end {
-            sleep(Duration::from_millis(2)).await;
+            sleep(Duration::from_millis(1)).await;
         }
-        faults::inject(cluster, &self.draw_fault(&[Target::Leader, Target::Machine(new.index)])).await;
+        let mut fault = self.draw_fault(&[Target::Leader, Target::Leader, Target::Machine(new.index)]);
+        if is_registered() {
+            // Only a fault within about one delay leaves the promotion to the next leader.
+            fault.at /= 20;
+        }
+        faults::inject(cluster, &fault).await;
     }
 
     /// Draws a fault that begins within the step that the operator is about to take.
