@@ -29,10 +29,11 @@ const BEYOND: Slot = 2;
 const RUNS: Range<u64> = 0..3;
 /// The additional runs of the longer test.
 const MORE_RUNS: Range<u64> = 3..20;
-/// The expected failures. No node of the abstract protocol forgets a promise, and these tests
-/// identify a node by its number, even on a new disk. The scopes of replacement check the
-/// refinement for a voter that keeps its number on a new disk.
-const FORGOTTEN_PROMISES: [&str; 2] = [
+/// The expected failures. No node of the abstract protocol forgets a promise or a decision, and
+/// these tests identify a node by its number, even on a new disk. The scopes of replacement check
+/// the refinement for a voter that keeps its number on a new disk.
+const FORGOTTEN_ON_NEW_DISKS: [&str; 3] = [
+    "disk-replaced-twice, in its beginning: stores 0 slots as decided, but learned of 2",
     "promise-of-a-lost-disk, in its beginning: stores the promise 0.0, but promised 4.1",
     "promise-of-a-lost-disk-in-a-snapshot, in its beginning: stores the promise 0.0, but promised 4.1",
 ];
@@ -153,10 +154,10 @@ fn on_steps(scope: &Scope, runs: Range<u64>, mut each: impl FnMut(&History, &See
     Ok(())
 }
 
-/// Does [`on_steps`] in every scope. Only the steps in [`FORGOTTEN_PROMISES`] may fail, and must.
+/// Does [`on_steps`] in every scope. Only the steps in [`FORGOTTEN_ON_NEW_DISKS`] fail, and must.
 fn on_all_steps(runs: Range<u64>, mut each: impl FnMut(&Scope, &History, &Seen<'_>)) {
     let failure = |scope: &Scope| on_steps(scope, runs.clone(), |history, seen| each(scope, history, seen)).err();
-    assert_eq!(catalogue::scopes().iter().filter_map(failure).collect::<Vec<_>>(), FORGOTTEN_PROMISES);
+    assert_eq!(catalogue::scopes().iter().filter_map(failure).collect::<Vec<_>>(), FORGOTTEN_ON_NEW_DISKS);
 }
 
 /// The name of an action.
