@@ -38,9 +38,9 @@ pub(crate) fn upgrade_disk_format<M: Hosted>(
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let upgraded = write_with_opener(env, |opener, txn| {
         if from >= journal::FIRST_FORMAT_WITH_JOURNAL {
-            // The journal's records are valid only on top of transaction `newest`. They will be ignored
-            // once the upgrade has committed a newer transaction. So write their changes into LMDB as
-            // part of the upgrade.
+            // The journal's records are valid only on top of transaction `newest`. They will be
+            // ignored once the upgrade has committed a newer transaction. So write their changes
+            // into LMDB as part of the upgrade.
             let tables = Tables::open(opener, txn, from).map_err(damaged)?;
             let loaded = tables.read_durable_state::<M>(txn, &mut |_| Ok(())).map_err(damaged)?;
             let (stored, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
