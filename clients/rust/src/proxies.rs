@@ -29,8 +29,8 @@ pub(crate) fn tunnelling_proxy() -> Option<Proxy> {
         .map(str::trim)
         .filter(|entry| !entry.is_empty())
         .fold(proxy, ProxyBuilder::no_proxy);
-    // `given` has the same parts, so this does not fail.
-    Some(proxy.build().unwrap_or(given))
+    // `given` has the same parts, so this should not fail. If it does, `given` must not be used.
+    proxy.build().ok()
 }
 
 fn no_proxy_lists() -> [String; 2] {
