@@ -4,6 +4,7 @@
 
 use paxos_embed::{Error, Handle, Hosted, Session, StateMachine};
 use paxos_simulation::Cluster;
+use stateright::actor::Id;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
@@ -225,12 +226,20 @@ fn reconnect_all_but(cluster: &Cluster<Counter>, leader: usize) {
     cluster.isolate(leader);
 }
 
+/// Waits until `node` begins a ballot. Returns how many decided slots it has received meanwhile.
+async fn slots_fetched_before_own_ballot(node: Handle<Counter>) -> u64 {
+    let mut status = node.status();
+    let before = status.borrow().clone();
+    let owner = Id::from(node.number() as usize);
+    let begun = status.wait_for(|now| now.ballot > before.ballot && now.ballot.node == owner).await;
+    begun.expect("the node should keep running").decided - before.decided
+}
+
 /// The leader dies while a member is cut off. That member is already asking for pre-votes when it
 /// returns, and has not heard how far the others are.
 ///
-/// About once in a thousand elections, the member fetches what it lacks before any ballot begins,
-/// and may then win. So it may win one of 16. A member that wins a tenth of its elections or more
-/// passes this less often than it loses all of [`ELECTIONS`].
+/// About once in a thousand elections, the member fetches what it lacks before any ballot begins.
+/// Only then may it win, and only once in this test.
 async fn fail_over_beside_returning_member(mut cluster: Cluster<Counter>, lag: Lag) {
     let mut wins_of_lagging = 0;
     for _ in 0..16 {
@@ -240,11 +249,17 @@ async fn fail_over_beside_returning_member(mut cluster: Cluster<Counter>, lag: L
         catch_up(&cluster.handle(current)).await;
         cluster.crash(leader).await;
         sleep(FAILOVER_TIME_MAX).await;
+        let fetched = tokio::spawn(slots_fetched_before_own_ballot(cluster.handle(lagging)));
         reconnect_all_but(&cluster, leader);
 
         let winner = cluster.leader().await;
-        wins_of_lagging += usize::from(winner != current);
-        assert!(wins_of_lagging <= 1, "a member that has missed {lag:?} has won a second time");
+        if winner == current {
+            fetched.abort();
+        } else {
+            assert!(fetched.await.unwrap() > 0, "a member that has missed {lag:?} has won without catching up");
+            wins_of_lagging += 1;
+            assert_eq!(wins_of_lagging, 1, "a member that has missed {lag:?} has won a second time");
+        }
         catch_up(&cluster.handle(lagging)).await;
         cluster.handle(lagging).write(String::new()).await.expect("writes should resume");
         assert_eq!(cluster.leader().await, winner, "the leader should stay while its follower catches up");
