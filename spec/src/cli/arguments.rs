@@ -65,7 +65,7 @@ pub(super) struct CheckArguments {
     /// How many seconds to search for a shorter counterexample
     #[arg(long, value_name = "N", hide = true)]
     pub(super) shortening_seconds: Option<u64>,
-    /// Check only this property, and ignore violations of others
+    /// Check only this property, and ignore violations of others except `no-panic`
     #[arg(long, value_name = "NAME", requires = "scopes", conflicts_with_all = ["record", "verify", "list"])]
     pub(super) property: Option<String>,
     /// Also visit the states that the state space reductions skip

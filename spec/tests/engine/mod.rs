@@ -304,6 +304,15 @@ fn a_once_only_message_is_delivered_once_and_a_panic_is_a_violation() {
 }
 
 #[test]
+fn a_search_for_one_property_does_not_pass_if_a_handler_panics() {
+    let node = Counter { sends: &[1], accepts: |_, _| panic!("deliberate panic") };
+    let system = System::new(vec![node; 2], StepChecker { rules: ALWAYS_BROKEN, cost: Cost::Free }, Settings::plain());
+    let outcome = seek(&system, "stays below three", &RunOptions::default(), |_| {}).expect("the property is checked");
+    assert!(!outcome.exhausted);
+    assert_eq!(outcome.violations, ["no-panic"]);
+}
+
+#[test]
 fn states_and_steps_are_readable() {
     let system = paxos(1, restarting(true));
     let state = &system.init_states()[0];

@@ -145,7 +145,7 @@ impl<M: Specified> Search for ScopeInMode<M> {
         let counterexamples = outcome.violations.iter().map(explain).collect();
         let mut report = report(self, &system, &outcome);
         if let Some(property) = &options.property {
-            report.properties.retain(|reported| reported.name == *property);
+            report.properties.retain(|reported| reported.name == *property || reported.verdict == Verdict::Violated);
         }
         ScopeRun { report, counterexamples }
     }
