@@ -21,7 +21,7 @@ use paxos_model::replica::durable::Durable;
 use paxos_rules_core::{ensure, same};
 
 /// The quick ones come first, since the first violation ends the scope.
-pub(super) const CASES: [Case; 23] = [
+pub(super) const CASES: [Case; 25] = [
     ("a restore begins at the clock, unless that is wrong", revision_jumps),
     ("the short clock keeps revisions to 14 digits", short_revision_jumps),
     ("a compaction leaves the history of its own revision", compacted_revision),
@@ -40,6 +40,8 @@ pub(super) const CASES: [Case; 23] = [
     ("a lease has keys of several prefixes", leased_prefixes),
     ("prefixes end in the lowest and the highest byte", prefixes),
     ("permissions are read and written", permissions),
+    ("a restored key has a very high version", high_versions),
+    ("a write is repeated after all users were removed", removed_users),
     ("users reach their limits", users),
     ("all texts are long, and all numbers extreme", long_values),
     ("transactions reach their limits", transactions),
@@ -344,6 +346,40 @@ fn backup_conflicts() -> Check {
         part(Restore::Users { accounts: vec![], enforced: true, secret: "".into() }),
     ];
     script(&commands, &Questions { ranges: vec![keys("a", ""), KeyRange::all()], ..Questions::default() }).map(drop)
+}
+
+/// Only a restore brings a version that would take billions of writes. The highest one stays.
+fn high_versions() -> Check {
+    let mut commands = vec![part(Restore::Begin { revision: 1, clock: 0 })];
+    for (key, version) in [("a", i64::from(u32::MAX)), ("b", i64::MAX - 1)] {
+        commands.push(part(Restore::Records(vec![Record { version, ..record(key, 0) }])));
+    }
+    commands.push(super::requests::end_of_restore());
+    for key in ["a", "a", "b", "b"] {
+        commands.push(call(Request::Txn(if_exists(key, vec![put(key, "y")], vec![]))));
+    }
+    let machine = script(&commands, &Questions::default())?.machine;
+    let versions = ["a", "b"].map(|key| machine.get(&Bytes::from(key)).version);
+    same!(versions, [(1 << 32) + 1, i64::MAX], "the versions after two more writes");
+    Ok(())
+}
+
+/// The store keeps the removed accounts, so that it still recognises their retried writes.
+fn removed_users() -> Check {
+    let user = set_user("u", &["health", "read:a", "write:b"], TokenChange::Replace("t".into()));
+    let first_attempt = Call::new(Caller::Token("t".into()), Request::Write(write("b", "x")));
+    let idempotency_key = Some(IdempotencyKey { name: (1, 2), checksum: 3 });
+    let retried = Command::from(Call { idempotency_key, ..first_attempt });
+    let commands = [
+        first_token("one", true),
+        call_by("r", user),
+        retried.clone(),
+        call_by("r", change(UserChange::RemoveAll)),
+        retried,
+    ];
+    let machine = script(&commands, &Questions::default())?.machine;
+    same!(machine.get(&Bytes::from("b")).version, 1, "the number of times that the write was applied");
+    Ok(())
 }
 
 fn token(node: u64, number: &str, name: &str, hash: &str, secret: &str) -> Command {

@@ -171,7 +171,7 @@ impl Reference {
         let mut before = self.past.get(&self.revision).and_then(|past| past.keys.get(key)).cloned();
         if let Some(value) = value {
             let (create_revision, version) =
-                old.as_ref().map_or((mod_revision, 1), |old| (old.create_revision, old.version + 1));
+                old.as_ref().map_or((mod_revision, 1), |old| (old.create_revision, old.version.saturating_add(1)));
             record = Record { value, create_revision, version, lease, ..record };
             before = before.filter(|_| old.is_some());
             self.deleted.remove(key);
