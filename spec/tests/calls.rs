@@ -20,7 +20,6 @@ const CALLED_THROUGH: &[(&str, &str)] = &[
     ("changes_incoming_snapshot", "`Storage::commit`"),
     ("changes_snapshots", "`Storage::commit`"),
     ("contender_keys", "the transactions of a lock"),
-    ("data_bytes_at_full_quota", "`is_memory_quota_exhausted`"),
     ("end_checkpoint", "`Storage::commit`"),
     ("identify", "`Users::authorize`"),
     ("include", "a conditional write"),

@@ -2,6 +2,7 @@
 
 mod alarms;
 pub mod checked_build;
+mod data_limit;
 mod database_size;
 #[doc(hidden)]
 pub mod diagnosis;

@@ -7,11 +7,12 @@
 //!
 //! A new limit also needs a row in `diagnosis/near_limits.rs`, and one in the runbook.
 
+use super::data_limit::predicted_data_limit;
 use crate::service::auth::Authorizer;
 use crate::service::level::FeatureLevelRouter;
 use crate::service::node::{AppliedState, Node};
+use paxos_model::mvcc::Users;
 use paxos_model::mvcc::limits::{LEASES_MAX, USERS_BYTES_MAX, USERS_MAX};
-use paxos_model::mvcc::{Mvcc, Users};
 use paxos_runtime::node::shared_limits::{self, LimitUse};
 use std::sync::{Arc, OnceLock};
 
@@ -40,7 +41,7 @@ impl StoreLimits {
     pub(super) fn of_state(state: &AppliedState) -> StoreLimits {
         StoreLimits {
             key_bytes: shared_limits::KeyBytes::of(&state.machine),
-            memory: LimitUse::of_bytes(state.machine.data_memory_bytes(), Mvcc::data_bytes_at_full_quota(state)),
+            memory: LimitUse::of_bytes(state.machine.data_memory_bytes(), predicted_data_limit(state)),
             leases: state.machine.leases().len(),
         }
     }

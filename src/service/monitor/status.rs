@@ -1,5 +1,6 @@
 //! Reports this node's readiness, status and metrics.
 
+use super::data_limit::predicted_data_limit;
 use super::database_size::{RecordSizeCache, database_bytes};
 use super::diagnosis::Diagnosis;
 use super::diagnosis::status::{MemoryUsage, ReportedHealth};
@@ -311,7 +312,7 @@ impl Monitor {
             history_bytes: store.history_bytes(),
             leases: store.leases().len(),
             data_bytes: store.data_memory_bytes(),
-            data_limit_bytes: Mvcc::data_bytes_at_full_quota(state),
+            data_limit_bytes: predicted_data_limit(state),
             cluster_memory_quota_bytes: Mvcc::cluster_memory_quota(state),
             quota_needed_bytes: store.memory_footprint().required_memory_quota(),
             is_outgrown: Mvcc::is_node_short_of_memory(state, self.node.about.node),
