@@ -28,6 +28,16 @@ use std::sync::Arc;
 /// The maximum number of characters of a key or a value that `--words` shows.
 const SHOWN_CHARS_MAX: usize = 100;
 
+/// The present names of types and variants that were renamed, each with its name in the fixed
+/// format.
+const FIXED_NAMES: [(&str, &str); 5] = [
+    ("DeclaredNodeLimits", "Declaration"),
+    ("InitialMember", "Founder"),
+    ("LeaseAge", "Age"),
+    ("MemberLabel", "Label"),
+    ("UserRolesAndPassword", "Holder"),
+];
+
 /// Prints the log of nodes, one line per slot.
 ///
 /// Exit status: 0 printed; 1 could not be read; 2 wrong usage.
@@ -180,8 +190,32 @@ fn describe_operation(operation: &Operation<Command>, in_words: bool) -> String 
             format!("open the session of node {}, {}", usize::from(*node), format_incarnation(*number, in_words))
         }
         Operation::InSession { id, act, .. } if in_words => format!("{} as {id:?}", describe_action(act)),
-        Operation::InSession { id, act, .. } => format!("{id:?} {act:?}"),
+        Operation::InSession { id, act, .. } => format!("{id:?} {}", fixed_format(act)),
     }
+}
+
+/// Returns the `Debug` format of `value` with the [`FIXED_NAMES`]. Quoted text stays as it is.
+fn fixed_format(value: &impl Debug) -> String {
+    let mut output = String::new();
+    let mut word = String::new();
+    let mut is_quoted = false;
+    let mut is_escaped = false;
+    for next in format!("{value:?}").chars() {
+        if !is_quoted && next.is_ascii_alphanumeric() {
+            word.push(next);
+            continue;
+        }
+        output += fixed_name(&word);
+        word.clear();
+        output.push(next);
+        is_quoted ^= next == '"' && !is_escaped;
+        is_escaped = next == '\\' && !is_escaped;
+    }
+    output + fixed_name(&word)
+}
+
+fn fixed_name(name: &str) -> &str {
+    FIXED_NAMES.iter().find(|(present, _)| *present == name).map_or(name, |(_, fixed)| fixed)
 }
 
 /// Describes a session's action in plain words. The wording matches the output of the model
@@ -289,5 +323,37 @@ fn quote_and_shorten(text: &str) -> String {
     match text.char_indices().nth(SHOWN_CHARS_MAX) {
         Some((end, _)) => format!("{:?}… ({} bytes)", &text[..end], text.len()),
         None => format!("{text:?}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::mvcc::{Caller, DeclaredNodeLimits, LeaseAge, MemberLabel, MemberLabelKind, UserRolesAndPassword};
+
+    #[test]
+    fn the_fixed_format_keeps_the_released_names() {
+        assert_eq!(
+            fixed_format(&Maintenance::Declare(4, DeclaredNodeLimits::default())),
+            "Declare(4, Declaration { memory_bytes: None, request_bytes: None })"
+        );
+        assert_eq!(
+            fixed_format(&Maintenance::Ages(vec![LeaseAge { serial: 1, ms: 2 }])),
+            "Ages([Age { serial: 1, ms: 2 }])"
+        );
+        let label = MemberLabel { node: 1, kind: MemberLabelKind::Name, text: "a".into() };
+        assert_eq!(
+            fixed_format(&Maintenance::Label(vec![label])),
+            r#"Label([Label { node: 1, kind: Name, text: "a" }])"#
+        );
+        assert_eq!(fixed_format(&Caller::InitialMember), "Founder");
+        assert!(fixed_format(&UserRolesAndPassword::default()).starts_with("Holder { name: "));
+    }
+
+    #[test]
+    fn keys_and_values_that_look_like_names_are_not_changed() {
+        for text in ["LeaseAge", r#"a" LeaseAge "b"#, r"LeaseAge\", r#"\"LeaseAge"#] {
+            assert_eq!(fixed_format(&(text, Caller::InitialMember)), format!("({text:?}, Founder)"));
+        }
     }
 }
