@@ -138,6 +138,7 @@ impl fmt::Debug for Tls {
 }
 
 /// When a certificate expires. The one that expires first compares as the smallest.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct ExpiringCertificate {
