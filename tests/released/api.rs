@@ -127,7 +127,7 @@ fn the_examples_of_later_releases_compile() {
     for release in ["d5599a87", "620f5095"] {
         examples_compile(release, &["benches/endurance.rs", "benches/scale.rs", "benches/traced.rs"]);
     }
-    for release in ["e40e13b5", "e2cf0c4d"] {
+    for release in ["e40e13b5", "e2cf0c4d", "cef91487"] {
         examples_compile(release, &[]);
     }
 }

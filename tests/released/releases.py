@@ -16,7 +16,7 @@ from launcher import FAILURES, PROGRAMS, ROOT, Cluster, Node, Processes, request
 __all__ = ["FAILURES", "PROGRAMS", "ROOT", "Cluster", "Node", "Processes", "request"]
 
 # The commits that are released, oldest first, each with the newest feature level that it supports.
-RELEASES = {"06fb914": 0, "4200a16": 1, "d5599a87": 2, "620f5095": 3, "e40e13b5": 4, "e2cf0c4d": 4}
+RELEASES = {"06fb914": 0, "4200a16": 1, "d5599a87": 2, "620f5095": 3, "e40e13b5": 4, "e2cf0c4d": 4, "cef91487": 5}
 
 
 def released_sources(commit: str) -> Path:

@@ -44,7 +44,7 @@ use paxos_digest::{Package};
 use paxos_digest::protocol::{Judged, Scopes};
 use paxos_embed::{Backup, Handle, Health, Json, Config as PaxosEmbedConfig, Error as PaxosEmbedError, Member as
     PaxosEmbedMember, Node as PaxosEmbedNode, NodeState as PaxosEmbedNodeState, Session as PaxosEmbedSession, StartError
-    as PaxosEmbedStartError, States, Ticket, Warning};
+    as PaxosEmbedStartError, States, Ticket, Warning, WholeState};
 use paxos_engine::{Action, Arena, Beginning, Cost, Depends, Envelope, Ghost, InitialNode, Local, LocalParts, NoGhost,
     Observed, Part, Limits as PaxosEngineLimits, Outcome as PaxosEngineOutcome, Settings as PaxosEngineSettings, State
     as PaxosEngineState, Predicate, Progress, Rule, RunOptions, Simulation, SimulationOptions, StepRecord, StepView,
@@ -60,9 +60,9 @@ use paxos_model::mvcc::{Account, Batch, Bytes, Call, Caller, Cursor, Delete, Exp
     MvccCommand, Compare as MvccCompare, Error as MvccError, Event as MvccEvent, Lease as MvccLease, Operation as
     MvccOperation, Put as MvccPut, Query as MvccQuery, Record as MvccRecord, Relation as MvccRelation, Reply as
     MvccReply, Request as MvccRequest, Response as MvccResponse, Txn as MvccTxn, User as MvccUser, Users as MvccUsers,
-    Versions as MvccVersions, OperationResponse, Permission, Position, Range, RangeResponse, Read, Remembered, Required,
-    Restore, Returned, Revision, SortOrder, SortTarget, TableItem, Target, TokenChange, TxnResponse, UserChange,
-    Waiting, WithLease, Write};
+    Versions as MvccVersions, OperationResponse, Permission, Position, Range, RangeResponse, Read, ReadBarrierQueue,
+    Remembered, Required, Restore, Returned, Revision, SortOrder, SortTarget, TableItem, Target, TokenChange,
+    TxnResponse, UserChange, Waiting, WithLease, Write};
 use paxos_model::replica::{Mode, Replica, Options as ReplicaOptions, State as ReplicaState, Role, Timer};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::client_requests::{ClientRequests, Client as ClientRequestsClient, NodeSession, PendingRead,
@@ -126,6 +126,7 @@ use paxos_runtime::cluster::leases::{Timers as LeasesTimers};
 use paxos_runtime::cluster::level::{Next};
 use paxos_runtime::running::{NodeIdentity, Running};
 use paxos_runtime::util::strict_json::{Object, Once};
+use paxos_simulation::{Cluster};
 use paxos_spec::{Checkable};
 use paxos_spec::cli::{Catalogue, Ballots as CliBallots, Bounds as CliBounds, Crashes as CliCrashes, Exhibit as
     CliExhibit, RunOptions as CliRunOptions, ScopeRun as CliScopeRun, TimerNames as CliTimerNames, Events, Rejoin,
@@ -241,7 +242,7 @@ const _: () = { use paxos::config::{Config, ConfigError, Kind, Limits, Listen, N
 const _: () = { use paxos::differing_state::{refuse}; };
 const _: () = { use paxos::embed::{Backup, COMMAND_MAX, Config, Error, Handle, Health, Hosted, ITEM_MAX, Json, Member,
     Node, NodeState, Options, Session, StartError, StateMachine, States, Status, Ticket, TlsOptions, Value, Warning,
-    broken_law}; };
+    WholeState, broken_law, snapshot_whole_state}; };
 const _: () = { use paxos::first_token::{FILE, make, prepare}; };
 const _: () = { use paxos::http::{About, ErrorCode, Member, ROUTES, Route, Service, StoreCode, serve}; };
 const _: () = { use paxos::join_command::{join_command}; };
@@ -261,9 +262,9 @@ const _: () = { use paxos::model::mark::{Mark, unseen}; };
 const _: () = { use paxos::model::mvcc::{Account, Answer, Batch, Bytes, Call, Caller, Command, Compare, Cursor, Delete,
     Error, Event, Expiry, FOLLOWER_DELAY_MS, FirstToken, HeadItem, IdempotencyKey, Item, ItemKey, KeyRange, LEVEL,
     Lease, LeaseId, LeaseTimers, Maintenance, Mvcc, Operation, OperationResponse, Permission, Position, Put, Query,
-    Range, RangeResponse, Read, Record, Relation, Remembered, Reply, Request, Required, Response, Restore, Returned,
-    Revision, SortOrder, SortTarget, TICK_MS_MAX, TableItem, Target, TokenChange, Txn, TxnResponse, User, UserChange,
-    Users, Versions, Waiting, WithLease, Write, limits}; };
+    Range, RangeResponse, Read, ReadBarrierQueue, Record, Relation, Remembered, Reply, Request, Required, Response,
+    Restore, Returned, Revision, SortOrder, SortTarget, TICK_MS_MAX, TableItem, Target, TokenChange, Txn, TxnResponse,
+    User, UserChange, Users, Versions, Waiting, WithLease, Write, limits}; };
 const _: () = { use paxos::model::mvcc::limits::{ANSWER_BYTES_MAX, DEPTH_MAX, HISTORY_BYTES, JUMP_MAX, KEYS_MAX,
     KEY_BYTES_MAX, LEASES_MAX, LEASE_BATCH_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, PERMISSIONS_MAX,
     REMEMBERED_BYTES_MAX, REMEMBERED_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX, TTL_MAX, TTL_MIN,
@@ -355,7 +356,7 @@ const _: () = { use paxos_digest::protocol::{Judged, RECORD, Scopes, judge, prot
     watched_packages}; };
 const _: () = { use paxos_embed::{Backup, COMMAND_MAX, Config, Error, Handle, Health, Hosted, ITEM_MAX, Json, Member,
     Node, NodeState, Options, Session, StartError, StateMachine, States, Status, Ticket, TlsOptions, Value, Warning,
-    broken_law}; };
+    WholeState, broken_law, snapshot_whole_state}; };
 const _: () = { use paxos_engine::{Action, Arena, Beginning, Cost, DEAD_STAYS_DEAD, Depends, Envelope, Ghost,
     InitialNode, Limits, Local, LocalParts, NO_PANIC, NoGhost, Observed, Outcome, PREDICATES_MAX, Part, Predicate,
     Progress, RULES_MAX, Rule, RunOptions, Seat, Settings, Simulation, SimulationOptions, State, StepRecord, StepView,
@@ -373,9 +374,9 @@ const _: () = { use paxos_model::mark::{Mark, unseen}; };
 const _: () = { use paxos_model::mvcc::{Account, Answer, Batch, Bytes, Call, Caller, Command, Compare, Cursor, Delete,
     Error, Event, Expiry, FOLLOWER_DELAY_MS, FirstToken, HeadItem, IdempotencyKey, Item, ItemKey, KeyRange, LEVEL,
     Lease, LeaseId, LeaseTimers, Maintenance, Mvcc, Operation, OperationResponse, Permission, Position, Put, Query,
-    Range, RangeResponse, Read, Record, Relation, Remembered, Reply, Request, Required, Response, Restore, Returned,
-    Revision, SortOrder, SortTarget, TICK_MS_MAX, TableItem, Target, TokenChange, Txn, TxnResponse, User, UserChange,
-    Users, Versions, Waiting, WithLease, Write, limits}; };
+    Range, RangeResponse, Read, ReadBarrierQueue, Record, Relation, Remembered, Reply, Request, Required, Response,
+    Restore, Returned, Revision, SortOrder, SortTarget, TICK_MS_MAX, TableItem, Target, TokenChange, Txn, TxnResponse,
+    User, UserChange, Users, Versions, Waiting, WithLease, Write, limits}; };
 const _: () = { use paxos_model::mvcc::limits::{ANSWER_BYTES_MAX, DEPTH_MAX, HISTORY_BYTES, JUMP_MAX, KEYS_MAX,
     KEY_BYTES_MAX, LEASES_MAX, LEASE_BATCH_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, PERMISSIONS_MAX,
     REMEMBERED_BYTES_MAX, REMEMBERED_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX, TTL_MAX, TTL_MIN,
@@ -548,6 +549,7 @@ const _: () = { use paxos_runtime::util::{private_files, strict_json}; };
 const _: () = { use paxos_runtime::util::private_files::{NewFile, Output, adopt, create_directory,
     file_of_another_owner, open}; };
 const _: () = { use paxos_runtime::util::strict_json::{Object, Once, present}; };
+const _: () = { use paxos_simulation::{Cluster}; };
 const _: () = { use paxos_spec::{Checkable, broken_law, check, cli, display, engine, explorer, mutants, original,
     properties, record, refinement, replay, report, scopes}; };
 const _: () = { use paxos_spec::cli::{Ballots, Bounds, Catalogue, Crashes, Events, Exhibit, Rejoin, RunOptions,
@@ -4881,3 +4883,44 @@ fn is561(a: Ticket) -> impl Clone + Debug + Display + Eq + FromStr<Err = PaxosEm
     Serialize + Sync + Unpin { a }
 fn is562<'de>(a: Ticket) -> impl Deserialize<'de> { a }
 fn is563(a: Warning) -> impl Clone + Debug + Eq + PartialEq + Send + Sync + Unpin { a }
+fn call1321<M: Hosted>(a: &Handle<M>, b: M::Query) -> impl Future<Output = ResultResult<M::Answer, PaxosEmbedError>> +
+    Send { Handle::<M>::read_local_may_go_back(a, b) }
+fn call1322<M: Hosted>(a: &Handle<M>) -> WatchReceiver<Status> { Handle::<M>::status(a) }
+fn call1323<M: Hosted>(a: &Handle<M>, b: &str) -> impl Future<Output = ResultResult<Ticket, PaxosEmbedError>> + Send {
+    Handle::<M>::add_learner(a, b) }
+fn call1324<M: Hosted>(a: &Handle<M>, b: u64) -> impl Future<Output = ResultResult<(), PaxosEmbedError>> + Send {
+    Handle::<M>::promote(a, b) }
+fn call1325<M: Hosted>(a: &Handle<M>, b: u64) -> impl Future<Output = ResultResult<(), PaxosEmbedError>> + Send {
+    Handle::<M>::demote(a, b) }
+fn call1326<M: Hosted>(a: &Handle<M>, b: Option<u64>) -> impl Future<Output = ResultResult<u64, PaxosEmbedError>> + Send
+    { Handle::<M>::move_leader(a, b) }
+fn read46(a: PaxosEmbedMember) { has::<u64>(&a.number); has::<String>(&a.address); has::<bool>(&a.is_voter);
+    has::<bool>(&a.stays_learner); }
+fn build215<M>(a: M) -> WholeState<M> { WholeState(a) }
+fn call1327<R>(a: &mut ReadBarrierQueue<R>, b: R) -> usize { ReadBarrierQueue::<R>::join(a, b) }
+fn call1328<R>(a: &mut ReadBarrierQueue<R>, b: impl FnMut(&R) -> bool) { ReadBarrierQueue::<R>::retain(a, b) }
+fn call1329<R>() { let _ = ReadBarrierQueue::<R>::begin; }
+fn call1330<R>(a: &mut ReadBarrierQueue<R>, b: u64) -> Vec<R> { ReadBarrierQueue::<R>::end(a, b) }
+fn call1331<M: Hosted>(a: usize) -> impl Future<Output = Cluster<M>> + Send { Cluster::<M>::start(a) }
+fn call1332<M: Hosted>(a: usize, b: impl FnOnce(&mut PaxosEmbedConfig) + Send) -> impl Future<Output = Cluster<M>> +
+    Send { Cluster::<M>::start_with(a, b) }
+fn call1333<M: Hosted>(a: &Cluster<M>, b: usize) -> Handle<M> { Cluster::<M>::handle(a, b) }
+fn call1334<M: Hosted>(a: &Cluster<M>) -> impl Future<Output = usize> + Send { Cluster::<M>::leader(a) }
+fn call1335<M: Hosted>(a: &Cluster<M>, b: usize, c: usize) { Cluster::<M>::cut(a, b, c) }
+fn call1336<M: Hosted>(a: &Cluster<M>, b: usize, c: usize) { Cluster::<M>::cut_one_way(a, b, c) }
+fn call1337<M: Hosted>(a: &Cluster<M>, b: usize) { Cluster::<M>::isolate(a, b) }
+fn call1338<M: Hosted>(a: &Cluster<M>) { Cluster::<M>::heal(a) }
+fn call1339<M: Hosted>(a: &Cluster<M>, b: Duration) { Cluster::<M>::set_latency(a, b) }
+fn call1340<M: Hosted>(a: &Cluster<M>, b: usize, c: Duration) { Cluster::<M>::hang_disk(a, b, c) }
+fn call1341<M: Hosted>(a: &mut Cluster<M>, b: usize) -> impl Future<Output = ()> + Send { Cluster::<M>::crash(a, b) }
+fn call1342<M: Hosted>(a: &mut Cluster<M>, b: usize) -> impl Future<Output = ()> + Send { Cluster::<M>::stop(a, b) }
+fn call1343<M: Hosted>(a: &mut Cluster<M>, b: usize) -> impl Future<Output = ()> + Send { Cluster::<M>::restart(a, b) }
+fn call1344<M: Hosted>(a: &mut Cluster<M>) -> impl Future<Output = usize> + Send { Cluster::<M>::add_node(a) }
+fn is564<M: Hosted>(a: Cluster<M>) -> impl Send + Sync + Unpin { a }
+fn is565<R: Send + Sync + Unpin + Clone + Debug + PartialEq + Eq + Hash>(a: ReadBarrierQueue<R>) -> impl Clone + Debug +
+    Eq + Hash + PartialEq + Send + Sync + Unpin { a }
+fn is566<R>(a: ReadBarrierQueue<R>) -> impl Default { a }
+fn is567<'de, M: Send + Sync + Unpin + Clone + Debug + PartialEq + Eq + Hash + Deserialize<'de>>(a: WholeState<M>) ->
+    impl Clone + Debug + Deserialize<'de> + Eq + Hash + PartialEq + Send + Sync + Unpin { a }
+fn is568<M: Eq + Serialize>(a: WholeState<M>) -> impl Ord + PartialOrd { a }
+fn is569<M: Serialize>(a: WholeState<M>) -> impl Serialize { a }

@@ -162,6 +162,11 @@ fn a_cluster_at_level_4_keeps_everything_that_level_3_keeps() {
     assert_data_directories_open("e2cf0c4d", 14_240);
 }
 
+#[test]
+fn a_cluster_at_level_5_keeps_everything_that_level_4_keeps() {
+    assert_data_directories_open("cef91487", 14_250);
+}
+
 /// Each password in `expected` must sign its user in, and another must not.
 fn assert_passwords_work(cluster: &Cluster, node: usize, expected: &Value) {
     for (name, password) in expected["passwords"].as_object().into_iter().flatten() {
@@ -307,7 +312,7 @@ fn a_backup_of_format_2_is_restored_with_its_revisions_leases_and_users() {
 
 #[test]
 fn a_backup_of_format_3_is_restored_with_its_roles_and_passwords() {
-    for release in ["620f5095", "e40e13b5", "e2cf0c4d"] {
+    for release in ["620f5095", "e40e13b5", "e2cf0c4d", "cef91487"] {
         let BackupPair { before, now } = restored_with_users(release, 3);
         assert_eq!(before, now, "{release}");
     }
@@ -378,8 +383,11 @@ fn peer_messages_are_encoded_as_in_the_first_release() {
 }
 
 #[test]
-fn traces_of_formats_2_to_4_are_replayed() {
-    ["d5599a87", "620f5095", "e40e13b5", "e2cf0c4d"].into_iter().map(samples_of).for_each(assert_traces_replay);
+fn traces_of_formats_2_to_5_are_replayed() {
+    ["d5599a87", "620f5095", "e40e13b5", "e2cf0c4d", "cef91487"]
+        .into_iter()
+        .map(samples_of)
+        .for_each(assert_traces_replay);
 }
 
 fn assert_traces_replay(samples: TempDir) {
