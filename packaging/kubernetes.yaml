@@ -154,7 +154,7 @@ spec:
                     app.kubernetes.io/component: member
       containers:
         - name: paxos
-          image: localhost/paxos/etcd:3.7.1-paxos.0.6.0
+          image: localhost/paxos/etcd:3.7.1-paxos.0.6.1
           command: [/usr/local/bin/etcd]
           imagePullPolicy: IfNotPresent
           terminationMessagePolicy: FallbackToLogsOnError
