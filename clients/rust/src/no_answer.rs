@@ -1,7 +1,7 @@
 //! Explains why a node did not answer an HTTP request. The HTTP library's own errors, such as
 //! `timeout: global`, mean little to users.
 
-use crate::tls_errors;
+use crate::{proxies, tls_errors};
 use std::io::{self, ErrorKind, Read};
 use std::time::Duration;
 use ureq::Error;
@@ -22,6 +22,16 @@ pub fn in_words(error: &Error, time: Duration) -> String {
         Error::Rustls(error) => tls_errors::describe_tls_error(error),
         other => other.to_string(),
     }
+}
+
+/// Describes a failure to connect to the proxy, so that the user does not look for it at the node.
+pub(crate) fn describe_unreachable_proxy(error: &Error, time: Duration) -> String {
+    let cause = match error {
+        Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => "connection refused".into(),
+        other => in_words(other, time),
+    };
+    let variable = proxies::variable_in_use().unwrap_or("the environment");
+    format!("cannot connect to the proxy that {variable} names: {cause}")
 }
 
 /// A reader for a streamed response body that rewrites read errors with [`in_words`].

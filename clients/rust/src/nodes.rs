@@ -306,6 +306,9 @@ fn parse_body(bytes: &[u8]) -> Value {
 /// otherwise its outcome is unknown.
 fn classify_unanswered(error: &ureq::Error, timeout: Duration) -> Failure {
     match not_sent::cause(error) {
+        Some(cause) if not_sent::is_proxy_unreachable(error) => {
+            Failure::Refused(no_answer::describe_unreachable_proxy(cause, timeout))
+        }
         Some(cause) => Failure::Refused(no_answer::in_words(cause, timeout)),
         None => Failure::Unknown(no_answer::in_words(error, timeout)),
     }

@@ -23,11 +23,22 @@ pub(crate) fn cause(error: &Error) -> Option<&Error> {
     match error {
         // With a proxy, an error can be wrapped twice: once for the connection to the proxy, and
         // once for the tunnel through it.
-        Error::Other(other) => other.downcast_ref().map(|NotSent(inner)| cause(inner).unwrap_or(inner)),
+        Error::Other(_) => unwrap_not_sent(error).map(|inner| cause(inner).unwrap_or(inner)),
         Error::Io(io) => io.get_ref()?.downcast_ref().is_some_and(is_handshake_rejection).then_some(error),
         Error::BadUri(_) | Error::InvalidProxyUrl | Error::TlsRequired => Some(error),
         _ => None,
     }
+}
+
+/// Returns whether the client has failed to connect to its proxy, and so never tried the node. Only
+/// that connection is opened from inside another connector, so only its errors are wrapped twice.
+pub(crate) fn is_proxy_unreachable(error: &Error) -> bool {
+    unwrap_not_sent(error).and_then(unwrap_not_sent).is_some()
+}
+
+fn unwrap_not_sent(error: &Error) -> Option<&Error> {
+    let Error::Other(other) = error else { return None };
+    other.downcast_ref().map(|NotSent(inner)| inner)
 }
 
 /// Returns whether `error` is an alert with which the server rejects the TLS handshake. In TLS 1.3,

@@ -1,19 +1,56 @@
-//! Decides whether to connect to a node directly or through a proxy. `ureq` takes the proxy from
-//! the first of `ALL_PROXY`, `HTTPS_PROXY` and `HTTP_PROXY`, each also in lowercase.
+//! Decides whether to connect to a node directly or through the proxy that the environment names.
 //!
-//! Those variables are meant for connections to other machines, so loopback addresses bypass the
-//! proxy. The proxy cannot reach this machine's loopback addresses, and the client would get the
-//! proxy's response instead of the node's.
+//! The proxy variables are meant for connections to other machines, so loopback addresses bypass
+//! the proxy. The proxy cannot reach this machine's loopback addresses, and the client would get
+//! the proxy's response instead of the node's.
 
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use std::net::IpAddr;
 use ureq::{Proxy, ProxyBuilder, ProxyProtocol};
+
+/// The variables that can name a proxy, in the order in which `ureq` reads them.
+const VARIABLES: [&str; 6] = ["ALL_PROXY", "all_proxy", "HTTPS_PROXY", "https_proxy", "HTTP_PROXY", "http_proxy"];
+
+/// Returns the first variable that names a proxy, and that proxy.
+fn first_in_environment() -> Option<(&'static str, Proxy)> {
+    VARIABLES.into_iter().find_map(|name| Some((name, parse(&std::env::var(name).ok()?)?)))
+}
+
+/// Returns the name of the variable that sets the proxy. Messages show it in place of the proxy's
+/// URL, which may contain a password.
+pub(crate) fn variable_in_use() -> Option<&'static str> {
+    first_in_environment().map(|(name, _)| name)
+}
+
+/// Parses a proxy's URL. People paste passwords into it without percent-encoding them, and a `/`,
+/// `?` or `#` would then end the URL's host part early, so that the user name becomes the host.
+fn parse(url: &str) -> Option<Proxy> {
+    /// `%` stays, because the password may already be encoded.
+    const TO_ENCODE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'%');
+
+    let url = url.trim();
+    let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+    let Some((credentials, address)) = rest.rsplit_once('@') else {
+        return Proxy::new(url).ok();
+    };
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let user = utf8_percent_encode(user, TO_ENCODE);
+    let password = utf8_percent_encode(password, TO_ENCODE);
+    Proxy::new(&format!("{scheme}://{user}:{password}@{address}")).ok()
+}
+
+fn is_http(proxy: &Proxy) -> bool {
+    matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https)
+}
 
 /// Returns the proxy of the environment, set to tunnel plain HTTP with `CONNECT`, too. If it
 /// forwarded requests, its own 503 could pass for a node's, which says that a write was not done.
 pub(crate) fn tunnelling_proxy() -> Option<Proxy> {
-    let given = Proxy::try_from_env()?;
-    if !matches!(given.protocol(), ProxyProtocol::Http | ProxyProtocol::Https) {
-        return Some(given);
+    let (_, given) = first_in_environment()?;
+    if !is_http(&given) {
+        // Without its feature for SOCKS, `ureq` panics on a SOCKS proxy that it has not read from
+        // the environment itself.
+        return Proxy::try_from_env().filter(|proxy| !is_http(proxy));
     }
     let mut proxy = Proxy::builder(given.protocol()).host(given.host()).port(given.port()).force_tunnel(true);
     if let Some(username) = given.username() {
@@ -89,6 +126,27 @@ fn is_in_network(host: &str, network: &str) -> Option<bool> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_password_means_the_same_with_and_without_percent_encoding() {
+        for (typed, password) in [
+            ("a/b", "a/b"),
+            ("a%2Fb", "a/b"),
+            ("12#b", "12#b"),
+            ("a?b", "a?b"),
+            ("a@b:c", "a@b:c"),
+            ("a b", "a b"),
+            ("größe", "größe"),
+            ("100%", "100%"),
+        ] {
+            for url in [format!("http://ada:{typed}@proxy:3128/"), format!(" ada:{typed}@proxy:3128\r")] {
+                let proxy = parse(&url).unwrap_or_else(|| panic!("{url:?} should name a proxy"));
+                assert_eq!((proxy.host(), proxy.port()), ("proxy", 3128), "{url:?}");
+                assert_eq!((proxy.username(), proxy.password()), (Some("ada"), Some(password)), "{url:?}");
+            }
+        }
+        assert_eq!(parse(""), None);
+    }
 
     #[test]
     fn loopback_addresses_are_recognized_in_every_form() {

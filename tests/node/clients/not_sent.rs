@@ -116,6 +116,26 @@ fn a_restore_whose_first_request_finds_no_node_is_not_done() {
     assert!(!text(&output.stderr).contains("the backup of the cluster"), "{}", text(&output.stderr));
 }
 
+/// Runs `kv get` through `proxy`, expects it to fail, and returns its error output.
+fn error_of_read_through(proxy: &str) -> String {
+    let mut kv = Command::new(program("kv"));
+    // Only the proxy receives this name. `kv` does not resolve it.
+    kv.args(["--endpoint=http://node.invalid:1", "get", "k"]);
+    let output = with_proxy(&mut kv, Some(proxy)).output().expect("kv runs");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    text(&output.stderr)
+}
+
+#[test]
+fn kv_names_the_proxy_only_if_it_cannot_connect_to_it() {
+    let error = error_of_read_through("ada:secret@127.0.0.1:1");
+    assert!(error.contains("cannot connect to the proxy that https_proxy names: connection refused"), "{error}");
+    assert!(!error.contains("no node listens") && !error.contains("secret"), "{error}");
+
+    let error = error_of_read_through(&start_fake_node("HTTP/1.1 502 X\r\ncontent-length: 0\r\n\r\n"));
+    assert!(error.contains("502") && !error.contains("cannot connect to the proxy"), "{error}");
+}
+
 #[test]
 fn a_connection_that_closes_after_the_request_gives_an_unknown_outcome() {
     let client = Client::new(&[format!("http://{}", start_fake_node(""))], 20_000, Credentials::default());
