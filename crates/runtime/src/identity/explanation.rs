@@ -165,7 +165,9 @@ pub(crate) fn explain_handshake_refusal(refusal: Refusal, refuser: u64, refused:
                  a restart. If it repeats, node {refused} was started twice, and the later process runs on a copy"
             )
         }
-        Refusal::PeerExcluded => format!("node {refused} is fenced, so it neither votes nor serves: its log says why"),
+        Refusal::PeerExcluded => {
+            format!("node {refused} was removed or is fenced, so it neither votes nor serves: its log says why")
+        }
         Refusal::Excluded => format!(
             "node {refuser} is fenced (barred from voting and serving), or its data directory is refused by node \
              {refused}: the log of node {refuser} says why"
