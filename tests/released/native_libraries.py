@@ -2,7 +2,7 @@
 """Tests that a program can keep the versions of native libraries that the releases have used.
 
 Cargo allows a program only one version of a package that links a native library, such as jemalloc.
-If our packages required a newer one, a program that also names the old one would no longer resolve.
+If our packages required a newer one, a program that also names the old one would not resolve.
 """
 
 from __future__ import annotations
