@@ -132,7 +132,15 @@ fn kv_names_the_proxy_only_if_it_cannot_connect_to_it() {
     assert!(error.contains("cannot connect to the proxy that https_proxy names: connection refused"), "{error}");
     assert!(!error.contains("no node listens") && !error.contains("secret"), "{error}");
 
-    let error = error_of_read_through(&start_fake_node("HTTP/1.1 502 X\r\ncontent-length: 0\r\n\r\n"));
+    let proxy = TcpListener::bind("127.0.0.1:0").expect("a port is free");
+    let proxy_at = proxy.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || {
+        for mut connection in proxy.incoming().flatten() {
+            BufReader::new(&connection).lines().map_while(Result::ok).find(String::is_empty);
+            connection.write_all(b"HTTP/1.1 502 X\r\ncontent-length: 0\r\n\r\n").expect("kv waits");
+        }
+    });
+    let error = error_of_read_through(&proxy_at);
     assert!(error.contains("502") && !error.contains("cannot connect to the proxy"), "{error}");
 }
 
