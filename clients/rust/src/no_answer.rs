@@ -30,8 +30,14 @@ pub(crate) fn describe_unreachable_proxy(error: &Error, time: Duration) -> Strin
         Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => "connection refused".into(),
         other => in_words(other, time),
     };
-    let variable = proxies::variable_in_use().unwrap_or("the environment");
-    format!("cannot connect to the proxy that {variable} names: {cause}")
+    format!("cannot connect to the proxy that {} names: {cause}", proxies::variable_in_use())
+}
+
+/// Describes a failure to connect while a SOCKS proxy is set. `ureq` then either ignores the proxy,
+/// or reports a refused connection without having tried one.
+pub(crate) fn describe_socks_failure(error: &Error) -> String {
+    let variable = proxies::variable_in_use();
+    format!("{error}; {variable} names a SOCKS proxy, which is not supported: unset it, or list the node in no_proxy")
 }
 
 /// A reader for a streamed response body that rewrites read errors with [`in_words`].

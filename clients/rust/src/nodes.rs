@@ -188,17 +188,33 @@ impl Endpoint {
         };
         let response = self.agent.run(config.build());
         self.last_request_answered.store(response.is_ok(), Ordering::Relaxed);
-        let response = response.map_err(|error| classify_unanswered(&error, self.response_timeout(request)))?;
+        let response = response.map_err(|error| self.classify_unanswered(&error, request))?;
         let allowance = response.headers().get("paxos-allowance-ms").and_then(|ms| ms.to_str().ok()?.parse().ok());
         self.allowance.extra_ms.store(ALLOWANCE_MS_MAX.min(allowance.unwrap_or(0)), Ordering::Relaxed);
         Ok(response)
+    }
+
+    /// Classifies a request that got no answer. It counts as refused if it certainly reached no
+    /// node; otherwise its outcome is unknown.
+    fn classify_unanswered(&self, error: &ureq::Error, request: &Request) -> Failure {
+        let timeout = self.response_timeout(request);
+        let Some(cause) = not_sent::cause(error) else {
+            return Failure::Unknown(no_answer::in_words(error, timeout));
+        };
+        Failure::Refused(if not_sent::is_proxy_unreachable(error) {
+            no_answer::describe_unreachable_proxy(cause, timeout)
+        } else if self.agent.config().proxy().is_some_and(|proxy| !proxies::is_http(proxy)) {
+            no_answer::describe_socks_failure(cause)
+        } else {
+            no_answer::in_words(cause, timeout)
+        })
     }
 
     /// Sends a request and reads the whole response.
     fn exchange(&self, request: &Request, path: &str) -> Result<FullResponse, Failure> {
         let mut response = self.send_with_login(request, path, None)?;
         let bytes = response.body_mut().with_config().limit(RESPONSE_MAX).read_to_vec();
-        let bytes = bytes.map_err(|error| classify_unanswered(&error, self.response_timeout(request)))?;
+        let bytes = bytes.map_err(|error| self.classify_unanswered(&error, request))?;
         let body = parse_body(&bytes);
         Ok(FullResponse { status: response.status().as_u16(), body, cluster: cluster_id_header(&response) })
     }
@@ -211,7 +227,7 @@ impl Endpoint {
         match response.body_mut().with_config().limit(bytes_max).read_to_vec() {
             Ok(body) => Ok((response.status().as_u16(), Some(body))),
             Err(ureq::Error::BodyExceedsLimit(_)) => Ok((response.status().as_u16(), None)),
-            Err(error) => Err(classify_unanswered(&error, self.response_timeout(request))),
+            Err(error) => Err(self.classify_unanswered(&error, request)),
         }
     }
 
@@ -300,18 +316,6 @@ fn cluster_id_header(response: &Response<ureq::Body>) -> Option<String> {
 /// Parses a response body as JSON. A body that is not JSON is returned as a JSON string.
 fn parse_body(bytes: &[u8]) -> Value {
     serde_json::from_slice(bytes).unwrap_or_else(|_| Value::String(String::from_utf8_lossy(bytes).into_owned()))
-}
-
-/// Classifies a request that got no answer. It counts as refused if it certainly reached no node;
-/// otherwise its outcome is unknown.
-fn classify_unanswered(error: &ureq::Error, timeout: Duration) -> Failure {
-    match not_sent::cause(error) {
-        Some(cause) if not_sent::is_proxy_unreachable(error) => {
-            Failure::Refused(no_answer::describe_unreachable_proxy(cause, timeout))
-        }
-        Some(cause) => Failure::Refused(no_answer::in_words(cause, timeout)),
-        None => Failure::Unknown(no_answer::in_words(error, timeout)),
-    }
 }
 
 /// Percent-encodes text for use in a URL's path or query string.

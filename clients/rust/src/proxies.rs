@@ -18,8 +18,8 @@ fn first_in_environment() -> Option<(&'static str, Proxy)> {
 
 /// Returns the name of the variable that sets the proxy. Messages show it in place of the proxy's
 /// URL, which may contain a password.
-pub(crate) fn variable_in_use() -> Option<&'static str> {
-    first_in_environment().map(|(name, _)| name)
+pub(crate) fn variable_in_use() -> &'static str {
+    first_in_environment().map_or("the environment", |(name, _)| name)
 }
 
 /// Parses a proxy's URL. People paste passwords into it without percent-encoding them, and a `/`,
@@ -29,7 +29,7 @@ fn parse(url: &str) -> Option<Proxy> {
     const TO_ENCODE: &AsciiSet = &NON_ALPHANUMERIC.remove(b'%');
 
     let url = url.trim();
-    let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+    let (scheme, rest) = url.split_once("://").filter(|(scheme, _)| !scheme.contains(':')).unwrap_or(("http", url));
     let Some((credentials, address)) = rest.rsplit_once('@') else {
         return Proxy::new(url).ok();
     };
@@ -39,7 +39,7 @@ fn parse(url: &str) -> Option<Proxy> {
     Proxy::new(&format!("{scheme}://{user}:{password}@{address}")).ok()
 }
 
-fn is_http(proxy: &Proxy) -> bool {
+pub(crate) fn is_http(proxy: &Proxy) -> bool {
     matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https)
 }
 
@@ -135,6 +135,7 @@ mod tests {
             ("12#b", "12#b"),
             ("a?b", "a?b"),
             ("a@b:c", "a@b:c"),
+            ("a://b", "a://b"),
             ("a b", "a b"),
             ("größe", "größe"),
             ("100%", "100%"),

@@ -145,6 +145,16 @@ fn kv_names_the_proxy_only_if_it_cannot_connect_to_it() {
 }
 
 #[test]
+fn kv_says_that_it_cannot_use_a_socks_proxy() {
+    let mut kv = Command::new(program("kv"));
+    // With `socks5h`, only the proxy would resolve this name.
+    kv.args(["--endpoint=http://node.invalid:1", "get", "k"]);
+    let output = with_proxy(&mut kv, None).env("ALL_PROXY", "socks5h://127.0.0.1:1").output().expect("kv runs");
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(text(&output.stderr).contains("ALL_PROXY names a SOCKS proxy"), "{output:?}");
+}
+
+#[test]
 fn a_connection_that_closes_after_the_request_gives_an_unknown_outcome() {
     let client = Client::new(&[format!("http://{}", start_fake_node(""))], 20_000, Credentials::default());
     let written = client.write_in("7.0", 1, client.key_request("DELETE", "k"));
