@@ -529,7 +529,7 @@ pub(crate) struct MembershipChangeOptions {
 
 #[derive(Subcommand)]
 pub(crate) enum LeaderSubcommand {
-    /// Transfers leadership. Requests pause for some tens of milliseconds.
+    /// Transfers leadership. Requests pause for a few round trips and syncs.
     Move {
         /// The new leader's node number, counted from 0. The default is the nearest other voter.
         #[arg(value_parser = parse_node_number)]

@@ -169,8 +169,8 @@ pub(crate) fn explain_handshake_refusal(refusal: Refusal, refuser: u64, refused:
             format!("node {refused} was removed or is fenced, so it neither votes nor serves: its log says why")
         }
         Refusal::Excluded => format!(
-            "node {refuser} is fenced (barred from voting and serving), or its data directory is refused by node \
-             {refused}: the log of node {refuser} says why"
+            "node {refuser} was removed or is fenced (barred from voting and serving), or its data directory is \
+             refused by node {refused}: the log of node {refuser} says why"
         ),
         Refusal::BelowFloor => {
             format!(

@@ -119,6 +119,9 @@ options! {
         check |config| match config.nodes.len() {
             1 | 2 | 3 | 5 | 7 => Ok(()),
             4 | 6 | 8 | 9 if config.serving.is_like_etcd => Ok(()),
+            count if config.serving.is_like_etcd => {
+                Err(format!("there are {count} nodes in the list, but a new cluster has 1 to 9 nodes"))
+            }
             count => Err(format!("there are {count} nodes in the list, but a cluster has 1, 2, 3, 5 or 7 nodes")),
         };
 
