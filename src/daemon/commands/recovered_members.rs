@@ -4,7 +4,6 @@
 use crate::daemon::output::print_line;
 use crate::join_command::{guess_client_address, option, shell_quote, with_installed_binary_names};
 use crate::tls::authority::{Authority, Wanted};
-use paxos_model::replica::registration::TEXT_MAX;
 use paxos_runtime::options::{Options, check_advertised_address, split_host_port};
 use std::path::Path;
 use std::sync::Arc;
@@ -47,9 +46,6 @@ pub fn parse_added_nodes(add: &[String], own: &Addresses, lost: &[Addresses]) ->
         let new = Addresses { rpc: rpc.into(), http };
         for address in new.iter() {
             check_advertised_address(address).map_err(|why| format!("--add: {why}"))?;
-            if address.len() > TEXT_MAX {
-                return Err(format!("--add: the address {address:?} has more than {TEXT_MAX} bytes"));
-            }
         }
         let is_taken = |address: &Arc<str>| all.iter().flat_map(Addresses::iter).any(|other| other == address);
         if let Some(taken) = new.iter().find(|address| is_taken(address) || new.rpc == new.http) {

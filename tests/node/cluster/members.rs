@@ -33,6 +33,27 @@ pub(crate) fn until_members_settled(cluster: &Cluster) {
     });
 }
 
+/// Peers would refuse these changes, and the leader's vote for one would stop the cluster.
+#[test]
+fn a_change_beyond_the_limits_is_refused_and_the_cluster_goes_on() {
+    let cluster = start_registered_cluster(&[]);
+    let assert_refused = |arguments: &[&str], words: &str| {
+        let (status, _, why) = kv(&cluster.http_addresses, &[&["member"], arguments].concat());
+        assert!(status == 2 && why.contains(words), "{arguments:?}: {status}: {why}");
+        assert_eq!(kv(&cluster.http_addresses, &["put", "k", "v"]).0, 0);
+    };
+    // With `--force`, the node does not probe the new address.
+    let long_address = format!("{}.invalid:1", "a".repeat(260));
+    assert_refused(&["add", "--force", "--learner", &long_address], "more than 260 bytes");
+    assert_refused(&["add", "--force", "--learner", "127.0.0.1:1", "--http", &long_address], "more than 260 bytes");
+
+    for number in 3..64 {
+        member(&cluster, &["add", "--force", "--learner", &format!("127.0.1.{number}:1")]);
+    }
+    assert_refused(&["add", "--dry-run", "--learner", "127.0.1.64:1"], "at most 64 members");
+    assert_refused(&["add", "--force", "--learner", "127.0.1.64:1"], "at most 64 members");
+}
+
 #[test]
 fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
     let mut cluster = Cluster::started(1, &[("snapshot_every", json!(64)), ("initial_feature_level", json!(0))]);

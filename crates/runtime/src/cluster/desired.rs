@@ -5,7 +5,7 @@
 //! settings. If the settings change before the step is applied, the step has no effect and is
 //! planned again.
 
-use crate::Command;
+use crate::{CLUSTER_MEMBERS_MAX, Command};
 use paxos_model::machine::Value;
 use paxos_model::replica::configuration::Role;
 use paxos_model::replica::message::Act;
@@ -247,6 +247,11 @@ impl Desired {
     fn plan_member_change(&self, settings: &Settings, is_complete: bool) -> Step {
         let mut members = member_roles(settings);
         match self {
+            Desired::Add { .. } if members.len() >= CLUSTER_MEMBERS_MAX => {
+                return Step::Refused(format!(
+                    "a cluster has at most {CLUSTER_MEMBERS_MAX} members, including learners: remove one first"
+                ));
+            }
             Desired::Add { .. } => {
                 members.insert(settings.next_number.into(), Role::Learner);
             }
@@ -488,6 +493,19 @@ mod tests {
         );
         assert_eq!(cluster.carry_out(&Desired::Gone(1.into())), Ok(1));
         assert!(cluster.carry_out(&Desired::Votes(1.into())).is_err_and(|why| why.contains("was removed")));
+    }
+
+    #[test]
+    fn a_full_cluster_adds_a_member_only_after_a_removal() {
+        let mut cluster = Cluster::new(CLUSTER_MEMBERS_MAX - 1);
+        let last = CLUSTER_MEMBERS_MAX - 1;
+        assert_eq!(cluster.carry_out(&add("a:1", Promotion::Never)), Ok(last));
+        assert_eq!(cluster.carry_out(&add("a:1", Promotion::Never)), Ok(last), "a repetition adds no member");
+        for promotion in [Promotion::Never, Promotion::Votes, Promotion::Replaces(0.into())] {
+            assert!(cluster.carry_out(&add("b:1", promotion)).is_err_and(|why| why.contains("at most 64 members")));
+        }
+        assert_eq!(cluster.carry_out(&Desired::Gone(0.into())), Ok(0));
+        assert_eq!(cluster.carry_out(&add("b:1", Promotion::Never)), Ok(last + 1));
     }
 
     #[test]

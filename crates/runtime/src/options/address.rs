@@ -1,6 +1,7 @@
 //! Validates address syntax: `host:port`, or just a host. This gives more precise errors than a
 //! failed DNS lookup would.
 
+use paxos_model::replica::registration::TEXT_MAX;
 use std::net::Ipv6Addr;
 
 /// Characters that occur in URLs and lists, but in no address.
@@ -49,9 +50,12 @@ pub fn check(address: &str) -> Result<u16, String> {
     Ok(port)
 }
 
-/// Like [`check`], but also refuses port 0. Use this for an address to which other nodes or clients
-/// will connect.
+/// Like [`check`], but also refuses port 0, and an address that is too long for the log. Use this
+/// for an address to which other nodes or clients will connect.
 pub fn check_advertised_address(address: &str) -> Result<u16, String> {
+    if address.len() > TEXT_MAX {
+        return Err(format!("the address {address:?} has more than {TEXT_MAX} bytes"));
+    }
     match check(address)? {
         0 => Err(format!("the port of {address:?} cannot be 0, because others must know which port to connect to")),
         port => Ok(port),

@@ -41,26 +41,36 @@ pub(crate) fn is_allowed_from_peer<M: Hosted>(message: &MessageOf<M>) -> bool {
 /// The maximum number of settings that one operation changes.
 const SETTINGS_PER_OPERATION_MAX: usize = 16;
 
+/// The maximum number of members in a message. Releases up to 0.6.0 could propose more members than
+/// a cluster may have. Such a vote is on disk, and no leader is elected until its peers accept it.
+const MEMBERS_IN_MESSAGE_MAX: usize = 2 * CLUSTER_MEMBERS_MAX;
+
 fn is_membership_within_limits(settings: &Settings) -> bool {
     let is_short = |(_, registration): &(_, Registration)| registration.is_short();
-    settings.configurations.iter().all(|(_, configuration)| configuration.members.len() <= CLUSTER_MEMBERS_MAX)
-        && settings.registered.len() <= 2 * CLUSTER_MEMBERS_MAX
+    settings.configurations.iter().all(|(_, configuration)| configuration.members.len() <= MEMBERS_IN_MESSAGE_MAX)
+        && settings.registered.len() <= 2 * MEMBERS_IN_MESSAGE_MAX
         && settings.registered.iter().all(is_short)
 }
 
 fn is_operation_allowed<M: Hosted>(operation: &Operation<M::Command>) -> bool {
     match operation {
         Operation::Open { .. } => true,
-        Operation::InSession { act, .. } => match act {
-            Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => true,
-            // The replica validates the contents of these operations when it applies them. Only
-            // their size is checked here.
-            Act::RaiseLevel(settings) => is_membership_within_limits(settings),
-            Act::ChangeSettings(changes) => changes.len() <= SETTINGS_PER_OPERATION_MAX,
-            Act::ChangeMembers { members, .. } => members.len() <= CLUSTER_MEMBERS_MAX,
-            Act::Register { registration, .. } => registration.is_short(),
-            Act::Apply(command) => M::is_allowed(command),
-        },
+        Operation::InSession { act, .. } => is_action_allowed::<M>(act),
+    }
+}
+
+/// Whether peers accept an operation with `act`. A node must not submit any other: the leader would
+/// vote for an entry that it can never replicate, and no later entry could be applied.
+pub(crate) fn is_action_allowed<M: Hosted>(act: &Act<M::Command>) -> bool {
+    match act {
+        Act::OpenSession | Act::ExpireSession(_) | Act::ExpireUnused(_) => true,
+        // The replica validates the contents of these operations when it applies them. Only their
+        // size is checked here.
+        Act::RaiseLevel(settings) => is_membership_within_limits(settings),
+        Act::ChangeSettings(changes) => changes.len() <= SETTINGS_PER_OPERATION_MAX,
+        Act::ChangeMembers { members, .. } => members.len() <= MEMBERS_IN_MESSAGE_MAX,
+        Act::Register { registration, .. } => registration.is_short(),
+        Act::Apply(command) => M::is_allowed(command),
     }
 }
 

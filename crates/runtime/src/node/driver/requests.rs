@@ -6,6 +6,7 @@ use crate::memory::MemoryPressure;
 use crate::node::channels::NumberedRequest;
 use crate::node::flow::UNMEASURED_LINK_BUDGET_BYTES;
 use crate::node::requests::pending_requests::ClientAnswer;
+use crate::wire::client_limits;
 use paxos_model::identity::Participation;
 use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
 use stateright::actor::Id;
@@ -25,8 +26,8 @@ impl<M: Hosted> ReplicaDriver<M> {
         })
     }
 
-    /// Hands a client's request to the replica. Refuses the request if its deadline has passed, or
-    /// if it writes a value for which this node or a quorum has no space.
+    /// Hands a client's request to the replica. Refuses the request if its deadline has passed, if
+    /// peers would refuse it, or if it writes a value for which this node or a quorum has no space.
     pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
         let Some(time_left) = self.router.clients().try_admit(number, now) else { return };
         if let Request::LocalRead(query) = &request
@@ -34,6 +35,15 @@ impl<M: Hosted> ReplicaDriver<M> {
             && let Some(outcome) = self.retained.answer(self.state(), query)
         {
             self.router.clients().answer(number, ClientAnswer::Outcome(outcome));
+            return;
+        }
+        // Each API checks the limits itself, and names the one that is exceeded. If it has missed
+        // one, only this request must fail. `Deadline` tells the caller that it was not forwarded.
+        if let Request::Write { act, .. } = &request
+            && !client_limits::is_action_allowed::<M>(act)
+        {
+            tracing::error!("refused a write that exceeds the limits of the peer protocol");
+            self.router.clients().answer(number, ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline)));
             return;
         }
         if !self.try_admit_value(&request) {

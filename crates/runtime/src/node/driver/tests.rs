@@ -6,6 +6,8 @@ use crate::storage::memory::MemoryStore;
 use paxos_model::kv::{Command, Put};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Outcome};
+use paxos_model::replica::registration::{Registration, TEXT_MAX};
+use paxos_model::replica::settings::Change;
 
 /// A full store periodically tests whether there is free space again. That test must run before
 /// pending commits. Otherwise a steady stream of small commits, which still fit, would keep the
@@ -60,4 +62,33 @@ fn a_value_is_written_or_refused_at_once_when_the_memory_runs_out() {
     }
     assert!(matches!(admitted.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Done(_)))));
     assert!(matches!(late.try_recv(), Ok(ClientAnswer::Full)));
+}
+
+#[test]
+fn a_write_that_peers_would_refuse_does_not_reach_the_replica() {
+    let now = Instant::now();
+    let id = Id::from(0);
+    let settings =
+        Settings { id, configuration: Configuration::of_voters(1), options: Options::default(), inputs_max: 8 };
+    let router = Arc::new(OutputRouter::<Kv>::new(id, Arc::new(NoPeers), None));
+    let mut driver = ReplicaDriver::new(&settings, None, Usage { used: 0, limit: 1 << 30 }, router.clone(), 1, now);
+    let mut is_refused = |act| {
+        let request = Request::Write { session: None, act };
+        let (number, mut answer) = router.clients().begin(&request, 1000, now).unwrap();
+        driver.take_request((number, request), now);
+        matches!(answer.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Refused(_))))
+    };
+    let register = |length| {
+        let registration = Registration { rpc: "a".repeat(length).into(), ..Registration::default() };
+        Act::Register { based_on: 0, node: id, registration: registration.into() }
+    };
+    let put = |key: &str| {
+        Act::Apply(Command::Write { puts: vec![Put { key: key.into(), val: "v".into(), ver: None }], atomic: false })
+    };
+
+    assert!(!is_refused(register(TEXT_MAX)));
+    assert!(is_refused(register(TEXT_MAX + 1)));
+    assert!(!is_refused(put("k")));
+    assert!(is_refused(put("")));
+    assert!(is_refused(Act::ChangeSettings(vec![Change::Window(1); 17])));
 }

@@ -394,6 +394,22 @@ fn keys_and_values_that_no_client_may_write_are_not_accepted() {
     }
 }
 
+/// Releases up to 0.6.0 could store a vote for one member more than the limit.
+#[test]
+fn a_vote_for_one_member_too_many_is_accepted() {
+    let is_accepted = |count: usize| {
+        let members = (0..count).map(|node| (Id::from(node), Role::Voter)).collect();
+        let id = OperationId { session: SessionId { slot: 1, position: 0 }, sequence: 1 };
+        let act = Act::ChangeMembers { based_on: 0, members };
+        let entry = Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into());
+        let ballot = Ballot { round: 1, node: Id::from(1) };
+        let promise: Msg = Message::Promise { ballot, first: 1, votes: vec![Vote { slot: 1, ballot, entry }] };
+        codec::decode(&codec::encode(&promise).expect("the message fits")).is_some()
+    };
+    assert!(is_accepted(crate::CLUSTER_MEMBERS_MAX + 1));
+    assert!(!is_accepted(1000));
+}
+
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_message_with_too_many_elements_is_not_accepted() {
