@@ -38,8 +38,11 @@ pub(super) fn reject_url_or_bad_characters(text: &str) -> Result<(), String> {
     }
 }
 
-/// Checks that `address` is `host:port`, and returns the port.
+/// Checks that `address` is `host:port` and short enough for the log, and returns the port.
 pub fn check(address: &str) -> Result<u16, String> {
+    if address.len() > TEXT_MAX {
+        return Err(format!("the address {address:?} has more than {TEXT_MAX} bytes"));
+    }
     reject_url_or_bad_characters(address)?;
     let (host, port) = split_host_port(address).ok_or_else(|| format!("{address:?} is not host:port"))?;
     if host.contains([':', '[', ']']) && !is_ipv6(host) {
@@ -50,12 +53,9 @@ pub fn check(address: &str) -> Result<u16, String> {
     Ok(port)
 }
 
-/// Like [`check`], but also refuses port 0, and an address that is too long for the log. Use this
-/// for an address to which other nodes or clients will connect.
+/// Like [`check`], but also refuses port 0. Use this for an address to which other nodes or clients
+/// will connect.
 pub fn check_advertised_address(address: &str) -> Result<u16, String> {
-    if address.len() > TEXT_MAX {
-        return Err(format!("the address {address:?} has more than {TEXT_MAX} bytes"));
-    }
     match check(address)? {
         0 => Err(format!("the port of {address:?} cannot be 0, because others must know which port to connect to")),
         port => Ok(port),
@@ -88,5 +88,12 @@ mod tests {
             let why = check(wrong).expect_err(wrong);
             assert!(why.contains(words) && why.contains(wrong), "{wrong}: {why}");
         }
+    }
+
+    #[test]
+    fn an_address_must_fit_in_a_registration() {
+        let of_length = |length: usize| format!("{}:1", "a".repeat(length - 2));
+        assert_eq!(check(&of_length(TEXT_MAX)), Ok(1));
+        assert!(check(&of_length(TEXT_MAX + 1)).is_err_and(|why| why.contains("more than 260 bytes")));
     }
 }
