@@ -49,7 +49,7 @@ impl Url {
         // etcd accepts a user name and a password before the host, and does not use them.
         let address = address.rsplit_once('@').map_or(address, |(_, address)| address);
         let address = if address.starts_with(':') { format!("0.0.0.0{address}") } else { address.into() };
-        check_address(&address).map_err(|_| invalid_value("must end with host:port"))?;
+        check_address(&address).map_err(|why| invalid_value(&format!("must end with host:port: {why}")))?;
         Ok(Url { is_https, address, socket: None })
     }
 
