@@ -32,6 +32,7 @@
 //! ```
 
 mod changes;
+pub(crate) mod client_limits;
 mod counts;
 mod kv;
 mod laws;

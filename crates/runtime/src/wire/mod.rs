@@ -1,6 +1,5 @@
 //! The wire protocol: frames, handshakes and messages, their versions, and the limits on decoding.
 
-pub(crate) mod client_limits;
 pub mod codec;
 pub(crate) mod rejection;
 pub(crate) mod tcp_frames;

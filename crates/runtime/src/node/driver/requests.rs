@@ -2,11 +2,11 @@
 
 use super::{CLIENT_SENDER_ID, ReplicaDriver, ReplicaInput};
 use crate::machine::Hosted;
+use crate::machine::client_limits;
 use crate::memory::MemoryPressure;
 use crate::node::channels::NumberedRequest;
 use crate::node::flow::UNMEASURED_LINK_BUDGET_BYTES;
 use crate::node::requests::pending_requests::ClientAnswer;
-use crate::wire::client_limits;
 use paxos_model::identity::Participation;
 use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
 use stateright::actor::Id;

@@ -3,9 +3,9 @@
 //! Decoding accepts any bytes, and returns either a message or `None`. It never panics, and its
 //! memory use is bounded.
 
-use super::client_limits;
 use crate::Msg;
 use crate::machine::Hosted;
+use crate::machine::client_limits;
 use crate::machine::mvcc::COMMAND_BYTES_MAX;
 use crate::machine::sizes;
 use crate::machine::sizes::BYTES_PER_DECODED_ELEMENT;
