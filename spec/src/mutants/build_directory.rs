@@ -20,6 +20,8 @@ const GRACE_SECONDS: u64 = 60;
 /// The time limit for shortening a counterexample. It is low, because the matrix shows only the
 /// length.
 const SHORTENING_SECONDS: u64 = 2;
+/// The time limit for copying an executable. It is long enough for a busy disk.
+const COPY_SECONDS: u64 = 600;
 
 /// The copy of the workspace in which mutants are built, and the directory for their executables.
 pub(super) struct BuildDirectory {
@@ -81,7 +83,7 @@ impl BuildDirectory {
         let built = self.sources.build(&["check"], &[]).map_err(|why| format!("the check does not build: {why}"))?;
         let suffix = std::env::consts::EXE_SUFFIX;
         let path = self.checks.join(format!("check-{number}{suffix}"));
-        fs::copy(built.join(format!("check{suffix}")), &path)
+        copy_executable(&built.join(format!("check{suffix}")), &path)
             .map_err(|error| format!("cannot copy the check: {error}"))?;
         Ok(Program { path, number })
     }
@@ -137,6 +139,19 @@ impl BuildDirectory {
             Err(format!("the check's report gives exit status {}, but it ended with {}", run.exit_status, ended.status))
         }
     }
+}
+
+/// Copies an executable, so that the copy can be run at once.
+///
+/// Linux refuses to run a file that any process has open for writing ("Text file busy"). If this
+/// process wrote the copy, a child that another thread starts meanwhile would inherit the open file
+/// until its `exec`. So a separate process writes it.
+pub(super) fn copy_executable(from: &Path, to: &Path) -> Result<(), String> {
+    if !cfg!(unix) {
+        return fs::copy(from, to).map(drop).map_err(|error| error.to_string());
+    }
+    let ended = run(Command::new("cp").arg("--").arg(from).arg(to), "cp", COPY_SECONDS)?;
+    if ended.status.success() { Ok(()) } else { Err(ended.said("cp:")) }
 }
 
 /// Makes `directory` an empty directory, and returns its absolute path.

@@ -70,6 +70,25 @@ fn programs_are_checked_without_a_mutant_whatever_scopes_mutants_name() {
     assert_eq!(control(&[&large], &[]), None);
 }
 
+#[test]
+#[cfg(target_os = "linux")]
+fn a_copied_executable_runs_while_other_threads_start_processes() {
+    let copy_and_run = || {
+        for _ in 0..50 {
+            let directory = tempfile::tempdir().unwrap();
+            let copy = directory.path().join("sh");
+            super::build_directory::copy_executable(Path::new("/bin/sh"), &copy).unwrap();
+            let status = std::process::Command::new(&copy).args(["-c", "exit 7"]).status().unwrap();
+            assert_eq!(status.code(), Some(7));
+        }
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..8 {
+            scope.spawn(copy_and_run);
+        }
+    });
+}
+
 const RIGHT: &str = "pub fn right() -> bool { true }\n";
 const SEEN: &str = "pub fn seen_reduced() -> bool { true }\n";
 const FIXED: &str = "pub const FIXED: bool = true;\n";
