@@ -14,6 +14,7 @@ use crate::RequestOf;
 use crate::machine::Hosted;
 use crate::memory::{MemoryHeadroom, MemoryPressure};
 use crate::storage::space::budget::value_share_bytes;
+use crate::storage::space::reserve::IN_FLIGHT_ENTRY_BYTES_MIN;
 use crate::storage::{EtcdQuota, Usage};
 use paxos_model::replica::message::{Act, Request};
 use paxos_model::replica::{Role, State};
@@ -21,6 +22,29 @@ use paxos_model::replica::{Role, State};
 /// All members together keep at most the free space divided by this number in flight. A value may
 /// take twice its size on disk, and the free space is measured a commit late.
 const FREE_SPACE_PER_BYTE_IN_FLIGHT: u64 = 4;
+
+/// A member's share limits no value if it holds this many of the largest commands. One would fit;
+/// the others allow for outdated measurements and reports.
+const COMMANDS_IN_AMPLE_SHARE: u64 = 4;
+
+/// Returns how much of the shared `free_bytes` a node reports as free, in bytes. It is at least 1,
+/// because 0 would mean that the store is full.
+///
+/// Every release uses a report in two ways: it admits only smaller values, and it divides the
+/// report among the members to limit the bytes in flight. Near the limit, all members may admit a
+/// large value at once, so the report is one member's share. While any value fits into that share,
+/// the report is the whole. Otherwise it would be divided twice, and throttle an empty store.
+fn reported_free_bytes(free_bytes: u64, members: u64, command_bytes: usize) -> u64 {
+    let share = value_share_bytes(free_bytes, members);
+    let largest_command = command_bytes.max(IN_FLIGHT_ENTRY_BYTES_MIN) as u64;
+    if share >= COMMANDS_IN_AMPLE_SHARE * largest_command { value_share_bytes(free_bytes, 1) } else { share.max(1) }
+}
+
+/// Returns how many bytes of writes each of `members` nodes may keep in flight, if a quorum reports
+/// `free_bytes`.
+fn in_flight_bytes_max(free_bytes: u64, members: u64) -> u64 {
+    free_bytes / (FREE_SPACE_PER_BYTE_IN_FLIGHT * members)
+}
 
 /// What the driver remembers in order to admit values.
 pub(super) struct SpaceAdmission {
@@ -66,7 +90,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         // If other nodes have much less space, this node learns of its use only once per tick.
         let uncounted = if at_quorum < own / 2 { in_flight.max(admitted_since_tick) } else { in_flight };
         let free = if self.request_constraints.lacks_memory { 0 } else { own.min(at_quorum) };
-        free == 0 || uncounted <= free / (FREE_SPACE_PER_BYTE_IN_FLIGHT * members)
+        free == 0 || uncounted <= in_flight_bytes_max(free, members)
     }
 
     /// Returns false if `request` writes a value for which this node or a quorum lacks space or
@@ -121,15 +145,18 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.update_learner_space();
     }
 
-    /// Computes this node's share of the free space, and passes it on to the reports for the peers.
+    /// Computes the free space that the members share, and passes it on to the reports for the
+    /// peers.
     pub(super) fn publish_free_space(&mut self) {
         let SpaceAdmission { free_memory_bytes, free_quota_bytes, members, .. } = self.space_admission;
         let credit = &mut self.space.space_credit;
         let shared = credit.data_space.shared_free_bytes.min(free_quota_bytes).min(free_memory_bytes);
-        // A share of 0 would mean that the store is full. Only one node writes a restore, which was
-        // checked as a whole.
-        credit.free_share =
-            if self.request_constraints.awaits_restore { u64::MAX } else { value_share_bytes(shared, members).max(1) };
+        // Only one node writes a restore, which was checked as a whole.
+        credit.free_share = if self.request_constraints.awaits_restore {
+            u64::MAX
+        } else {
+            reported_free_bytes(shared, members, self.request_constraints.command_bytes)
+        };
         let mut published = self.router.lock_space_credit();
         published.writers = members;
         published.free_share = credit.free_share;
@@ -189,5 +216,38 @@ impl<M: Hosted> ReplicaDriver<M> {
             _ => self.router.health_samples.disk_space().0,
         };
         tracing::warn!(used, limit, "the store is nearly full: writes are refused, except deletes");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn the_writes_in_flight_fit_even_if_every_member_adds_its_largest_value() {
+        for members in [1, 2, 3, 5, 9, 64] {
+            for command in [2 * MIB, 10 * MIB, 32 * MIB] {
+                for free in (1..20_000).map(|mib| mib * MIB) {
+                    let reported = reported_free_bytes(free, members, command as usize);
+                    let per_member = in_flight_bytes_max(reported, members) + reported.min(command);
+                    assert!(members * per_member <= free, "{members} members, {free} bytes, commands of {command}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_members_of_an_empty_store_may_keep_a_fifth_of_it_in_flight() {
+        for members in [1, 2, 3, 5, 9] {
+            let reported = reported_free_bytes(450 * MIB, members, 0);
+            assert_eq!(members * in_flight_bytes_max(reported, members), 90 * MIB, "{members} members");
+        }
+    }
+
+    #[test]
+    fn a_store_without_shared_space_does_not_report_that_it_is_full() {
+        assert_eq!(reported_free_bytes(0, 3, 0), 1);
     }
 }

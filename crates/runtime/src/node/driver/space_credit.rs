@@ -25,8 +25,8 @@ pub(crate) struct SpaceCredit {
     /// The number of nodes that admit values.
     pub(crate) writers: u64,
     pub(crate) data_space: DataSpace,
-    /// This node's share of the free space: the size of the largest value that every member could
-    /// admit at the same time, in bytes.
+    /// The part of the members' shared free space that this node reports, in bytes. Every member
+    /// could admit a value up to this size at the same time, unless it exceeds the request limit.
     pub(crate) free_share: u64,
     /// The size of the largest value that `--quota-backend-bytes` has space for, in bytes.
     pub(crate) free_in_quota: u64,
