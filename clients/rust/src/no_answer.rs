@@ -26,18 +26,23 @@ pub fn in_words(error: &Error, time: Duration) -> String {
 
 /// Describes a failure to connect to the proxy, so that the user does not look for it at the node.
 pub(crate) fn describe_unreachable_proxy(error: &Error, time: Duration) -> String {
-    let cause = match error {
+    format!("cannot connect to the proxy that {} names: {}", proxies::variable_in_use(), proxy_cause(error, time))
+}
+
+/// Like [`in_words`], but does not blame the node for a refused connection.
+fn proxy_cause(error: &Error, time: Duration) -> String {
+    match error {
         Error::Io(error) if error.kind() == ErrorKind::ConnectionRefused => "connection refused".into(),
         other => in_words(other, time),
-    };
-    format!("cannot connect to the proxy that {} names: {cause}", proxies::variable_in_use())
+    }
 }
 
 /// Describes a failure to connect while a SOCKS proxy is set. `ureq` then either ignores the proxy,
 /// or reports a refused connection without having tried one.
-pub(crate) fn describe_socks_failure(error: &Error) -> String {
+pub(crate) fn describe_socks_failure(error: &Error, time: Duration) -> String {
+    let cause = proxy_cause(error, time);
     let variable = proxies::variable_in_use();
-    format!("{error}; {variable} names a SOCKS proxy, which is not supported: unset it, or list the node in no_proxy")
+    format!("{cause}; {variable} names a SOCKS proxy, which is not supported: unset it, or list the node in no_proxy")
 }
 
 /// A reader for a streamed response body that rewrites read errors with [`in_words`].

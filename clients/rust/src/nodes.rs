@@ -201,12 +201,18 @@ impl Endpoint {
         let Some(cause) = not_sent::cause(error) else {
             return Failure::Unknown(no_answer::in_words(error, timeout));
         };
-        Failure::Refused(if not_sent::is_proxy_unreachable(error) {
+        let description = if not_sent::is_proxy_unreachable(error) {
             no_answer::describe_unreachable_proxy(cause, timeout)
         } else if self.agent.config().proxy().is_some_and(|proxy| !proxies::is_http(proxy)) {
-            no_answer::describe_socks_failure(cause)
+            no_answer::describe_socks_failure(cause, timeout)
         } else {
             no_answer::in_words(cause, timeout)
+        };
+        let uri = self.address.parse::<Uri>().unwrap_or_default();
+        let is_direct = proxies::is_direct(uri.host().unwrap_or_default());
+        Failure::Refused(match proxies::ignored_variable() {
+            Some(variable) if !is_direct => format!("{description}; {variable} was ignored: it is not a proxy's URL"),
+            _ => description,
         })
     }
 

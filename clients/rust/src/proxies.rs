@@ -22,6 +22,13 @@ pub(crate) fn variable_in_use() -> &'static str {
     first_in_environment().map_or("the environment", |(name, _)| name)
 }
 
+/// Returns the first variable that is set but was skipped, because it holds no valid URL.
+pub(crate) fn ignored_variable() -> Option<&'static str> {
+    let value_of = |name| Some((name, std::env::var_os(name)?.to_string_lossy().into_owned()));
+    let (name, url) = VARIABLES.into_iter().filter_map(value_of).find(|(_, url)| !url.trim().is_empty())?;
+    parse(&url).is_none().then_some(name)
+}
+
 /// Parses a proxy's URL. People paste passwords into it without percent-encoding them, and a `/`,
 /// `?` or `#` would then end the URL's host part early, so that the user name becomes the host.
 fn parse(url: &str) -> Option<Proxy> {

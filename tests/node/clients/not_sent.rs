@@ -151,7 +151,26 @@ fn kv_says_that_it_cannot_use_a_socks_proxy() {
     kv.args(["--endpoint=http://node.invalid:1", "get", "k"]);
     let output = with_proxy(&mut kv, None).env("ALL_PROXY", "socks5h://127.0.0.1:1").output().expect("kv runs");
     assert_eq!(output.status.code(), Some(1), "{output:?}");
-    assert!(text(&output.stderr).contains("ALL_PROXY names a SOCKS proxy"), "{output:?}");
+    assert!(text(&output.stderr).contains(": connection refused; ALL_PROXY names a SOCKS proxy"), "{output:?}");
+}
+
+#[test]
+fn kv_names_a_proxy_variable_that_it_has_ignored() {
+    let error_of_read_at = |endpoint: &str, all_proxy: &str| {
+        let mut kv = Command::new(program("kv"));
+        kv.args(["--endpoint", endpoint, "get", "k"]);
+        // The second proxy keeps `kv` from resolving the node's name.
+        let output = with_proxy(&mut kv, Some("127.0.0.1:1")).env("ALL_PROXY", all_proxy).output().expect("kv runs");
+        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        text(&output.stderr)
+    };
+    for url in ["htp://ada:secret@127.0.0.1:1", "http://127.0.0.1 :1"] {
+        let error = error_of_read_at("http://node.invalid:1", url);
+        assert!(error.contains("ALL_PROXY was ignored: it is not a proxy's URL"), "{error}");
+        assert!(!error.contains("secret"), "{error}");
+        assert!(!error_of_read_at("http://127.0.0.1:1", url).contains("ALL_PROXY"), "loopback uses no proxy");
+    }
+    assert!(!error_of_read_at("http://node.invalid:1", " ").contains("ALL_PROXY"));
 }
 
 #[test]
