@@ -313,6 +313,19 @@ fn a_search_for_one_property_does_not_pass_if_a_handler_panics() {
 }
 
 #[test]
+#[allow(clippy::disallowed_methods, reason = "the first search must use up the time limit")]
+fn the_search_for_a_panic_gets_only_the_time_that_is_left() {
+    let node = Counter { sends: &[1], accepts: |_, _| panic!("deliberate panic") };
+    let system = System::new(vec![node; 2], StepChecker { rules: ALWAYS_BROKEN, cost: Cost::Free }, Settings::plain());
+    let time = Duration::from_millis(200);
+    let options = RunOptions { limits: Limits { time: Some(time), ..Limits::default() }, ..RunOptions::default() };
+    let outcome = seek(&system, "stays below three", &options, |_| std::thread::sleep(time + time / 10));
+    let outcome = outcome.expect("the property is checked");
+    assert!(!outcome.exhausted);
+    assert_eq!(outcome.stop, Some(Stop::Time));
+}
+
+#[test]
 fn states_and_steps_are_readable() {
     let system = paxos(1, restarting(true));
     let state = &system.init_states()[0];
