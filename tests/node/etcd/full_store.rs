@@ -103,6 +103,64 @@ fn a_full_store_restores_with_the_same_limit_and_is_refused_by_a_lower_one() {
     assert_eq!(count_keys(&same), written);
 }
 
+/// Fills the memory quota of three nodes with transactions of empty values, sent by `clients` at
+/// once. The backup must then restore with the same flags.
+fn assert_filled_memory_restores(quota_mib: u64, clients: usize, puts_per_txn: usize, key_bytes: usize) {
+    let quota = format!("--memory-max-mib={quota_mib}");
+    let start_cluster = || {
+        let mut cluster = Cluster::new(3, &[("request_timeout_ms", json!(60_000))]);
+        (0..3).for_each(|node| cluster.init(node));
+        (0..3).for_each(|node| cluster.start_with(node, &[&quota, "--max-txn-ops=5000"]));
+        (0..3).for_each(|node| crate::levels::until_ready(&cluster, node));
+        cluster
+    };
+    let full = start_cluster();
+    let txn = |number: usize| {
+        let put = |key: usize| {
+            let key = format!("{}{key:07}", "k".repeat(key_bytes - 7));
+            message().with(2, message().with(2, message().with(1, key)))
+        };
+        Message((0..puts_per_txn).flat_map(|index| put(number * puts_per_txn + index).0).collect())
+    };
+    let all_connected = std::sync::Barrier::new(clients);
+    let put_until_full = |number: usize| {
+        let client = Client::at(&full.http_addresses[number % 3]);
+        let mut txns = (number..).step_by(clients).map(txn);
+        let first = txns.next();
+        all_connected.wait();
+        let mut errors = first.into_iter().chain(txns).filter_map(|it| client.call("/etcdserverpb.KV/Txn", it).err());
+        let refusal = errors.find(|error| !format!("{error:?}").contains("too many requests"));
+        assert!(format!("{refusal:?}").contains("database space exceeded"), "{refusal:?}");
+    };
+    std::thread::scope(|scope| {
+        for number in 0..clients {
+            scope.spawn(move || put_until_full(number));
+        }
+    });
+    let written = count_keys(&full);
+    assert!(written > 0);
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("backup");
+    assert!(kv(&full, "backup", &file).status.success());
+    drop(full);
+
+    let same = start_cluster();
+    let restored = kv(&same, "restore", &file);
+    assert!(restored.status.success(), "{}", text(&restored.stderr));
+    assert_eq!(count_keys(&same), written);
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_memory_quota_that_concurrent_tiny_puts_have_filled_restores() {
+    assert_filled_memory_restores(300, 150, 5000, 7);
+}
+
+#[test]
+fn a_memory_quota_that_concurrent_puts_of_long_keys_have_filled_restores() {
+    assert_filled_memory_restores(200, 12, 11, 128 << 10);
+}
+
 #[test]
 fn history_fills_the_quota_and_only_its_oldest_part_is_trimmed() {
     let members = started_members(1, 0);

@@ -241,6 +241,13 @@ pub trait Hosted: StateMachine {
         Self::size(command)
     }
 
+    /// Estimates how much more space than [`Hosted::memory`] the state needs for what `command`
+    /// adds, in the units of [`Hosted::free_memory_bytes`].
+    #[doc(hidden)]
+    fn space_overhead_bytes(_command: &Self::Command) -> usize {
+        0
+    }
+
     /// Returns the serialized table of users and permissions, with a version that rises when the
     /// table changes. A node publishes the table to its request handlers before it answers any
     /// request, so that a read is authorized against the same state that answers it. This is called

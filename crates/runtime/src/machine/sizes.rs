@@ -20,6 +20,26 @@ pub(crate) const MEMORY_OVERHEAD_BYTES: usize = 128;
 /// that it takes.
 pub(crate) const BYTES_PER_DECODED_ELEMENT: usize = 80;
 
+/// What a request costs while it is unanswered, and what it may cost once it is applied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RequestSize {
+    /// See [`request_memory_bytes`].
+    pub(crate) bytes: usize,
+    /// The most free space that the request can use up. For a tiny put, this is many times `bytes`.
+    pub(crate) space_bytes: usize,
+}
+
+impl RequestSize {
+    pub(crate) fn of<M: Hosted>(request: &RequestOf<M>) -> RequestSize {
+        let bytes = request_memory_bytes::<M>(request);
+        let overhead = match request {
+            Request::Write { act: Act::Apply(command), .. } => M::space_overhead_bytes(command),
+            _ => 0,
+        };
+        RequestSize { bytes, space_bytes: bytes + overhead }
+    }
+}
+
 /// Estimates the memory that `request` takes, in bytes.
 pub(crate) fn request_memory_bytes<M: Hosted>(request: &RequestOf<M>) -> usize {
     match request {
@@ -76,6 +96,25 @@ pub(crate) mod tests {
     use crate::Command;
     use paxos_model::kv::Put;
     use paxos_model::replica::message::{OperationId, SessionId};
+
+    #[test]
+    fn the_space_of_a_write_covers_the_memory_of_its_keys_and_of_their_deletion() {
+        use paxos_model::mvcc::{self, MemoryFootprint, Mvcc, Record};
+        for (key_bytes, value_bytes) in [(1, 0), (4, 32), (400, 0), (100_000, 1), (8, 100_000)] {
+            let key = mvcc::Bytes::from(vec![1; key_bytes]);
+            let value = mvcc::Bytes::from(vec![2; value_bytes]);
+            let put = mvcc::Put { key: key.clone(), value: value.clone(), ..mvcc::Put::default() };
+            let inner = mvcc::Txn { failure: vec![mvcc::Operation::Put(put); 10], ..mvcc::Txn::default() };
+            let txn = mvcc::Txn { success: vec![mvcc::Operation::Txn(inner.into())], ..mvcc::Txn::default() };
+            let command = mvcc::Call::new(mvcc::Caller::InitialMember, mvcc::Request::Txn(txn)).into();
+            let space_bytes = Mvcc::memory(&command) + Mvcc::space_overhead_bytes(&command);
+
+            let mut one_key = MemoryFootprint::default();
+            one_key.add_memory_of_record(&Record { key, value, ..Record::default() });
+            let needed = 10 * (one_key.data + one_key.deletion) as usize / 5 * 4;
+            assert!((needed..needed * 5 / 4).contains(&space_bytes), "{space_bytes} bytes for {needed}");
+        }
+    }
 
     /// An operation with a value of 1 MiB.
     pub(crate) fn operation_with_1_mib_value() -> Operation<Command> {

@@ -19,7 +19,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// Whether the driver accepts another client write now. Reads are always accepted.
     pub fn admits(&self) -> bool {
         self.router.clients().can_admit_write(|admitted| {
-            self.has_space_in_flight(admitted.bytes as u64)
+            self.has_space_in_flight(admitted.space_bytes as u64)
                 && self.flow.as_ref().map_or(admitted.bytes < UNMEASURED_LINK_BUDGET_BYTES, |flow| {
                     flow.can_admit_write(self.state(), admitted)
                 })

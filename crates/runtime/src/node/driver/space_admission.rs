@@ -55,7 +55,7 @@ pub(super) struct SpaceAdmission {
     free_quota_bytes: u64,
     /// The number of nodes that admit writes. At least 1.
     members: u64,
-    /// The size of the values that were admitted since the resend timer last fired.
+    /// The space for the values that were admitted since the resend timer last fired, in bytes.
     admitted_since_tick: u64,
     /// Whether the log last said that values are refused.
     has_logged_refusal: bool,
@@ -81,8 +81,9 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.health_samples.set_etcd_quota(quota);
     }
 
-    /// Whether this node's share of the free space allows another write, beside `in_flight` bytes
-    /// of unanswered ones. A full node admits all writes, since it refuses values at once.
+    /// Whether this node's share of the free space allows another write, beside unanswered ones
+    /// that need `in_flight` bytes of space. A full node admits all writes, since it refuses values
+    /// at once.
     pub(super) fn has_space_in_flight(&self, in_flight: u64) -> bool {
         let SpaceAdmission { members, admitted_since_tick, .. } = self.space_admission;
         let own = self.space.free_bytes();
@@ -105,11 +106,21 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.free_at_quorum = Some(at_quorum);
         let lacks_memory = self.request_constraints.lacks_memory || self.pressure == MemoryPressure::Exhausted;
         let bytes = M::size(command) as u64;
-        let fits = !lacks_memory && bytes < self.space.free_bytes().min(at_quorum);
+        let space_bytes = bytes + M::space_overhead_bytes(command) as u64;
+        let fits = !lacks_memory
+            && bytes < self.space.free_bytes().min(at_quorum)
+            && space_bytes < self.share_of_free_memory();
         if fits {
-            self.space_admission.admitted_since_tick += bytes;
+            self.space_admission.admitted_since_tick += space_bytes;
         }
         fits
+    }
+
+    /// Returns the most memory that one write may add to the data, while every other member admits
+    /// one too. Many or long keys take far more of it than their size.
+    fn share_of_free_memory(&self) -> u64 {
+        let SpaceAdmission { free_memory_bytes, members, .. } = self.space_admission;
+        if self.request_constraints.awaits_restore { u64::MAX } else { value_share_bytes(free_memory_bytes, members) }
     }
 
     /// Whether this node, if it leads, proposes no values of other nodes. Beyond its quota it still

@@ -171,7 +171,7 @@ impl<M: Hosted> FlowControl<M> {
     pub(super) fn can_admit_write(
         &self,
         state: &State<M>,
-        AdmittedWrites { writes, bytes, largest }: AdmittedWrites,
+        AdmittedWrites { writes, bytes, largest, .. }: AdmittedWrites,
     ) -> bool {
         // A session keeps only `replies_max` replies. Writes beyond that would wait inside this
         // node's session, and delay the lease renewals behind them.

@@ -18,7 +18,7 @@
 use super::shedding::{Shedding, WriteClass};
 use super::waiter::{WaitMode, WriteQueues};
 use crate::machine::Hosted;
-use crate::machine::sizes;
+use crate::machine::sizes::{self, RequestSize};
 use crate::memory::Gauge;
 use crate::memory::shares;
 use crate::node::Timeouts;
@@ -100,6 +100,8 @@ pub struct Overloaded;
 pub(crate) struct AdmittedWrites {
     pub(crate) writes: usize,
     pub(crate) bytes: usize,
+    /// The sum of their [`RequestSize::space_bytes`].
+    pub(crate) space_bytes: usize,
     /// The size of the largest of these writes, in bytes. It can be too low: once the largest write
     /// is answered, only writes that are passed to the replica later are considered.
     pub(crate) largest: usize,
@@ -122,7 +124,7 @@ struct PendingRequest<M: Hosted> {
     /// When an ordinary write began to wait in the queues. `None` for an urgent request, such as a
     /// read.
     queued_at: Option<Instant>,
-    bytes: usize,
+    size: RequestSize,
     waiter: WaitMode,
     /// Whether the request was queued for at least [`ABANDONED_WRITE_QUEUE_TIME_MAX`] before it was
     /// passed to the replica.
@@ -135,7 +137,7 @@ struct PendingRequest<M: Hosted> {
 #[derive(Debug)]
 struct OverdueWrite {
     number: u64,
-    bytes: usize,
+    size: RequestSize,
     admitted_at: Instant,
 }
 
@@ -175,6 +177,7 @@ struct RequestTable<M: Hosted> {
     /// The size of the ordinary writes that were passed to the replica and are not answered yet,
     /// or are overdue. Urgent requests count neither here nor in `admitted_writes`.
     admitted_bytes: usize,
+    admitted_space_bytes: usize,
     admitted_writes: usize,
     /// The largest unanswered write that was passed to the replica. Once that write is answered,
     /// this field is reset, and only later writes are considered.
@@ -224,7 +227,7 @@ impl<M: Hosted> PendingRequest<M> {
     }
 
     fn class(&self) -> WriteClass {
-        WriteClass { bytes: self.bytes, timeout: self.write_timeout() }
+        WriteClass { bytes: self.size.bytes, timeout: self.write_timeout() }
     }
 
     fn latest_deadline(&self) -> Instant {
@@ -250,8 +253,8 @@ impl<M: Hosted> RequestTable<M> {
     /// leave them.
     fn record_timeout(&mut self, number: u64, request: &PendingRequest<M>, now: Instant) {
         let Some(admitted_at) = request.admitted_at.filter(|_| request.queued_at.is_some()) else { return };
-        self.charge_budget(number, request.bytes);
-        self.overdue.push(OverdueWrite { number, bytes: request.bytes, admitted_at });
+        self.charge_budget(number, request.size);
+        self.overdue.push(OverdueWrite { number, size: request.size, admitted_at });
         if request.is_delayed_at(admitted_at) {
             self.shedding.record_timeout(request.class(), now);
         }
@@ -276,22 +279,25 @@ impl<M: Hosted> RequestTable<M> {
         let Some(SharedLinks { bandwidth, peers_admitted_bytes }) = self.links else { return false };
         // One large value is no reason to refuse small writes, nor are small writes a reason to
         // refuse a large one.
-        let bytes_ahead = self.admitted_bytes - self.largest.bytes.saturating_sub(write.bytes) + peers_admitted_bytes;
-        if bytes_ahead < write.bytes / 2 {
+        let bytes_ahead =
+            self.admitted_bytes - self.largest.bytes.saturating_sub(write.size.bytes) + peers_admitted_bytes;
+        if bytes_ahead < write.size.bytes / 2 {
             return false;
         }
-        let needed = 2 * self.timeouts.round + transfer_time(bytes_ahead + write.bytes, bandwidth) * 5 / 4;
+        let needed = 2 * self.timeouts.round + transfer_time(bytes_ahead + write.size.bytes, bandwidth) * 5 / 4;
         time_left < needed
     }
 
-    fn charge_budget(&mut self, number: u64, bytes: usize) {
-        self.admitted_bytes += bytes;
+    fn charge_budget(&mut self, number: u64, size: RequestSize) {
+        self.admitted_bytes += size.bytes;
+        self.admitted_space_bytes += size.space_bytes;
         self.admitted_writes += 1;
-        self.largest = self.largest.max(LargestWrite { bytes, number });
+        self.largest = self.largest.max(LargestWrite { bytes: size.bytes, number });
     }
 
-    fn release_budget(&mut self, number: u64, bytes: usize) {
-        self.admitted_bytes -= bytes;
+    fn release_budget(&mut self, number: u64, size: RequestSize) {
+        self.admitted_bytes -= size.bytes;
+        self.admitted_space_bytes -= size.space_bytes;
         self.admitted_writes -= 1;
         if self.largest.number == number {
             self.largest = LargestWrite::default();
@@ -301,7 +307,7 @@ impl<M: Hosted> RequestTable<M> {
     /// Releases the budget of the overdue writes for which `is_selected` holds.
     fn release_overdue_writes(&mut self, is_selected: impl Fn(&OverdueWrite) -> bool) {
         for write in Vec::from_iter(self.overdue.extract_if(.., |it| is_selected(it))) {
-            self.release_budget(write.number, write.bytes);
+            self.release_budget(write.number, write.size);
         }
     }
 
@@ -371,7 +377,7 @@ impl<M: Hosted> RequestTable<M> {
         }
         if waiting.admitted_at.is_some() {
             if waiting.queued_at.is_some() {
-                self.release_budget(number, waiting.bytes);
+                self.release_budget(number, waiting.size);
             }
             if waiting.has_waited_long && waiting.is_abandoned() {
                 // The write waited long in the queue and its client has gone, so executing it was
@@ -379,7 +385,7 @@ impl<M: Hosted> RequestTable<M> {
                 self.add_refusals_to_overload_count(2);
             }
         } else {
-            self.answered_in_queue.insert(number, waiting.bytes);
+            self.answered_in_queue.insert(number, waiting.size.bytes);
         }
         Some(waiting)
     }
@@ -433,18 +439,19 @@ impl<M: Hosted> PendingRequests<M> {
         let timeout = Duration::from_millis(timeout_ms.into());
         let waited = if let WaitMode::Sliding(sliding) = waiter { sliding.waited } else { Duration::ZERO };
         let queued_at = (!is_priority_request::<M>(request)).then(|| now.checked_sub(waited).unwrap_or(now));
-        self.insert(waiter, now + timeout, queued_at, sizes::request_memory_bytes::<M>(request))
+        self.insert(waiter, now + timeout, queued_at, RequestSize::of::<M>(request))
     }
 
-    /// Adds a request that takes `bytes` bytes and must be answered by `deadline`. Returns its
-    /// number and the receiver of its answer, like [`PendingRequests::begin`].
+    /// Adds a request of this `size` that must be answered by `deadline`. Returns its number
+    /// and the receiver of its answer, like [`PendingRequests::begin`].
     fn insert(
         &self,
         waiter: WaitMode,
         deadline: Instant,
         queued_at: Option<Instant>,
-        bytes: usize,
+        size: RequestSize,
     ) -> Result<(u64, oneshot::Receiver<ClientAnswer<M>>), Overloaded> {
+        let bytes = size.bytes;
         self.memory.record_message_size(bytes);
         let mut table = self.table.lock();
         let queued_bytes_max = QUEUED_BYTES_MAX + if queued_at.is_none() { ADMITTED_BYTES_MAX } else { 0 };
@@ -460,7 +467,7 @@ impl<M: Hosted> PendingRequests<M> {
         table.queued_bytes += bytes;
         table.due.insert((deadline, number));
         let request =
-            PendingRequest { client, deadline, queued_at, bytes, waiter, has_waited_long: false, admitted_at: None };
+            PendingRequest { client, deadline, queued_at, size, waiter, has_waited_long: false, admitted_at: None };
         table.waiting.insert(number, request);
         Ok((number, answer))
     }
@@ -507,8 +514,7 @@ impl<M: Hosted> PendingRequests<M> {
         let deadline = now + table.timeouts.failover_timeout(BARRIER_TIMEOUT_MIN);
         drop(table);
         let read = Request::Read(M::probe());
-        let (number, _) =
-            self.insert(WaitMode::Detached, deadline, None, sizes::request_memory_bytes::<M>(&read)).ok()?;
+        let (number, _) = self.insert(WaitMode::Detached, deadline, None, RequestSize::of::<M>(&read)).ok()?;
         self.table.lock().barrier = Some((number, now));
         Some((number, read))
     }
@@ -525,7 +531,12 @@ impl<M: Hosted> PendingRequests<M> {
 
     pub(crate) fn admitted_writes(&self) -> AdmittedWrites {
         let table = self.table.lock();
-        AdmittedWrites { writes: table.admitted_writes, bytes: table.admitted_bytes, largest: table.largest.bytes }
+        AdmittedWrites {
+            writes: table.admitted_writes,
+            bytes: table.admitted_bytes,
+            space_bytes: table.admitted_space_bytes,
+            largest: table.largest.bytes,
+        }
     }
 
     /// Returns whether another write may be passed to the replica now. Two conditions must hold:
@@ -564,7 +575,7 @@ impl<M: Hosted> PendingRequests<M> {
         let is_shed = table.is_short_of_time(waiting, now);
         if is_shed || waiting.deadline <= now || waiting.queued_at.is_some_and(has_waited_too_long) {
             let waiting = table.remove(number)?;
-            table.add_refusals_to_overload_count(overload_weight(waiting.bytes));
+            table.add_refusals_to_overload_count(overload_weight(waiting.size.bytes));
             table.record_dequeued(number);
             drop(table);
             let refusal = if waiting.deadline <= now { Refusal::Deadline } else { Refusal::Busy };
@@ -573,7 +584,7 @@ impl<M: Hosted> PendingRequests<M> {
         }
         let waiting = table.waiting.get_mut(&number)?;
         let deadline = waiting.deadline;
-        let bytes = waiting.bytes;
+        let size = waiting.size;
         let previous_due = waiting.times_out_at();
         waiting.admitted_at = Some(now);
         let waited = waiting.queued_at.map_or(Duration::ZERO, |at| now.saturating_duration_since(at));
@@ -581,10 +592,10 @@ impl<M: Hosted> PendingRequests<M> {
         let due = waiting.times_out_at();
         let is_ordinary_write = waiting.queued_at.is_some();
         let queued_bytes = table.queued_bytes + table.api_queue_bytes;
-        table.queued_bytes -= bytes;
+        table.queued_bytes -= size.bytes;
         if is_ordinary_write {
-            table.charge_budget(number, bytes);
-            table.refusals = table.refusals.saturating_sub(overload_weight(bytes));
+            table.charge_budget(number, size);
+            table.refusals = table.refusals.saturating_sub(overload_weight(size.bytes));
             table.mark_overloaded_if_queue_grows(waited, queued_bytes, now);
         }
         table.due.remove(&(previous_due, number));

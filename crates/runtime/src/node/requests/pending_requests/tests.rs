@@ -6,6 +6,10 @@ use paxos_model::replica::message::Done;
 
 const SECOND: Duration = Duration::from_secs(1);
 
+fn sized(bytes: usize) -> RequestSize {
+    RequestSize { bytes, space_bytes: 3 * bytes }
+}
+
 fn sliding_until(limit: Instant) -> WaitMode {
     WaitMode::Sliding(crate::node::SlidingDeadline { timeout: 5 * SECOND, limit, waited: Duration::ZERO })
 }
@@ -15,11 +19,11 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     let clients = PendingRequests::<Kv>::default();
     let now = Instant::now();
     let (first, mut first_answer) =
-        clients.insert(WaitMode::FixedDeadline, now + SECOND, Some(now + SECOND), 10).unwrap();
+        clients.insert(WaitMode::FixedDeadline, now + SECOND, Some(now + SECOND), sized(10)).unwrap();
     let (second, mut second_answer) =
-        clients.insert(WaitMode::FixedDeadline, now + 2 * SECOND, Some(now + 2 * SECOND), 10).unwrap();
+        clients.insert(WaitMode::FixedDeadline, now + 2 * SECOND, Some(now + 2 * SECOND), sized(10)).unwrap();
     let (third, mut third_answer) =
-        clients.insert(WaitMode::FixedDeadline, now + 3 * SECOND, Some(now + 3 * SECOND), 10).unwrap();
+        clients.insert(WaitMode::FixedDeadline, now + 3 * SECOND, Some(now + 3 * SECOND), sized(10)).unwrap();
     assert_eq!(clients.try_admit(second, now), Some(2 * SECOND));
     assert_eq!(clients.next_timeout_at(), Some(now + SECOND));
     clients.time_out_overdue_requests(now + SECOND);
@@ -36,11 +40,12 @@ fn each_request_is_answered_once_and_the_counts_return_to_zero() {
     assert_eq!(third_answer.try_recv(), Ok(ClientAnswer::Interrupted));
     assert_eq!(clients.try_admit(third, now), None);
     assert_eq!(
-        (clients.insert(WaitMode::FixedDeadline, now, Some(now), 1).err(), clients.waiting()),
+        (clients.insert(WaitMode::FixedDeadline, now, Some(now), sized(1)).err(), clients.waiting()),
         (Some(Overloaded), 0)
     );
     let table = clients.table.lock();
     assert_eq!((table.queued_bytes, table.admitted_bytes, table.due.len(), table.waiting.len()), (0, 0, 0, 0));
+    assert_eq!(table.admitted_space_bytes, 0);
 }
 
 #[test]
@@ -48,7 +53,7 @@ fn a_write_waits_for_half_its_time_and_less_under_overload() {
     let clients = PendingRequests::<Kv>::default();
     let now = Instant::now();
     let is_admitted = |queued_at, seconds: u32, is_awaited: bool| {
-        let (number, answer) = clients.insert(WaitMode::FixedDeadline, now + 8 * SECOND, queued_at, 1).unwrap();
+        let (number, answer) = clients.insert(WaitMode::FixedDeadline, now + 8 * SECOND, queued_at, sized(1)).unwrap();
         let _answer = is_awaited.then_some(answer);
         clients.try_admit(number, now + seconds * SECOND).is_some()
     };
@@ -71,7 +76,7 @@ fn a_growing_queue_is_refused_long_before_its_deadlines_and_a_burst_is_not() {
         (1..30).find(|second| {
             let now = start + *second * SECOND;
             for _ in 0..if *second == 1 { burst } else { per_second } {
-                clients.insert(WaitMode::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
+                clients.insert(WaitMode::Detached, now + 100 * SECOND, Some(now), sized(1)).unwrap();
             }
             clients.try_admit((*second).into(), now).is_none()
         })
@@ -83,7 +88,7 @@ fn a_growing_queue_is_refused_long_before_its_deadlines_and_a_burst_is_not() {
 fn a_default_deadline_is_extended_once_and_a_detached_write_is_not_abandoned() {
     let clients = PendingRequests::<Kv>::default();
     let now = Instant::now();
-    let begin = |waiter| clients.insert(waiter, now + 4 * SECOND, Some(now), 1).unwrap();
+    let begin = |waiter| clients.insert(waiter, now + 4 * SECOND, Some(now), sized(1)).unwrap();
     let detached = begin(WaitMode::Detached).0;
     assert!(clients.try_admit(detached, now + SECOND).is_some());
     let [fixed, extendable] = [WaitMode::FixedDeadline, WaitMode::ExtendableDeadline].map(begin);
@@ -100,7 +105,8 @@ fn a_sliding_deadline_moves_with_each_advance_up_to_its_limit() {
     let ends_at = |last_advance: u32| {
         let clients = PendingRequests::<Kv>::default();
         let start = Instant::now();
-        let _write = clients.insert(sliding_until(start + 60 * SECOND), start + 5 * SECOND, Some(start), 1).unwrap();
+        let _write =
+            clients.insert(sliding_until(start + 60 * SECOND), start + 5 * SECOND, Some(start), sized(1)).unwrap();
         (1..100).find(|second| {
             let now = start + *second * SECOND;
             clients.update_progress_and_overload(
@@ -122,7 +128,8 @@ fn a_write_with_a_sliding_deadline_is_admitted_as_long_as_it_can_finish() {
     let clients = PendingRequests::<Kv>::default();
     let start = Instant::now();
     let end = start + 10 * SECOND;
-    let writes = [7, 8, 9].map(|second| (second, clients.insert(sliding_until(end), end, Some(start), 1).unwrap()));
+    let writes =
+        [7, 8, 9].map(|second| (second, clients.insert(sliding_until(end), end, Some(start), sized(1)).unwrap()));
     let admitted =
         writes.each_ref().map(|(second, write)| clients.try_admit(write.0, start + *second * SECOND).is_some());
     assert_eq!(admitted, [true, true, false]);
@@ -133,20 +140,20 @@ fn waiting_requests_are_bounded_in_bytes() {
     let clients = PendingRequests::<Kv>::default();
     let at = Instant::now() + SECOND;
     let (large, _answer) = clients
-        .insert(WaitMode::FixedDeadline, at, Some(at), 2 * QUEUED_BYTES_MAX)
+        .insert(WaitMode::FixedDeadline, at, Some(at), sized(2 * QUEUED_BYTES_MAX))
         .expect("a single request may be larger than the limit");
-    assert_eq!(clients.insert(WaitMode::FixedDeadline, at, Some(at), 1).err(), Some(Overloaded));
+    assert_eq!(clients.insert(WaitMode::FixedDeadline, at, Some(at), sized(1)).err(), Some(Overloaded));
     assert!(clients.can_admit_write(|_| true));
     clients.try_admit(large, Instant::now()).expect("the deadline has not passed");
     assert!(!clients.can_admit_write(|_| true));
     let (small, _answer) =
-        clients.insert(WaitMode::FixedDeadline, at, Some(at), 1).expect("there is space in the queue");
+        clients.insert(WaitMode::FixedDeadline, at, Some(at), sized(1)).expect("there is space in the queue");
     // `small` times out while admission is paused. So it stays in the loop's queue, and its
     // bytes still count towards the queue's limit.
     clients.time_out_overdue_requests(at);
-    assert_eq!(clients.insert(WaitMode::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).err(), Some(Overloaded));
+    assert_eq!(clients.insert(WaitMode::FixedDeadline, at, Some(at), sized(QUEUED_BYTES_MAX)).err(), Some(Overloaded));
     assert_eq!(clients.try_admit(small, Instant::now()), None);
-    clients.insert(WaitMode::FixedDeadline, at, Some(at), QUEUED_BYTES_MAX).expect("there is space again");
+    clients.insert(WaitMode::FixedDeadline, at, Some(at), sized(QUEUED_BYTES_MAX)).expect("there is space again");
     clients.answer(large, ClientAnswer::Full);
     assert!(clients.can_admit_write(|_| true));
 }
@@ -158,7 +165,7 @@ fn a_burst_in_two_waves_is_no_overload() {
     for second in 1..=50 {
         let now = start + second * SECOND;
         for _ in 0..[(1, 10), (5, 40)].iter().find(|(at, _)| *at == second).map_or(0, |(_, count)| *count) {
-            clients.insert(WaitMode::Detached, now + 100 * SECOND, Some(now), 1).unwrap();
+            clients.insert(WaitMode::Detached, now + 100 * SECOND, Some(now), sized(1)).unwrap();
         }
         assert!(clients.try_admit(second.into(), now).is_some(), "{second}");
     }
@@ -198,7 +205,8 @@ impl SlowNode {
 
     fn admits_bytes(&mut self, bytes: usize, queued: u32, now: u32) -> bool {
         let end = self.at(queued + 4);
-        let (number, answer) = self.clients.insert(sliding_until(end), end, Some(self.at(queued)), bytes).unwrap();
+        let (number, answer) =
+            self.clients.insert(sliding_until(end), end, Some(self.at(queued)), sized(bytes)).unwrap();
         self.answers.push(answer);
         self.clients.try_admit(number, self.at(now)).is_some()
     }
@@ -288,7 +296,7 @@ fn a_timeout_sheds_no_writes_that_are_much_smaller_or_have_more_time() {
     assert!(node.admits_bytes(100, 5, 6));
     let end = node.at(11);
     let (patient, _answer) =
-        node.clients.insert(sliding_until(end), end, Some(node.at(5)), SlowNode::WRITE_BYTES).unwrap();
+        node.clients.insert(sliding_until(end), end, Some(node.at(5)), sized(SlowNode::WRITE_BYTES)).unwrap();
     assert!(node.clients.try_admit(patient, node.at(6)).is_some());
 }
 
