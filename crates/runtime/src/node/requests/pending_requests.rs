@@ -363,9 +363,10 @@ impl<M: Hosted> RequestTable<M> {
         let is_half_over = |end: Instant| since + (end - since) / 2 <= now;
         let WaitMode::Sliding(sliding) = write.waiter else { return is_half_over(write.deadline) };
         // Estimate how long this write would take from how long the replica has already been
-        // working on its oldest unanswered write.
+        // working on its oldest unanswered write. Even on an idle replica, it takes a round.
         let oldest = || self.waiting.values().find(|it| it.queued_at.is_some()).and_then(|it| it.admitted_at);
-        is_half_over(sliding.limit) && oldest().is_some_and(|at| now + (now - at) * 3 / 2 >= sliding.limit)
+        let needed = || oldest().map_or(Duration::ZERO, |at| (now - at) * 3 / 2).max(self.timeouts.round);
+        is_half_over(sliding.limit) && now + needed() >= sliding.limit
     }
 
     fn remove(&mut self, number: u64) -> Option<PendingRequest<M>> {

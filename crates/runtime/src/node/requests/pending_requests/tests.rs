@@ -223,6 +223,17 @@ impl SlowNode {
 }
 
 #[test]
+fn a_delayed_write_is_refused_if_less_than_a_round_is_left() {
+    for (left_ms, is_admitted) in [(90, false), (110, true)] {
+        let node = SlowNode::new();
+        let end = node.at(4);
+        let (number, _answer) = node.clients.insert(sliding_until(end), end, Some(node.start), sized(1)).unwrap();
+        let admitted = node.clients.try_admit(number, end - Duration::from_millis(left_ms));
+        assert_eq!(admitted.is_some(), is_admitted, "with {left_ms} ms left");
+    }
+}
+
+#[test]
 fn a_write_that_has_timed_out_keeps_its_budget_until_a_later_barrier_ends() {
     let mut node = SlowNode::new();
     assert!(node.admits(0, 0));
