@@ -37,6 +37,7 @@ mod counts;
 mod kv;
 mod laws;
 pub(crate) mod mvcc;
+mod mvcc_memory;
 #[doc(hidden)]
 pub mod readable;
 mod serials;
@@ -246,6 +247,13 @@ pub trait Hosted: StateMachine {
     #[doc(hidden)]
     fn space_overhead_bytes(_command: &Self::Command) -> usize {
         0
+    }
+
+    /// Whether a backup would still fit the cluster's memory quota if each of `writers` nodes added
+    /// a command like this one to `state`.
+    #[doc(hidden)]
+    fn has_memory_for_all_writers(_state: &Executor<Self>, _command: &Self::Command, _writers: u64) -> bool {
+        true
     }
 
     /// Returns the serialized table of users and permissions, with a version that rises when the

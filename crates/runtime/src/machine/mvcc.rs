@@ -5,15 +5,15 @@
 //! implementation for [`Kv`]. A node therefore keeps its old on-disk format until the feature level
 //! is raised.
 
+use super::mvcc_memory::{added_footprint, fits_for_all_writers, value_bytes_in_memory};
 use super::users::peer_token;
 use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shorten_key};
 use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
 use paxos_model::mvcc::{
-    AlarmKind, Command, Item, ItemKey, LEASE_AGES_PER_REPORT_MAX, Maintenance, MemoryFootprint, Mvcc, Operation,
-    Position, Query, REQUEST_OVERHEAD_BYTES_MAX, Record, Request, RequestLimits, TableItem, Users,
-    extra_memory_to_delete_key,
+    AlarmKind, Command, Item, ItemKey, LEASE_AGES_PER_REPORT_MAX, Maintenance, Mvcc, Position, Query,
+    REQUEST_OVERHEAD_BYTES_MAX, RequestLimits, TableItem, Users,
 };
 use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
@@ -43,12 +43,6 @@ pub(crate) fn restore_memory_limit(quota: u64) -> u64 {
 /// that a restore that has passed the check can finish.
 fn restore_memory_ceiling(quota: u64) -> u64 {
     quota.saturating_add(quota / 4)
-}
-
-/// Returns how many bytes of values fit into `memory_bytes`. A [`MemoryFootprint`] counts a quarter
-/// more than the size of a value.
-fn value_bytes_in_memory(memory_bytes: u64) -> u64 {
-    memory_bytes / 5 * 4
 }
 
 impl Hosted for Mvcc {
@@ -188,31 +182,17 @@ impl Hosted for Mvcc {
         command.released().map_or_else(|| Mvcc::size(command), |command| Kv::memory(&command))
     }
 
-    /// Counts each put as a new key. A key costs more in memory than on disk or in etcd's units, so
-    /// this covers all three limits.
+    /// A key costs more in memory than on disk or in etcd's units, so this covers all three limits.
     fn space_overhead_bytes(command: &Command) -> usize {
-        let mut footprint = MemoryFootprint::default();
-        let mut add_key = |key: &[u8]| {
-            footprint.add_memory_of_record(&Record::default());
-            footprint.deletion += extra_memory_to_delete_key(key);
-        };
-        match command {
-            Command::Write { puts, .. } => puts.iter().for_each(|put| add_key(put.key.as_bytes())),
-            Command::Call(call) => match &call.request {
-                Request::Write(write) => add_key(&write.key),
-                Request::Txn(txn) => {
-                    for operation in txn.all_operations() {
-                        if let Operation::Put(put) = operation {
-                            add_key(&put.key);
-                        }
-                    }
-                }
-                Request::Grant { .. } => footprint.add_memory_of_leases(1),
-                _ => {}
-            },
-            _ => {}
-        }
-        value_bytes_in_memory(footprint.data + footprint.deletion) as usize
+        let added = added_footprint(command);
+        (value_bytes_in_memory(added.data + added.deletion) as usize).saturating_sub(Mvcc::size(command))
+    }
+
+    fn has_memory_for_all_writers(state: &Executor<Mvcc>, command: &Command, writers: u64) -> bool {
+        Mvcc::cluster_memory_quota(state).is_none_or(|quota| {
+            let present = state.machine.memory_footprint();
+            fits_for_all_writers(present, added_footprint(command), writers, restore_memory_limit(quota))
+        })
     }
 
     fn permissions(&self) -> PermissionsRecord {

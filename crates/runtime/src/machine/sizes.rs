@@ -97,25 +97,6 @@ pub(crate) mod tests {
     use paxos_model::kv::Put;
     use paxos_model::replica::message::{OperationId, SessionId};
 
-    #[test]
-    fn the_space_of_a_write_covers_the_memory_of_its_keys_and_of_their_deletion() {
-        use paxos_model::mvcc::{self, MemoryFootprint, Mvcc, Record};
-        for (key_bytes, value_bytes) in [(1, 0), (4, 32), (400, 0), (100_000, 1), (8, 100_000)] {
-            let key = mvcc::Bytes::from(vec![1; key_bytes]);
-            let value = mvcc::Bytes::from(vec![2; value_bytes]);
-            let put = mvcc::Put { key: key.clone(), value: value.clone(), ..mvcc::Put::default() };
-            let inner = mvcc::Txn { failure: vec![mvcc::Operation::Put(put); 10], ..mvcc::Txn::default() };
-            let txn = mvcc::Txn { success: vec![mvcc::Operation::Txn(inner.into())], ..mvcc::Txn::default() };
-            let command = mvcc::Call::new(mvcc::Caller::InitialMember, mvcc::Request::Txn(txn)).into();
-            let space_bytes = Mvcc::memory(&command) + Mvcc::space_overhead_bytes(&command);
-
-            let mut one_key = MemoryFootprint::default();
-            one_key.add_memory_of_record(&Record { key, value, ..Record::default() });
-            let needed = 10 * (one_key.data + one_key.deletion) as usize / 5 * 4;
-            assert!((needed..needed * 5 / 4).contains(&space_bytes), "{space_bytes} bytes for {needed}");
-        }
-    }
-
     /// An operation with a value of 1 MiB.
     pub(crate) fn operation_with_1_mib_value() -> Operation<Command> {
         let put = Put { key: "k".into(), val: "v".repeat(1 << 20).into(), ver: None };

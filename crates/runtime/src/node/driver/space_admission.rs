@@ -109,18 +109,22 @@ impl<M: Hosted> ReplicaDriver<M> {
         let space_bytes = bytes + M::space_overhead_bytes(command) as u64;
         let fits = !lacks_memory
             && bytes < self.space.free_bytes().min(at_quorum)
-            && space_bytes < self.share_of_free_memory();
+            && self.fits_share_of_memory(command, space_bytes);
         if fits {
             self.space_admission.admitted_since_tick += space_bytes;
         }
         fits
     }
 
-    /// Returns the most memory that one write may add to the data, while every other member admits
-    /// one too. Many or long keys take far more of it than their size.
-    fn share_of_free_memory(&self) -> u64 {
+    /// Whether the memory quota holds `command`, even if every other member admits one like it.
+    /// Many or long keys take far more memory than their size.
+    fn fits_share_of_memory(&self, command: &M::Command, space_bytes: u64) -> bool {
         let SpaceAdmission { free_memory_bytes, members, .. } = self.space_admission;
-        if self.request_constraints.awaits_restore { u64::MAX } else { value_share_bytes(free_memory_bytes, members) }
+        // The first test is quick, and passes almost all writes. It is too strict to refuse one,
+        // because it adds the memory for deleting keys even where that is not the scarce part.
+        space_bytes < value_share_bytes(free_memory_bytes, members)
+            || self.request_constraints.awaits_restore
+            || M::has_memory_for_all_writers(self.applied(), command, members)
     }
 
     /// Whether this node, if it leads, proposes no values of other nodes. Beyond its quota it still
