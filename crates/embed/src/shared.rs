@@ -276,8 +276,6 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
         fn is_allowed_at(place: &M::Place, item: Option<&M::Item>) -> bool = M::is_allowed_at(place, item);
         fn memory(sized: &Self::Command) -> usize = Self::cached_command_sizes(sized).in_memory;
         fn space_overhead_bytes(sized: &Self::Command) -> usize = M::space_overhead_bytes(&sized.command);
-        fn has_memory_for_all_writers(state: &Executor<Self>, sized: &Self::Command, writers: u64) -> bool =
-            Self::unwrap_state_if_built_in(state).is_none_or(|state| M::has_memory_for_all_writers(&state, &sized.command, writers));
         fn request_constraints(state: &Executor<Self>) -> RequestConstraints = Self::unwrap_state_if_built_in(state).as_ref().map(M::request_constraints).unwrap_or_default();
         fn is_fit_to_vote(state: &Executor<Self>, learner: Id) -> bool =
             Self::unwrap_state_if_built_in(state).is_none_or(|state| M::is_fit_to_vote(&state, learner));

@@ -157,8 +157,25 @@ fn a_memory_quota_that_concurrent_tiny_puts_have_filled_restores() {
 }
 
 #[test]
+#[ignore = "takes long: `.ci/run slow`"]
 fn a_memory_quota_that_concurrent_puts_of_long_keys_have_filled_restores() {
-    assert_filled_memory_restores(200, 12, 11, 128 << 10);
+    assert_filled_memory_restores(300, 300, 128, 2000);
+}
+
+#[test]
+fn a_small_memory_quota_takes_transactions_of_long_keys_and_their_overwrites() {
+    let mut cluster = Cluster::new(3, &[("request_timeout_ms", json!(60_000))]);
+    (0..3).for_each(|node| cluster.init(node));
+    (0..3).for_each(|node| cluster.start_with(node, &["--memory-max-mib=128"]));
+    (0..3).for_each(|node| crate::levels::until_ready(&cluster, node));
+    let client = Client::at(&cluster.http_addresses[0]);
+    let put = |key: usize| message().with(2, message().with(2, message().with(1, format!("{key:010000}"))));
+    // The quota holds nine of these transactions.
+    for number in (0..8).chain([0]) {
+        let puts = (128 * number..128 * (number + 1)).flat_map(|key| put(key).0);
+        client.call("/etcdserverpb.KV/Txn", Message(puts.collect())).unwrap();
+    }
+    assert_eq!(count_keys(&cluster), 8 * 128);
 }
 
 #[test]

@@ -249,13 +249,6 @@ pub trait Hosted: StateMachine {
         0
     }
 
-    /// Whether a backup would still fit the cluster's memory quota if each of `writers` nodes added
-    /// a command like this one to `state`.
-    #[doc(hidden)]
-    fn has_memory_for_all_writers(_state: &Executor<Self>, _command: &Self::Command, _writers: u64) -> bool {
-        true
-    }
-
     /// Returns the serialized table of users and permissions, with a version that rises when the
     /// table changes. A node publishes the table to its request handlers before it answers any
     /// request, so that a read is authorized against the same state that answers it. This is called

@@ -5,7 +5,7 @@
 //! implementation for [`Kv`]. A node therefore keeps its old on-disk format until the feature level
 //! is raised.
 
-use super::mvcc_memory::{added_footprint, fits_for_all_writers, value_bytes_in_memory};
+use super::mvcc_memory::{added_footprint, value_bytes_in_memory};
 use super::users::peer_token;
 use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shorten_key};
 use paxos_model::kv::{Kv, Versioned};
@@ -186,13 +186,6 @@ impl Hosted for Mvcc {
     fn space_overhead_bytes(command: &Command) -> usize {
         let added = added_footprint(command);
         (value_bytes_in_memory(added.data + added.deletion) as usize).saturating_sub(Mvcc::size(command))
-    }
-
-    fn has_memory_for_all_writers(state: &Executor<Mvcc>, command: &Command, writers: u64) -> bool {
-        Mvcc::cluster_memory_quota(state).is_none_or(|quota| {
-            let present = state.machine.memory_footprint();
-            fits_for_all_writers(present, added_footprint(command), writers, restore_memory_limit(quota))
-        })
     }
 
     fn permissions(&self) -> PermissionsRecord {

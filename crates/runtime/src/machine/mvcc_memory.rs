@@ -1,5 +1,5 @@
 //! Estimates how much of the memory quota a command of [`Mvcc`](paxos_model::mvcc::Mvcc) takes once
-//! it is applied. Admission uses this to keep the data within what a restore accepts.
+//! it is applied. Admission uses this to limit the writes in flight.
 
 use paxos_model::mvcc::{Command, MemoryFootprint, Operation, Record, Request, extra_memory_to_delete_key};
 
@@ -10,6 +10,8 @@ pub(super) fn value_bytes_in_memory(memory_bytes: u64) -> u64 {
 }
 
 /// Returns the most memory that `command` adds: as if every put of every branch created a key.
+///
+/// That is far too much for overwrites, so the estimate may delay a write, but must not refuse one.
 pub(super) fn added_footprint(command: &Command) -> MemoryFootprint {
     let mut footprint = MemoryFootprint::default();
     let mut add_key = |key: &[u8], value: &[u8]| {
@@ -37,24 +39,10 @@ pub(super) fn added_footprint(command: &Command) -> MemoryFootprint {
     footprint
 }
 
-/// Whether the `present` data stays within `quota` if each of `writers` nodes adds `added` at the
-/// same time. A fifth of the free memory is left for the small writes in flight.
-pub(super) fn fits_for_all_writers(present: MemoryFootprint, added: MemoryFootprint, writers: u64, quota: u64) -> bool {
-    let of_all_writers = |bytes: u64| bytes * writers * 5 / 4;
-    let grown = MemoryFootprint {
-        data: present.data + of_all_writers(added.data),
-        deletion: present.deletion + of_all_writers(added.deletion),
-    };
-    !grown.is_at_data_memory_limit(quota)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::mvcc::restore_memory_limit;
     use paxos_model::mvcc::{Bytes, Call, Caller, Put, Txn};
-
-    const MIB: u64 = 1 << 20;
 
     /// Returns a transaction whose puts are in the second branch of a nested one.
     fn nested_puts(count: usize, key_bytes: usize, value_bytes: usize) -> Command {
@@ -74,27 +62,5 @@ mod tests {
             (0..10).for_each(|_| stored.add_memory_of_record(&record));
             assert_eq!(added_footprint(&nested_puts(10, key_bytes, value_bytes)), stored);
         }
-    }
-
-    #[test]
-    fn the_longest_transaction_fits_a_small_quota_unless_the_data_is_near_a_limit() {
-        let added = added_footprint(&nested_puts(65_536, 7, 1));
-        let fits = |data_mib: u64, deletion_mib: u64| {
-            let present = MemoryFootprint { data: data_mib * MIB, deletion: deletion_mib * MIB };
-            fits_for_all_writers(present, added, 3, restore_memory_limit(256 * MIB))
-        };
-        assert!(fits(0, 0) && fits(13, 0));
-        assert!(!fits(10, 20), "too little memory would remain to delete all keys");
-        assert!(!fits(120, 0));
-    }
-
-    #[test]
-    fn tiny_puts_also_count_against_the_limit_that_large_values_have_nearly_reached() {
-        let added = added_footprint(&nested_puts(65_536, 7, 1));
-        let fits = |data_mib: u64| {
-            let present = MemoryFootprint { data: data_mib * MIB, deletion: 0 };
-            fits_for_all_writers(present, added, 3, 2048 * MIB)
-        };
-        assert!(fits(960) && !fits(980));
     }
 }

@@ -106,25 +106,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.free_at_quorum = Some(at_quorum);
         let lacks_memory = self.request_constraints.lacks_memory || self.pressure == MemoryPressure::Exhausted;
         let bytes = M::size(command) as u64;
-        let space_bytes = bytes + M::space_overhead_bytes(command) as u64;
-        let fits = !lacks_memory
-            && bytes < self.space.free_bytes().min(at_quorum)
-            && self.fits_share_of_memory(command, space_bytes);
+        let fits = !lacks_memory && bytes < self.space.free_bytes().min(at_quorum);
         if fits {
-            self.space_admission.admitted_since_tick += space_bytes;
+            self.space_admission.admitted_since_tick += bytes + M::space_overhead_bytes(command) as u64;
         }
         fits
-    }
-
-    /// Whether the memory quota holds `command`, even if every other member admits one like it.
-    /// Many or long keys take far more memory than their size.
-    fn fits_share_of_memory(&self, command: &M::Command, space_bytes: u64) -> bool {
-        let SpaceAdmission { free_memory_bytes, members, .. } = self.space_admission;
-        // The first test is quick, and passes almost all writes. It is too strict to refuse one,
-        // because it adds the memory for deleting keys even where that is not the scarce part.
-        space_bytes < value_share_bytes(free_memory_bytes, members)
-            || self.request_constraints.awaits_restore
-            || M::has_memory_for_all_writers(self.applied(), command, members)
     }
 
     /// Whether this node, if it leads, proposes no values of other nodes. Beyond its quota it still
