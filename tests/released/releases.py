@@ -50,15 +50,16 @@ def released_programs(commit: str) -> Path:
     return directory / "debug"
 
 
-def pack(samples: Path, commit: str) -> None:
-    """Writes a directory to the archive of a release, without owners and times."""
+def pack(samples: Path, name: str) -> None:
+    """Writes a directory to the archive `name`, without owners and times."""
 
     def anonymous(file: tarfile.TarInfo) -> tarfile.TarInfo:
         file.uid = file.gid = file.mtime = 0
         file.uname = file.gname = ""
         return file
 
-    archive = ROOT / "tests/data/released" / f"{commit}.tar.xz"
+    archive = ROOT / "tests/data/released" / f"{name}.tar.xz"
+    archive.parent.mkdir(exist_ok=True)
     with tarfile.open(archive, "w:xz", preset=9) as packed:
         packed.add(samples, ".", filter=anonymous)
     print(f"{archive}: {archive.stat().st_size} bytes")
