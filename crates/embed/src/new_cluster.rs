@@ -77,6 +77,8 @@ impl<M: Hosted> Node<M> {
     /// The node keeps its number, and the survivor's data is not modified. If `address` is the
     /// survivor's address, the survivor's directory is marked so that no node can start on it
     /// again. Members of the old cluster that connect to the new node then stop voting and serving.
+    /// So the call fails if the members that answer form a majority with the survivor, or if one of
+    /// them has more data.
     pub async fn recover(
         config: &Config,
         survivor: impl AsRef<Path>,
@@ -110,6 +112,10 @@ impl<M: Hosted> Node<M> {
                 )));
             }
         };
+        let listed = Vec::from_iter(config.addresses.iter().take(initial_members).map(String::as_str));
+        old.refuse_if_cluster_runs(&[address], &listed, &Options::from(&config.options))
+            .await
+            .map_err(|why| StartError::Config(format!("nothing was changed: {why}")))?;
         let id = Id::from(old.identity.node as usize);
         let mut state = old.replica.recover(id, old.replica.treat_votes_as_decided(id, old.stored.clone()));
         // Drop all sessions. Their clients ran in the processes of the old nodes, which have

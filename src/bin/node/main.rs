@@ -237,8 +237,9 @@ enum NodeCommand {
     },
     /// Creates a new cluster from one node's data, after a majority is permanently lost.
     ///
-    /// The old data stays as it is. Stop all nodes of the old cluster first. Without
-    /// --accept-lost-writes, it only shows what the node has, and prints the next command.
+    /// The old data stays as it is. The command refuses while a majority of the old cluster
+    /// answers. Without --accept-lost-writes, it only shows what the node has, and prints the next
+    /// command.
     Recover {
         /// The configuration file; or the data directory of a node that joined without one.
         from: PathBuf,

@@ -2,20 +2,21 @@
 //! lost. That node is called the survivor.
 //!
 //! The old data is not modified. The new cluster gets a different name, so that no node of the old
-//! cluster can take part in it. Old nodes that connect to the new cluster are fenced.
+//! cluster can take part in it. Old nodes that connect to the new cluster are fenced, so the
+//! command first asks them whether they still run.
 
 mod commands;
 
 use super::recovered_members::{self, Addresses};
 use crate::daemon::directory::{
-    DataDirectoryInspection, DirectoryPlanInputs, OldStore, Settings, StorePaths, apply, inspect_data_directory,
+    DataDirectoryInspection, DirectoryPlanInputs, OldStore, Settings, StorePaths, Takeover, apply,
+    inspect_data_directory,
 };
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{LastStartOptions, absolute_or_unchanged};
 use crate::join_command::{option, shell_quote};
 use crate::transport::pins::{fence_in, joined_existing_cluster, last_configured_peer_address};
 use commands::RecoveredNodeCommands;
-use futures_util::FutureExt;
 use paxos_model::mvcc::RevisionBumpOptions;
 use paxos_model::storage::planner::{Outcome, Refusal, Request, plan};
 use paxos_runtime::options::{Options, split_host_port};
@@ -107,6 +108,15 @@ impl RecoverArguments {
     /// Prints a summary of the survivor's data, and creates the new cluster from it if the operator
     /// has accepted the loss of writes.
     pub fn run(&self, jump: RevisionBumpOptions) -> Result<(), String> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        let runtime = runtime.map_err(|error| format!("cannot start: {error}"))?;
+        let ended = runtime.block_on(self.recover(jump));
+        // A thread may still be in a DNS lookup for a lost host, which cannot be cancelled.
+        runtime.shutdown_background();
+        ended
+    }
+
+    async fn recover(&self, jump: RevisionBumpOptions) -> Result<(), String> {
         let SurvivingNode { config, data, started } = self.locate_survivor()?;
         let target = self.resolve_recovery_target(&data)?;
         if is_same_file(&target.new_data, &data) {
@@ -131,7 +141,14 @@ impl RecoverArguments {
         print_survivor_summary(old, &found)?;
         let KnownAddresses { own, previous, lost } = find_known_addresses(old, &found.paths.store, &config);
         let added = recovered_members::parse_added_nodes(&self.add, &own, &lost)?;
+        let new_addresses = Vec::from_iter(added.iter().chain([&own]).map(|it| it.rpc.clone()));
+        let takeover = Takeover {
+            config: &settings.config,
+            new: new_addresses.iter().map(|address| &**address).collect(),
+            listed: settings.config.nodes.iter().map(|node| &*node.rpc).collect(),
+        };
         if plan(request, &found.facts) == Err(Refusal::LossNotAccepted) {
+            takeover.check(old).await?;
             self.print_next_command(if added.is_empty() && !target.is_etcd_member { &lost } else { &added }, jump);
         }
         let plan = found.plan()?;
@@ -166,8 +183,8 @@ impl RecoverArguments {
             new.origin.command = commands.survivor_command();
             new.started = commands.started.clone();
         }
-        let applied = apply(&plan, found, DirectoryPlanInputs { new, ..DirectoryPlanInputs::default() }).now_or_never();
-        applied.expect("the recovery should finish at once, because none of its steps is asynchronous")?;
+        apply(&plan, found, DirectoryPlanInputs { new, takeover: Some(takeover), ..DirectoryPlanInputs::default() })
+            .await?;
         commands.print_start_commands(!added.is_empty())
     }
 

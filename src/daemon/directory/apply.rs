@@ -6,7 +6,7 @@ use super::origin::{ORIGIN_FILE, RecoveryOrigin};
 use super::permissions::{check_permissions, nothing_changed};
 use super::rollback::{Rollback, store_files_in_removal_order};
 use super::space::{check_space_for_import, check_space_for_recovery};
-use super::survivor::RecoveredClusterState;
+use super::survivor::{OldStore, RecoveredClusterState};
 use crate::addresses::NodeSockets;
 use crate::daemon::{files, placeholders};
 use crate::service::revision_jump;
@@ -47,6 +47,7 @@ pub struct DirectoryPlanInputs<'a> {
     /// The disk space, in bytes, that the keys imported from etcd's database or snapshot may need.
     pub seed_bytes: u64,
     pub solo_restore: Option<SingleMemberRestore<'a>>,
+    pub takeover: Option<Takeover<'a>>,
     /// The directories in which the start creates files after the plan has been executed.
     pub other_directories: Vec<PathBuf>,
 }
@@ -58,6 +59,28 @@ pub struct SingleMemberRestore<'a> {
     /// The peer addresses of the other initial members. The start is refused if one of them
     /// answers.
     pub left_out: Vec<String>,
+}
+
+/// Describes the cluster that takes the place of the survivor's.
+pub struct Takeover<'a> {
+    /// The options with the certificates for calling the old members.
+    pub config: &'a Options,
+    /// The peer addresses of the new cluster's nodes.
+    pub new: Vec<&'a str>,
+    /// The peer addresses of the old cluster's initial members, if they are known.
+    pub listed: Vec<&'a str>,
+}
+
+impl<'a> Takeover<'a> {
+    /// Describes the start of node `index` of `config`.
+    pub fn by_node(config: &'a Options, index: usize) -> Takeover<'a> {
+        Takeover { config, new: vec![&config.nodes[index].rpc], listed: Vec::new() }
+    }
+
+    /// Fails if the cluster of the `old` store still runs.
+    pub async fn check(&self, old: &OldStore) -> Result<(), String> {
+        old.refuse_if_cluster_runs(&self.new, &self.listed, self.config).await.map_err(nothing_changed)
+    }
 }
 
 /// The state of a plan while it is being executed.
@@ -142,6 +165,11 @@ impl PlanExecution<'_> {
                     }
                 };
                 checked.map_err(nothing_changed)?
+            }
+            Precondition::OldClusterIsLost => {
+                let known = self.inputs.takeover.as_ref().zip(self.found.old.as_ref());
+                let (takeover, old) = known.expect("the old store and its successor should be known in a recovery");
+                takeover.check(old).await?
             }
             Precondition::NoOtherInitialMember => {
                 let known = self.inputs.solo_restore.as_ref().zip(self.sockets.as_ref());

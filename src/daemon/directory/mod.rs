@@ -18,7 +18,7 @@ mod rollback;
 mod space;
 mod survivor;
 
-pub use apply::{DirectoryPlanInputs, SingleMemberRestore, StartPreflightFuture, apply};
+pub use apply::{DirectoryPlanInputs, SingleMemberRestore, StartPreflightFuture, Takeover, apply};
 pub use etcd_files::{EtcdData, EtcdDirectory};
 pub use inspect::{DataDirectoryInspection, StorePaths, has_store, inspect_data_directory};
 pub(crate) use permissions::nothing_changed;
@@ -75,5 +75,6 @@ pub async fn retire_old_data_directory(
     if found.built.as_ref().is_some_and(|it| (&it.identity.cluster, it.identity.node) != (&config.cluster, number)) {
         return Ok(());
     }
-    apply(&plan, found, DirectoryPlanInputs { start: Some(start), ..DirectoryPlanInputs::default() }).await
+    let takeover = Some(Takeover::by_node(config, index));
+    apply(&plan, found, DirectoryPlanInputs { start: Some(start), takeover, ..DirectoryPlanInputs::default() }).await
 }

@@ -7,8 +7,8 @@ use super::flags::Flags;
 use super::options::ConfigFromFlags;
 use super::{bootstrap_marker, founder, security, urls};
 use crate::daemon::directory::{
-    DirectoryPlanInputs, RecoveredClusterState, Settings, StorePaths, apply, has_store, inspect_data_directory,
-    may_retire_old_data_directory, retire_old_data_directory,
+    DirectoryPlanInputs, RecoveredClusterState, Settings, StorePaths, Takeover, apply, has_store,
+    inspect_data_directory, may_retire_old_data_directory, retire_old_data_directory,
 };
 use crate::daemon::serve::{LocalNodeId, SafetyOverrides, check_start_preconditions};
 use crate::daemon::spare_bootstrap;
@@ -115,6 +115,7 @@ pub(crate) async fn prepare_data_directory(
         bootstrap: bytes,
         seed_bytes,
         solo_restore: Some(crate::daemon::directory::SingleMemberRestore { config: &config, left_out }),
+        takeover: Some(Takeover::by_node(&config, local_node.index())),
         other_directories,
     };
     apply(&plan, found, inputs).await?;

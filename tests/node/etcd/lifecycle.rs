@@ -5,6 +5,7 @@
 
 use super::swap::{Members, assert_refused};
 use crate::access::security::{create_certificates, tls};
+use paxos_harness::programs::copy_data;
 use paxos_harness::programs::workspace;
 use paxos_harness::{Cluster, request, until};
 use serde_json::json;
@@ -97,10 +98,26 @@ fn a_cluster_grows_although_force_new_cluster_is_still_set() {
     members.restart(1, &list, &["--data-dir=added", FORCE[0]]);
     members.until_listed(0, &[0, 1]);
 
-    // The second start recovers again, and the last one finds a cluster of one.
-    [&[], FORCE, &[], FORCE].into_iter().for_each(|flags| members.restart(0, &list, flags));
+    // The first start recovers again, and the last one finds a cluster of one.
+    members.restart(0, &list, &[]);
+    members.cluster.kill(1);
+    [FORCE, &[], FORCE].into_iter().for_each(|flags| members.restart(0, &list, flags));
     members.until_listed(0, &[0]);
     assert!(members.has_key(0, "old") && !members.path("m0.etcd/member/before-recovery-3").exists());
+}
+
+#[test]
+fn force_new_cluster_is_refused_beside_a_running_majority_except_on_a_copy() {
+    let (mut members, list) = Members::start_with_data(3);
+    members.cluster.kill(0);
+    assert_refused(members.command(0, &list, FORCE), "has not lost its majority");
+    copy_data(&members.path("m0.etcd"), &members.path("copy"));
+    members.start(0, &list, &[]);
+    members.until_listed(0, &[0, 1, 2]);
+
+    let recover = ["recover", "copy", "--into", "drill", "--accept-lost-writes"];
+    let recovered = members.cluster.node(&recover);
+    assert!(recovered.status.success(), "{recovered:?}");
 }
 
 #[test]
@@ -114,9 +131,11 @@ fn a_start_that_fails_neither_forces_a_cluster_nor_counts_as_the_previous_one() 
         assert_refused(members.command(0, &list, flags), "cannot listen");
         assert_eq!(files(), before);
     };
+    members.cluster.kill(1);
     fail(&mut members, FORCE);
-    members.start(0, &list, &[]);
+    (0..2).for_each(|n| members.start(n, &list, &[]));
     members.until_listed(0, &[0, 1]);
+    members.cluster.kill(1);
     members.restart(0, &list, FORCE);
     fail(&mut members, &[]);
 }

@@ -69,6 +69,42 @@ fn old_nodes_that_return_are_fenced_and_the_old_command_line_starts_nothing() {
 }
 
 #[test]
+fn a_recovery_is_refused_while_the_old_cluster_runs() {
+    let mut cluster = stopped_after_a_write();
+    let command = recover(&cluster);
+    (1..3).for_each(|node| cluster.start(node));
+    write(&cluster, 1, "later");
+    let dry_run = ["recover", "config.json", "0", "--into", "again"];
+    let accepted = [&dry_run[..], &["--accept-lost-writes"]].concat();
+    let first_start = Vec::from_iter(command.split(' ').skip(1));
+    for words in [&dry_run[..], &accepted, &first_start] {
+        let refused = cluster.node(words);
+        let why = text(&refused.stderr);
+        assert!(refused.status.code() == Some(1) && why.contains("has not lost its majority"), "{words:?}: {why}");
+        assert!(!text(&refused.stdout).contains("--accept-lost-writes"));
+    }
+    assert!(!cluster.directory.path().join("again").exists());
+    cluster.start(0);
+    assert_healthy(&cluster, &[0, 1, 2], "later");
+}
+
+#[test]
+fn a_minority_prevents_a_recovery_only_if_it_is_ahead() {
+    let mut cluster = Cluster::started(5, &[]);
+    until_all_voting(&cluster, 5);
+    cluster.kill(0);
+    write(&cluster, 1, "missed");
+    (1..5).for_each(|node| assert!(cluster.terminate(node).success()));
+    cluster.start(1);
+    let refused = cluster.node(&["recover", "config.json", "0", "--into", "new", "--accept-lost-writes"]);
+    assert!(text(&refused.stderr).contains("has writes that this node lacks"), "{refused:?}");
+
+    cluster.kill(1);
+    cluster.start(0);
+    node(&cluster, &["recover", "config.json", "1", "--into", "new", "--accept-lost-writes"]);
+}
+
+#[test]
 fn a_recovery_drill_at_other_addresses_fences_no_node() {
     let mut cluster = stopped_after_a_write();
     let mut command: Vec<String> = recover(&cluster).split(' ').map(str::to_owned).collect();
@@ -105,7 +141,10 @@ fn five_commands_lead_from_one_disk_to_three_voters_with_tls() {
     (0..3).for_each(|node| cluster.init(node));
     (0..3).for_each(|node| cluster.start(node));
     (0..2).for_each(|_| drop(until("a write", || kv(&cluster.http_addresses[0], &["put", "k", "kept"]))));
-    (0..3).for_each(|node| cluster.kill(node));
+    cluster.kill(0);
+    let refused = cluster.node(&["recover", "config.json", "0", "--into", "new"]);
+    assert!(text(&refused.stderr).contains("has not lost its majority"), "{refused:?}");
+    (1..3).for_each(|node| cluster.kill(node));
     (1..3).for_each(|node| fs::remove_dir_all(cluster.data(node)).unwrap());
 
     let asked = cluster.node(&["recover", "config.json", "0", "--into", "new"]);

@@ -67,6 +67,18 @@ async fn a_backup_is_restored_as_a_cluster_that_can_add_members() {
 }
 
 #[tokio::test]
+async fn a_recovery_is_refused_beside_a_running_majority() {
+    let cluster = TestCluster::new(3);
+    let [a, b, _c] = cluster.start().await;
+    write(&a, 0..3).await;
+    a.stop().await.unwrap();
+    write(&b, 3..4).await;
+    let refused = Node::<Shapes>::recover(&cluster.config, cluster.path(0), &cluster.addresses[0], cluster.path("new"));
+    assert!(matches!(refused.await, Err(StartError::Config(why)) if why.contains("has not lost its majority")));
+    assert_eq!(cluster.open(0).await.read(()).await, Ok(4));
+}
+
+#[tokio::test]
 async fn a_survivor_keeps_what_it_has_served_and_fences_the_old_cluster() {
     let cluster = TestCluster::new(3);
     let [a, b, c] = cluster.start().await;

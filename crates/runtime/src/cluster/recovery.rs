@@ -1,6 +1,8 @@
 //! Reads the data directory of a surviving node, from which a recovery creates a new cluster.
 //! [`paxos_model::storage::planner`] decides what is done with the data.
 
+mod survey;
+
 use crate::StoredOf;
 use crate::identity::predecessors::PredecessorFile;
 use crate::machine::Hosted;

@@ -13,12 +13,15 @@
 //!   untouched and can be used again. After it, any later start finishes the operation.
 //! - A new store records its [`Source`], and is used only if that source has not changed.
 //! - A retired store is recovered only if the operator insists.
+//! - No operation ends a cluster that still runs: see [`OldCluster`].
 //! - An ordinary start runs no check, and does not read the store a second time.
 
 mod facts;
+mod old_cluster;
 mod steps;
 
 pub use facts::{DataDirectoryState, EtcdFilesState, NewStoreContents, Request, Source, SurvivingStore};
+pub use old_cluster::{MemberAnswer, OldCluster, OldClusterRuns};
 pub use steps::{DataDirectoryPlan, Outcome, Precondition, Refusal, Step};
 
 use Step::{
@@ -61,7 +64,8 @@ fn plan_recovery(
     let survivor = facts.survivor.as_ref().filter(|it| it.has_data).ok_or(Refusal::NoData)?;
     let is_committed = is_retired_for_new_store(&survivor.source, &facts.new);
     let resumed = DataDirectoryPlan { result: Outcome::Resumed, steps: Vec::new() };
-    let mut steps = vec![Check(Precondition::Permission), Check(Precondition::Space)];
+    let mut steps =
+        vec![Check(Precondition::OldClusterIsLost), Check(Precondition::Permission), Check(Precondition::Space)];
     match &facts.new {
         NewStoreContents::Built { has_run: true, .. } | NewStoreContents::Used { .. } => {
             return Err(Refusal::NewStoreIsUsed);
@@ -106,12 +110,23 @@ fn plan_first_start_after_recovery(facts: &DataDirectoryState) -> Result<DataDir
     // Since the recovery, the surviving node's data directory may have been emptied, or reused for
     // another node.
     let has_survivor = facts.survivor.as_ref().is_some_and(|survivor| Some(survivor.source.disk) == disk);
-    let steps = vec![
+    let mut steps = vec![
         Check(Precondition::Start),
         Check(Precondition::Permission),
         if has_survivor { Retire } else { ForgetSurvivor },
     ];
+    // The old members may have returned since the recovery. Once the survivor is retired for this
+    // store, the old cluster has ended, and they must not keep its successor from starting.
+    if has_survivor && !has_taken_over(facts) {
+        steps.insert(0, Check(Precondition::OldClusterIsLost));
+    }
     Ok(DataDirectoryPlan { result: Outcome::Resumed, steps })
+}
+
+/// Whether an earlier start on the new store has got past the step that commits the recovery.
+fn has_taken_over(facts: &DataDirectoryState) -> bool {
+    let NewStoreContents::Built { command, .. } = facts.new else { return true };
+    facts.survivor.as_ref().is_some_and(|survivor| survivor.source.retired_for == Some(command))
 }
 
 /// Whether the new store may lack writes that were made after it was built. `from` is the state of
@@ -159,6 +174,7 @@ fn plan_start(force_new_cluster: bool, facts: &DataDirectoryState) -> Result<Dat
     }
     let changes_flag = force_new_cluster != facts.had_force_flag;
     let needs = [
+        (Precondition::OldClusterIsLost, result == Outcome::Recovered),
         // Check that the node can start before recording whether `--force-new-cluster` was given.
         // Otherwise a failed start would record the flag, and the next start would ignore the flag
         // as left over.

@@ -43,6 +43,9 @@ pub enum Precondition {
     Space,
     /// No other member of the cluster that was restored from the same snapshot is reachable.
     NoOtherInitialMember,
+    /// The members of the cluster that the operation replaces do not object: see
+    /// [`OldCluster::check`](super::OldCluster::check).
+    OldClusterIsLost,
 }
 
 /// One step of a plan. Each step is durable once it ends. Three steps *commit* an operation, so

@@ -3,6 +3,8 @@
 //! The scopes `storage-operator-*` reach only the files that a few operations leave behind. Here
 //! each fact is drawn by itself, and two stores may differ in any part of their logs.
 
+mod old_cluster;
+
 use super::law::{Law, check_laws};
 use super::probe::Tally;
 use super::standalone::Alone;
@@ -23,10 +25,15 @@ use paxos_model::storage::planner::{
 pub(crate) const SCOPE: Alone = Alone {
     name: "storage-plan-laws",
     description: "Whatever files the planner finds, it checks first, destroys no data, and uses no outdated store.",
-    bounds: "no replicas; not every set of files, but 40,000 seeded ones, with up to 3 votes in a store",
+    bounds: "no replicas; not every set of files, but 40,000 seeded ones, with up to 3 votes in a store; every state of 4 other members",
     default: true,
     property: "storage-as-specified",
-    explore: || Tally::run(|tally| check_laws(tally, LAWS, (0..40_000).map(Planned::new), Planned::story)),
+    explore: || {
+        Tally::run(|tally| {
+            check_laws(tally, LAWS, (0..40_000).map(Planned::new), Planned::story)?;
+            old_cluster::check(tally)
+        })
+    },
 };
 
 /// The digest of the command that starts the new store.
@@ -43,6 +50,11 @@ const LAWS: &[Law<Planned>] = &[
     ("a start commits an operation only if the node can start and may write", |it| {
         it.has_any(&[MoveOldStoreAside, ActivateNewStore, BlockEtcd, Retire])
             .then(|| it.has(Check(Precondition::Start)) && it.has(Check(Precondition::Permission)))
+    }),
+    ("the old members are asked exactly before a cluster is built from a survivor, or takes its place", |it| {
+        let is_unused = matches!(it.facts.new, NewStoreContents::Built { .. });
+        let takes_over = it.has(Retire) && is_unused && it.survivor.retired_for != Some(COMMAND);
+        it.plan.is_ok().then(|| it.has(Check(Precondition::OldClusterIsLost)) == (it.has(FillNewStore) || takes_over))
     }),
     ("a start records its flag last, and a changed one only if the node can start and may write", |it| {
         let Request::Start { force_new_cluster } = it.request else { return None };

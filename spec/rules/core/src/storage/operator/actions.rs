@@ -121,6 +121,7 @@ impl fmt::Display for Fault {
             Fault::Lacks(Precondition::Permission) => ", as a user who may write only some of the files",
             Fault::Lacks(Precondition::Space) => ", without space for a second store",
             Fault::Lacks(Precondition::NoOtherInitialMember) => ", beside another initial member",
+            Fault::Lacks(Precondition::OldClusterIsLost) => ", while the old cluster runs",
             Fault::StillRuns => ", while the node still runs",
             Fault::StoreIsMounted => ", with a disk mounted at `member/paxos`",
             Fault::KilledAfter(at) => return write!(f, ", killed after step {}", at + 1),
