@@ -120,9 +120,8 @@ impl<M: Hosted> Handle<M> {
     }
 
     /// Adds a member like [`Handle::add`], to replace member `number`, which may have lost its
-    /// disk. The old member is removed once the new one votes. If the old member is down, the new
-    /// member may use the old member's address. A member that stays a learner has no vote to pass
-    /// on: [`remove`](Handle::remove) it, and call [`Handle::add_learner`].
+    /// disk. The new member inherits its role. A voter is removed once the new member votes, and a
+    /// learner at once. If the old member is down, the new member may use the old member's address.
     pub async fn replace(&self, number: u64, address: &str) -> Result<Ticket, Error> {
         self.add_member(address, Promotion::Replaces(node_id(number))).await
     }
@@ -152,7 +151,7 @@ impl<M: Hosted> Handle<M> {
             .change_members(&Desired::Add { rpc: address.into(), http: String::new(), is_told: false, promotion })
             .await?;
         let is_initial = settings.registration(node).is_some_and(|known| known.promotion == Promotion::Never);
-        if is_initial && promotion != Promotion::Never {
+        if is_initial && promotion == Promotion::Votes {
             let number = usize::from(node);
             return Err(Error::NotDone(format!(
                 "cannot add a member, because node {number} has this address. If that node has lost its disk, call \
@@ -172,18 +171,20 @@ impl<M: Hosted> Handle<M> {
         })
     }
 
-    /// Fails if adding a member would give a vote to one that stays a learner, or to its successor.
+    /// Fails if adding a member would give a vote to one that stays a learner.
     async fn refuse_accidental_promotion(&self, address: &str, promotion: Promotion) -> Result<(), Error> {
         self.read(M::probe()).await?;
-        let is_affected = |member: &Member| {
-            member.address == address && promotion != Promotion::Never
-                || promotion == Promotion::Replaces(node_id(member.number))
+        let members = self.members();
+        let gives_vote = match promotion {
+            Promotion::Never => false,
+            Promotion::Votes => true,
+            Promotion::Replaces(old) => members.iter().any(|it| node_id(it.number) == old && !it.stays_learner),
         };
-        let learner = self.members().into_iter().find(|member| member.stays_learner && is_affected(member));
+        let learner = members.into_iter().find(|it| gives_vote && it.stays_learner && it.address == address);
         learner.map_or(Ok(()), |Member { number, .. }| {
             Err(Error::NotDone(format!(
                 "node {number} stays a learner. To make it a voter, call `Handle::promote`. To replace it, call \
-                 `Handle::remove` and then `Handle::add_learner`"
+                 `Handle::replace` with its number"
             )))
         })
     }

@@ -41,9 +41,9 @@ pub(crate) struct NewMember {
     pub(crate) rpc: String,
     /// The address at which clients reach the node. If `None`, it is derived from `rpc`.
     pub(crate) http: Option<String>,
-    /// The role of the node. `None` means voter.
+    /// The role of the node. `None` means voter, or the role of the member that it replaces.
     pub(crate) role: Option<Role>,
-    /// The member to remove once the new node has become a voter.
+    /// The member whose place the new node takes.
     pub(crate) replaces: Option<u64>,
 }
 
@@ -173,19 +173,20 @@ impl ClusterAdmin {
             return Err(Error::invalid_argument("http: the client address must differ from the peer address"));
         }
         let promotion = match (new.replaces, new.role) {
-            (Some(_), Some(Role::Learner)) => {
-                return Err(Error::invalid_argument("a node that replaces another one must be a voter"));
-            }
             (Some(old), _) => Promotion::Replaces(to_node_id(old)),
             (None, Some(Role::Learner)) => Promotion::Never,
             (None, _) => Promotion::Votes,
         };
-        self.prepare_change(
-            context,
-            Desired::Add { rpc: new.rpc, http, is_told: has_explicit_http, promotion },
-            options,
-        )
-        .await
+        let desired = Desired::Add { rpc: new.rpc, http, is_told: has_explicit_http, promotion };
+        let prepared = self.prepare_change(context, desired, options).await?;
+        let role =
+            prepared.desired.role_of_added_member(&self.gate.membership_settings(prepared.common.settings.clone()));
+        if new.role.is_some() && new.role != role {
+            return Err(Error::invalid_argument(
+                "role: a node that replaces another one gets that node's role. Leave out `role`, and change it afterwards",
+            ));
+        }
+        Ok(prepared)
     }
 
     /// Guesses the client address of a new node from its peer address, because a caller of etcd's
@@ -453,7 +454,7 @@ impl ClusterAdmin {
         quorum_check: Option<NewVotersQuorumCheck>,
     ) -> Result<bool, Error> {
         // A dry run does not connect to the new address.
-        let has_probed = !force && !dry_run && self.probe_peer_address(desired, act).await?;
+        let has_probed = !force && !dry_run && self.probe_peer_address(desired, settings, act).await?;
         let Some(voters) = voters_after_operation(settings, act).filter(|_| !force) else { return Ok(has_probed) };
         let is_valid =
             |check: &NewVotersQuorumCheck| check.members == voters && check.checked_at.elapsed() < QUORUM_CHECK_AGE_MAX;
@@ -481,7 +482,12 @@ impl ClusterAdmin {
     /// being changed, the member must answer at the new address. If a node is being added, nothing
     /// may listen at its address: the node has not been started yet, so a listener is some other
     /// process, perhaps a node of another cluster. Returns whether there was an address to check.
-    async fn probe_peer_address(&self, desired: &Desired, act: &Act<Command>) -> Result<bool, Error> {
+    async fn probe_peer_address(
+        &self,
+        desired: &Desired,
+        settings: &Settings,
+        act: &Act<Command>,
+    ) -> Result<bool, Error> {
         let refuse = |why: String| {
             Err(UnavailableReason::WrongAddress
                 .into_error(format!("{why}; nothing was changed, and `force` (--force) skips this check")))
@@ -497,7 +503,9 @@ impl ClusterAdmin {
             }
             // The binary `paxos-etcd` skips this check. A proxy may legitimately listen at the new
             // member's address, and etcd's tools have no option to override a refusal.
-            (Desired::Add { rpc, .. }, Act::ChangeMembers { .. }) if !self.node.deployment.serving.is_like_etcd => {
+            (Desired::Add { rpc, .. }, Act::ChangeMembers { members, .. })
+                if !self.node.deployment.serving.is_like_etcd && members.len() > settings.latest().members.len() =>
+            {
                 match timeout(ADDRESS_PROBE_TIMEOUT + self.node.timeouts().round, resolve_and_connect(rpc, None)).await
                 {
                     Ok(Ok(_)) => refuse(format!(

@@ -126,6 +126,19 @@ fn a_dead_node_is_replaced_and_refused_when_it_returns() {
 }
 
 #[test]
+fn the_successor_of_a_learner_is_a_learner() {
+    let mut cluster = start_registered_cluster(&[]);
+    add_member(&mut cluster, &["add", "--learner"]);
+    cluster.kill(3);
+    let as_voter = json!({"rpc": cluster.address(), "replaces": 3, "role": "voter"});
+    assert_eq!(cluster.ask(0, "POST", "/members", Some(as_voter)).expect("an answer").status, 400);
+    add_member(&mut cluster, &["replace", "3"]);
+    until_ready(&cluster, 4);
+    until_members_settled(&cluster);
+    assert_eq!(roles(&cluster)[3..], [(4, r#""learner""#.to_owned())]);
+}
+
+#[test]
 fn a_leader_that_is_removed_between_two_resend_ticks_hands_over() {
     let cluster = Cluster::started(3, &[("resend_ms", json!(1000)), ("election_timeout_ms", json!([5000, 6000]))]);
     (0..3).for_each(|node| until_ready(&cluster, node));

@@ -19,7 +19,7 @@ async fn a_learner_neither_votes_nor_leads_until_it_is_promoted() {
     );
     assert_eq!(a.move_leader(Some(1)).await, Err(Error::NotDone("node 1 is not a voter".into())));
     assert!(a.demote(0).await.is_err_and(|error| error.to_string().contains("no voter")));
-    for refused in [a.add(&cluster.addresses[1]).await, a.replace(1, &cluster.addresses[2]).await] {
+    for refused in [a.add(&cluster.addresses[1]).await, a.replace(0, &cluster.addresses[1]).await] {
         assert!(refused.is_err_and(|error| error.to_string().contains("node 1 stays a learner")));
     }
 
@@ -32,6 +32,20 @@ async fn a_learner_neither_votes_nor_leads_until_it_is_promoted() {
     assert_eq!(b.move_leader(None).await, Ok(0));
     a.demote(1).await.unwrap();
     assert!(a.members()[1].stays_learner);
+}
+
+#[tokio::test]
+async fn the_successor_of_a_learner_is_a_learner() {
+    let cluster = TestCluster::new(1);
+    let [first] = cluster.start().await;
+    let address = &cluster.addresses[1];
+    first.handle().add_learner(address).await.unwrap();
+    let ticket = first.handle().replace(1, address).await.unwrap();
+    assert_eq!(first.handle().replace(1, address).await.as_ref(), Ok(&ticket));
+    let successor = Node::<Shapes>::join(&cluster.config, ticket, cluster.path(2)).await.unwrap();
+    write(&successor, 0..5).await;
+    let roles = Vec::from_iter(successor.handle().members().iter().map(|it| (it.number, it.stays_learner)));
+    assert_eq!(roles, [(0, false), (2, true)]);
 }
 
 #[tokio::test]

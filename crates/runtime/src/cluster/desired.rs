@@ -19,7 +19,8 @@ use std::collections::BTreeMap;
 #[allow(missing_docs, reason = "the variants explain their fields")]
 pub enum Desired {
     /// Add a member with the peer address `rpc` and the client address `http`. `promotion` says
-    /// whether the new member becomes a voter.
+    /// whether the new member becomes a voter. One that replaces a member inherits that member's
+    /// role.
     Add {
         rpc: String,
         http: String,
@@ -71,6 +72,39 @@ fn was_added_to_replace_node(node: Id, known: &Registration) -> bool {
     known.promotion == Promotion::Replaces(node)
 }
 
+/// If the member `old` is a learner without a vote of its own to pass on, returns its promotion,
+/// which its successor inherits. [`Promotion::Replaces`] would always make the successor a voter.
+fn promotion_to_inherit(settings: &Settings, old: Id) -> Option<Promotion> {
+    let members = &settings.latest().members;
+    let promotion = settings.registration(old).map_or(Promotion::Never, |known| known.promotion);
+    let has_no_vote = match promotion {
+        Promotion::Never => true,
+        Promotion::Votes => false,
+        Promotion::Replaces(other) => members.contains_key(&other),
+    };
+    let has_successor = settings
+        .registered
+        .iter()
+        .any(|(node, known)| members.contains_key(node) && was_added_to_replace_node(old, known));
+    (members.get(&old) == Some(&Role::Learner) && has_no_vote && !has_successor).then_some(promotion)
+}
+
+/// If the learner `old` has been replaced already, returns its successor at the peer address `rpc`.
+/// The log does not record that relation, so any later learner at that address counts.
+fn successor_of_removed_learner(settings: &Settings, old: Id, rpc: &str) -> Option<Id> {
+    let members = &settings.latest().members;
+    if members.contains_key(&old) {
+        return None;
+    }
+    let is_successor = |(node, known): &&(Id, Registration)| {
+        *node > old
+            && *known.rpc == *rpc
+            && members.get(node) == Some(&Role::Learner)
+            && known.promotion != Promotion::Votes
+    };
+    settings.registered.iter().find(is_successor).map(|(node, _)| *node)
+}
+
 fn registration_step(settings: &Settings, node: Id, registration: Registration) -> Step {
     Step::Act(Act::Register { based_on: settings.since, node, registration: registration.into() })
 }
@@ -114,7 +148,20 @@ impl Desired {
                     promotion: *promotion,
                     ..Default::default()
                 };
-                self.plan_member_addition(settings, &members, new, *is_told, is_complete, removal)
+                let plan_addition =
+                    |members, new| self.plan_member_addition(settings, members, new, *is_told, is_complete, removal);
+                let Promotion::Replaces(old) = *promotion else { return plan_addition(&members, new) };
+                if let Some(successor) = successor_of_removed_learner(settings, old, rpc) {
+                    return Step::Done(successor);
+                }
+                let Some(promotion) = promotion_to_inherit(settings, old) else { return plan_addition(&members, new) };
+                // The old learner goes last, so that a repeated request still finds its role.
+                let mut others = members.clone();
+                others.remove(&old);
+                match plan_addition(&others, Registration { promotion, ..new }) {
+                    Step::Done(_) => Desired::Gone(old).plan_member_change(settings, is_complete),
+                    step => step,
+                }
             }
             Desired::Votes(node) => {
                 let known = registration(*node);
@@ -285,6 +332,18 @@ impl Desired {
         settings.registered.iter().filter(is_pending).map(|(node, _)| usize::from(*node) as u64).collect()
     }
 
+    /// Returns the role that the member which this request adds will have in the end.
+    pub fn role_of_added_member(&self, settings: &Settings) -> Option<Role> {
+        let Desired::Add { rpc, promotion, .. } = self else { return None };
+        let inherited = match *promotion {
+            Promotion::Replaces(old) => successor_of_removed_learner(settings, old, rpc)
+                .and_then(|successor| Some(settings.registration(successor)?.promotion))
+                .or(promotion_to_inherit(settings, old)),
+            Promotion::Never | Promotion::Votes => None,
+        };
+        Some(if inherited.unwrap_or(*promotion) == Promotion::Never { Role::Learner } else { Role::Voter })
+    }
+
     /// Returns the number of voters before and after this change.
     pub fn voters(&self, settings: &Settings) -> (usize, usize) {
         let voters = |members: &RolesByMember| members.values().filter(|role| **role == Role::Voter).count();
@@ -304,7 +363,7 @@ impl Desired {
                 };
                 let known = settings.registered.iter().find(is_at_address).map(|(node, _)| *node);
                 let node = known.unwrap_or(settings.next_number.into());
-                if *promotion != Promotion::Never {
+                if self.role_of_added_member(settings) == Some(Role::Voter) {
                     after.insert(node, Role::Voter);
                 }
                 if let Promotion::Replaces(old) = promotion {
@@ -483,7 +542,7 @@ mod tests {
         assert_eq!(cluster.settings().registration(1.into()).map(|of| &*of.http), Some("h:2"));
         let replace = |rpc, old: usize| add(rpc, Promotion::Replaces(old.into()));
         assert!(cluster.carry_out(&replace("a:1", 7)).is_err_and(|why| why.contains("no node 7")), "a known address");
-        assert_eq!(cluster.carry_out(&add("b:1", Promotion::Never)), Ok(2));
+        assert_eq!(cluster.carry_out(&add("b:1", Promotion::Votes)), Ok(2));
         assert_eq!(cluster.carry_out(&replace("b:1", 2)), Ok(3), "the new node has the address of the old one");
         assert_eq!(cluster.carry_out(&replace("b:1", 2)), Ok(3));
         assert!(cluster.carry_out(&replace("c:1", 2)).is_err_and(|why| why.contains("already")));
@@ -493,6 +552,23 @@ mod tests {
         );
         assert_eq!(cluster.carry_out(&Desired::Gone(1.into())), Ok(1));
         assert!(cluster.carry_out(&Desired::Votes(1.into())).is_err_and(|why| why.contains("was removed")));
+    }
+
+    #[test]
+    fn the_successor_of_a_learner_inherits_its_promotion() {
+        for (promotion, voters) in [(Promotion::Never, 3), (Promotion::Replaces(1.into()), 3)] {
+            for address in ["a:1", "b:1"] {
+                let mut cluster = Cluster::new(3);
+                assert_eq!(cluster.carry_out(&add("a:1", promotion)), Ok(3));
+                let replace = add(address, Promotion::Replaces(3.into()));
+                for _repeated in 0..2 {
+                    assert_eq!(replace.voters(cluster.settings()), (3, voters), "{promotion:?} at {address}");
+                    assert_eq!(cluster.carry_out(&replace), Ok(4));
+                    assert_eq!(cluster.settings().registration(4.into()).map(|it| it.promotion), Some(promotion));
+                    assert!(!cluster.settings().latest().members.contains_key(&Id::from(3)));
+                }
+            }
+        }
     }
 
     #[test]
