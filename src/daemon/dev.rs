@@ -1,5 +1,6 @@
 //! `node dev`: runs a whole cluster in one process, to try it out.
 
+use super::directory::has_store;
 use super::output::{self, print_line};
 use super::serve::{
     LocalNodeId, SafetyOverrides, TraceFlags, fit_connections_to_file_limit, open_store, open_trace_files,
@@ -15,6 +16,7 @@ use crate::private_files::create_directory;
 use crate::server::{Server, Sockets};
 use crate::tls::authority::{Authority, Wanted};
 use paxos_runtime::options::{NodeConfig, Options, TlsMode, TlsOptions};
+use paxos_runtime::storage::is_in_use;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -25,6 +27,11 @@ use tokio::net::TcpListener;
 
 /// The address to which `kv` connects by default.
 const DEFAULT_CLIENT_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 4000);
+
+/// The file in the data root that holds the number of nodes. The node directories do not tell it,
+/// because some may have been removed.
+const NODE_COUNT_FILE: &str = "nodes";
+const OTHER_DIRECTORY_HINT: &str = "For a separate cluster, add --data DIR or --temporary";
 
 /// The address at which the nodes listen for clients: the value of `--listen`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -78,7 +85,7 @@ impl ListenAddress {
 /// The flags of `node dev`.
 pub struct DevCluster {
     pub nodes: usize,
-    /// Where the nodes keep their data, if not in a temporary directory.
+    /// Where the nodes keep their data. `None` stands for `--temporary`.
     pub data: Option<PathBuf>,
     pub listen: ListenAddress,
     pub uses_tls: bool,
@@ -105,6 +112,7 @@ impl DevCluster {
             ),
         };
         let root = self.data.clone().or_else(|| temporary.as_ref().map(|dir| dir.path().into())).unwrap_or_default();
+        self.check_node_count(&root)?;
         let mut sockets = Vec::new();
         let mut nodes = Vec::new();
         let mut addresses = Vec::new();
@@ -126,6 +134,12 @@ impl DevCluster {
         let mut config = with_flags(Options::of_nodes(nodes));
         fit_connections_to_file_limit(&mut config, self.nodes)?;
         config.limit_store(self.nodes)?;
+        // Beside a node that has data, an empty directory is a lost disk, and must not bootstrap.
+        let is_first_start = !config.nodes.iter().any(|node| has_store(&node.data));
+        // A second process would replace the certificates and the token of the first.
+        if config.nodes.iter().any(|node| is_in_use(&node.data)) {
+            return Err(format!("{} is in use by another process. {OTHER_DIRECTORY_HINT}", root.display()));
+        }
         let token = self.uses_tls.then(|| enable_tls(&mut config, &root, self.listen.advertised_host())).transpose()?;
         config.validate().map_err(|error| error.to_string())?;
         let metrics = metrics::install()?;
@@ -133,13 +147,18 @@ impl DevCluster {
         for (index, sockets) in sockets.into_iter().enumerate() {
             let local_node = LocalNodeId::InFile(index);
             let trace = open_trace_files(trace, &config, local_node)?;
-            let (store, pins) = open_store(&config, local_node, overrides.allow_network_disk)?;
-            pins.init(false)?;
+            let (store, pins) = open_store(&config, local_node, overrides.allow_network_disk)
+                .map_err(|why| format!("{}. {OTHER_DIRECTORY_HINT}", String::from(why)))?;
+            if is_first_start {
+                pins.init(false)?;
+            }
             servers.push((
                 local_node.number(),
                 start_server(&config, local_node, store, pins, sockets, metrics.clone(), trace)?,
             ));
         }
+        super::files::write(&root.join(NODE_COUNT_FILE), self.nodes.to_string().as_bytes())
+            .map_err(|error| format!("{} cannot be written: {error}", root.display()))?;
         // With TLS, wait until node 0 has activated the administrator token, which it shows by
         // deleting the token file. If activation fails, the node logs the reason.
         let token_activated = async {
@@ -151,7 +170,7 @@ impl DevCluster {
         let print_first_steps = |_: &[(u64, Server)]| {
             self.warn_about_listen_address(addresses[0]);
             if !self.logs_json {
-                self.suggest_first_steps(addresses[0]);
+                self.suggest_first_steps(addresses[0], &root);
             }
             if let Some(token) = token {
                 self.print_credentials(&token, &root, &addresses);
@@ -161,6 +180,20 @@ impl DevCluster {
             .await
             .map(drop)
             .map_err(String::from)
+    }
+
+    /// Fails if `root` has the data of a cluster with another number of nodes.
+    fn check_node_count(&self, root: &Path) -> Result<(), String> {
+        let recorded = std::fs::read_to_string(root.join(NODE_COUNT_FILE))
+            .ok()
+            .and_then(|text| text.parse::<u8>().ok().map(usize::from));
+        match recorded.filter(|count| (0..*count).any(|index| has_store(&root.join(format!("node{index}"))))) {
+            Some(count) if count != self.nodes => Err(format!(
+                "{} has the data of a cluster that runs with --nodes {count}. {OTHER_DIRECTORY_HINT}",
+                root.display()
+            )),
+            _ => Ok(()),
+        }
     }
 
     fn url(&self, address: SocketAddr) -> String {
@@ -192,14 +225,22 @@ impl DevCluster {
 
     /// Prints hints for a new user. They go to the standard error, because scripts parse every line
     /// of the standard output.
-    fn suggest_first_steps(&self, first: SocketAddr) {
+    fn suggest_first_steps(&self, first: SocketAddr, root: &Path) {
         let log = output::log();
         let url = self.url(first);
         log.push(if checked_build::CHECKED { "The nodes run the checked protocol." } else { checked_build::TOLD });
         log.push("Ctrl-C stops the nodes, and --log-level info shows their log.");
+        log.push(&match &self.data {
+            Some(data) => format!("The data is kept in {}.", absolute_or_unchanged(data).display()),
+            None => "The data is temporary, and is deleted when the nodes stop.".into(),
+        });
         log.push(&format!("Open the console:  {url}/"));
         if self.uses_tls {
             log.push("Sign in with the value of PAXOS_TOKEN.");
+            return;
+        }
+        if root.join(TLS_DIRECTORY).exists() {
+            log.push("This cluster has run with --tls, so clients need its token. Add --tls to get a new one.");
             return;
         }
         log.push(&format!(r#"Write a first key: curl {url}/kvstore/hello -X PUT -d '{{"val": "world"}}'"#));

@@ -123,9 +123,12 @@ enum NodeCommand {
         /// How many nodes: 1, 2, 3, 5 or 7.
         #[arg(long, default_value_t = 3, value_parser = parse_node_count)]
         nodes: usize,
-        /// Where the nodes keep their data. Without it they use a temporary directory.
-        #[arg(long)]
-        data: Option<PathBuf>,
+        /// Where the nodes keep their data.
+        #[arg(long, value_name = "DIR", default_value = "data/dev")]
+        data: PathBuf,
+        /// Keeps the data in a temporary directory, which is deleted when the nodes stop.
+        #[arg(long, conflicts_with = "data")]
+        temporary: bool,
         /// Where the nodes listen for clients: an IP address, optionally with a port for node 0.
         ///
         /// Without a port, node 0 takes 4000, which `kv` assumes, or a free port if that one is in
@@ -389,7 +392,8 @@ fn run(cli: Cli) -> Result<(), String> {
             serve::block_on_with_memory_monitor(memory, serving)
                 .map_err(|why| certs::append_certificate_hint(why, &config, local_node, &certs))
         }
-        Some(NodeCommand::Dev { nodes, data, listen, tls, initial_feature_level }) => {
+        Some(NodeCommand::Dev { nodes, data, temporary, listen, tls, initial_feature_level }) => {
+            let data = (!temporary).then_some(data);
             let options =
                 |config: Options| with_flags(Options { initial_feature_level: Some(initial_feature_level), ..config });
             let cluster = DevCluster { nodes, data, listen, uses_tls: tls, logs_json: cli.log.log_json };

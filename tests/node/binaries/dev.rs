@@ -1,4 +1,4 @@
-//! Tests which addresses `node dev` listens on, and what it prints about them.
+//! Tests which addresses `node dev` listens on, where it keeps its data, and what it prints.
 
 use paxos_harness::programs::program;
 use paxos_harness::{request, send_signal, until, wait};
@@ -21,7 +21,7 @@ impl DevProcess {
     }
 
     fn start_with_arguments(arguments: &[&str]) -> DevProcess {
-        DevProcess::start(Command::new(program("node")).args(["dev", "--nodes=1"]).args(arguments))
+        DevProcess::start(Command::new(program("node")).args(["dev", "--temporary", "--nodes=1"]).args(arguments))
     }
 
     fn output(&self) -> String {
@@ -56,7 +56,7 @@ fn start_in_network_namespace(arguments: &[&str]) -> Option<DevProcess> {
         eprintln!("SKIPPED: this test needs `ip`, and root or user namespaces");
         return None;
     }
-    Some(DevProcess::start(unshare().arg(program("node")).args(["dev", "--nodes=1"]).args(arguments)))
+    Some(DevProcess::start(unshare().arg(program("node")).args(["dev", "--temporary", "--nodes=1"]).args(arguments)))
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn the_first_dev_cluster_uses_the_default_port_and_a_second_reports_that_it_is_t
     let target = format!("--target={}", first.child.as_ref().expect("it runs").id());
     let mut beside = Command::new("nsenter");
     beside.args([&target, "--user", "--net", "--preserve-credentials"]).arg(program("node"));
-    let second = DevProcess::start(beside.args(["dev", "--nodes=1"]));
+    let second = DevProcess::start(beside.args(["dev", "--temporary", "--nodes=1"]));
     let console = second.wait_for_text_after("Open the console:");
     assert!(second.output().contains("Port 4000 is in use"));
     assert!(second.wait_for_text_after("Read it with").contains(console.trim_end_matches('/')));
@@ -88,7 +88,10 @@ fn a_cluster_that_listens_everywhere_warns_and_suggests_an_address_that_a_browse
 fn a_chosen_port_that_is_in_use_is_an_error() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
-    let output = Command::new(program("node")).args(["dev", "--listen", &address]).output().expect("the program runs");
+    let output = Command::new(program("node"))
+        .args(["dev", "--temporary", "--listen", &address])
+        .output()
+        .expect("the program runs");
     let printed = super::text(&output.stderr);
     assert!(output.status.code() == Some(1) && printed.contains(&format!("clients on {address}")), "{printed}");
 }
@@ -101,4 +104,26 @@ fn the_log_is_shown_only_on_request() {
         until("a write", || request(&url, "PUT", Some(json!({"val": "v"}))).filter(|answer| answer.status == 200));
         until("the log, or none", || (dev.output().contains("INFO") == is_shown).then_some(()));
     }
+}
+
+#[test]
+fn the_data_is_kept_in_the_working_directory_unless_it_is_temporary() {
+    let folder = tempfile::tempdir().expect("a temporary directory");
+    let dev = |flags: &[&str]| {
+        let mut command = Command::new(program("node"));
+        command.args(["dev", "--listen=127.0.0.1:0"]).args(flags).current_dir(folder.path());
+        DevProcess::start(&mut command)
+    };
+    let put = |dev: &DevProcess| {
+        let url = format!("{}k", dev.wait_for_text_after("node 0 serves"));
+        until("a write", || request(&url, "PUT", Some(json!({"val": "v"}))).filter(|answer| answer.status == 200)).body
+    };
+    let first = dev(&[]);
+    let version = put(&first)["ver"].as_u64();
+    assert!(first.wait_for_text_after("The data is kept in").ends_with("data/dev."));
+    dev(&[]).wait_for_text_after("data/dev is in use");
+    dev(&["--temporary"]).wait_for_text_after("The data is temporary");
+    drop(first);
+    dev(&["--nodes=1"]).wait_for_text_after("runs with --nodes 3");
+    assert!(put(&dev(&[]))["ver"].as_u64() > version);
 }

@@ -220,7 +220,7 @@ fn dev(arguments: &[&str]) -> (Child, Vec<String>) {
 
 #[test]
 fn a_whole_cluster_runs_in_one_process() {
-    let (child, urls) = dev(&[]);
+    let (child, urls) = dev(&["--temporary"]);
     assert_eq!(urls.len(), 3);
     let put = until("a write", || {
         request(&format!("{}k", urls[0]), "PUT", Some(json!({"val": "v"}))).filter(|answer| answer.status == 200)
@@ -249,7 +249,9 @@ fn a_whole_cluster_runs_in_one_process() {
 fn a_cluster_in_one_process_suggests_its_console_and_a_command_that_works() {
     let log = tempfile::NamedTempFile::new().expect("a temporary file");
     let mut command = Command::new(program("node"));
-    command.args(["--log-level=error", "dev", "--nodes=1", "--listen=127.0.0.1:0"]).stdout(Stdio::piped());
+    command
+        .args(["--log-level=error", "dev", "--temporary", "--nodes=1", "--listen=127.0.0.1:0"])
+        .stdout(Stdio::piped());
     let child = command.stderr(log.reopen().expect("the file opens")).spawn().expect("the program runs");
     let [console, write] = ["Open the console:", "Write a first key:"].map(|label| {
         until(label, || {
