@@ -32,8 +32,8 @@ class NameServer:
         net.run("mount", "--bind", "resolv.conf", "/etc/resolv.conf")
         net.cleanups.append(lambda: net.run("umount", "--lazy", "/etc/resolv.conf"))
 
-    def start(self, service: str, members: list[Host]) -> None:
-        records = [f"--srv-host={service},{member.domain},2380" for member in members]
+    def start(self, service: str, members: list[Host], *more: str) -> None:
+        records = [*(f"--srv-host={service},{member.domain},2380" for member in members), *more]
         log = f"dnsmasq-{len(self.net.logs)}"
         self.process = self.net.start(log, *self.host.enter, "dnsmasq", "--no-daemon", "--conf-file=/dev/null",
                                       "--no-resolv", "--no-hosts", "--local=/test/", *records)
@@ -115,6 +115,15 @@ def srv_records_beyond_a_datagram(net: Network) -> None:
     serving(*members)
 
 
+def srv_records_of_both_services(net: Network) -> None:
+    """Two of three members are listed with TLS. The third must not take itself for the whole cluster."""
+    names = NameServer(net)
+    plain, *others = net.hosts(3, domain="shop.test")
+    names.start("_etcd-server-ssl._tcp.shop.test", others, f"--srv-host=_etcd-server._tcp.shop.test,{plain.domain},2380")
+    plain.start(*arguments(plain.flags(discovery_srv="shop.test")))
+    until_exit(plain, "list them all under one of the two names")
+
+
 def registry_in_etcd(net: Network) -> None:
     """The registry is etcd itself, with TLS and users."""
     [registry] = net.hosts(1, "https")
@@ -160,7 +169,7 @@ def main() -> None:
         os.environ["HAS_OWN_NETWORK"] = str(os.getpid())
         os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, *sys.argv])
     cases = srv_records, srv_records_of_changing_addresses, srv_records_beyond_a_datagram, registry_in_etcd
-    for case in (*cases, source_address):
+    for case in (*cases, srv_records_of_both_services, source_address):
         print(case.__name__, flush=True)
         with (net := Network(server, etcd)):
             case(net)

@@ -1,7 +1,7 @@
 //! Reads etcd's YAML configuration file. Its keys have the names of the flags, except in a few
 //! nested sections.
 
-use super::flags::FlagValues;
+use super::flags::{FlagValues, Ignored, resembles_member_flag};
 use super::table::{self, Flag, FlagHandling};
 use super::yaml::{self, Yaml};
 
@@ -103,19 +103,29 @@ fn is_key_set(key: &str, value: &Yaml, text: &str) -> bool {
     }
 }
 
-/// Reads the flags from `file`. Adds a warning to `warnings` for each key that matches no flag.
-pub(crate) fn read_flag_values(file: &str, warnings: &mut Vec<String>) -> Result<FlagValues, String> {
+/// Whether `key`, which has no effect, or a key below it, seems to say who the other members are.
+fn may_name_members(key: &str, value: &Yaml) -> bool {
+    match value {
+        Yaml::Null => false,
+        Yaml::Scalar(text) if text.is_empty() => false,
+        Yaml::Map(entries) if entries.iter().any(|(key, value)| may_name_members(key, value)) => true,
+        _ => resembles_member_flag(key),
+    }
+}
+
+/// Reads the flags from `file`. Adds each key that matches no flag to `ignored`.
+pub(crate) fn read_flag_values(file: &str, ignored: &mut Ignored) -> Result<FlagValues, String> {
     let text = text_file::read(&crate::typed::path(file))
         .map_err(|why| format!("the configuration file cannot be read: {why}"))?;
     let document = yaml::parse(&text).map_err(|why| format!("the configuration file is not valid YAML: {why}"))?;
     let mut values = FlagValues::new();
-    read_section("", &document, &mut values, warnings)?;
+    read_section("", &document, &mut values, ignored)?;
     Ok(values)
 }
 
 /// Reads the flags in `map` into `values`. `section` is the dotted path of `map` in the file, and
 /// is empty at the top level.
-fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &mut Vec<String>) -> Result<(), String> {
+fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, ignored: &mut Ignored) -> Result<(), String> {
     let entries = match map {
         Yaml::Null => return Ok(()),
         Yaml::Map(entries) => entries,
@@ -127,7 +137,7 @@ fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &m
     for (key, value) in entries {
         let path = if section.is_empty() { key.clone() } else { format!("{section}.{key}") };
         if NESTED_SECTION_NAMES.contains(&&*path) {
-            read_section(&path, value, values, warnings)?;
+            read_section(&path, value, values, ignored)?;
         } else if let Some(flag) = flag_for_key(section, key) {
             // For a flag that is neither implemented nor relevant to security, a map value gets
             // only a warning. etcd does not know some of these flags as keys, and ignores such a
@@ -136,7 +146,8 @@ fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &m
                 && !flag.group.affects_security
                 && flag.group.handling != FlagHandling::Honoured
             {
-                warnings.push(format!("the key {path:?} of the configuration file has no effect"));
+                let warning = format!("the key {path:?} of the configuration file has no effect");
+                ignored.push(warning, may_name_members(key, value));
                 continue;
             }
             let text = to_flag_value(flag, value)?;
@@ -147,11 +158,12 @@ fn read_section(section: &str, map: &Yaml, values: &mut FlagValues, warnings: &m
                 values.insert(flag.name, text);
             }
         } else if path == "client-transport-security.skip-client-san-verification" {
-            warnings.push(format!(
+            ignored.warnings.push(format!(
                 "{key} in {section} has no effect: this server never checks a client's address against its certificate"
             ));
         } else {
-            warnings.push(format!("the key {path:?} of the configuration file is unknown, and has no effect"));
+            let warning = format!("the key {path:?} of the configuration file is unknown, and has no effect");
+            ignored.push(warning, may_name_members(key, value));
         }
     }
     Ok(())

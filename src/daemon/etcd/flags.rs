@@ -22,6 +22,43 @@ pub(crate) struct Flags {
     is_from_file: bool,
     /// Warnings to log once logging has started.
     pub(crate) warnings: Vec<String>,
+    /// The warnings about ignored settings that seem to say who the other members are.
+    pub(crate) ignored_member_settings: Vec<String>,
+}
+
+/// What reading the flags has found to have no effect.
+#[derive(Default)]
+pub(crate) struct Ignored {
+    pub(crate) warnings: Vec<String>,
+    member_settings: Vec<String>,
+}
+
+impl Ignored {
+    /// Records the `warning` about a setting that has no effect. `names_members` is true if the
+    /// setting seems to say who the other members are.
+    pub(crate) fn push(&mut self, warning: String, names_members: bool) {
+        self.member_settings.extend(names_members.then(|| warning.clone()));
+        self.warnings.push(warning);
+    }
+}
+
+/// The flags that make a member one of several.
+const MEMBER_FLAGS: [&str; 7] = [
+    "initial-cluster",
+    "initial-cluster-state",
+    "discovery",
+    "discovery-srv",
+    "discovery-token",
+    "discovery-endpoints",
+    "proxy",
+];
+
+/// Whether an unknown key or variable may be one of [`MEMBER_FLAGS`], misspelt or misplaced.
+pub(crate) fn resembles_member_flag(name: &str) -> bool {
+    let letters = name.to_lowercase().replace(['-', '_', '.'], "");
+    // Kubernetes sets variables such as `ETCD_DISCOVERY_PORT` for a service named `etcd-discovery`.
+    let is_of_service = name.contains("_PORT") || name.contains("_SERVICE_");
+    (letters.contains("initialcluster") || letters.contains("discovery")) && !is_of_service
 }
 
 /// Parses a boolean like Go's `strconv.ParseBool`.
@@ -46,7 +83,7 @@ pub(crate) fn parse(
     let words: Result<Vec<String>, _> = words.map(OsString::into_string).collect();
     let mut words = words.map_err(|word| format!("the argument {word:?} is not UTF-8"))?.into_iter();
     let mut values = FlagValues::new();
-    let mut warnings = Vec::new();
+    let mut ignored = Ignored::default();
     while let Some(word) = words.next() {
         let Some(given) = word.strip_prefix("--").or(word.strip_prefix('-')) else {
             return Err(format!(
@@ -73,10 +110,14 @@ pub(crate) fn parse(
         let variable = variable.to_string_lossy();
         let Some(name) = variable.strip_prefix("ETCD_").filter(|_| !value.is_empty()) else { continue };
         match table::find_flag(&name.to_lowercase().replace('_', "-")) {
-            None => warnings.push(format!("the variable {variable} is not an etcd variable, and is ignored")),
-            Some(flag) if values.contains_key(flag.name) => {
-                warnings.push(format!("--{} overrides {variable}", flag.name))
-            }
+            None => ignored.push(
+                format!("the variable {variable} is not an etcd variable, and is ignored"),
+                resembles_member_flag(&variable),
+            ),
+            Some(flag) if values.contains_key(flag.name) => ignored.push(
+                format!("--{} overrides {variable}", flag.name),
+                MEMBER_FLAGS.contains(&flag.name) && values[flag.name].trim().is_empty(),
+            ),
             Some(flag) => {
                 values.insert(
                     flag.name,
@@ -88,7 +129,7 @@ pub(crate) fn parse(
     values.values_mut().for_each(|value| *value = value.trim().to_owned());
     let file = values.remove("config-file").filter(|file| !file.is_empty());
     if let Some(file) = &file {
-        let file_values = config_file::read_flag_values(file, &mut warnings).map_err(|why| format!("{file}: {why}"))?;
+        let file_values = config_file::read_flag_values(file, &mut ignored).map_err(|why| format!("{file}: {why}"))?;
         for flag in table::all_flags() {
             let in_force = file_values.get(flag.name).map_or(flag.default, String::as_str);
             match values.get(flag.name).filter(|value| !are_flag_values_equal(flag, value, in_force)) {
@@ -98,8 +139,13 @@ pub(crate) fn parse(
                         flag.name
                     ));
                 }
-                Some(_) => warnings
-                    .push(format!("--{} is ignored, since only {file} is read when --config-file is given", flag.name)),
+                Some(value) => ignored.push(
+                    format!("--{} is ignored, since only {file} is read when --config-file is given", flag.name),
+                    match flag.name {
+                        "initial-cluster" => value.contains(','),
+                        name => MEMBER_FLAGS.contains(&name) && !value.is_empty() && value != flag.default,
+                    },
+                ),
                 None => {}
             }
         }
@@ -108,6 +154,7 @@ pub(crate) fn parse(
         values.retain(|name, _| *name == "client-cert-auth");
         values.extend(file_values);
     }
+    let Ignored { mut warnings, member_settings: ignored_member_settings } = ignored;
     // A boolean flag that controls access defaults to the permissive setting. Reject an empty value
     // for such a flag, so that an unset shell variable does not select that default.
     let controls_access =
@@ -127,7 +174,7 @@ pub(crate) fn parse(
     warnings.extend(
         values.get("feature-gates").into_iter().flat_map(|gates| feature_gates::ineffective_gate_warnings(gates)),
     );
-    Ok(ParsedArguments::Flags(Flags { values, is_from_file: file.is_some(), warnings }))
+    Ok(ParsedArguments::Flags(Flags { values, is_from_file: file.is_some(), warnings, ignored_member_settings }))
 }
 
 impl Flags {

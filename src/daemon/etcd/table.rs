@@ -7,8 +7,8 @@ pub(crate) enum FlagHandling {
     Honoured,
     /// The flag is ignored, with a warning in the log. No flag that restricts access is ignored.
     Ignored,
-    /// The flag prevents startup unless it has its default value. In a configuration file, the flag
-    /// is only ignored, as it is by etcd 3.7.
+    /// The flag prevents startup unless it has its default value. In a configuration file, it does
+    /// so only if the data directory is empty.
     Refused,
 }
 
@@ -286,7 +286,7 @@ pub(crate) fn help_text() -> String {
         Runs a node of a replicated key-value store that serves etcd's API. It takes etcd's flags, the\n\
         ETCD_* environment variables, or a YAML file given by --config-file. Each flag below is honoured,\n\
         ignored or refused. An ignored flag causes a warning in the log. A refused flag prevents startup,\n\
-        unless it has etcd's default value or is set in the YAML file.\n"
+        unless it has etcd's default value, or is set in the YAML file of a member that has data.\n"
         .to_owned();
     for group in FLAG_GROUPS {
         text += &format!("\n{}: {}\n", format!("{:?}", group.handling).to_lowercase(), group.why);

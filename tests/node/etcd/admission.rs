@@ -236,6 +236,8 @@ fn a_configuration_file_is_read_by_the_rules_of_etcds_yaml() {
 #[test]
 fn any_configuration_file_of_etcd_is_accepted_and_ignored_options_are_logged() {
     let mut member = Member::new("http", "http");
+    // Only a member that has data starts with `proxy`.
+    member.serve_file("");
     member.serve_file(
         "client-transport-security: {client-cert-auth: true, colour: blue}\n\
          peer-transport-security: {trusted-ca-file: ca.pem}\n\
@@ -262,11 +264,10 @@ fn a_file_may_use_all_of_the_yaml_that_etcd_accepts() {
     member.serve_file(
         "name: first\nname:\t\"sec\\\nond\"\n5: five\nwal-dir: NULL\ncipher-suites: [\nTLS_AES_128_GCM_SHA256\n]\n\
          quota-backend-bytes: 67_108_864\nmax-txn-ops: 200.0\nmax-request-bytes: 2e6\n\
-         watch-progress-notify-interval: -5e9\ndiscovery: http://shop.test\ndiscovery-token: shop\nlog-level: |\n info",
+         watch-progress-notify-interval: -5e9\nlog-level: |\n info",
     );
     assert!(member.post("own", "cluster/member/list", "{}").contains(r#""name":"second""#));
     assert!(member.post("own", "maintenance/status", "{}").contains(r#""dbSizeQuota":"67108864""#));
-    member.until_logged("no discovery takes place");
 }
 
 #[test]

@@ -110,3 +110,46 @@ fn a_member_whose_discovery_cannot_work_forms_no_cluster_of_its_own() {
     assert_refused(members.command(0, "", &["--discovery=http://127.0.0.1:1/shop"]), "v2 discovery");
     assert_refused(members.command(0, &members.list([0]), &["--discovery-srv=shop.test"]), "give only one of");
 }
+
+/// Returns the command of a member whose configuration file ends with the lines `more`.
+fn from_file(members: &Members, more: &str) -> Command {
+    let (client, peer) = (&members.cluster.http_addresses[0], &members.peers[0]);
+    let file = format!(
+        "name: m0\nlisten-client-urls: http://{client}\nlisten-peer-urls: {peer}\n\
+         initial-advertise-peer-urls: {peer}\n{more}"
+    );
+    fs::write(members.cluster.directory.path().join("etcd.yaml"), file).unwrap();
+    let mut command = members.etcd();
+    command.arg("--config-file=etcd.yaml");
+    command
+}
+
+#[test]
+fn an_ignored_setting_that_names_other_members_stops_only_a_member_without_data() {
+    let mut members = Members::new(1);
+    let list = "m0=http://127.0.0.1:1,m1=http://127.0.0.1:2";
+    let keys = [
+        ("discovery: http://127.0.0.1:1/shop".to_owned(), "v2 discovery is not supported"),
+        ("proxy: 'on'".to_owned(), "there is no proxy"),
+        ("discovery-token: shop".to_owned(), "unless they are given together"),
+        ("discovery-srv-name: blue".to_owned(), "needs --discovery-srv"),
+        (format!("initial_cluster: {list}"), "a cluster of its own"),
+        (format!("cluster:\n  initial-cluster: {list}"), "a cluster of its own"),
+    ];
+    for (key, why) in &keys {
+        assert_refused(from_file(&members, key), why);
+    }
+    for variable in ["ETCD_INITIAL_CLUSTER", "ETCD_INITIAL_CLUSTERS"] {
+        let mut command = from_file(&members, "");
+        command.env(variable, list);
+        assert_refused(command, "a cluster of its own");
+    }
+
+    let mut sample = from_file(&members, "discovery:\ndiscovery-fallback: proxy\ndiscovery-srv:\nproxy: 'off'");
+    members.cluster.start_as(0, sample.env("ETCD_DISCOVERY_SERVICE_HOST", "127.0.0.1"));
+    members.until_ready(0);
+    members.cluster.kill(0);
+    let mut with_all_keys = from_file(&members, &keys.map(|(key, _)| key).join("\n"));
+    members.cluster.start_as(0, with_all_keys.env("ETCD_INITIAL_CLUSTER", list));
+    members.until_ready(0);
+}

@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_methods, reason = "discovery is not simulated")]
 
 use resolv_conf::Config;
-use simple_dns::rdata::RData;
+use simple_dns::rdata::{OPT, RData};
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,25 +14,30 @@ use tokio::net::{TcpStream, UdpSocket};
 use tokio::time::timeout;
 
 const DNS_PORT: u16 = 53;
+/// The size of the largest datagram that a query invites.
+const DATAGRAM_BYTES_MAX: u16 = 4096;
 
-/// Returns the `host:port` of each SRV record of `name`. Fails if there is none.
-pub(super) async fn lookup_srv_targets(name: &str) -> Result<Vec<String>, String> {
+/// The SRV records of one name.
+pub(super) struct SrvRecords {
+    /// The fully qualified name, with a final dot.
+    pub(super) name: String,
+    /// The `host:port` of each record.
+    pub(super) targets: Vec<String>,
+}
+
+/// Returns all SRV records of `name`, or `None` if it has none. Fails if that is unknown.
+pub(super) async fn lookup_srv_records(name: &str) -> Result<Option<SrvRecords>, String> {
     // As in the C library, the defaults apply if the file is missing or a line is invalid.
     let (config, _) = Config::parse_with_errors(&std::fs::read("/etc/resolv.conf").unwrap_or_default());
-    let mut first_error = None;
     for candidate in with_search_domains(name, &config) {
-        match query_servers(&candidate, &config).await {
-            Ok(targets) if targets.is_empty() => {}
-            Ok(targets) => return Ok(targets),
-            // Try the remaining candidates. A name server may refuse only the names outside its own
-            // domains, and still answer for another candidate.
-            Err(error) => first_error = first_error.or(Some(error)),
+        // A failure ends the search. A later candidate may have other records than the one that the
+        // other members have found.
+        let targets = query_servers(&candidate, &config).await?;
+        if !targets.is_empty() {
+            return Ok(Some(SrvRecords { name: format!("{candidate}."), targets }));
         }
     }
-    Err(match first_error {
-        Some(error) => format!("found no SRV records of {name}: {error}"),
-        None => format!("{name} has no SRV records"),
-    })
+    Ok(None)
 }
 
 /// Returns the fully qualified names that `name` may stand for, in the order in which to try them.
@@ -48,7 +53,7 @@ fn with_search_domains(name: &str, config: &Config) -> Vec<String> {
 }
 
 /// Queries the name servers in turn, and returns the targets in the first answer. The list is empty
-/// if `name` does not exist.
+/// if `name` does not exist, or if all servers refuse it as outside their domains.
 async fn query_servers(name: &str, config: &Config) -> Result<Vec<String>, String> {
     let mut query = Packet::new_query(rand::random());
     query.set_flags(PacketFlag::RECURSION_DESIRED);
@@ -56,38 +61,54 @@ async fn query_servers(name: &str, config: &Config) -> Result<Vec<String>, Strin
     query.questions.push(Question::new(parsed_name, TYPE::SRV.into(), CLASS::IN.into(), false));
 
     let time_limit = Duration::from_secs(config.timeout.max(1).into());
-    let mut failure = String::new();
+    let mut failure = None;
     for _ in 0..config.attempts.max(1) {
         for server in config.get_nameservers_or_local() {
             let server = SocketAddr::new(server.into(), DNS_PORT);
-            failure = match timeout(time_limit, query_server(server, &query)).await {
-                Ok(Ok(targets)) => return Ok(targets),
-                Ok(Err(error)) => format!("name server {server}: {error}"),
-                Err(_) => format!("name server {server} does not answer"),
-            };
+            match query_server(server, query.clone(), time_limit).await {
+                Ok(Some(targets)) => return Ok(targets),
+                Ok(None) => {}
+                Err(error) => failure = Some(format!("cannot look up {name}: name server {server}: {error}")),
+            }
         }
     }
-    Err(format!("cannot look up {name}: {failure}"))
+    failure.map_or(Ok(Vec::new()), Err)
 }
 
-async fn query_server(server: SocketAddr, query: &Packet<'_>) -> io::Result<Vec<String>> {
+/// Returns the targets of all records, or `None` if the server refuses the name.
+///
+/// TCP comes first, because servers such as Consul's leave records out of a datagram without marking
+/// it as truncated. If the server has no TCP, EDNS tells it that a datagram may hold them all.
+async fn query_server(
+    server: SocketAddr,
+    mut query: Packet<'_>,
+    time_limit: Duration,
+) -> io::Result<Option<Vec<String>>> {
     let request = query.build_bytes_vec().map_err(io::Error::other)?;
-    let mut response = exchange_by_udp(server, &request).await?;
-    // Retry over TCP if the response is truncated, possibly in the middle of a record. A datagram
-    // holds only a few records, and a partial list would bootstrap a different cluster.
-    if !Packet::parse(&response).is_ok_and(|answer| !answer.has_flags(PacketFlag::TRUNCATION)) {
-        response = exchange_by_tcp(server, &request).await?;
-    }
+    let response = match timeout(time_limit, exchange_by_tcp(server, &request)).await {
+        Ok(Ok(response)) => response,
+        Ok(Err(_)) | Err(_) => {
+            *query.opt_mut() =
+                Some(OPT { opt_codes: Vec::new(), udp_packet_size: DATAGRAM_BYTES_MAX, version: 0, flags: 0 });
+            let request = query.build_bytes_vec().map_err(io::Error::other)?;
+            let exchanged = timeout(time_limit, exchange_by_udp(server, &request)).await;
+            exchanged.map_err(|_| io::Error::other("it does not answer"))??
+        }
+    };
     let answer = Packet::parse(&response).map_err(io::Error::other)?;
-    if !matches!(answer.rcode(), RCODE::NoError | RCODE::NameError) {
-        return Err(io::Error::other(format!("the SRV query failed with the DNS response code {:?}", answer.rcode())));
+    if answer.has_flags(PacketFlag::TRUNCATION) {
+        return Err(io::Error::other("its answer is truncated: allow DNS over TCP"));
     }
     let targets = answer.answers.iter().filter_map(|record| match &record.rdata {
         // Servers may change the case of a name from one answer to the next.
         RData::SRV(srv) => Some(format!("{}:{}", srv.target.to_string().to_ascii_lowercase(), srv.port)),
         _ => None,
     });
-    Ok(targets.collect())
+    match answer.rcode() {
+        RCODE::NoError | RCODE::NameError => Ok(Some(targets.collect())),
+        RCODE::Refused => Ok(None),
+        code => Err(io::Error::other(format!("the SRV query failed with the DNS response code {code:?}"))),
+    }
 }
 
 async fn exchange_by_udp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
@@ -111,4 +132,73 @@ async fn exchange_by_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u
     let mut response = vec![0; stream.read_u16().await?.into()];
     stream.read_exact(&mut response).await?;
     Ok(response)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use simple_dns::ResourceRecord;
+    use simple_dns::rdata::SRV;
+    use tokio::net::TcpListener;
+
+    /// How many of its five records a name server puts into a datagram.
+    #[derive(Clone, Copy)]
+    enum Datagram {
+        AlwaysThree,
+        ThreeWithoutEdns,
+        ThreeAndTruncated,
+    }
+
+    fn answer(request: &[u8], count: u16, flags: PacketFlag) -> Vec<u8> {
+        let mut answer = Packet::parse(request).unwrap().into_reply();
+        answer.set_flags(flags);
+        for port in 0..count {
+            let srv = SRV { priority: 0, weight: 0, port, target: Name::new_unchecked("member.test") };
+            answer.answers.push(ResourceRecord::new(Name::new_unchecked("shop.test"), CLASS::IN, 0, RData::SRV(srv)));
+        }
+        answer.build_bytes_vec().unwrap()
+    }
+
+    /// Returns how many records a query finds at such a name server.
+    async fn records_found(has_tcp: bool, datagram: Datagram) -> io::Result<usize> {
+        let (tcp, udp) = loop {
+            let tcp = TcpListener::bind("127.0.0.1:0").await?;
+            if let Ok(udp) = UdpSocket::bind(tcp.local_addr()?).await {
+                break (tcp, udp);
+            }
+        };
+        let server = udp.local_addr()?;
+        tokio::spawn(async move {
+            let (mut stream, _) = tcp.accept().await.unwrap();
+            let mut request = vec![0; stream.read_u16().await.unwrap().into()];
+            stream.read_exact(&mut request).await.unwrap();
+            if has_tcp {
+                let response = answer(&request, 5, PacketFlag::empty());
+                stream.write_u16(response.len() as u16).await.unwrap();
+                stream.write_all(&response).await.unwrap();
+            }
+        });
+        tokio::spawn(async move {
+            let mut buffer = [0; 512];
+            let (length, client) = udp.recv_from(&mut buffer).await.unwrap();
+            let request = &buffer[..length];
+            let response = match datagram {
+                Datagram::ThreeWithoutEdns if Packet::parse(request).unwrap().opt().is_some() => {
+                    answer(request, 5, PacketFlag::empty())
+                }
+                Datagram::AlwaysThree | Datagram::ThreeWithoutEdns => answer(request, 3, PacketFlag::empty()),
+                Datagram::ThreeAndTruncated => answer(request, 3, PacketFlag::TRUNCATION),
+            };
+            udp.send_to(&response, client).await.unwrap();
+        });
+        let targets = query_server(server, Packet::new_query(1), Duration::from_secs(60)).await?;
+        Ok(targets.unwrap_or_default().len())
+    }
+
+    #[tokio::test]
+    async fn a_query_finds_all_records_or_fails() {
+        assert_eq!(records_found(true, Datagram::AlwaysThree).await.unwrap(), 5);
+        assert_eq!(records_found(false, Datagram::ThreeWithoutEdns).await.unwrap(), 5);
+        assert!(records_found(false, Datagram::ThreeAndTruncated).await.is_err());
+    }
 }

@@ -11,12 +11,22 @@ use tokio::net::lookup_host;
 
 pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialCluster, String> {
     let advertised = urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?;
-    // Either all members of a cluster use TLS or none does, so only one of etcd's two SRV services
-    // can apply.
     let is_https = advertised[0].is_https;
-    let service = if is_https { "etcd-server-ssl" } else { "etcd-server" };
     let suffix = flags.explicit_value("discovery-srv-name").map(|name| format!("-{name}")).unwrap_or_default();
-    let record_name = format!("_{service}{suffix}._tcp.{domain}");
+    let service = |is_https| format!("_etcd-server{}{suffix}._tcp.", if is_https { "-ssl" } else { "" });
+    let record_name = service(is_https) + domain;
+    let records = dns::lookup_srv_records(&record_name).await?.ok_or(format!("{record_name} has no SRV records"))?;
+
+    // etcd takes the members of both services. Here either all members use TLS or none does, so a
+    // member that only the other service lists would be left out.
+    let other_name = records.name.replacen(&service(is_https), &service(!is_https), 1);
+    let others = dns::lookup_srv_records(&other_name).await?.map(|other| other.targets).unwrap_or_default();
+    if let Some(left_out) = others.iter().find(|target| !records.targets.contains(target)) {
+        return Err(format!(
+            "{other_name} lists {left_out}, which {record_name} lacks. Either all members use TLS for their peers or \
+             none does, so list them all under one of the two names"
+        ));
+    }
 
     // SRV records contain no member names, but all members must assign the same node numbers. So
     // each member is named by its address until it starts and reports its `--name`. Unlike in etcd,
@@ -24,7 +34,7 @@ pub(super) async fn discover(flags: &Flags, domain: &str) -> Result<InitialClust
     // depend on when a member starts.
     let scheme = if is_https { "https" } else { "http" };
     let mut members = BTreeMap::new();
-    for address in dns::lookup_srv_targets(&record_name).await? {
+    for address in records.targets {
         let url = Url::parse("discovery-srv", &format!("{scheme}://{address}"))?;
         members.insert(address, vec![url]);
     }
