@@ -8,6 +8,9 @@ upgrade is finished amid a kill, and nodes are killed and stopped once more. A r
 new level must then refuse the data of a node; any other must run all nodes again. Every write must
 be done exactly once, every read must show the last write, and in the end all nodes must agree.
 
+Below level 3 the present version converts a store to a format that only 0.6 reads. An earlier release
+must then refuse it, and no node of such a run goes back.
+
 A run from level 1 on also has users and idempotency keys, and changes the members amid the raise.
 Nodes of both versions compare their states there, and none may stop. As soon as the cluster is at
 level 2, a further client uses transactions, leases and a watch.
@@ -144,6 +147,11 @@ class Run:
         """Whether the release begins a cluster at `initial_feature_level`. Earlier ones begin at 0."""
         return RELEASES[self.release] >= 2
 
+    @property
+    def can_go_back(self) -> bool:
+        """Whether the release reads a store that the present version has opened."""
+        return self.level >= 3 or RELEASES[self.release] >= 5
+
     def check(self, processes: Processes, transport: str) -> None:
         print(f"from {self.release} at feature level {self.level}:", flush=True)
         options = {"transport": transport, "snapshot_every": SNAPSHOT_EVERY, "tail": 16, "store_max_mib": 256}
@@ -179,9 +187,10 @@ class Run:
 
     def roll(self, cluster: Cluster, clients: list[Client]) -> None:
         draw, last = random.Random(self.seed), cluster.members[2]
-        for version, programs in [("present", self.present), ("released", self.released)]:
-            restart_all(cluster, programs)
-            tell(f"all nodes are of the {version} version", clients)
+        if self.can_go_back:
+            for version, programs in [("present", self.present), ("released", self.released)]:
+                restart_all(cluster, programs)
+                tell(f"all nodes are of the {version} version", clients)
         cluster.programs = self.present
         for upgraded in (1, 2):
             restart(cluster.members[upgraded - 1], self.present)
@@ -192,19 +201,24 @@ class Run:
         end = time.monotonic() + self.seconds
         kills = 0
         while time.monotonic() < end:
-            restart(draw.choice(cluster.members), draw.choice([self.released, self.present]), kill=True)
+            node = draw.choice(cluster.members)
+            kept = self.released if node is last else self.present
+            restart(node, draw.choice([self.released, self.present]) if self.can_go_back else kept, kill=True)
             kills += 1
         tell(f"{kills} nodes of either version were killed", clients)
-        restart_all(cluster, self.present)
-        require_level(cluster, self.level)
+        for node in cluster.members[:2]:
+            restart(node, self.present)
         is_left_behind = RELEASES[self.release] < LEVEL
-        if not is_left_behind:
-            restart(last, self.released)
-        elif self.level == RELEASES[self.release]:
+        if is_left_behind and self.level == RELEASES[self.release]:
             restart(last, self.released)
             status, answer = request(cluster.endpoints[0], "POST", "/upgrade", headers=cluster.headers)
             assert status == 503 and answer["code"] == "not_upgraded", f"the release is left behind: {answer}"
-            restart(last, self.present)
+        restart(last, self.present)
+        require_level(cluster, self.level)
+        if not is_left_behind:
+            restart(last, self.released)
+        elif not self.can_go_back:
+            refuse_to_go_back(last, self.released)
         finish_upgrade(cluster, has_members=self.level > 0)
         if self.level < 2:
             clients.append(RevisionsClient(cluster, self.seed))

@@ -2,8 +2,8 @@
 """Upgrades a service on `paxos-embed` from release 0.5, node by node, while it stores floats.
 
 That release misreads some floats inside `Json`. While one of its nodes is a member, exactly those
-must be refused, and no snapshot may have one. Afterwards all floats must work, and the release must
-refuse a store that has one.
+must be refused, and no snapshot may have one. Afterwards all floats must work. The release must refuse
+a store that the present version has converted.
 """
 
 from __future__ import annotations
@@ -124,13 +124,10 @@ def check(service: Service, released: Path, present: Path) -> None:
     service.write_until("a warning", misread[:100], lambda: "node 2 would misread" in service.ask(0, "health"))
     service.start(2, released)
     service.until_all_agree()
-    service.start(1, released)
-    service.until_all_agree()
-    print("with such floats in the state, the older node catches up, and another is rolled back")
+    print("with such floats in the state, the older node catches up")
 
-    for node in 1, 2:
-        service.start(node, present)
-        service.until_all_agree()
+    service.start(2, present)
+    service.until_all_agree()
     snapshot = int(service.ask(0, "snapshot"))
     service.stop(2)
     service.write(0, "json", floats)
@@ -141,7 +138,7 @@ def check(service: Service, released: Path, present: Path) -> None:
     print("after the upgrade, all floats work in commands and snapshots")
 
     service.stop(0)
-    service.processes.run(released, 0, *service.addresses, fails="Nothing was changed")
+    service.processes.run(released, 0, *service.addresses, fails="is in format 11")
     service.start(0, present)
     service.until_all_agree()
     print("the release refuses the store, and leaves it whole")

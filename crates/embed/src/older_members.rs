@@ -1,6 +1,6 @@
 //! Tracks the members that run release 0.5, which cannot read every float in a
 //! [`Json`](crate::Json). While there is one, such a float gets into no command and no snapshot, so
-//! that the member can still catch up, and the others can still be rolled back.
+//! that the member can still catch up.
 //!
 //! A handshake tells a member's release. The node saves what it has heard, because a member may be
 //! down when the node restarts.

@@ -20,18 +20,6 @@ pub enum Fault {
     Failed(String),
 }
 
-/// The layout of the journal, which depends on the store format.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Format {
-    /// Store formats 3 to 6: a file of fixed size, without checkpoints.
-    Linear,
-    /// Store format 7: a ring buffer that can grow. A sector of zeros means "never written".
-    Ring,
-    /// Store format 8: a ring buffer in which even unused sectors have a checksum. A sector of
-    /// zeros therefore counts as damage.
-    Checksummed,
-}
-
 /// How much disk space is left for a node's database. Storage chooses how to write each commit by
 /// this value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -96,10 +84,9 @@ pub enum Event {
 pub struct Limits {
     /// The size of a sector.
     pub sector: usize,
-    /// The size of a journal in the old, fixed-size format ([`Format::Linear`]). The database
-    /// always keeps enough free space to store this many bytes of journal records.
-    pub linear: usize,
-    /// The initial size of the journal's ring buffer. It must not exceed [`Limits::linear`].
+    /// The database always keeps enough free space to store this many bytes of journal records.
+    pub reserved: usize,
+    /// The initial size of the journal's ring buffer. It must not exceed [`Limits::reserved`].
     pub ring: usize,
     /// The factor by which the journal's ring buffer grows when it is half full.
     pub growth: usize,
@@ -128,7 +115,7 @@ impl Limits {
     /// The limits that a real node uses.
     pub const PRODUCTION: Limits = Limits {
         sector: 512,
-        linear: 1 << 20,
+        reserved: 1 << 20,
         ring: 1 << 20,
         growth: 8,
         ring_max: 32 << 20,
@@ -167,8 +154,8 @@ pub trait Disk<S: StateMachine> {
     /// Reads the database. Returns `None` if nothing was ever committed to it.
     fn load(&mut self) -> Result<Option<Stored<S>>, Fault>;
     /// Commits `value` to the database and syncs it. The same transaction empties the journal: it
-    /// raises [`Start::base`], which makes all existing journal records obsolete. If the journal is
-    /// a ring buffer, `sectors` is its new size in sectors.
+    /// raises [`Start::base`], which makes all existing journal records obsolete. `sectors` is the
+    /// journal's new size in sectors.
     fn commit(&mut self, value: &Stored<S>, class: SpaceClass, sectors: usize) -> Result<(), Fault>;
     /// Begins a checkpoint: a commit of `value` to the database that runs in the background. Once
     /// the checkpoint has finished, the journal starts at `next`. Returns false if the checkpoint
@@ -188,12 +175,8 @@ pub trait Disk<S: StateMachine> {
     fn start(&self) -> Start;
     /// Returns the slot of the database's snapshot, as of the last finished transaction.
     fn snapshot_slot(&self) -> Option<Slot>;
-    /// Returns the journal's format, as of the last finished transaction.
-    fn format(&self) -> Format;
-    /// Returns the format that the journal would have after a commit of `value` to the database.
-    fn format_with(&self, value: &Durable<S>) -> Format;
-    /// Encodes `delta` as a journal record. Returns `None` if the delta needs a newer on-disk
-    /// format, which only a commit to the database can switch to.
+    /// Encodes `delta` as a journal record. Returns `None` if the delta has entries of a higher
+    /// feature level than the store has recorded, which only a commit to the database can raise.
     fn encode(&mut self, delta: &Delta<S>) -> Option<Vec<u8>>;
     /// Decodes a record that [`Disk::encode`] has produced.
     fn decode(&self, record: &[u8]) -> Result<Delta<S>, String>;

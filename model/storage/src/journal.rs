@@ -15,7 +15,7 @@
 //! - The sectors after the last record are erased, or hold only records from before the start.
 
 use crate::recovery::{JournalScan, SectorContent};
-use crate::sector::{ERASED_HEADER, SectorCodec, SectorHeader};
+use crate::sector::{SectorCodec, SectorHeader, erased_sectors};
 use crate::{Disk, Event, Fault};
 use paxos_consensus::machine::StateMachine;
 use std::ops::Range;
@@ -59,8 +59,6 @@ pub(crate) struct Journal {
     /// Whether appends are refused, because a failed write may have left a partial record. The next
     /// commit to the database empties the journal and clears this flag.
     pub(crate) refuses_appends: bool,
-    /// Whether every sector is known to be synced with a checksum.
-    pub(crate) is_checksummed: bool,
 }
 
 /// Returns the fault that reports a corrupt journal.
@@ -71,9 +69,9 @@ pub(crate) fn journal_damage_fault(why: String) -> Fault {
 impl Journal {
     /// Recovers the journal, and returns it with its records.
     ///
-    /// Erases each sector after the last record that is torn, unreadable or all zeros. Then
-    /// rewrites and syncs the whole ring, because any sector may exist only in the page cache: the
-    /// previous process may have died before its sync, or that sync may have failed.
+    /// Erases each sector after the last record that is torn or unreadable. Then rewrites and syncs
+    /// the whole ring, because any sector may exist only in the page cache: the previous process
+    /// may have died before its sync, or that sync may have failed.
     ///
     /// If the disk has no space for the rewrite, the journal still opens provided that no record
     /// can be lost. That is the case if it has no records, or if `is_synced` is true, which means
@@ -85,7 +83,7 @@ impl Journal {
     ) -> Result<(Journal, Vec<Vec<u8>>), Fault> {
         let start = disk.start();
         let mut file = disk.read()?;
-        let scan = JournalScan::from_file(&file, sectors, start, disk.format()).map_err(journal_damage_fault)?;
+        let scan = JournalScan::from_file(&file, sectors, start).map_err(journal_damage_fault)?;
         scan.check_remaining_sectors().map_err(journal_damage_fault)?;
         let end = scan.end;
         let next_record = scan.next_record_number();
@@ -107,10 +105,7 @@ impl Journal {
             written => written.map(|()| false)?,
         };
         disk.sync()?;
-        Ok((
-            Journal { sectors, start, next_record, end, refuses_appends, is_checksummed: !refuses_appends },
-            whole_records,
-        ))
+        Ok((Journal { sectors, start, next_record, end, refuses_appends }, whole_records))
     }
 
     /// Returns the space that `record` takes in the file, in bytes.
@@ -205,10 +200,4 @@ impl Journal {
         self.end = if start.record == self.next_record { 0 } else { self.end - freed_sectors };
         self.start = start;
     }
-}
-
-fn erased_sectors(sectors: SectorCodec, indexes: Range<usize>) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(indexes.len() * sectors.bytes);
-    indexes.for_each(|at| sectors.encode(at, ERASED_HEADER, &[], &mut bytes));
-    bytes
 }

@@ -16,6 +16,7 @@
 //! | `recovery.rs` | which records count after a restart: torn write, or damage |
 //! | `delta.rs` | what a record holds |
 //! | `checkpoint.rs`, `compaction.rs` | which snapshot is stored, and which entries are dropped |
+//! | `migration/` | how a journal of an earlier format is read, and converted |
 //! | `planner/` | the steps of a recovery, a swap or a restore, which replace a whole store |
 //!
 //! **Guarantee.** After any crash, recovery yields the last completed commit or the one that was in
@@ -32,12 +33,13 @@ pub mod delta;
 mod disk;
 pub mod equivalence;
 mod journal;
+pub mod migration;
 pub mod planner;
 pub mod recovery;
 pub mod sector;
 mod storage;
 
-pub use disk::{Disk, Event, Fault, Format, Limits, Space, SpaceClass};
+pub use disk::{Disk, Event, Fault, Limits, Space, SpaceClass};
 pub use journal::Start;
 pub use storage::Storage;
 

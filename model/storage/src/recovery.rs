@@ -12,12 +12,12 @@
 //! no later record was begun. An unreadable sector directly after the last whole record counts as
 //! damage.
 //!
-//! Two failures are not detected: a disk that returns intact older content in place of the last
-//! records and, in formats before [`Format::Checksummed`], a disk that returns zeros for them.
+//! One failure is not detected: a disk that returns intact older content in place of the last
+//! records.
 
 use crate::delta::Delta;
 use crate::sector::{SectorCodec, SectorHeader};
-use crate::{Format, Start, Stored};
+use crate::{Start, Stored};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::durable::Durable;
 use std::sync::Arc;
@@ -29,8 +29,6 @@ pub(crate) enum SectorContent<'a> {
     Part(SectorHeader, &'a [u8]),
     /// A part of a record that is already in the database, or an erased sector.
     Older,
-    /// Only zeros, in a journal format in which zeros mean that the sector was never written.
-    Zeros,
     Unreadable,
 }
 
@@ -49,16 +47,10 @@ impl<'a> JournalScan<'a> {
     /// Finds the completely written records in `file`, and checks the first sector after them. This
     /// is safe while another process is appending, unlike [`JournalScan::check_remaining_sectors`].
     /// An error describes the damage.
-    pub fn from_file(
-        file: &'a [u8],
-        sectors: SectorCodec,
-        start: Start,
-        format: Format,
-    ) -> Result<JournalScan<'a>, String> {
+    pub fn from_file(file: &'a [u8], sectors: SectorCodec, start: Start) -> Result<JournalScan<'a>, String> {
         let length = start.sectors.saturating_mul(sectors.bytes);
-        // The file of a ring buffer may be longer than expected, if the node stopped while it was
-        // growing the journal.
-        if file.len() < length || file.len() > length && format == Format::Linear {
+        // The file may be longer than expected, if the node stopped while it was growing the journal.
+        if file.len() < length {
             return Err(format!(
                 "the journal file has {} bytes, but the journal's recorded size is {length} bytes",
                 file.len()
@@ -83,7 +75,6 @@ impl<'a> JournalScan<'a> {
                 }
                 Some((header, _)) if header.base < start.base || header.record < start.record => SectorContent::Older,
                 Some((header, payload)) => SectorContent::Part(header, payload),
-                None if format < Format::Checksummed && sector.iter().all(|byte| *byte == 0) => SectorContent::Zeros,
                 None => SectorContent::Unreadable,
             });
         }
@@ -94,7 +85,7 @@ impl<'a> JournalScan<'a> {
         match scan.contents.get(scan.end) {
             Some(SectorContent::Unreadable) => return Err(scan.unreadable_sector_error(0)),
             Some(SectorContent::Part(header, _)) => scan.check_belongs_to_next_record(0, *header)?,
-            Some(SectorContent::Older | SectorContent::Zeros) | None => {}
+            Some(SectorContent::Older) | None => {}
         }
         Ok(scan)
     }
@@ -110,7 +101,7 @@ impl<'a> JournalScan<'a> {
         }
         let Some(SectorContent::Part(first, _)) = rest.first() else { return Ok(()) };
         let mut torn_record = rest.iter().take(first.sectors as usize);
-        if torn_record.clone().any(|content| matches!(content, SectorContent::Older | SectorContent::Zeros)) {
+        if torn_record.clone().any(|content| *content == SectorContent::Older) {
             return Ok(());
         }
         Err(self.unreadable_sector_error(

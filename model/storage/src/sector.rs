@@ -10,8 +10,10 @@
 //! | 20 to 24 | number of sectors in the record |
 //! | 24 to 28 | number of bytes of the record in this sector; the sector ends with zeros |
 //!
-//! An unused sector is *erased*: it holds an empty record of base 0. Every release ignores such a
-//! record as outdated, so erased sectors can be written in all formats.
+//! An unused sector is *erased*: it holds an empty record of base 0. So every sector has a checksum,
+//! and a sector of zeros is damaged.
+
+use std::ops::Range;
 
 const HEADER_BYTES: usize = 28;
 
@@ -82,4 +84,17 @@ impl SectorCodec {
         hasher.update(&sector[4..]);
         hasher.finalize().to_le_bytes()
     }
+}
+
+/// Returns the bytes of the erased sectors with these `indexes` in the file.
+pub fn erased_sectors(sectors: SectorCodec, indexes: Range<usize>) -> Vec<u8> {
+    let mut bytes = Vec::with_capacity(indexes.len() * sectors.bytes);
+    indexes.for_each(|at| sectors.encode(at, ERASED_HEADER, &[], &mut bytes));
+    bytes
+}
+
+/// Whether `sector`, which may be of any journal or cut short, names no base, and so is no part of a
+/// record.
+pub fn is_unused(sector: &[u8]) -> bool {
+    sector.iter().take(12).skip(4).all(|byte| *byte == 0)
 }

@@ -8,8 +8,8 @@
 //! - every commit while the store is nearly full;
 //! - a commit that changes this node's own snapshot, unless a checkpoint can write the snapshot.
 //!
-//! If the journal is a ring and space is ample, checkpoints write the node's own snapshots in the
-//! background, and free the journal's space when it is half full: see `checkpoint.rs`.
+//! If space is ample, checkpoints write the node's own snapshots in the background, and free the
+//! journal's space when it is half full: see `checkpoint.rs`.
 //!
 //! A sync can fail for lack of space, for example on a thin-provisioned volume. It is then unknown
 //! whether the commit reached the disk, and storage is *unsettled*. It refuses commits until it has
@@ -23,7 +23,7 @@ use crate::delta::{Delta, changes_snapshots};
 use crate::journal::{Journal, journal_damage_fault};
 use crate::recovery::replay;
 use crate::sector::SectorCodec;
-use crate::{Disk, Event, Fault, Format, Limits, Space, SpaceClass, Stored};
+use crate::{Disk, Event, Fault, Limits, Space, SpaceClass, Stored};
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::configuration::Configurations;
 use paxos_consensus::replica::durable::Durable;
@@ -70,11 +70,10 @@ impl<S: StateMachine> Storage<S> {
     /// Opens the storage of the disk with the ID `store`, and recovers its journal.
     pub fn open(disk: &mut dyn Disk<S>, store: u128, limits: Limits) -> Result<Self, Fault> {
         let (journal, records) = Journal::open(disk, SectorCodec { store, bytes: limits.sector }, false)?;
-        let ring = if disk.format() == Format::Linear { limits.ring } else { journal.capacity_bytes() };
         Ok(Storage {
             limits,
+            next_sectors: disk.start().sectors,
             journal,
-            next_sectors: ring / limits.sector,
             unread_records: Some(records),
             committed: None,
             compaction: None,
@@ -232,6 +231,10 @@ impl<S: StateMachine> Storage<S> {
             disk.reopen()?;
         }
         let stored = disk.load()?;
+        if stored.is_none() {
+            // The first commit gives the ring its initial size.
+            self.next_sectors = self.next_sectors.min(self.limits.ring / self.limits.sector);
+        }
         let records = match self.unread_records.take() {
             Some(records) => records,
             None => {
@@ -270,7 +273,7 @@ impl<S: StateMachine> Storage<S> {
         }
         self.end_checkpoint(disk)?;
         let before = self.committed.clone().unwrap_or_default();
-        if self.journal.used_bytes() > self.limits.linear
+        if self.journal.used_bytes() > self.limits.reserved
             || disk.snapshot_slot().is_some_and(|at| at != before.snapshot.applied)
         {
             disk.note(Event::LongCommit);
@@ -323,7 +326,7 @@ impl<S: StateMachine> Storage<S> {
     /// can express it.
     fn encode_journal_record(&self, disk: &mut dyn Disk<S>, value: &Durable<S>) -> Option<JournalRecord> {
         let committed = self.committed.as_ref()?;
-        let may_lag = self.compaction.is_some() && disk.format() >= Format::Ring;
+        let may_lag = self.compaction.is_some();
         let delta = if may_lag && (self.can_checkpoint(disk) || !changes_snapshots(committed, value)) {
             Delta::between_ignoring_own_snapshot(committed, value)?
         } else {
@@ -339,7 +342,8 @@ impl<S: StateMachine> Storage<S> {
         let (records, bytes) = self.journal_records_and_bytes();
         let bytes = bytes + self.journal.record_bytes_on_disk(&record.bytes);
         let database_has_space = disk.space((records + 1, bytes)) != Space::NearlyFull
-            && (bytes <= self.limits.linear || self.try_reserve_for_full_journal(disk, self.journal.capacity_bytes()));
+            && (bytes <= self.limits.reserved
+                || self.try_reserve_for_full_journal(disk, self.journal.capacity_bytes()));
         Ok(database_has_space && self.append_to_journal(disk, record)?)
     }
 
@@ -391,7 +395,7 @@ impl<S: StateMachine> Storage<S> {
     }
 
     fn can_checkpoint(&self, disk: &dyn Disk<S>) -> bool {
-        disk.format() >= Format::Ring && disk.space(self.journal_records_and_bytes()) == Space::Ample
+        disk.space(self.journal_records_and_bytes()) == Space::Ample
     }
 
     fn is_journal_half_full(&self, extra_bytes: usize) -> bool {
@@ -411,13 +415,6 @@ impl<S: StateMachine> Storage<S> {
 
     /// Commits `value` to the database, and empties the journal.
     fn write_to_database(&mut self, disk: &mut dyn Disk<S>, class: SpaceClass, value: &Stored<S>) -> Result<(), Fault> {
-        let may_have_zeros = !self.journal.is_checksummed && disk.format() < Format::Checksummed;
-        if may_have_zeros && disk.format_with(value) == Format::Checksummed {
-            // This commit would upgrade the store to a format that needs a checksum in every
-            // journal sector. But the disk had no space to write those checksums when the journal
-            // was opened. The next call of `load` tries to write them again.
-            return Err(Fault::Full("no disk space to rewrite the journal in the new store format".into()));
-        }
         disk.commit(value, class, self.next_sectors)?;
         self.journal.discard_records_before(disk.start());
         self.committed = Some(value.clone());

@@ -6,7 +6,7 @@
 use super::released::send;
 use crate::levels::until_ready;
 use paxos::storage::disk;
-use paxos::storage::identity::FORMAT;
+use paxos::storage::identity::KEY_VALUE_FORMAT;
 use paxos_harness::{Cluster, program, programs, text, until};
 use paxos_model::mvcc::Mvcc;
 use serde_json::{Value, json};
@@ -121,7 +121,7 @@ fn a_recovered_cluster_has_higher_revisions() {
     assert!(made.status.success(), "{}", text(&made.stderr));
     let (identity, stored) = disk::peek_of::<Mvcc>(&cluster.directory.path().join("new")).expect("a store");
     let store = &stored.expect("it is saved").snapshot.machine;
-    assert!(identity.format >= FORMAT && store.revision() > 1 << 30 && store.compacted() == store.revision());
+    assert!(identity.format == KEY_VALUE_FORMAT && store.revision() > 1 << 30 && store.compacted() == store.revision());
     let record = store.get(&"k".into());
     assert!(*record.value == *b"v" && store.lease(record.lease).is_some(), "{record:?}");
 }

@@ -15,7 +15,7 @@ use super::lmdb::LmdbStore;
 use super::lmdb::peek;
 use super::scrub::Scrubber;
 use super::space::reserve::free_reserve_and_retry_if_full;
-use super::{CommitError, DataSpace, OpenError, Store, Usage, journal};
+use super::{CommitError, DataSpace, OpenError, Store, Usage, journal, migration};
 use crate::host::now;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -48,7 +48,7 @@ pub struct DiskStore<M: Hosted = Kv> {
 }
 
 impl<M: Hosted> DiskStore<M> {
-    /// Opens the store in `path`. Creates it if there is none, and upgrades an earlier format.
+    /// Opens the store in `path`. Creates it if there is none, and converts an earlier format.
     pub(crate) fn open_with_options(
         path: &Path,
         cluster: &str,
@@ -58,6 +58,7 @@ impl<M: Hosted> DiskStore<M> {
     ) -> Result<Self, OpenError> {
         let DiskStoreOptions { limits, memory } = options;
         let mut files = StoreFiles::open(path, LmdbStore::open(path, cluster, node, bytes_max, memory)?)?;
+        migration::convert_store(&mut files)?;
         let store = files.lmdb.identity().store.0;
         let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::from_fault(path, fault));
         let storage = free_reserve_and_retry_if_full(path, open)?;

@@ -37,6 +37,18 @@ pub enum OpenError {
         /// The version number of the disk format that the store has.
         found: u32,
     },
+    /// A later version of the state machine wrote the store.
+    #[error(
+        "{path} is at feature level {found}, but this program's state machine supports only level {supported}: run the version that wrote it, or a later one"
+    )]
+    HigherLevel {
+        /// The directory of the store.
+        path: PathBuf,
+        /// The feature level that the store has recorded.
+        found: u32,
+        /// The highest feature level of this program's state machine.
+        supported: u32,
+    },
     /// The store belongs to another node or cluster.
     #[error(
         "{path} is another node's store: {why}. Start the node that owns this data directory, or choose another directory"
@@ -74,7 +86,9 @@ impl OpenError {
             OpenError::InUse(_) => Fault::Full(self.to_string()),
             OpenError::Damaged(_, why) => Fault::Damaged(why),
             OpenError::Directory(_, why) => Fault::Failed(why),
-            OpenError::Newer { .. } | OpenError::Foreign { .. } => Fault::Failed(self.to_string()),
+            OpenError::Newer { .. } | OpenError::HigherLevel { .. } | OpenError::Foreign { .. } => {
+                Fault::Failed(self.to_string())
+            }
         }
     }
 
@@ -123,11 +137,7 @@ fn describe_unsupported_format(found: u32) -> String {
     let draft = found % identity::DRAFT_FORMAT_MULTIPLIER;
     let release_format = found / identity::DRAFT_FORMAT_MULTIPLIER;
     let newest_supported = identity::FORMAT;
-    if identity::is_known_disk_format(found) {
-        format!(
-            "format {found}, for a feature level that this program's state machine does not support: run the program that wrote this directory"
-        )
-    } else if found > identity::DRAFT_FORMAT_MULTIPLIER {
+    if found > identity::DRAFT_FORMAT_MULTIPLIER {
         format!(
             "draft {draft} of format {release_format}, which no release reads: run the version that wrote it, and move its data \
              by a backup"

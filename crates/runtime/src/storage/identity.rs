@@ -5,63 +5,35 @@
 
 use crate::machine::Hosted;
 use crate::{Stored, StoredOf};
-use paxos_model::mvcc::{FEATURE_LEVEL_DRAFT_VERSION, NEWEST_LEVEL};
+use paxos_model::mvcc::FEATURE_LEVEL_DRAFT_VERSION;
 use paxos_model::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The version number of the latest released disk format. This binary also reads all earlier
-/// formats, except format 5.
-///
-/// - Format 2 added snapshots.
-/// - Format 3 added the journal (the write-ahead log).
-/// - Format 4 splits long records in two, to save pages.
-/// - Format 5 was never released.
-/// - Format 6 stores the cluster's settings.
-/// - Format 7 can hold data of feature level 2, and its journal is a ring buffer.
-/// - Format 8 can hold data of feature level 3, and has a checksum in every journal sector.
-/// - Format 9 can hold data of feature level 4. Its layout is that of format 8.
-/// - Format 10 can hold data of feature level 5. Its layout is that of format 8.
-pub const FORMAT: u32 = 10;
+/// The version number of the newest disk format. It records the feature level of the store's data in
+/// a record of its own. This binary also reads the earlier formats: see `migration/`.
+pub const FORMAT: u32 = 11;
+/// The disk format of the key-value store, which release 0.6 can open too. It differs from
+/// [`FORMAT`] only in that it has no record of the feature level.
+pub const KEY_VALUE_FORMAT: u32 = 10;
+/// The highest feature level that a key-value store of [`KEY_VALUE_FORMAT`] may hold.
+pub(super) const KEY_VALUE_FORMAT_LEVEL: u32 = 5;
 /// The factor in the version number of a disk format that is still in development. Each draft of
 /// such a format is numbered `format * DRAFT_FORMAT_MULTIPLIER + draft`. For example, 8007 was
 /// draft 7 of format 8.
 pub(super) const DRAFT_FORMAT_MULTIPLIER: u32 = 1000;
-/// Disk format 5, which only unreleased versions wrote. It encodes the cluster's settings
-/// differently from the released formats, so it is refused.
-pub(super) const UNRELEASED_DISK_FORMAT: u32 = 5;
-/// The disk format of a new store, until the cluster's feature level is raised above 0. Even the
-/// first release can read this format.
-pub const FORMAT_AT_LEVEL_0: u32 = 4;
-
-/// The disk format that is needed to store data of feature level `level`.
-pub(super) const fn format_for_feature_level(level: u32) -> u32 {
-    match level {
-        0 => FORMAT_AT_LEVEL_0,
-        1 => 6,
-        2 => 7,
-        3 => 8,
-        4 => 9,
-        5.. => 10,
-    }
-}
 
 const _: () = {
-    let format = format_for_feature_level(NEWEST_LEVEL);
-    let draft = if format > DRAFT_FORMAT_MULTIPLIER { format % DRAFT_FORMAT_MULTIPLIER } else { 0 };
-    assert!(
-        format > format_for_feature_level(NEWEST_LEVEL - 1),
-        "`format_for_feature_level` should give the newest feature level a higher disk format than the previous level"
-    );
+    let draft = if FORMAT > DRAFT_FORMAT_MULTIPLIER { FORMAT % DRAFT_FORMAT_MULTIPLIER } else { 0 };
     assert!(
         draft == FEATURE_LEVEL_DRAFT_VERSION,
-        "the draft number in the newest feature level's disk format (see `format_for_feature_level`) should equal `FEATURE_LEVEL_DRAFT_VERSION`"
+        "each draft of a feature level should have a disk format of its own, so that no release opens its stores"
     );
 };
 
 /// Whether this binary knows the layout of the disk format `format`.
 pub(super) fn is_known_disk_format(format: u32) -> bool {
-    format <= FORMAT || format == format_for_feature_level(NEWEST_LEVEL)
+    format <= KEY_VALUE_FORMAT || format == FORMAT
 }
 
 /// The disk ID: a random number that a store gets when it is created. If a node's disk is wiped or
@@ -103,6 +75,13 @@ impl fmt::Debug for StoreId {
 pub struct Identity {
     /// The version of the disk format.
     pub format: u32,
+    /// The highest feature level of the data that the store may hold. A state machine that does not
+    /// support this level cannot open the store.
+    ///
+    /// It is stored apart from the other fields, because every release must be able to decode those
+    /// in order to say that the format is too new.
+    #[serde(skip)]
+    pub level: u32,
     /// The name of the cluster.
     pub cluster: String,
     /// The ID of the node in its cluster.
@@ -115,7 +94,17 @@ pub struct Identity {
 impl Identity {
     /// Creates the identity of a new store for node `node` of `cluster`, with a random disk ID.
     pub fn new(cluster: &str, node: u64) -> Self {
-        Identity { format: FORMAT_AT_LEVEL_0, cluster: cluster.to_owned(), node, store: StoreId::random() }
+        Identity { format: FORMAT, level: 0, cluster: cluster.to_owned(), node, store: StoreId::random() }
+    }
+
+    /// Returns this identity for a store in which the state machine `M` keeps data up to the feature
+    /// level `level`.
+    pub(crate) fn at_level<M: Hosted>(self, level: u32) -> Identity {
+        if M::IS_BUILT_IN && (level..=M::highest_level()).contains(&KEY_VALUE_FORMAT_LEVEL) {
+            Identity { format: KEY_VALUE_FORMAT, level: KEY_VALUE_FORMAT_LEVEL, ..self }
+        } else {
+            Identity { format: FORMAT, level, ..self }
+        }
     }
 
     /// Returns the durable state with which a replica starts if it has never saved anything in this

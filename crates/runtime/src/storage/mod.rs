@@ -30,6 +30,7 @@ mod lmdb;
 #[doc(hidden)]
 pub mod location;
 pub mod memory;
+mod migration;
 pub mod process_limits;
 pub(crate) mod scrub;
 pub(crate) mod set_aside;

@@ -16,9 +16,8 @@ use super::lmdb::schema::{self, JOURNAL_START_KEY, record_tail_table_name};
 use super::lmdb::split_table::may_be_split_record_head;
 use super::lmdb::transaction::WriterLock;
 use super::lmdb::verify::{verify_free_lists, visit_records_from_key};
-use super::{OpenError, journal};
+use super::{OpenError, journal, migration};
 use crate::memory::Gauge;
-use paxos_model::storage::Format;
 use paxos_model::storage::recovery::JournalScan;
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
@@ -142,15 +141,14 @@ impl Scrubber {
             ))
         })?;
         let sectors = journal::sector_codec_for_store(identity.store);
-        let format = journal::journal_format_for(identity.format);
+        let may_have_zeros = migration::may_have_zeros(identity.format);
         let is_valid_sector = |at: usize, sector: &[u8]| {
-            sectors.is_intact(at, sector) || format < Format::Checksummed && sector.iter().all(|byte| *byte == 0)
+            sectors.is_intact(at, sector) || may_have_zeros && sector.iter().all(|byte| *byte == 0)
         };
         let check_record_sequence = || {
-            let bytes = self.read_journal(start.sectors, pause, &is_valid_sector)?;
-            Ok(JournalScan::from_file(&bytes, sectors, start, format)
-                .and_then(|scan| scan.check_remaining_sectors())
-                .err())
+            let mut bytes = self.read_journal(start.sectors, pause, &is_valid_sector)?;
+            migration::convert_journal_in_memory(&mut bytes, &identity, start);
+            Ok(JournalScan::from_file(&bytes, sectors, start).and_then(|scan| scan.check_remaining_sectors()).err())
         };
         // Two races can make an intact journal look damaged. First, a read that overlaps with
         // appends may miss one record, yet see the next. So report an error only if a second read

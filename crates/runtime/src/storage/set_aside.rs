@@ -18,7 +18,7 @@ use std::path::Path;
 /// itself a complete data directory.
 pub(crate) const DAMAGED_FILES_DIRECTORY: &str = "damaged";
 /// The temporary name of [`DAMAGED_FILES_DIRECTORY`], until all files have been moved into it.
-const TEMPORARY_DIRECTORY: &str = "damaged.new";
+pub(crate) const TEMPORARY_DIRECTORY: &str = "damaged.new";
 const STORE_FILES: [&str; 3] = [journal::JOURNAL_FILE, file_names::READER_TABLE_FILE, file_names::DATA_FILE];
 
 /// Whether the disk has space for a second store as large as the one in `path`.

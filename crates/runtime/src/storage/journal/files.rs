@@ -6,7 +6,6 @@
 use super::gradual;
 use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::storage::identity::format_for_feature_level;
 use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::highest_feature_level_of_entries;
 use crate::storage::space::full_disk::is_disk_full_error;
@@ -15,7 +14,7 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::room::{Credit, Room};
 use paxos_model::storage::delta::Delta;
-use paxos_model::storage::{Disk, Event, Fault, Format, Space, Start};
+use paxos_model::storage::{Disk, Event, Fault, Space, Start};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -168,21 +167,12 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
         self.lmdb.snapshot_slot()
     }
 
-    fn format(&self) -> Format {
-        journal::journal_format_for(self.lmdb.disk_format())
-    }
-
-    fn format_with(&self, value: &Durable<M>) -> Format {
-        journal::journal_format_for(self.lmdb.disk_format_after_commit(value))
-    }
-
     fn encode(&mut self, delta: &Delta<M>) -> Option<Vec<u8>> {
         #[cfg(test)]
         if self.skips_journal {
             return None;
         }
-        (self.lmdb.disk_format() >= format_for_feature_level(highest_feature_level_of_entries::<M>(delta.entries())))
-            .then(|| journal::encode(delta))
+        (self.lmdb.level() >= highest_feature_level_of_entries::<M>(delta.entries())).then(|| journal::encode(delta))
     }
 
     fn decode(&self, record: &[u8]) -> Result<Delta<M>, String> {

@@ -9,41 +9,32 @@ pub(crate) mod gradual;
 
 use super::OpenError;
 use super::identity::{Identity, StoreId};
+use super::migration::convert_journal_in_memory;
+use super::migration::early_formats::FIRST_FORMAT_WITH_JOURNAL;
 use crate::StoredOf;
 use crate::machine::{Hosted, append_encoded, decode_exact};
 use crate::util::private_files;
 use paxos_model::replica::operation::entry_bytes;
 use paxos_model::storage::delta::Delta;
 use paxos_model::storage::recovery::{self, JournalScan};
-use paxos_model::storage::sector::SectorCodec;
-use paxos_model::storage::{Format, Limits, Start};
+use paxos_model::storage::sector::{self, SectorCodec};
+use paxos_model::storage::{Limits, Start};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// The first disk format that has a journal.
-pub(super) const FIRST_FORMAT_WITH_JOURNAL: u32 = 3;
 /// The name of the journal's file in the data directory.
 pub(super) const JOURNAL_FILE: &str = "journal";
 /// The size of a new journal file, in bytes. The whole file is written at its creation, so that
 /// appends still succeed on a full disk. This does not help on copy-on-write file systems, which
 /// need free space to overwrite a block.
-pub(super) const INITIAL_FILE_BYTES: usize = Limits::PRODUCTION.linear;
+pub(super) const INITIAL_FILE_BYTES: usize = Limits::PRODUCTION.reserved;
 pub(super) const SECTOR_BYTES: usize = Limits::PRODUCTION.sector;
 pub(super) const SECTOR_COUNT: usize = INITIAL_FILE_BYTES / SECTOR_BYTES;
 /// The extra capacity, beyond the size of its log entries, of the buffer in which a record is
 /// encoded. With it, most records need no reallocation.
 const RECORD_OVERHEAD_BYTES: usize = 8 << 10;
-
-/// Returns the journal format that a data directory with the format version `format` uses.
-pub(super) fn journal_format_for(format: u32) -> Format {
-    match format {
-        ..7 => Format::Linear,
-        7 => Format::Ring,
-        8.. => Format::Checksummed,
-    }
-}
 
 pub(super) fn sector_codec_for_store(store: StoreId) -> SectorCodec {
     SectorCodec { store: store.0, bytes: SECTOR_BYTES }
@@ -62,11 +53,11 @@ pub fn decode<M: Hosted>(record: &[u8]) -> Result<Delta<M>, String> {
     decode_exact(record)
 }
 
-/// Creates an empty journal in `directory`, replacing any existing one.
-pub(super) fn create(directory: &Path) -> io::Result<()> {
+/// Creates an empty journal for the disk `store` in `directory`, replacing any existing one.
+pub(super) fn create(directory: &Path, store: StoreId) -> io::Result<()> {
     let mut options = File::options();
     let file = private_files::open(options.create(true).write(true).truncate(true), &directory.join(JOURNAL_FILE))?;
-    write_page_by_page(&file, 0, &vec![0; INITIAL_FILE_BYTES])?;
+    write_page_by_page(&file, 0, &sector::erased_sectors(sector_codec_for_store(store), 0..SECTOR_COUNT))?;
     file.sync_all()
 }
 
@@ -81,11 +72,11 @@ pub(super) fn write_page_by_page(file: &File, offset: usize, bytes: &[u8]) -> io
         .try_for_each(|(offset, page)| file.write_all_at(page, offset))
 }
 
-/// Whether the journal in `directory` is missing or contains only zeros, as it does until its store
-/// is first opened. Such a journal holds no commits, so a new one may replace it.
+/// Whether the journal in `directory` is missing or has no record, not even an outdated one. Such a
+/// journal holds no commits, so a new one may replace it.
 pub(super) fn is_unused(directory: &Path) -> io::Result<bool> {
     match std::fs::read(directory.join(JOURNAL_FILE)) {
-        Ok(bytes) => Ok(bytes.iter().all(|byte| *byte == 0)),
+        Ok(bytes) => Ok(bytes.chunks(SECTOR_BYTES).all(sector::is_unused)),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(true),
         Err(error) => Err(error),
     }
@@ -126,14 +117,10 @@ pub(super) fn read_records(
     if identity.format < FIRST_FORMAT_WITH_JOURNAL {
         return Ok(Vec::new());
     }
-    let bytes = read_file(path)?;
-    let scan = JournalScan::from_file(
-        &bytes,
-        sector_codec_for_store(identity.store),
-        start,
-        journal_format_for(identity.format),
-    )
-    .map_err(|why| damaged_journal_error(path, &why))?;
+    let mut bytes = read_file(path)?;
+    convert_journal_in_memory(&mut bytes, identity, start);
+    let scan = JournalScan::from_file(&bytes, sector_codec_for_store(identity.store), start)
+        .map_err(|why| damaged_journal_error(path, &why))?;
     if !has_writer {
         scan.check_remaining_sectors().map_err(|why| damaged_journal_error(path, &why))?;
     }

@@ -54,7 +54,7 @@ pub(crate) fn create_without_leftover_check(
         error => OpenError::Directory(path.into(), error.to_string()),
     })?;
     let install = || {
-        journal::create(path)?;
+        journal::create(path, identity.store)?;
         sync(path)?;
         fs::rename(build_directory.path().join(DATA_FILE), path.join(DATA_FILE))
     };

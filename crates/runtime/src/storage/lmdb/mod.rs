@@ -23,11 +23,13 @@ pub(crate) mod schema;
 pub(crate) mod split_table;
 pub(crate) mod state_tables;
 pub(crate) mod transaction;
-pub(crate) mod upgrade;
 pub(crate) mod verify;
 
 use super::directory::{self, Lock};
-use super::identity::{FORMAT, FORMAT_AT_LEVEL_0, Identity, format_for_feature_level};
+use super::errors::classify_commit_error;
+use super::identity::{FORMAT, Identity};
+use super::migration::FIRST_RELEASED_FORMAT;
+use super::migration::early_formats::upgrade_disk_format;
 use super::space::budget::{SnapshotSummary, SpaceBudget, SpaceShortage};
 use super::space::reserve::{SMALL_COMMIT_BYTES, free_reserve_and_retry_if_full};
 use super::{OpenError, SpaceClass};
@@ -38,7 +40,7 @@ use checkpoint::Checkpoint;
 use create::create;
 use file_names::DATA_FILE;
 use heed::{CommitOrAbort, Env, MdbError, WithoutTls};
-use map::{allocate_reader_table, open_environment};
+use map::{allocate_reader_table, commit_durably, open_environment};
 use open_check::{
     VerifiedStore, complete_unnumbered_commit, find_unnumbered_commit, sync_data_file_at_open, verify_store,
 };
@@ -54,7 +56,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 use transaction::{CommittedState, JournalRetention, Transaction, TransactionFailure, WriterLock};
-use upgrade::upgrade_disk_format;
 
 /// A transaction is large if it changes the size of the store by at least this many bytes.
 const LARGE_TRANSACTION_BYTES: u64 = 16 << 20;
@@ -119,8 +120,8 @@ type CheckpointResult<M> = Result<CommittedState<M>, (TransactionFailure, Stored
 
 impl<M: Hosted> LmdbStore<M> {
     /// Opens the store of node `node` of `cluster` in the directory `path`. Creates it if there is
-    /// none, and upgrades it if it has an earlier format. `bytes_max` is the store's size limit in
-    /// bytes.
+    /// none. `bytes_max` is the store's size limit in bytes. A store of an earlier format must be
+    /// converted before its first commit.
     pub(super) fn open(
         path: &Path,
         cluster: &str,
@@ -132,7 +133,7 @@ impl<M: Hosted> LmdbStore<M> {
         directory::create_and_sync(path).map_err(unusable)?;
         let lock = directory::lock(path)?;
         if !path.join(DATA_FILE).try_exists().map_err(unusable)? {
-            create(path, &Identity::new(cluster, node), bytes_max)?;
+            create(path, &Identity::new(cluster, node).at_level::<M>(0), bytes_max)?;
         }
         directory::make_private(path).map_err(unusable)?;
         let (identity, env) = verify_and_open_environment::<M>(path, cluster, node, bytes_max)?;
@@ -170,7 +171,7 @@ impl<M: Hosted> LmdbStore<M> {
         let OpenedEnvironment { environment, journal_start, used } =
             Environment::open_tables(&self.path, env, &self.writer)?;
         self.environment = Some(environment);
-        // The failed commit may have taken effect and upgraded the disk format, which is part of
+        // The failed commit may have taken effect and raised the feature level, which is part of
         // the identity.
         self.identity = identity;
         self.journal_start = journal_start;
@@ -230,21 +231,39 @@ impl<M: Hosted> LmdbStore<M> {
         self.identity.clone()
     }
 
-    /// The current disk format of the store.
-    pub(super) fn disk_format(&self) -> u32 {
-        self.identity.format
+    /// The highest feature level of the data that the store may hold.
+    pub(super) fn level(&self) -> u32 {
+        self.identity.level
     }
 
-    /// The disk format that the store will have after a commit of `value`. The format is raised
-    /// only when necessary, so that earlier releases can open the store for as long as possible.
-    pub(super) fn disk_format_after_commit(&self, value: &Durable<M>) -> u32 {
-        match self.identity.format {
-            format if format >= format_for_feature_level(M::highest_level()) => format,
-            format => format.max(format_for_feature_level(highest_feature_level_in_commit(
-                &self.committed.clone().unwrap_or_default(),
-                value,
-            ))),
+    /// The store's identity after a commit of `value`, if that raises its feature level. The level is
+    /// raised only when necessary, so that earlier versions of the state machine can open the store
+    /// for as long as possible.
+    fn raised_identity(&self, before: &Durable<M>, value: &Durable<M>) -> Option<Identity> {
+        if self.level() >= M::highest_level() {
+            return None;
         }
+        let level = highest_feature_level_in_commit(before, value);
+        (level > self.level()).then(|| self.identity().at_level::<M>(level))
+    }
+
+    /// Replaces the store's identity. The durable state and the journal's records stay valid.
+    pub(super) fn commit_identity(&mut self, identity: Identity) -> Result<(), Fault> {
+        let Environment { env, tables } = self.environment().map_err(OpenError::into_fault)?;
+        let commit = || {
+            let mut txn = env.write_txn()?;
+            let number = txn.id() as u64;
+            tables.write_identity(&mut txn, &identity)?;
+            // Without this record, the journal would count as emptied by this transaction.
+            tables.write_journal_start(&mut txn, self.journal_start)?;
+            let used = tables.used_bytes(&txn)?;
+            commit_durably(env, txn).map(|()| (number, used))
+        };
+        let (number, used) = commit().map_err(|error| classify_commit_error(&self.path, error, 0))?;
+        *self.writer.lock() = Some(number);
+        self.budget.set_table_sizes(used);
+        self.identity = identity;
+        Ok(())
     }
 
     /// Reads the committed durable state. Returns `None` if nothing was ever committed.
@@ -295,7 +314,7 @@ impl<M: Hosted> LmdbStore<M> {
     /// class only from data that is new to the store. Entries that merely move from the journal
     /// (the write-ahead log) to LMDB do not count.
     ///
-    /// The commit empties the journal. If the journal is a ring buffer, `sectors` is its new size.
+    /// The commit empties the journal. `sectors` is its new size.
     pub(super) fn commit_with_space_class(
         &mut self,
         class: SpaceClass,
@@ -370,13 +389,15 @@ impl<M: Hosted> LmdbStore<M> {
     /// Updates this struct and the space budget after a successful transaction.
     fn update_after_commit(
         &mut self,
-        CommittedState { value, uses_second_pair, format, journal, used }: CommittedState<M>,
+        CommittedState { value, uses_second_pair, raised_identity, journal, used }: CommittedState<M>,
     ) {
         self.budget.set_snapshot(SnapshotSummary::of(&value.snapshot));
         self.committed = Some(value);
         self.snapshot_uses_second_pair = uses_second_pair;
         self.has_failed = false;
-        self.identity.format = format;
+        if let Some(identity) = raised_identity {
+            self.identity = identity;
+        }
         self.journal_start = journal;
         if self.budget.usage().used.abs_diff(used.all) >= LARGE_TRANSACTION_BYTES {
             self.last_large_commit = Some(Instant::now());
@@ -478,13 +499,12 @@ impl<M: Hosted> LmdbStore<M> {
         let closed = || TransactionFailure::Other(Fault::Full(ENVIRONMENT_CLOSED_MESSAGE.into()));
         let Environment { env, tables } = self.environment.as_ref().ok_or_else(closed)?;
         let before = self.committed.clone().unwrap_or_default();
-        let format = self.disk_format_after_commit(value);
         let mut limit = self.budget.size_limit_for_commit_class(class, value.snapshot.machine.history_bytes());
         limit = limit.min(self.budget.size_limit_of_disk());
         if value.arriving.is_some() && changes_incoming_snapshot(&before, value) {
             limit = limit.min(self.budget.size_limit_for_incoming_snapshot());
         }
-        let raised_identity = (format > self.identity.format).then(|| Identity { format, ..self.identity.clone() });
+        let raised_identity = self.raised_identity(&before, value);
         Ok(Transaction {
             path: self.path.clone(),
             env: env.clone(),
@@ -492,7 +512,6 @@ impl<M: Hosted> LmdbStore<M> {
             before,
             uses_second_pair: self.snapshot_uses_second_pair,
             value: value.clone(),
-            format,
             raised_identity,
             journal,
             class,
@@ -542,7 +561,7 @@ impl Environment {
 }
 
 /// Verifies the store in `path`, which belongs to node `node` of `cluster`, and opens it. Upgrades
-/// it if it has an earlier format.
+/// it if its format is from before the first release.
 fn verify_and_open_environment<M: Hosted>(
     path: &Path,
     cluster: &str,
@@ -557,8 +576,8 @@ fn verify_and_open_environment<M: Hosted>(
     allocate_reader_table(path).map_err(unusable)?;
     let env = open_environment(path, Some(bytes_max))?;
     check_transaction_number(path, &env, newest)?;
-    if identity.format < FORMAT_AT_LEVEL_0 {
-        let from = std::mem::replace(&mut identity.format, FORMAT_AT_LEVEL_0);
+    if identity.format < FIRST_RELEASED_FORMAT {
+        let from = std::mem::replace(&mut identity.format, FIRST_RELEASED_FORMAT);
         free_reserve_and_retry_if_full(path, || upgrade_disk_format::<M>(path, &env, &identity, from, newest))?;
     }
     Ok((identity, env))

@@ -7,12 +7,13 @@ use super::codec::decode;
 use super::file_names::DATA_FILE;
 use super::layout::{self, DataFileCheckResult, FileReader, MetaPageLocations};
 use super::schema::{
-    self, IDENTITY_KEY, JOURNAL_START_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY,
+    self, IDENTITY_KEY, JOURNAL_START_KEY, LEVEL_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY,
 };
 use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
 use crate::machine::Hosted;
 use crate::storage::OpenError;
-use crate::storage::identity::{Identity, UNRELEASED_DISK_FORMAT, format_for_feature_level, is_known_disk_format};
+use crate::storage::identity::{FORMAT, Identity, is_known_disk_format};
+use crate::storage::migration::{UNRELEASED_FORMAT, level_of_format};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -58,7 +59,8 @@ fn validate_last_commits(
     }
     let identity = validated_store_identity(path, &newest)?;
     let known = |key: &[u8]| {
-        [IDENTITY_KEY, JOURNAL_START_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY].contains(&key)
+        [IDENTITY_KEY, JOURNAL_START_KEY, LEVEL_KEY, REPLICA_METADATA_KEY, SETTINGS_KEY, TRANSACTION_NUMBER_KEY]
+            .contains(&key)
     };
     if is_known_disk_format(identity.format) && !newest.meta.keys().all(|key| known(key)) {
         return Err(damaged("the meta table has a record with an unknown key".into()));
@@ -98,7 +100,8 @@ fn validated_store_identity(path: &Path, summary: &CommitSummary) -> Result<Iden
             summary.transaction
         )));
     }
-    let identity = decode_identity(path, summary.meta.get(IDENTITY_KEY).map(Vec::as_slice))?;
+    let record = |key: &[u8]| summary.meta.get(key).map(Vec::as_slice);
+    let identity = decode_identity(path, record(IDENTITY_KEY), record(LEVEL_KEY))?;
     if is_known_disk_format(identity.format) && summary.trees != schema::table_names(identity.format) {
         let names = schema::table_names(identity.format);
         return Err(damaged(format!(
@@ -173,21 +176,30 @@ fn read_meta_pages(file: &fs::File) -> std::io::Result<Vec<RawMetaPage>> {
     offsets.into_iter().map(read).collect()
 }
 
-pub(crate) fn decode_identity(path: &Path, record: Option<&[u8]>) -> Result<Identity, OpenError> {
+/// Decodes the records `identity` and `level` of the `meta` table.
+pub(crate) fn decode_identity(path: &Path, record: Option<&[u8]>, level: Option<&[u8]>) -> Result<Identity, OpenError> {
     let damaged = |why: &str| OpenError::Damaged(path.into(), format!("its identity: {why}"));
-    decode(IDENTITY_KEY, record.ok_or_else(|| damaged("it has none"))?).map_err(|why| damaged(&why))
+    let identity: Identity =
+        decode(IDENTITY_KEY, record.ok_or_else(|| damaged("it has none"))?).map_err(|why| damaged(&why))?;
+    let level = if identity.format == FORMAT {
+        decode(LEVEL_KEY, level.ok_or_else(|| damaged("it has no feature level"))?).map_err(|why| damaged(&why))?
+    } else {
+        level_of_format(identity.format)
+    };
+    Ok(Identity { level, ..identity })
 }
 
 impl Identity {
-    /// Fails if the store's format is for a feature level that the state machine `M` does not
-    /// support.
+    /// Fails if the store's format is unknown, or if the state machine `M` does not support its
+    /// feature level.
     pub(crate) fn check_format_supported<M: Hosted>(&self, path: &Path) -> Result<(), OpenError> {
-        match self.format {
-            found if found > format_for_feature_level(M::highest_level()) => {
-                Err(OpenError::Newer { path: path.into(), found })
-            }
-            _ => Ok(()),
+        if !is_known_disk_format(self.format) {
+            return Err(OpenError::Newer { path: path.into(), found: self.format });
         }
+        if self.level > M::highest_level() {
+            return Err(OpenError::HigherLevel { path: path.into(), found: self.level, supported: M::highest_level() });
+        }
+        Ok(())
     }
 
     /// Fails unless node `node` of `cluster` may open the store with this identity. `path` is the
@@ -196,7 +208,7 @@ impl Identity {
         if !is_known_disk_format(self.format) {
             return Err(OpenError::Newer { path: path.into(), found: self.format });
         }
-        if self.format == UNRELEASED_DISK_FORMAT {
+        if self.format == UNRELEASED_FORMAT {
             let why =
                 "a development version between two releases wrote the data directory, in a format that no release can \
                  read"

@@ -5,7 +5,7 @@ use super::map::{
     TableOpener, allocate_reader_table, open_environment_for_concurrent_read, open_environment_under_lock,
 };
 use super::open_check::{decode_identity, find_unnumbered_commit, verify_despite_concurrent_writer};
-use super::schema::{self, Tables};
+use super::schema::{self, IDENTITY_KEY, LEVEL_KEY, Tables};
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::OpenError;
@@ -91,7 +91,8 @@ fn read_in_transaction<'e, M: Hosted, T>(
     let damaged = |why| OpenError::Damaged(path.into(), why);
     // A node may start during this read and upgrade the store's format. The identity names the
     // format, so read it in the same transaction as the durable state.
-    let identity = decode_identity(path, schema::read_identity_record(opener, txn).map_err(damaged)?)?;
+    let record = |key| schema::read_meta_record(opener, txn, key).map_err(damaged);
+    let identity = decode_identity(path, record(IDENTITY_KEY)?, record(LEVEL_KEY)?)?;
     identity.check_format_supported::<M>(path)?;
     let tables = Tables::open(opener, txn, identity.format).map_err(damaged)?;
     let has_writer = is_in_use(path);

@@ -3,6 +3,7 @@
 //! | table | key | value |
 //! |---|---|---|
 //! | `meta` | `identity` | the [`Identity`] of the store |
+//! | `meta` | `level` | from format 11 on, [`Identity::level`] |
 //! | `meta` | `marks` | the [`ReplicaMetadata`]: all durable fields that are not maps |
 //! | `meta` | `stamp` | the number of the transaction |
 //! | `meta` | `settings` | from feature level 1 on, the settings of each snapshot below |
@@ -28,7 +29,7 @@ use super::map::TableOpener;
 use super::split_table::{SplitTable, Table, write_changes};
 use super::state_tables::{SnapshotHeader, SnapshotTables};
 use crate::machine::Hosted;
-use crate::storage::identity::Identity;
+use crate::storage::identity::{Identity, KEY_VALUE_FORMAT};
 use crate::storage::journal;
 use heed::{CommitToken, OnCommit, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
@@ -48,6 +49,7 @@ use std::sync::Arc;
 
 pub(crate) const IDENTITY_KEY: &[u8] = b"identity";
 pub(crate) const JOURNAL_START_KEY: &[u8] = b"journal";
+pub(crate) const LEVEL_KEY: &[u8] = b"level";
 pub(crate) const REPLICA_METADATA_KEY: &[u8] = b"marks";
 pub(crate) const TRANSACTION_NUMBER_KEY: &[u8] = b"stamp";
 pub(crate) const SETTINGS_KEY: &[u8] = b"settings";
@@ -90,8 +92,8 @@ struct JournalStartRecord {
 }
 
 /// Returns the position of the first journal record that is newer than the LMDB transaction number
-/// `transaction`. `record` is the `journal` record of the `meta` table, which formats before 7
-/// lack.
+/// `transaction`. `record` is the `journal` record of the `meta` table, which new stores and
+/// formats before 7 lack.
 pub(crate) fn decode_journal_start(record: Option<&[u8]>, transaction: u64) -> Result<Start, String> {
     let Some(record) = record else { return Ok(Start::after(transaction, journal::SECTOR_COUNT)) };
     let JournalStartRecord { base, record, sector, sectors } = decode(JOURNAL_START_KEY, record)
@@ -111,14 +113,15 @@ pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
     names
 }
 
-/// Returns the undecoded bytes of the store's [`Identity`] record. Works for every version of the
-/// disk format.
-pub(crate) fn read_identity_record<'t, 'e>(
+/// Returns the undecoded bytes of the record `key` of the `meta` table. Works for every version of
+/// the disk format.
+pub(crate) fn read_meta_record<'t, 'e>(
     opener: &TableOpener<'e>,
     txn: &'t RoTxn<'e, WithoutTls>,
+    key: &[u8],
 ) -> Result<Option<&'t [u8]>, String> {
     let meta: Option<Table> = opener.open_database(txn, Some(META_TABLE)).map_err(error_text)?;
-    meta.map_or(Ok(None), |meta| meta.get(txn, IDENTITY_KEY).map_err(error_text))
+    meta.map_or(Ok(None), |meta| meta.get(txn, key).map_err(error_text))
 }
 
 /// The replica's small durable fields, such as its promised ballot and its first undecided slot,
@@ -263,10 +266,15 @@ impl<'e> Tables<'e> {
         tables.write_identity(txn, identity).map_err(error_text)
     }
 
-    /// Writes the store's [`Identity`] record, and the number of the current transaction, to the
-    /// `meta` table.
+    /// Writes the store's [`Identity`], and the number of the current transaction, to the `meta`
+    /// table.
     pub(crate) fn write_identity(&self, txn: &mut RwTxn<'_>, identity: &Identity) -> heed::Result<()> {
         self.meta.put(txn, IDENTITY_KEY, &encode(IDENTITY_KEY, identity))?;
+        if identity.format > KEY_VALUE_FORMAT {
+            self.meta.put(txn, LEVEL_KEY, &encode(LEVEL_KEY, &identity.level))?;
+        } else {
+            self.meta.delete(txn, LEVEL_KEY)?;
+        }
         self.write_transaction_number(txn)
     }
 

@@ -8,11 +8,9 @@ use crate::machine::Hosted;
 use crate::storage::SpaceClass;
 use crate::storage::errors::classify_commit_error;
 use crate::storage::identity::Identity;
-use crate::storage::journal;
 use crate::util::mutex::Mutex;
 use heed::{Env, WithoutTls};
-use paxos_model::storage::Fault;
-use paxos_model::storage::{Format, Start};
+use paxos_model::storage::{Fault, Start};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -31,10 +29,8 @@ pub(crate) struct Transaction<M: Hosted> {
     /// them.
     pub(crate) uses_second_pair: bool,
     pub(crate) value: StoredOf<M>,
-    /// The store's new identity, if this transaction upgrades the disk format.
+    /// The store's new identity, if this transaction raises its feature level.
     pub(crate) raised_identity: Option<Identity>,
-    /// The disk format after the transaction.
-    pub(crate) format: u32,
     pub(crate) journal: JournalRetention,
     pub(crate) class: SpaceClass,
     /// The maximum size of the tables after the transaction, in bytes.
@@ -58,7 +54,7 @@ pub(crate) enum JournalRetention {
 pub(crate) struct CommittedState<M: Hosted> {
     pub(crate) value: StoredOf<M>,
     pub(crate) uses_second_pair: bool,
-    pub(crate) format: u32,
+    pub(crate) raised_identity: Option<Identity>,
     pub(crate) journal: Start,
     pub(crate) used: TableSizes,
 }
@@ -120,7 +116,6 @@ impl<M: Hosted> Transaction<M> {
             uses_second_pair,
             value,
             raised_identity,
-            format,
             journal,
             class,
             limit,
@@ -145,16 +140,11 @@ impl<M: Hosted> Transaction<M> {
         if let Some(identity) = &raised_identity {
             tables.write_identity(&mut txn, identity).map_err(failed)?;
         }
-        let is_ring = journal::journal_format_for(format) >= Format::Ring;
         let journal = match journal {
-            JournalRetention::Empty(sectors) => {
-                Start::after(number, if is_ring { sectors } else { journal::SECTOR_COUNT })
-            }
+            JournalRetention::Empty(sectors) => Start::after(number, sectors),
             JournalRetention::From(start) => start,
         };
-        if is_ring {
-            tables.write_journal_start(&mut txn, journal).map_err(failed)?;
-        }
+        tables.write_journal_start(&mut txn, journal).map_err(failed)?;
         let TablesWriteSummary { uses_second_pair, bytes } =
             tables.write_durable_state(&mut txn, &before, uses_second_pair, &value).map_err(failed)?;
         let used = tables.used_bytes(&txn).map_err(failed)?;
@@ -169,7 +159,7 @@ impl<M: Hosted> Transaction<M> {
             commit_durably(&env, txn).map_err(|error| TransactionFailure::from_lmdb(&path, error, bytes))?;
             *last_number = Some(number);
         }
-        let state = CommittedState { value, uses_second_pair, format, journal, used };
+        let state = CommittedState { value, uses_second_pair, raised_identity, journal, used };
         Ok(WrittenTransaction { state, written_bytes: bytes })
     }
 }

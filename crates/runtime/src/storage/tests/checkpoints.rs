@@ -237,18 +237,6 @@ fn a_store_recovers_after_it_once_fails_to_reopen_lmdb() {
 }
 
 #[test]
-fn a_reopened_store_knows_the_format_that_its_failed_commit_wrote() {
-    let old = tempfile::tempdir().unwrap();
-    let raised = tempfile::tempdir().unwrap();
-    let mut lmdb =
-        crate::storage::lmdb::LmdbStore::<Mvcc>::open(old.path(), "c", 1, SMALL_LIMIT, Default::default()).unwrap();
-    drop(CheckpointFixture::new(raised.path(), SMALL_LIMIT));
-    fs::rename(raised.path().join(LMDB_FILE), old.path().join(LMDB_FILE)).unwrap();
-    lmdb.reopen().unwrap();
-    assert_eq!(lmdb.disk_format(), 7);
-}
-
-#[test]
 fn with_low_disk_space_a_grown_journal_holds_no_more_than_a_new_one() {
     let directory = tempfile::tempdir().unwrap();
     let mut fixture = CheckpointFixture::new(directory.path(), 256 << 20);

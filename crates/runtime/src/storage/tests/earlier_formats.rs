@@ -7,16 +7,19 @@ use super::snapshots::{ReplicaFixture, apply};
 use super::{STORE_LIMIT, change_tables, entry, open, table, value};
 use crate::Command;
 use crate::storage::disk::{self, DiskStore};
-use crate::storage::identity::{FORMAT_AT_LEVEL_0, Identity};
+use crate::storage::identity::{FORMAT, Identity};
 use crate::storage::journal;
 use crate::storage::lmdb::codec::encode;
 use crate::storage::lmdb::create::create;
 use crate::storage::lmdb::map::allocate_reader_table;
 use crate::storage::lmdb::peek::{PeekedStore, peek_store};
 use crate::storage::lmdb::schema::{Format1Metadata, IDENTITY_KEY, REPLICA_METADATA_KEY, Tables};
+use crate::storage::migration::early_formats::FIRST_FORMAT_WITH_JOURNAL;
+use crate::storage::migration::{FIRST_RELEASED_FORMAT, may_have_zeros};
 use crate::storage::space::reserve;
 use crate::storage::{OpenError, Store, directory};
 use paxos_model::kv::{Kv, Put};
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
 use paxos_model::storage::delta::Delta;
@@ -48,11 +51,11 @@ fn create_format_1(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>
     change_tables(path, |_, _| {});
 }
 
-/// Creates a store in format 2 or 3, as an earlier version would leave it. In format 3 the last
-/// vote is in the journal.
-fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
+/// Creates a store in format 2 or later, as an earlier version would leave it. From format 3 on the
+/// last vote is in the journal.
+fn create_format_2_or_later(path: &Path, identity: &Identity, value: Option<&Durable<Kv>>) {
     create(path, identity, STORE_LIMIT).unwrap();
-    let has_journal = identity.format >= journal::FIRST_FORMAT_WITH_JOURNAL;
+    let has_journal = identity.format >= FIRST_FORMAT_WITH_JOURNAL;
     if !has_journal {
         std::fs::remove_file(path.join(journal::JOURNAL_FILE)).unwrap();
     }
@@ -69,7 +72,6 @@ fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable
         trees.write_durable_state(txn, &Durable::default(), false, &before).unwrap();
     });
     if has_journal {
-        // Encode the journal as earlier releases did: unused sectors are all zeros.
         let record = journal::encode(&Delta::between(&before, value).unwrap());
         let mut file = Vec::new();
         for (index, part) in record.chunks(484).enumerate() {
@@ -78,6 +80,9 @@ fn create_format_2_or_3(path: &Path, identity: &Identity, value: Option<&Durable
             sector.resize(508, 0);
             let summed = [&identity.store.0.to_le_bytes()[..], &(index as u64).to_le_bytes(), &sector].concat();
             file.extend(crc32fast::hash(&summed).to_le_bytes().into_iter().chain(sector));
+        }
+        if !may_have_zeros(identity.format) {
+            file.extend_from_slice(&std::fs::read(path.join(journal::JOURNAL_FILE)).unwrap()[file.len()..]);
         }
         file.resize(journal::INITIAL_FILE_BYTES, 0);
         std::fs::write(path.join(journal::JOURNAL_FILE), file).unwrap();
@@ -89,7 +94,8 @@ fn a_store_of_an_earlier_format_can_be_read_and_is_upgraded_when_it_is_opened() 
     let mut long = value(40, 2);
     long.log.insert(7, entry(7, 4096));
     long.log.insert(40, entry(40, 8192));
-    let before = (1..FORMAT_AT_LEVEL_0).flat_map(|format| [None, Some(long.clone())].map(|stored| (stored, format)));
+    let before =
+        (1..=FIRST_RELEASED_FORMAT).flat_map(|format| [None, Some(long.clone())].map(|stored| (stored, format)));
     for (stored, format) in before {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
@@ -97,7 +103,7 @@ fn a_store_of_an_earlier_format_can_be_read_and_is_upgraded_when_it_is_opened() 
         if format == 1 {
             create_format_1(path, &old, stored.as_ref());
         } else {
-            create_format_2_or_3(path, &old, stored.as_ref());
+            create_format_2_or_later(path, &old, stored.as_ref());
         }
         let stored = stored.map(Arc::new);
         for _ in 0..2 {
@@ -106,11 +112,7 @@ fn a_store_of_an_earlier_format_can_be_read_and_is_upgraded_when_it_is_opened() 
         assert!(matches!(DiskStore::open(path, "c", 2, STORE_LIMIT).err(), Some(OpenError::Foreign { .. })));
         assert_eq!(disk::peek(path), Ok((old.clone(), stored.clone())), "a refused open changes nothing");
         let mut store = open(path);
-        assert_eq!(
-            store.identity(),
-            Identity { format: FORMAT_AT_LEVEL_0, ..old.clone() },
-            "the upgrade keeps the disk ID"
-        );
+        assert_eq!(store.identity(), Identity { format: FORMAT, ..old.clone() }, "the upgrade keeps the disk ID");
         drop(store);
         store = open(path);
         assert_eq!(store.load(), Ok(stored.clone()));
@@ -130,10 +132,47 @@ fn a_store_of_an_earlier_format_can_be_read_and_is_upgraded_when_it_is_opened() 
     }
 }
 
+#[test]
+fn a_key_value_store_is_converted_only_if_its_journal_lacks_checksums() {
+    for (format, converted) in [(4, 10), (6, 10), (7, 10), (8, 8), (9, 9), (10, 10)] {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path();
+        create_format_2_or_later(path, &Identity { format, ..Identity::new("c", 1) }, Some(&value(40, 2)));
+        let (_, stored) = disk::peek_of::<Mvcc>(path).unwrap();
+        assert_eq!(stored.as_ref().unwrap().log.len(), 41, "the journal has the last vote");
+        for _ in 0..2 {
+            let mut store = DiskStore::<Mvcc>::of_machine(path, "c", 1, STORE_LIMIT).unwrap();
+            assert_eq!(store.identity().format, converted);
+            assert!(store.load().unwrap() == stored);
+        }
+    }
+}
+
+#[test]
+fn without_space_for_a_conversion_no_file_is_changed() {
+    let Some(disk) = MountedDisk::new(24 << 10) else { return };
+    let path = &disk.path().join("node");
+    std::fs::create_dir(path).unwrap();
+    create_format_2_or_later(path, &Identity { format: 6, ..Identity::new("c", 1) }, Some(&value(40, 2)));
+    directory::lock(path).unwrap();
+    allocate_reader_table(path).unwrap();
+    disk.fill(0);
+    let files = || ["data.mdb", journal::JOURNAL_FILE].map(|file| std::fs::read(path.join(file)).unwrap());
+    let before = files();
+    let refused = DiskStore::open(path, "c", 1, STORE_LIMIT).err().unwrap().to_string();
+    assert!(refused.contains("from format 6 to 11") && refused.contains("Nothing was changed"), "{refused}");
+    assert!(files() == before);
+
+    disk.free();
+    reserve::create(path).unwrap();
+    disk.fill(0);
+    assert_eq!(open(path).load(), Ok(Some(Arc::new(value(40, 2)))), "the reserve has the space");
+}
+
 /// A concurrent reader sees the store either before or after its upgrade, and reports no damage.
 #[test]
 fn a_store_can_be_read_while_a_node_upgrades_it() {
-    for format in 1..FORMAT_AT_LEVEL_0 {
+    for format in 1..FIRST_RELEASED_FORMAT {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         let old = Identity { format, ..Identity::new("c", 1) };
@@ -141,7 +180,7 @@ fn a_store_can_be_read_while_a_node_upgrades_it() {
         if format == 1 {
             create_format_1(path, &old, Some(&stored))
         } else {
-            create_format_2_or_3(path, &old, Some(&stored))
+            create_format_2_or_later(path, &old, Some(&stored))
         }
         let mut node = None;
         let peeked = peek_store(path, None, |identity, _, _| {
@@ -154,7 +193,7 @@ fn a_store_can_be_read_while_a_node_upgrades_it() {
             Err(OpenError::Damaged(path.into(), "simulated: the journal changed during the read".into()))
         });
         let PeekedStore { identity, stored: found, journal: format_seen_by_reader } = peeked.unwrap();
-        assert_eq!((identity.format, format_seen_by_reader), (FORMAT_AT_LEVEL_0, FORMAT_AT_LEVEL_0));
+        assert_eq!((identity.format, format_seen_by_reader), (FORMAT, FORMAT));
         assert_eq!(found, Some(Arc::new(stored)));
     }
 }
@@ -172,7 +211,7 @@ fn on_a_full_disk_an_upgrade_needs_the_reserve() {
         let path = &disk.path().join("node");
         std::fs::create_dir(path).unwrap();
         let old = Identity { format: 3, ..Identity::new("c", 1) };
-        create_format_2_or_3(path, &old, Some(&long));
+        create_format_2_or_later(path, &old, Some(&long));
         // Create the other files that a node would have left in the directory.
         directory::lock(path).unwrap();
         allocate_reader_table(path).unwrap();

@@ -51,8 +51,7 @@ fn damage_to_the_journal_is_found() {
             );
         }
     }
-    // These are the sectors of all records except the last one, which has one sector.
-    for sector in 0..12 {
+    for sector in 0..=live {
         let mut bytes = intact.clone();
         bytes[sector * SECTOR_BYTES..(sector + 1) * SECTOR_BYTES].fill(0);
         let why = assert_refused_after_overwrite(
@@ -69,7 +68,6 @@ fn damage_to_the_journal_is_found() {
     for length in [0, SECTOR_BYTES, intact.len() - 1] {
         assert_refused_after_overwrite(&fixture, journal::JOURNAL_FILE, &intact[..length], "truncated");
     }
-    assert_refused_after_overwrite(&fixture, journal::JOURNAL_FILE, &[intact.clone(), vec![0]].concat(), "too long");
     fs::remove_file(fixture.path().join(journal::JOURNAL_FILE)).unwrap();
     assert!(assert_refused(&fixture, "removed").contains("missing"));
     let mut with_unused_sectors_damaged = intact;
@@ -233,7 +231,7 @@ fn an_upgrade_does_not_replace_a_journal_with_records() {
 #[test]
 fn a_store_is_created_beside_an_unused_journal_and_not_beside_a_used_one() {
     let directory = tempfile::tempdir().unwrap();
-    journal::create(directory.path()).unwrap();
+    journal::create(directory.path(), Identity::new("c", 1).store).unwrap();
     drop(open(directory.path()));
     let fixture = store_with_journal_records();
     fs::copy(fixture.path().join(journal::JOURNAL_FILE), directory.path().join(journal::JOURNAL_FILE)).unwrap();

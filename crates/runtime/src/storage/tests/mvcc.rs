@@ -56,7 +56,7 @@ fn format_after_commit(path: &Path, value: &Durable<Mvcc>) -> u32 {
 }
 
 #[test]
-fn the_format_is_that_of_the_last_release_until_an_entry_of_level_2_is_stored() {
+fn the_format_is_that_of_release_0_6_at_every_level() {
     for level_2_entry in [raise_level_entry(2), entry(Act::Apply(put(b"k", b"v")))] {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
@@ -67,18 +67,17 @@ fn the_format_is_that_of_the_last_release_until_an_entry_of_level_2_is_stored() 
             value.accepted.insert(slot, value.promised);
             format_after_commit(path, &value)
         };
-        assert_eq!(vote(entry(Act::Apply(legacy_put("k", "v").into()))), 4);
-        assert_eq!(vote(raise_level_entry(1)), 6);
-        assert!(disk::peek(path).is_ok());
-        assert_eq!(vote(level_2_entry), 7);
-        let refused = OpenError::Newer { path: path.into(), found: 7 };
+        assert_eq!(vote(entry(Act::Apply(legacy_put("k", "v").into()))), 10);
+        assert_eq!(vote(raise_level_entry(1)), 10);
+        assert_eq!(vote(level_2_entry), 10);
+        let refused = OpenError::HigherLevel { path: path.into(), found: 5, supported: 1 };
         assert_eq!(DiskStore::open(path, "c", 1, 1 << 30).err(), Some(refused));
         assert!(disk::peek(path).is_err());
     }
 }
 
 #[test]
-fn items_of_level_2_raise_the_format_and_are_read_as_they_were_written() {
+fn items_of_level_2_are_read_as_they_were_written() {
     let mut machine = Mvcc::default();
     machine.apply(&legacy_put("old", "v").into());
     machine.raise_level(2);
@@ -98,7 +97,7 @@ fn items_of_level_2_raise_the_format_and_are_read_as_they_were_written() {
     for value in
         [Durable { arriving, ..Durable::default() }, Durable { snapshot: executor, decided: 9, ..Durable::default() }]
     {
-        assert_eq!(format_after_commit(tempfile::tempdir().unwrap().path(), &value), 7);
+        assert_eq!(format_after_commit(tempfile::tempdir().unwrap().path(), &value), 10);
     }
 }
 
@@ -124,7 +123,7 @@ fn the_votes_of_the_largest_promise_fit_a_store() {
     let largest = entry(Act::Apply(put(b"k", &vec![0xff; paxos_model::mvcc::limits::REQUEST_BYTES_MAX])));
     value.log.extend((0..64u64).map(|slot| (slot, largest.clone())));
     value.accepted.extend((0..64u64).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())));
-    assert_eq!(format_after_commit(tempfile::tempdir().unwrap().path(), &value), 7);
+    assert_eq!(format_after_commit(tempfile::tempdir().unwrap().path(), &value), 10);
 }
 
 /// Old revisions (the history) are freed only by a later log entry. So the space that they take

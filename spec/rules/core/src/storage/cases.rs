@@ -7,17 +7,17 @@ use super::saves::Save::{Chunk, LosingVote, PeerSnapshot, Promise, Snapshot, Vot
 use super::saves::{Value, applied, chosen, is_equivalent};
 use super::search::{Scope, State, take};
 use super::world::StorageStep::{
-    self, Commit, FlipBit, Idle, Kill, Measure, Offer, PowerCut, Raise, RunLegacyRelease, Start, Zero,
+    self, Commit, FlipBit, Idle, Kill, Measure, Offer, OldFormat, PowerCut, RaiseLevel, Start, Zero,
 };
-use super::world::{Check, STORE};
+use super::world::{Check, SECTORS, STORE};
 use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::equivalence::starts_alike;
 use paxos_model::storage::recovery::{JournalScan, check_durable_state, replay};
-use paxos_model::storage::sector::SectorCodec;
-use paxos_model::storage::{Disk, Fault, Format, Limits, Storage};
+use paxos_model::storage::sector::is_unused;
+use paxos_model::storage::{Disk, Fault, Limits, Storage};
 
 pub(super) const SCOPE: Alone = Alone {
     name: "storage-cases",
@@ -27,8 +27,6 @@ pub(super) const SCOPE: Alone = Alone {
     property: "storage-as-specified",
     explore,
 };
-
-const SECTORS: SectorCodec = SectorCodec { store: STORE, bytes: SECTOR };
 
 /// A list of steps, each with the disk's choices and the expected disk actions.
 type Script = &'static [(StorageStep, &'static [usize], &'static str)];
@@ -105,9 +103,10 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
         ],
     ),
     (
-        "without checkpoints, a large snapshot is written in parts",
-        Scope { format: Format::Linear, ..PLAIN },
+        "without space for checkpoints, a large snapshot is written in parts",
+        PLAIN,
         &[
+            (Measure(FreeSpace::Scarce), &[], ""),
             (Commit(Votes(3)), &[], "Write(0, 4) Sync Appended"),
             (Commit(Votes(1)), &[], "Commit(0, 0)"),
             (Commit(Snapshot(0)), &[], "Write(0, 1) Sync Appended"),
@@ -184,21 +183,31 @@ const SCRIPTS: &[(&str, Scope, Script)] = &[
         ],
     ),
     (
-        "the format rises only when no sector can be zeros",
-        Scope { format: Format::Ring, faults: 1, ..PLAIN },
+        "a conversion keeps the records, and changes the format last",
+        Scope { script: &[Commit(Votes(1)), Kill, OldFormat { has_zeros: true }], faults: 1, ..PLAIN },
         &[
-            (Kill, &[], ""),
-            (RunLegacyRelease, &[], ""),
-            (Start, &[1], "Write(0, 6) NoSpace Sync"),
-            (Commit(Promise), &[], "Commit(0, 0)"),
-            (Raise(Format::Checksummed), &[], ""),
-            (Commit(Promise), &[], "Write(0, 6) Sync"),
-            (Commit(Promise), &[], "Commit(0, 0)"),
+            (Start, &[0, 0, 0, 0, 1], "Write(0, 6) Sync Write(2, 1) Sync Write(0, 6) NoSpace"),
+            (Start, &[], "Write(0, 6) Sync Write(2, 1) Sync Write(0, 6) Sync CommitFormat Write(0, 6) Sync"),
+            (Commit(LosingVote), &[], "Write(2, 2) Sync Appended BeginCheckpoint(0, 0) WantsApplied(true)"),
         ],
     ),
     (
-        "a ring without checksums takes checkpoints, while space is ample",
-        Scope { format: Format::Ring, sectors: (24, 24), ..PLAIN },
+        "a conversion writes nothing to a damaged journal",
+        Scope { script: &[Commit(Votes(1)), Kill, OldFormat { has_zeros: true }], ..PLAIN },
+        &[(FlipBit(1), &[], ""), (Start, &[], "Refused")],
+    ),
+    (
+        "a higher feature level goes to the database first",
+        PLAIN,
+        &[
+            (RaiseLevel, &[], ""),
+            (Commit(Promise), &[], "Commit(0, 0)"),
+            (Commit(Promise), &[], "Write(0, 1) Sync Appended"),
+        ],
+    ),
+    (
+        "checkpoints are taken only while space is ample",
+        Scope { sectors: (24, 24), ..PLAIN },
         &[
             (Commit(Votes(3)), &[], "Write(0, 4) Sync Appended WantsApplied(true)"),
             (Commit(Votes(1)), &[], "Write(4, 2) Sync Appended"),
@@ -237,6 +246,7 @@ fn explore() -> Found {
     let scripts = SCRIPTS.iter().map(|(story, scope, script)| (*story, follow(scope, script)));
     let others = [
         ("files are altered", altered_files()),
+        ("a new store gets its ring", first_ring().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
         ("storage is loaded again", later_loads().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
         ("space is needed", needed_space().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
         ("a full node catches up", caught_up().unwrap_or_else(|fault| Err(format!("{fault:?}")))),
@@ -292,6 +302,10 @@ fn altered_files() -> Check {
     if !SECTORS.is_intact(4, &sound.journal[4].cached) || SECTORS.is_intact(3, &sound.journal[4].cached) {
         return Err("a sector is intact elsewhere than at its place".into());
     }
+    let with_byte = |at: usize| is_unused(&Vec::from_iter((0..SECTOR).map(|index| u8::from(index == at))));
+    if !is_unused(&sound.journal[5].cached) || [3, 4, 11, 12].map(with_byte) != [true, false, false, true] {
+        return Err("other bytes than those of its base decide whether a sector is unused".into());
+    }
     let mut zeros = [0; SECTOR];
     zeros[..4].copy_from_slice(&0x9376_f423_u32.to_le_bytes());
     if SECTORS.is_intact(0, &zeros) {
@@ -299,21 +313,16 @@ fn altered_files() -> Check {
     }
     let lose = |files: &mut Files, at: usize| files.journal[at] = empty.journal[at].clone();
     type Alter<'a> = &'a dyn Fn(&mut Files);
-    let cases: [(Alter<'_>, &str); 13] = [
+    let cases: [(Alter<'_>, &str); 11] = [
         (&|_| (), "3 records"),
         (&|files| files.journal.truncate(11), "the journal file has 352 bytes"),
         (&|files| files.database.start.sectors = 11, "3 records"),
-        (
-            &|files| (files.database.start.sectors, files.database.format) = (11, Format::Linear),
-            "the journal file has 384 bytes",
-        ),
         (&|files| files.database.start.sector = 12, "the journal's first record should begin in sector 12"),
         (&|files| files.database.start.base -= 1, "a journal record is newer than the database"),
         (&|files| files.database.start.sector = 2, "sector 2 belongs to record 1"),
         (&|files| files.database.start.sector = 1, "sector 1 belongs to record 0"),
         (&|files| files.journal.swap(2, 3), "the checksum of sector 2"),
         (&|files| files.journal[4].cached.fill(0), "later, the checksum of sector 4"),
-        (&|files| (files.journal[5].cached[9], files.database.format) = (1, Format::Ring), "the checksum of sector 5"),
         (&|files| lose(files, 1), "later, sector 2 belongs to record 1"),
         (&|files| lose(files, 2), "later, sector 3 belongs to record 2"),
     ];
@@ -321,12 +330,11 @@ fn altered_files() -> Check {
         let mut run = DiskRun::new(sound.clone(), Choices::default(), &mut codec);
         alter(&mut run.files);
         let file = run.read().expect("no read fails");
-        let found = JournalScan::from_file(&file, SECTORS, run.start(), run.format()).map(|scan| {
-            match scan.check_remaining_sectors() {
+        let found =
+            JournalScan::from_file(&file, SECTORS, run.start()).map(|scan| match scan.check_remaining_sectors() {
                 Ok(()) => format!("{} records", scan.records.len()),
                 Err(why) => format!("later, {why}"),
-            }
-        });
+            });
         let (Ok(found) | Err(found)) = found;
         if found.starts_with(expected) {
             Ok(())
@@ -336,7 +344,7 @@ fn altered_files() -> Check {
     })?;
     let mut run = DiskRun::new(sound, Choices::default(), &mut codec);
     let file = run.read().expect("no read fails");
-    let records = JournalScan::from_file(&file, SECTORS, run.start(), run.format())?.records;
+    let records = JournalScan::from_file(&file, SECTORS, run.start())?.records;
     let ahead = PeerSnapshot.after(&Durable::default());
     match replay(Some(ahead), &records, |record| run.decode(record)) {
         Ok(_) => Err("records are applied to a database that they do not continue".into()),
@@ -402,17 +410,31 @@ fn caught_up() -> Result<Check, Fault> {
     Ok(if is_right { Ok(()) } else { Err(format!("the least entries, and whether they are stored: {results:?}")) })
 }
 
+fn first_ring() -> Result<Check, Fault> {
+    let mut codec = Codec::default();
+    let files = Files::new(paxos_model::storage::Start::after(1, 24));
+    let mut run = DiskRun::new(files, Choices::default(), &mut codec);
+    let mut sizes = Vec::new();
+    for sectors in [20, 16] {
+        let mut storage = Storage::open(&mut run, STORE, Limits { ring: sectors * SECTOR, ..PLAIN.limits() })?;
+        let value = Promise.after(&storage.load(&mut run)?.unwrap_or_default());
+        run.files.is_level_rising = true;
+        storage.commit(&mut run, &value)?;
+        sizes.push(run.start().sectors);
+    }
+    Ok(if sizes == [20, 20] { Ok(()) } else { Err(format!("the ring's sectors after two starts: {sizes:?}")) })
+}
+
 fn later_loads() -> Result<Check, Fault> {
-    let scope = Scope { format: Format::Linear, script: &[Commit(Votes(1))], sectors: (24, 24), faults: 2, ..PLAIN };
+    let scope = Scope { script: &[Commit(Votes(1))], sectors: (24, 24), faults: 2, ..PLAIN };
     let mut codec = Codec::default();
     let files = scope.begin(&mut codec).map_err(Fault::Failed)?.files;
     let mut run = DiskRun::new(files, Choices::default(), &mut codec);
-    let mut storage = Storage::open(&mut run, STORE, Limits { ring: 20 * SECTOR, ..scope.limits() })?;
+    let mut storage = Storage::open(&mut run, STORE, scope.limits())?;
     let value = Votes(1).after(&Votes(1).after(&Durable::default()));
-    run.files.needed = Format::Ring;
     storage.commit(&mut run, &value)?;
-    if storage.load(&mut run)?.as_ref() != Some(&value) || run.start().sectors != 20 {
-        return Ok(Err("a first commit to a ring keeps the records or the size of the linear journal".into()));
+    if storage.load(&mut run)?.as_ref() != Some(&value) {
+        return Ok(Err("a commit before the first load keeps the records that the journal had".into()));
     }
     // The sync of a vote fails, and yet the vote is stored. Then the entry before it is decided.
     storage.allow_compaction(Configurations::new(Configuration::of_voters(3)));

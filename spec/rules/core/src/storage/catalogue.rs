@@ -4,14 +4,12 @@ use super::cases;
 use super::disk::FreeSpace;
 use super::saves::Save::{Chunk, DecisionsAndSnapshot, LosingVote, PeerSnapshot, Promise, Snapshot, Votes};
 use super::search::Scope;
-use super::search::Witness::{CrashInCheckpoint, Noted, PeerSnapshotInCheckpoint, Refused};
-use super::world::StorageStep::{Commit, Kill, Measure, Offer, Raise, RunLegacyRelease};
+use super::search::Witness::{CrashInCheckpoint, Noted, PeerSnapshotInCheckpoint, Refused, TornInOldFormat};
+use super::world::StorageStep::{Commit, Kill, Measure, Offer, OldFormat};
 use crate::scopes::standalone::{Alone, ListedScope, Method};
 use paxos_model::storage::Event::{Checkpointed, DeadSector, Grown, Settled, Torn, Wrapped};
-use paxos_model::storage::Format;
 
 pub(super) const PLAIN: Scope = Scope {
-    format: Format::Checksummed,
     sectors: (6, 6),
     compacts: true,
     record: 0,
@@ -62,17 +60,19 @@ const COMPACTION: Scope = Scope {
     ..SNAPSHOTS
 };
 const EXACT: Scope = Scope { compacts: false, witnesses: &[], ..SNAPSHOTS };
-const FORMATS: Scope = Scope {
-    format: Format::Linear,
-    script: &[Commit(Votes(1)), Kill, RunLegacyRelease],
-    steps: &[Commit(Votes(1)), Commit(Snapshot(0)), Raise(Format::Ring), Raise(Format::Checksummed)],
-    witnesses: &[Noted(Torn)],
+const CONVERSION: Scope = Scope {
+    steps: &[Commit(Votes(1)), Commit(Votes(2)), OldFormat { has_zeros: true }],
+    witnesses: &[TornInOldFormat],
+    ..PLAIN
+};
+const CONVERSION_DAMAGE: Scope = Scope {
+    script: &[Commit(Votes(1)), Kill, OldFormat { has_zeros: false }],
+    witnesses: &[Refused, Noted(DeadSector)],
     ..PLAIN
 };
 const FULL_RING: Scope = Scope { script: &[Commit(Votes(1)), Commit(Promise), Commit(Votes(1))], ..RING };
 const LAGGING: Scope =
     Scope { script: &[Commit(Votes(2)), Offer, Commit(Votes(1))], witnesses: &[CrashInCheckpoint], ..COMPACTION };
-const ZEROS: Scope = Scope { format: Format::Ring, script: &[Kill, RunLegacyRelease], ..FORMATS };
 const NUMBERS: Scope = Scope { record: u32::MAX - 2, ..PLAIN };
 
 /// Defines a scope. The same numbers go into its search and into the description of its bounds.
@@ -125,14 +125,14 @@ pub static SCOPES: &[ListedScope] = &[
         COMPACTION, sectors 6 to 6, steps 3, crashes 0, faults 1, damages 0),
     scope!("storage-exact", true, "Storage that may not compact gives back exactly what was saved.",
         EXACT, sectors 6 to 6, steps 2, crashes 1, faults 0, damages 0),
-    scope!("storage-formats", true, "A journal of an earlier release, with zeros, gets the later formats.",
-        FORMATS, sectors 5 to 5, steps 3, crashes 1, faults 1, damages 0),
+    scope!("storage-conversion", true, "A journal with zeros, left by any crash, is converted amid crashes and faults.",
+        CONVERSION, sectors 5 to 5, steps 2, crashes 2, faults 1, damages 0),
     scope!("storage-full-ring", true, "The ring fills up while one checkpoint follows another.",
         FULL_RING, sectors 6 to 6, steps 2, crashes 1, faults 0, damages 0),
     scope!("storage-lagging", true, "Space runs short while the database still has an older snapshot.",
         LAGGING, sectors 12 to 12, steps 2, crashes 1, faults 0, damages 0),
-    scope!("storage-only-zeros", true, "An empty journal of an earlier release gets checksums, unless space lacks.",
-        ZEROS, sectors 3 to 3, steps 2, crashes 1, faults 1, damages 0),
+    scope!("storage-conversion-damage", true, "A conversion hides no damage in a journal that has erased sectors.",
+        CONVERSION_DAMAGE, sectors 6 to 6, steps 1, crashes 1, faults 0, damages 1),
     scope!("storage-last-record", true, "The numbers of records run out.",
         NUMBERS, sectors 6 to 6, steps 3, crashes 1, faults 0, damages 0),
     ListedScope { method: Method::Cases, scope: cases::SCOPE },

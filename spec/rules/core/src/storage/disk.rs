@@ -2,11 +2,14 @@
 //! lost.
 
 use super::saves::Value;
+use super::world::SECTORS;
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::storage::delta::Delta;
-use paxos_model::storage::{Disk, Event, Fault, Format, Space, SpaceClass, Start};
+use paxos_model::storage::migration::OldDisk;
+use paxos_model::storage::sector::{erased_sectors, is_unused};
+use paxos_model::storage::{Disk, Event, Fault, Space, SpaceClass, Start};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 
@@ -29,7 +32,8 @@ pub(super) struct Sector {
 pub(super) struct Database {
     pub(super) value: Option<Value>,
     pub(super) start: Start,
-    pub(super) format: Format,
+    /// Whether the store has an earlier format, in which unused sectors may be zeros.
+    pub(super) is_old: bool,
 }
 
 /// The free disk space, as the runtime measures it.
@@ -56,8 +60,8 @@ pub(super) struct Files {
     unsettled: Option<Database>,
     /// The checkpoint in progress, if any.
     checkpoint: Option<Checkpoint>,
-    /// The journal format that the next saved values need.
-    pub(super) needed: Format,
+    /// Whether the next saved value has a higher feature level than the database has recorded.
+    pub(super) is_level_rising: bool,
     pub(super) free_space: FreeSpace,
     /// How many more actions may fail.
     pub(super) faults: u8,
@@ -73,16 +77,17 @@ struct Checkpoint {
 }
 
 impl Files {
-    /// A new store: its journal has only zeros.
-    pub(super) fn new(start: Start, format: Format) -> Files {
-        let journal = vec![Sector::default(); start.sectors];
-        let database = Database { value: None, start, format };
+    /// A new store: its journal has only erased sectors.
+    pub(super) fn new(start: Start) -> Files {
+        let erased = erased_sectors(SECTORS, 0..start.sectors);
+        let journal = erased.as_chunks().0.iter().map(|bytes| Sector { cached: *bytes, ..Sector::default() }).collect();
+        let database = Database { value: None, start, is_old: false };
         Files {
             journal,
             database,
             unsettled: None,
             checkpoint: None,
-            needed: format,
+            is_level_rising: false,
             free_space: FreeSpace::Ample,
             faults: 0,
         }
@@ -90,6 +95,19 @@ impl Files {
 
     pub(super) fn has_checkpoint(&self) -> bool {
         self.checkpoint.is_some()
+    }
+
+    /// Turns the erased sectors into zeros, in the page cache and on the medium.
+    pub(super) fn zero_unused_sectors(&mut self) {
+        for Sector { cached, others, .. } in &mut self.journal {
+            others.iter_mut().chain([cached]).filter(|bytes| is_unused(*bytes)).for_each(|bytes| bytes.fill(0));
+        }
+    }
+
+    /// Whether the page cache or the medium may have a sector of zeros that is not damaged.
+    pub(super) fn has_unwritten_sectors(&self) -> bool {
+        let mut intact = self.journal.iter().filter(|sector| sector.undamaged.is_none());
+        intact.any(|sector| sector.cached == [0; SECTOR] || sector.others.contains(&[0; SECTOR]))
     }
 }
 
@@ -102,6 +120,8 @@ pub(super) enum Action {
     Sync,
     /// A database transaction: the slot of the snapshot, and the first slot of the log.
     Commit(Slot, Slot),
+    /// The transaction that ends a conversion.
+    CommitFormat,
     BeginCheckpoint(Slot, Slot),
     EndCheckpoint,
     Reopen,
@@ -232,6 +252,20 @@ impl<'a> DiskRun<'a> {
     }
 }
 
+impl OldDisk<Kv> for DiskRun<'_> {
+    fn may_have_zeros(&self) -> bool {
+        true
+    }
+
+    fn commit_format(&mut self) -> Result<(), Fault> {
+        self.assert_usable();
+        // Recovery may overlook such a sector now, but a later record would end before it.
+        assert!(!self.files.has_unwritten_sectors(), "zeros become damage while the journal still has some");
+        let result = self.attempt(Action::CommitFormat);
+        self.end_transaction(result, Database { is_old: false, ..self.files.database.clone() })
+    }
+}
+
 impl Disk<Kv> for DiskRun<'_> {
     fn read(&mut self) -> Result<Vec<u8>, Fault> {
         self.drop_cache(false);
@@ -283,18 +317,17 @@ impl Disk<Kv> for DiskRun<'_> {
         if value.log.len() > self.log_max {
             return Err(Fault::Full("the log is too long".into()));
         }
-        let before = self.start();
-        let format = self.files.needed;
-        let start = Start::after(before.base + 1, if format == Format::Linear { before.sectors } else { sectors });
+        assert!(!self.files.database.is_old, "a store is written before it is converted");
+        let start = Start::after(self.start().base + 1, sectors);
         let result = self.attempt(Action::Commit(value.snapshot.applied, value.first()));
-        self.end_transaction(result, Database { value: Some(value.clone()), start, format })
+        self.files.is_level_rising &= result.is_err();
+        self.end_transaction(result, Database { value: Some(value.clone()), start, is_old: false })
     }
 
     fn begin_checkpoint(&mut self, value: &Value, start: Start) -> bool {
         self.assert_usable();
-        assert!(self.format() > Format::Linear, "a linear journal has no checkpoints");
         let has_begun = self.attempt(Action::BeginCheckpoint(value.snapshot.applied, value.first())).is_ok();
-        let next = Database { value: Some(value.clone()), start, format: self.format() };
+        let next = Database { value: Some(value.clone()), start, is_old: false };
         self.files.checkpoint = has_begun.then_some(Checkpoint { database: next, has_ended: false });
         has_begun
     }
@@ -324,14 +357,6 @@ impl Disk<Kv> for DiskRun<'_> {
         self.files.database.value.as_ref().map(|value| value.snapshot.applied)
     }
 
-    fn format(&self) -> Format {
-        self.files.database.format
-    }
-
-    fn format_with(&self, _: &Durable<Kv>) -> Format {
-        self.files.needed
-    }
-
     fn encode(&mut self, delta: &Delta<Kv>) -> Option<Vec<u8>> {
         let Codec { records, deltas } = &mut *self.codec;
         let record = records.entry(delta.clone()).or_insert_with(|| {
@@ -342,7 +367,7 @@ impl Disk<Kv> for DiskRun<'_> {
             deltas.insert(record.clone(), delta.clone());
             record
         });
-        (self.files.needed == self.files.database.format).then(|| record.clone())
+        (!self.files.is_level_rising).then(|| record.clone())
     }
 
     fn decode(&self, record: &[u8]) -> Result<Delta<Kv>, String> {

@@ -10,7 +10,7 @@ use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
 use crate::scopes::standalone::scope::Found;
 use paxos_model::kv::Kv;
 use paxos_model::replica::operation::entry_bytes;
-use paxos_model::storage::{Event, Format, Limits, Start};
+use paxos_model::storage::{Event, Limits, Start};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, PoisonError};
 
@@ -22,12 +22,13 @@ pub(super) enum Witness {
     /// A process starts after a crash within a checkpoint.
     CrashInCheckpoint,
     PeerSnapshotInCheckpoint,
+    /// A conversion finds a torn record.
+    TornInOldFormat,
 }
 
 /// The bounds of a search.
 #[derive(Clone, Copy)]
 pub(super) struct Scope {
-    pub(super) format: Format,
     /// The initial and the maximum size of the ring, in sectors.
     pub(super) sectors: (usize, usize),
     pub(super) compacts: bool,
@@ -77,7 +78,7 @@ impl Scope {
         let entry = entry_bytes::<Kv>(&chosen(0));
         Limits {
             sector: SECTOR,
-            linear: ring,
+            reserved: ring,
             ring,
             growth: 2,
             ring_max,
@@ -90,22 +91,15 @@ impl Scope {
 
     /// The state after the script.
     pub(super) fn begin(&self, codec: &mut Codec) -> Result<State, String> {
-        // Start just below 2^32, so that base numbers cross that limit. Like a real store, this one
-        // gets its format with its first commit.
-        let mut files = Files::new(Start::after(u64::from(u32::MAX) - 1, self.sectors.0), Format::Linear);
+        // Start just below 2^32, so that base numbers cross that limit.
+        let mut files = Files::new(Start::after(u64::from(u32::MAX) - 1, self.sectors.0));
         let mut node = StorageNode::new(self.limits(), self.compacts);
-        let first = [
-            StorageStep::Start,
-            StorageStep::Raise(self.format),
-            StorageStep::Commit(Save::Promise),
-            StorageStep::Kill,
-            StorageStep::Start,
-        ];
+        let first = [StorageStep::Start, StorageStep::Commit(Save::Promise), StorageStep::Kill, StorageStep::Start];
         for (number, step) in first.iter().chain(self.script).enumerate() {
             let mut run = DiskRun::new(files, Choices::default(), codec);
             take(&mut node, *step, &mut run)?;
             files = run.files;
-            if number == 3 {
+            if number == 2 {
                 files.database.start.record = self.record;
             }
         }
@@ -114,6 +108,7 @@ impl Scope {
     }
 
     fn steps(&self, state: &State) -> Vec<StorageStep> {
+        let is_old_format = |step: &StorageStep| matches!(step, StorageStep::OldFormat { .. });
         if state.node.process.is_some() {
             // Always allow a crash after the last step, to check what that step stored.
             let ends = (state.crashes > 0 || state.steps == 0).then_some(StorageStep::Kill);
@@ -121,18 +116,18 @@ impl Scope {
                 .steps
                 .iter()
                 .copied()
-                .filter(|_| state.steps > 0)
+                .filter(|step| state.steps > 0 && !is_old_format(step))
                 .chain([StorageStep::Idle])
                 .chain(ends)
                 .collect();
         }
         let sectors = 0..if state.damages > 0 { state.files.journal.len() } else { 0 };
-        let zeroed =
-            sectors.clone().filter(|_| state.files.database.format == Format::Checksummed).map(StorageStep::Zero);
+        let old_formats = self.steps.iter().copied().filter(|step| state.steps > 0 && is_old_format(step));
         [StorageStep::Start, StorageStep::PowerCut]
             .into_iter()
-            .chain(sectors.map(StorageStep::FlipBit))
-            .chain(zeroed)
+            .chain(sectors.clone().map(StorageStep::FlipBit))
+            .chain(sectors.map(StorageStep::Zero))
+            .chain(old_formats)
             .collect()
     }
 
@@ -216,6 +211,7 @@ impl Witness {
         match self {
             Witness::Noted(event) => actions.contains(&Action::Note(event)),
             Witness::Refused => is_refused,
+            Witness::TornInOldFormat => before.files.database.is_old && actions.contains(&Action::Note(Event::Torn)),
             Witness::CrashInCheckpoint => before.files.has_checkpoint() && step == StorageStep::Start,
             Witness::PeerSnapshotInCheckpoint => {
                 before.files.has_checkpoint() && step == StorageStep::Commit(Save::PeerSnapshot)

@@ -18,12 +18,13 @@ pub(super) fn step(step: StorageStep, actions: &[Action]) -> String {
         StorageStep::Offer => "the replica offers its applied state".into(),
         StorageStep::Idle => "the process is idle".into(),
         StorageStep::Measure(free_space) => format!("free space is measured ({})", lower(&free_space)),
-        StorageStep::Raise(format) => format!("the journal needs the {} format from now on", lower(&format)),
+        StorageStep::RaiseLevel => "the feature level rises".into(),
         StorageStep::Kill => "the process is killed".into(),
         StorageStep::PowerCut => "the power fails".into(),
         StorageStep::FlipBit(sector) => format!("a bit flips in sector {sector}"),
         StorageStep::Zero(sector) => format!("sector {sector} turns to zeros"),
-        StorageStep::RunLegacyRelease => "an earlier release uses the journal".into(),
+        StorageStep::OldFormat { has_zeros: true } => "the store has an earlier format, and zeros".into(),
+        StorageStep::OldFormat { has_zeros: false } => "the store has an earlier format".into(),
         StorageStep::Start => "the process starts and recovers".into(),
     };
     if actions.is_empty() { what } else { format!("{what}: {}", listed(actions, action)) }
@@ -35,6 +36,7 @@ fn action(action: &Action) -> String {
         Action::Write(first, count) => format!("write {count} sectors from sector {first}"),
         Action::Truncate(sectors) => format!("truncate the journal to {sectors} sectors"),
         Action::Commit(slot, first) => format!("write the database (snapshot of slot {slot}, log from slot {first})"),
+        Action::CommitFormat => "write the present format to the database".into(),
         Action::BeginCheckpoint(slot, first) => {
             format!("begin checkpoint (snapshot of slot {slot}, log from slot {first})")
         }

@@ -11,9 +11,11 @@ use super::disk::{Action, DiskRun, Files, FreeSpace, SECTOR};
 use super::saves::{Save, Value, applied, difference, is_equivalent};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
-use paxos_model::storage::{Fault, Format, Limits, Storage};
+use paxos_model::storage::sector::SectorCodec;
+use paxos_model::storage::{Fault, Limits, Storage, migration};
 
 pub(super) const STORE: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
+pub(super) const SECTORS: SectorCodec = SectorCodec { store: STORE, bytes: SECTOR };
 
 /// An error explains a violation.
 pub(super) type Check = Result<(), String>;
@@ -25,15 +27,18 @@ pub(super) enum StorageStep {
     Offer,
     Idle,
     Measure(FreeSpace),
-    /// From now on, the replica's values need this journal format.
-    Raise(Format),
+    /// The replica's next value has a higher feature level.
+    RaiseLevel,
     /// The process is killed. The page cache survives.
     Kill,
     PowerCut,
     FlipBit(usize),
     Zero(usize),
-    /// A legacy release has used the journal, so its unused sectors are zeros.
-    RunLegacyRelease,
+    /// The files turn out to be those of an earlier format. Releases before 0.3.0 leave zeros in
+    /// the unused sectors.
+    OldFormat {
+        has_zeros: bool,
+    },
     Start,
 }
 
@@ -88,7 +93,7 @@ impl StorageNode {
                 return Err("the process has ended".into());
             }
             (StorageStep::Measure(free_space), _) => disk.files.free_space = free_space,
-            (StorageStep::Raise(format), _) => disk.files.needed = disk.files.needed.max(format),
+            (StorageStep::RaiseLevel, _) => disk.files.is_level_rising = true,
             (StorageStep::Kill, _) => *self = self.killed_in(step),
             (StorageStep::PowerCut, _) => disk.drop_cache(true),
             (StorageStep::FlipBit(at) | StorageStep::Zero(at), _) => {
@@ -99,9 +104,12 @@ impl StorageNode {
                     _ => sector.cached.fill(0),
                 }
             }
-            (StorageStep::RunLegacyRelease, _) => {
-                let unused = disk.files.journal.iter_mut().filter(|sector| sector.cached[4..12] == [0; 8]);
-                unused.for_each(|sector| sector.cached.fill(0));
+            (StorageStep::OldFormat { has_zeros }, _) => {
+                disk.settle();
+                disk.files.database.is_old = true;
+                if has_zeros {
+                    disk.files.zero_unused_sectors();
+                }
             }
             (StorageStep::Start, _) => result = self.start(disk)?,
         }
@@ -127,6 +135,11 @@ impl StorageNode {
     /// process.
     fn start(&mut self, disk: &mut DiskRun<'_>) -> Result<Result<(), Fault>, String> {
         disk.settle();
+        if disk.files.database.is_old
+            && let Err(fault) = migration::convert(disk, SECTORS)
+        {
+            return Ok(Err(fault));
+        }
         let opened = Storage::open(disk, STORE, self.limits).and_then(|mut storage| Ok((storage.load(disk)?, storage)));
         let (found, mut storage) = match opened {
             Ok((found, storage)) => (found.unwrap_or_default(), storage),

@@ -1,13 +1,13 @@
-//! Upgrades a store of an earlier format, in one transaction, when a node opens it.
+//! Upgrades a store of formats 1 to 3 to the format of the first release, in one transaction.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use super::map::write_with_opener;
-use super::schema::Tables;
 use crate::machine::Hosted;
 use crate::storage::directory::sync;
 use crate::storage::errors::classify_commit_error;
-use crate::storage::identity::Identity;
+use crate::storage::identity::{Identity, StoreId};
+use crate::storage::lmdb::map::write_with_opener;
+use crate::storage::lmdb::schema::Tables;
 use crate::storage::{OpenError, journal};
 use heed::{Env, WithoutTls};
 use paxos_model::storage::Fault;
@@ -15,6 +15,9 @@ use paxos_model::storage::Start;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
+
+/// The first disk format that has a journal.
+pub(crate) const FIRST_FORMAT_WITH_JOURNAL: u32 = 3;
 
 /// Upgrades the store at `path` from the on-disk format version `from` to the version in
 /// `identity`. `newest` is the ID of the store's last LMDB transaction.
@@ -25,8 +28,8 @@ pub(crate) fn upgrade_disk_format<M: Hosted>(
     from: u32,
     newest: u64,
 ) -> Result<(), OpenError> {
-    if from < journal::FIRST_FORMAT_WITH_JOURNAL {
-        create_journal(path)?;
+    if from < FIRST_FORMAT_WITH_JOURNAL {
+        create_journal(path, identity.store)?;
     }
     let failed = |error| match classify_commit_error(path, error, 0) {
         Fault::Full(why) => OpenError::NoRoom(
@@ -37,7 +40,7 @@ pub(crate) fn upgrade_disk_format<M: Hosted>(
     };
     let damaged = |why| OpenError::Damaged(path.into(), why);
     let upgraded = write_with_opener(env, |opener, txn| {
-        if from >= journal::FIRST_FORMAT_WITH_JOURNAL {
+        if from >= FIRST_FORMAT_WITH_JOURNAL {
             // The journal's records are valid only on top of transaction `newest`. They will be
             // ignored once the upgrade has committed a newer transaction. So write their changes
             // into LMDB as part of the upgrade.
@@ -60,7 +63,7 @@ pub(crate) fn upgrade_disk_format<M: Hosted>(
 
 /// Creates the journal for a store whose disk format had none. Call this before the new format is
 /// recorded in LMDB.
-fn create_journal(path: &Path) -> Result<(), OpenError> {
+fn create_journal(path: &Path, store: StoreId) -> Result<(), OpenError> {
     // An interrupted upgrade may have left a journal, but only an empty one.
     if !journal::is_unused(path).map_err(|error| OpenError::from_io(path, &error))? {
         let why = format!(
@@ -70,7 +73,7 @@ fn create_journal(path: &Path) -> Result<(), OpenError> {
         );
         return Err(OpenError::Damaged(path.into(), why));
     }
-    journal::create(path).and_then(|()| sync(path)).map_err(|error| {
+    journal::create(path, store).and_then(|()| sync(path)).map_err(|error| {
         // The disk may be full, so free the space of the unused journal.
         let _ = fs::remove_file(path.join(journal::JOURNAL_FILE));
         OpenError::from_io(path, &error)
