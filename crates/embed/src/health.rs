@@ -5,6 +5,7 @@ use crate::shared::SharedMachine;
 use paxos_model::replica::message::Act;
 use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
 use paxos_runtime::cluster::maintenance::submit_in_shared_session;
+use paxos_runtime::cluster::repair::EMBEDDED_DAMAGE_ADVICE;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::{gauges, shared_limits};
@@ -99,8 +100,8 @@ pub enum Warning {
     /// This node, as the leader, has found that no majority of the nodes has the same state. The
     /// state machine is probably not deterministic.
     StatesDiffer,
-    /// The node's files are damaged, as the string describes, so it may be unable to restart.
-    /// Replace the node.
+    /// The node's files are damaged, as the string describes. Check the disk, and restart the node
+    /// while the other voters run, so that they repair it.
     Damaged(String),
 }
 
@@ -227,7 +228,11 @@ impl<M: Hosted> HealthMonitor<M> {
         if let Some(running) = slot.take() {
             running.close().await;
         }
-        let state = ended.map_or_else(|failure| NodeState::Failed(describe_failure(failure)), |()| state);
+        let state = match ended {
+            Ok(()) => state,
+            Err(Failure::Damaged(cause)) => NodeState::Failed(format!("{cause}. {EMBEDDED_DAMAGE_ADVICE}")),
+            Err(failure) => NodeState::Failed(describe_failure(failure)),
+        };
         if let NodeState::Failed(why) = &state {
             tracing::error!(why, "the node has failed");
         }

@@ -72,6 +72,7 @@ mod members;
 mod new_cluster;
 mod node;
 mod older_members;
+mod repair;
 mod session;
 mod shared;
 #[cfg(test)]

@@ -3,25 +3,28 @@
 use crate::health::{HealthMonitor, describe_failure};
 use crate::older_members::OlderMembers;
 use crate::shared::SharedMachine;
-use crate::{Config, Error, Handle, Session, Ticket};
+use crate::{Config, Error, Handle, Session, Ticket, repair};
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::recovery::RETIREMENT_MARKER_FILE;
+use paxos_runtime::cluster::repair::{has_identity_file, initial_member_by_identity_file};
 use paxos_runtime::cluster::retirement::Successor;
+use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::node::Status;
 use paxos_runtime::node::task_thread::TaskThread;
 use paxos_runtime::options::{Options, TlsMode};
 use paxos_runtime::running::{NodeIdentity, PeerSockets, Running, open_data_directory};
 use paxos_runtime::storage::disk::peek_with_optional_lock;
-use paxos_runtime::storage::{OpenError, STORE_FILE, identity_in, is_in_use, lock_for_reading};
+use paxos_runtime::storage::{OpenError, STORE_FILE, Store, identity_in, is_in_use, lock_for_reading};
 use paxos_runtime::telemetry::group;
+use paxos_runtime::transport::pins::Pins;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
-use tracing::Instrument;
+use tracing::{Instrument, Span};
 
 /// Why a node did not start, or how it failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +58,9 @@ impl std::error::Error for StartError {}
 /// A node runs on its own threads, whatever becomes of the runtime that started it. Calls must be
 /// awaited in a tokio runtime. All constructors block their thread while the state is loaded.
 ///
+/// If a node's files are damaged, its constructor asks the peers for a repair. It returns a node that
+/// is fetching the state again, or fails if the peers have not agreed after about ten seconds.
+///
 /// Child processes inherit none of a node's files, except that one which is spawned at the moment
 /// when a constructor opens the store can get `data.mdb`: LMDB cannot open it with `O_CLOEXEC`.
 pub struct Node<M: Hosted> {
@@ -66,8 +72,70 @@ pub struct Node<M: Hosted> {
 
 /// The sockets of a node that is about to start, and the thread that will wait for their events.
 pub(crate) struct BoundSockets {
-    sockets: NodeSockets,
-    thread: TaskThread,
+    pub(crate) sockets: NodeSockets,
+    pub(crate) thread: TaskThread,
+}
+
+/// The node that is to be started: `options.nodes[index]`.
+pub(crate) struct NodeStart<'a> {
+    pub(crate) config: &'a Config,
+    pub(crate) options: Options,
+    pub(crate) index: usize,
+    ticket: Option<&'a Ticket>,
+}
+
+impl NodeStart<'_> {
+    pub(crate) fn number(&self) -> u64 {
+        self.ticket.map_or(self.index as u64, Ticket::number)
+    }
+
+    pub(crate) fn setup(&self) -> NodeSetup {
+        let mut setup = NodeSetup::with_placeholders(self.number());
+        setup.is_embedded = true;
+        setup
+    }
+
+    /// Runs `work` so that its tasks belong to `thread`, and its log lines and metrics to this node.
+    pub(crate) fn enter<M: Hosted, T>(&self, thread: &TaskThread, work: impl FnOnce() -> T) -> T {
+        let name = Arc::<str>::from(self.config.full_cluster_name::<M>());
+        let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = self.number()).entered();
+        thread.enter(|| group::within(Some(name), work))
+    }
+
+    /// Starts the node's threads and tasks on `store`.
+    pub(crate) fn run<M: Hosted>(
+        &self,
+        store: Box<dyn Store<M>>,
+        pins: Pins,
+        sockets: NodeSockets,
+    ) -> Result<Running<M>, Failure> {
+        let initial_members = self.config.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() });
+        let identity = match self.ticket {
+            Some(ticket) => NodeIdentity { number: ticket.number, file: Vec::new(), cluster_id: ticket.cluster_id },
+            None => NodeIdentity { number: self.number(), file: initial_members.collect(), cluster_id: 0 },
+        };
+        let mut options = self.options.clone();
+        options.nodes[self.index].store.clear();
+        pins.refused.setup.get_or_init(|| self.setup());
+        let sockets = PeerSockets { listeners: sockets.peers, datagrams: sockets.datagrams };
+        Running::launch(&options, self.index, identity, store, pins, sockets, None)
+    }
+}
+
+/// Why one attempt to start a node has failed.
+enum SpawnError {
+    /// The node's files are damaged, which its peers may be able to repair.
+    Damaged(Failure),
+    Other(StartError),
+}
+
+impl SpawnError {
+    fn new(failure: Failure, other: fn(String) -> StartError) -> SpawnError {
+        match failure {
+            Failure::Damaged(_) | Failure::DamagedDiskIds(_) => SpawnError::Damaged(failure),
+            _ => SpawnError::Other(other(describe_failure(failure))),
+        }
+    }
 }
 
 impl<M: Hosted> Node<M> {
@@ -91,7 +159,7 @@ impl<M: Hosted> Node<M> {
     /// directory, so that a lost or unmounted disk cannot bootstrap a second cluster.
     pub async fn open(config: &Config, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let directory = directory.into();
-        if !directory.join(STORE_FILE).exists() {
+        if !directory.join(STORE_FILE).exists() && !has_identity_file(&directory) {
             let remedy = "If the disk is not mounted, mount it. If the data is lost, call `Handle::replace` at another \
                           member. If the node's first start was interrupted, move the directory aside, and start the \
                           node the same way again";
@@ -101,7 +169,13 @@ impl<M: Hosted> Node<M> {
             Some(ticket) => Node::join(config, ticket, directory).await,
             None if is_in_use(&directory) => Err(start_error_from_open_error(OpenError::InUse(directory))),
             None => {
-                let owner = identity_in(&directory).map_err(start_error_from_open_error)?;
+                let owner = match identity_in(&directory) {
+                    Ok(owner) => owner,
+                    Err(error) => {
+                        let number = initial_member_by_identity_file(&directory, config.addresses.len());
+                        return Node::start(config, number.ok_or(start_error_from_open_error(error))?, directory).await;
+                    }
+                };
                 let is_initial_member =
                     owner.cluster == config.full_cluster_name::<M>() && owner.node < config.addresses.len() as u64;
                 if is_initial_member {
@@ -129,7 +203,21 @@ impl<M: Hosted> Node<M> {
         sockets: BoundSockets,
         ticket: Option<&Ticket>,
     ) -> Result<Node<M>, StartError> {
-        let node = Node::spawn(config, options, index, sockets, ticket)?;
+        let start = NodeStart { config, options, index, ticket };
+        let directory = &start.options.nodes[index].data;
+        refuse_retired_directory(directory)?;
+        refuse_undecodable_data::<M>(directory)?;
+        let node = match Node::spawn(&start, sockets) {
+            Err(SpawnError::Damaged(damage)) => {
+                repair::ask_peers::<M>(&start, damage).await?;
+                Node::spawn(&start, bind_node_sockets(config, &start.options, index).await?)
+            }
+            spawned => spawned,
+        };
+        let node = node.map_err(|error| match error {
+            SpawnError::Damaged(damage) => StartError::Storage(describe_failure(damage)),
+            SpawnError::Other(error) => error,
+        })?;
         // The wait fails only if the node has ended, which its health reports.
         let _ = node.status().wait_for(|status| *status != Status::default()).await;
         Ok(node)
@@ -137,51 +225,26 @@ impl<M: Hosted> Node<M> {
 
     /// Opens the data directory. Then starts the node, and the background task that monitors its
     /// health.
-    fn spawn(
-        config: &Config,
-        mut options: Options,
-        index: usize,
-        BoundSockets { sockets, thread }: BoundSockets,
-        ticket: Option<&Ticket>,
-    ) -> Result<Node<M>, StartError> {
-        options.nodes[index].store.clear();
+    fn spawn(start: &NodeStart<'_>, BoundSockets { sockets, thread }: BoundSockets) -> Result<Node<M>, SpawnError> {
+        let NodeStart { config, ref options, index, ticket } = *start;
         let directory = &options.nodes[index].data;
-        refuse_retired_directory(directory)?;
-        refuse_undecodable_data::<M>(directory)?;
-        let initial_members = config.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() });
-        let identity = match ticket {
-            Some(ticket) => NodeIdentity { number: ticket.number, file: Vec::new(), cluster_id: ticket.cluster_id },
-            None => NodeIdentity { number: index as u64, file: initial_members.collect(), cluster_id: 0 },
-        };
-        let number = identity.number;
-        let name = Arc::<str>::from(config.full_cluster_name::<M>());
-        let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = number).entered();
-        let older_members = OlderMembers::load(directory, number);
-        let launch = || {
+        let older_members = OlderMembers::load(directory, start.number());
+        let (running, span) = start.enter::<M, _>(&thread, || {
             let (store, pins) =
-                open_data_directory::<SharedMachine<M>>(&options, index, number, ticket.is_some(), false)
-                    .map_err(|failure| StartError::Storage(describe_failure(failure)))?;
-            ticket.map_or(Ok(()), |ticket| ticket.save(directory)).map_err(StartError::Storage)?;
+                open_data_directory::<SharedMachine<M>>(options, index, start.number(), ticket.is_some(), false)
+                    .map_err(|failure| SpawnError::new(failure, StartError::Storage))?;
+            let saved = ticket.map_or(Ok(()), |ticket| ticket.save(directory));
+            saved.map_err(|why| SpawnError::Other(StartError::Storage(why)))?;
             older_members.save();
-            let mut setup = NodeSetup::with_placeholders(number);
-            setup.is_embedded = true;
-            pins.refused.setup.get_or_init(|| setup);
-            Running::launch(
-                &options,
-                index,
-                identity,
-                Box::new(store),
-                pins,
-                PeerSockets { listeners: sockets.peers, datagrams: sockets.datagrams },
-                None,
-            )
-            .map_err(|failure| StartError::Launch(describe_failure(failure)))
-        };
-        let running = thread.enter(|| group::within(Some(name.clone()), launch))?;
+            let running = start.run(Box::new(store), pins, sockets);
+            Ok((running.map_err(|failure| SpawnError::new(failure, StartError::Launch))?, Span::current()))
+        })?;
+        let _span = span.enter();
         let health = watch::Sender::default();
-        let handle = Handle::new(&running, &options, older_members, health.subscribe());
+        let handle = Handle::new(&running, options, older_members, health.subscribe());
         handle.find_older_member();
-        let monitor = Arc::new(HealthMonitor::new(running, handle.clone(), health, name));
+        let monitor =
+            Arc::new(HealthMonitor::new(running, handle.clone(), health, config.full_cluster_name::<M>().into()));
         thread.spawn(monitor.clone().run().in_current_span());
         Ok(Node { handle, monitor, _thread: thread })
     }

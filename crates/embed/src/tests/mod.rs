@@ -2,12 +2,14 @@
 //! type.
 
 mod cluster;
+mod damage;
 mod dependencies;
 mod failures;
 mod floats;
 mod hosting;
 mod lifecycle;
 mod machine;
+mod released;
 mod roles;
 mod shapes;
 mod snapshots;

@@ -2,7 +2,7 @@
 //! its peers. `paxos_model::identity::repair` decides when a repair is allowed. This module
 //! collects the facts for that decision, and moves the damaged files aside.
 
-use crate::advice::NodeSetup;
+use crate::advice::{EMBEDDED_LOST_DISK_ADVICE, NodeSetup};
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::errors::{Failure, LOST_VOTES_EXPLANATION};
 use crate::identity::identity_files::{self, IdentityContent, IdentityFiles, binary_version};
@@ -18,9 +18,13 @@ use crate::storage::{OpenError, Store, set_aside};
 use paxos_model::identity::repair::{Damage, RepairObstacle};
 use paxos_model::identity::{Identity, Record};
 use stateright::actor::Id;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
+
+/// What to do about a running embedded node whose files are damaged.
+pub const EMBEDDED_DAMAGE_ADVICE: &str = "Check the disk, and start the node again with `Node::open`. Its peers then \
+    repair it, or the error says what to do";
 
 /// A repair of this node's damaged store that is in progress. It holds the lock on the data
 /// directory.
@@ -58,15 +62,19 @@ impl Repair {
     ) -> Result<StartedRepair<M>, String> {
         let data = &config.nodes[index].data;
         let cause = failure.message_mut().clone();
-        let steps = setup.lost_disk_advice(true);
+        let steps = if setup.is_embedded {
+            EMBEDDED_LOST_DISK_ADVICE.into()
+        } else {
+            format!("{}. If no other node has the data, restore a backup", setup.lost_disk_advice(true))
+        };
         let error = match failure {
+            _ if setup.is_embedded => cause.clone(),
             Failure::Damaged(_) if setup.is_paxos_etcd() => {
                 format!("{cause}. The damaged store is left as it is. Replace the node: {LOST_VOTES_EXPLANATION}")
             }
             _ => failure.to_string(),
         };
-        let advise_replacement =
-            |note: &str| format!("{error}{note}. {steps}. If no other node has the data, restore a backup");
+        let advise_replacement = |note: &str| format!("{error}{note}. {steps}");
         let damage_in_disk_ids = match failure {
             Failure::Damaged(_) => None,
             Failure::DamagedDiskIds(_) => {
@@ -161,6 +169,7 @@ pub(crate) fn finish_pending_repair<M: Hosted>(
     let Some(content) = accepted() else { return Ok(()) };
     let store =
         StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&config.cluster_of::<M>(), number) };
+    let store = store.at_level::<M>(0);
     set_aside::finish_move_aside(data, &store, config.store_max_mib << 20).map_err(|error| error.to_string())?;
     let nodes = if joins { 0 } else { config.nodes.len() as u64 };
     let saved =
@@ -175,6 +184,25 @@ pub(crate) fn finish_pending_repair<M: Hosted>(
     Ok(())
 }
 
+/// Whether the data directory `data` has the file by which a node asks for a repair.
+pub fn has_identity_file(data: &Path) -> bool {
+    data.join(pins::RECORD_FILE).exists()
+}
+
+/// Returns which of the `count` initial members owns the data directory `data`, for when its store
+/// is too damaged to tell. A node records the disk ID of every member but itself. Returns `None` if
+/// that leaves several candidates.
+pub fn initial_member_by_identity_file(data: &Path, count: usize) -> Option<usize> {
+    let by_file_in = |directory: PathBuf| {
+        let peers = IdentityFiles::new(&directory).read_identity_file().ok()??.record.pins;
+        let mut candidates = (0..count).filter(|node| !peers.contains_key(&Id::from(*node)));
+        candidates.next().filter(|_| candidates.next().is_none())
+    };
+    // In an unfinished repair, only the file that is being set aside has those disk IDs.
+    let aside = [set_aside::TEMPORARY_DIRECTORY, set_aside::DAMAGED_FILES_DIRECTORY].map(|name| data.join(name));
+    [data.into()].into_iter().chain(aside).find_map(by_file_in)
+}
+
 fn explain_repair_obstacle(why: RepairObstacle) -> String {
     let why = match why {
         RepairObstacle::TurnedOff => "the node was started with --no-repair",
@@ -182,7 +210,7 @@ fn explain_repair_obstacle(why: RepairObstacle) -> String {
             "this store is fenced (barred from voting and from serving clients), or belongs to another node"
         }
         RepairObstacle::Unsupported => {
-            "a repair needs a cluster at feature level 3 or higher, with at least three voters"
+            "a repair needs at least three voters, and a log that has registered this node's disk"
         }
         RepairObstacle::FilesAside => {
             "the files of an earlier repair are still in the subdirectory `damaged`. To allow a repair, \

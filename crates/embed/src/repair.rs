@@ -1,0 +1,56 @@
+//! Lets the peers repair a node whose files are damaged, before that node starts.
+
+use crate::node::{NodeStart, StartError, bind_node_sockets};
+use crate::shared::SharedMachine;
+use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
+use paxos_runtime::cluster::repair::{Repair, StartedRepair};
+use paxos_runtime::errors::Failure;
+use paxos_runtime::machine::Hosted;
+use paxos_runtime::running::Running;
+use std::time::Duration;
+use tokio::time::timeout;
+
+/// How long a damaged node waits for its peers, on a fast network. They need an election and a few
+/// handshakes. The wait must end, because the program may start those peers only afterwards.
+const REPAIR_GRANT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A node that only asks for a repair. It ends when it is dropped, as by a cancelled start.
+struct AskingNode<M: Hosted>(Option<Running<SharedMachine<M>>>);
+
+impl<M: Hosted> Drop for AskingNode<M> {
+    fn drop(&mut self) {
+        self.0.iter().for_each(Running::end);
+    }
+}
+
+/// Asks the peers to replace the store of a node whose start has failed with `damage`. If they
+/// agree, the next start sets the damaged files aside and creates an empty store. Otherwise no file
+/// is changed.
+pub(crate) async fn ask_peers<M: Hosted>(start: &NodeStart<'_>, mut damage: Failure) -> Result<(), StartError> {
+    let cause = damage.message_mut().clone();
+    let bound = bind_node_sockets(start.config, &start.options, start.index).await?;
+    let (mut repair, running) = start.enter::<M, _>(&bound.thread, || {
+        let StartedRepair { repair, store, pins } =
+            Repair::begin(&start.options, start.index, start.number(), true, damage, &start.setup())
+                .map_err(StartError::Storage)?;
+        let running = start.run(Box::new(store), pins, bound.sockets);
+        Ok::<_, StartError>((repair, running.map_err(|failure| StartError::Launch(failure.to_string()))?))
+    })?;
+    let wait_max = running.node.timeouts().add_request_latency(REPAIR_GRANT_TIMEOUT);
+    let mut node = AskingNode::<M>(Some(running));
+    let grant = timeout(wait_max, repair.wait_for_repair_grant()).await;
+    if let Some(running) = &mut node.0 {
+        // This node has no files, so it has nothing to lose by a failure.
+        let _ = running.shut_down().await;
+    }
+    if let Some(running) = node.0.take() {
+        running.close().await;
+    }
+    let record = grant.map_err(|_| {
+        StartError::Storage(format!(
+            "{cause}. The peers have not agreed to repair this node within {wait_max:.0?}, and no file was changed. \
+             Start the node again when a majority of the voters runs without it. {EMBEDDED_LOST_DISK_ADVICE}"
+        ))
+    })?;
+    repair.save_new_identity(record).map_err(StartError::Storage)
+}
