@@ -70,6 +70,9 @@ fn to_format_1_entry(record: &Record) -> Result<Entry, &'static str> {
     if record.exists() && val.is_empty() {
         return Err("has an empty value");
     }
+    if record.lease != 0 {
+        return Err("has a lease");
+    }
     Ok(Entry { key: key.into(), val: val.into(), ver: record.ver })
 }
 

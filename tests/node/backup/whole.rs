@@ -131,6 +131,17 @@ fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
 }
 
 #[test]
+fn format_1_is_refused_while_a_key_has_a_lease() {
+    let cluster = start_at_level(5);
+    let anybody = Caller::new(&cluster, "");
+    anybody.expect_ok("PUT", "/kvstore/leader?ttl=3600", json!({"val": "host-a"}));
+    let refused = anybody.ask("GET", "/backup", Value::Null);
+    assert!(refused.status == 400 && refused.body["error"].to_string().contains("has a lease"), "{refused:?}");
+    anybody.expect_ok("PUT", "/kvstore/leader", json!({"val": "for ever"}));
+    anybody.expect_ok("GET", "/backup", Value::Null);
+}
+
+#[test]
 fn a_backup_without_its_users_warns_twice() {
     let from = start_at_level(2);
     let to = start_at_level(2);

@@ -34,7 +34,7 @@ pub(super) async fn check_backup_is_whole(client: &mut Client) {
         let address = client.any_member().client_address();
         let key_in = |line: &str| Some(line.strip_prefix(r#"{"key":""#)?.split_once('"')?.0.to_owned());
         keys.clear();
-        if client.sender.lines(address, "/backup", 10_000, |line| keys.extend(key_in(line))).await
+        if client.sender.backup_lines(address, 10_000, |line| keys.extend(key_in(line))).await
             && let Some(listing) = client.sender.get(address, "/kvstore/", 10_000).await
         {
             break listing;

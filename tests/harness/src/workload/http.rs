@@ -225,14 +225,31 @@ impl Sender {
 
     /// Calls `line` with each line of the answer to a `GET`. Returns whether the status was 200 and
     /// the whole answer arrived.
-    pub async fn lines(&self, to: SocketAddr, path: &str, ms: u64, mut line: impl FnMut(&str)) -> bool {
+    pub async fn lines(&self, to: SocketAddr, path: &str, ms: u64, line: impl FnMut(&str)) -> bool {
+        self.status_of_lines(to, path, ms, line).await == Some(200)
+    }
+
+    /// Like [`Sender::lines`], for a backup in the newest format that the cluster has.
+    pub async fn backup_lines(&self, to: SocketAddr, ms: u64, mut line: impl FnMut(&str)) -> bool {
+        match self.status_of_lines(to, "/backup?format=2", ms, &mut line).await {
+            // The node does not know the parameter, or its feature level is too low.
+            Some(400 | 403) => self.lines(to, "/backup", ms, line).await,
+            status => status == Some(200),
+        }
+    }
+
+    /// Returns the status of the answer to a `GET`. If that is 200, calls `line` with each line,
+    /// and returns `None` unless the whole answer arrives.
+    async fn status_of_lines(&self, to: SocketAddr, path: &str, ms: u64, mut line: impl FnMut(&str)) -> Option<u16> {
         let deadline = Instant::now() + client_timeout(ms);
-        let opened = self.open(to, HttpRequest::new("GET", path, ""), &[], ms, deadline).await;
-        let Some(mut response) = opened.ok().filter(|response| response.status == 200) else { return false };
-        let read_all = response.for_each_line(|text| {
-            line(text);
-            true
-        });
-        matches!(timeout_at(deadline, read_all).await, Ok(Ok(())))
+        let mut response = self.open(to, HttpRequest::new("GET", path, ""), &[], ms, deadline).await.ok()?;
+        if response.status == 200 {
+            let read_all = response.for_each_line(|text| {
+                line(text);
+                true
+            });
+            timeout_at(deadline, read_all).await.ok()?.ok()?;
+        }
+        Some(response.status)
     }
 }

@@ -72,7 +72,7 @@ pub async fn fetch_backup(load: &Load, sender: &Sender, node: usize, ms: u64) ->
     let mut end = None;
     let mut entries = BTreeMap::new();
     let whole = sender
-        .lines(load.http_addresses[node], "/backup", ms, |line| {
+        .backup_lines(load.http_addresses[node], ms, |line| {
             let Ok(line) = serde_json::from_str::<Value>(line) else { return };
             if let Some(checksum) = line["checksum"].as_str() {
                 end = Some(checksum.to_owned());

@@ -113,7 +113,7 @@ async fn read(mut client: Client, member: &Member, written: Write) {
                 is_shown |= line.contains(&key()) && shows_version(&serde_json::from_str(line).unwrap_or_default());
             };
             let ms = READ_TIMEOUT.as_millis() as u64;
-            let is_whole = client.sender.lines(member.client_address(), "/backup", ms, look).await;
+            let is_whole = client.sender.backup_lines(member.client_address(), ms, look).await;
             ("a backup", is_whole.then_some(is_shown))
         }
         _ => ("GET", get_entry(&client, member, "").await.as_ref().map(shows_version)),
