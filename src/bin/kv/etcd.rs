@@ -113,12 +113,21 @@ impl EtcdClient {
 
     /// Returns the first page of the keys in `range`, as they were at `revision`.
     pub(super) fn read_page(&mut self, range: &KeyRange, revision: Revision) -> Result<EtcdPage, ErrorExit> {
+        self.request_page(range, revision, false)
+    }
+
+    /// Like [`EtcdClient::read_page`], but leaves out the values.
+    pub(super) fn read_page_of_keys(&mut self, range: &KeyRange, revision: Revision) -> Result<EtcdPage, ErrorExit> {
+        self.request_page(range, revision, true)
+    }
+
+    fn request_page(&mut self, range: &KeyRange, revision: Revision, keys_only: bool) -> Result<EtcdPage, ErrorExit> {
         let key = to_base64(&range.key);
         let end = to_base64(&range.end);
         let at = revision.to_string();
         let answer = self.post_with_retries(
             "/v3/kv/range",
-            |limit| json!({"key": key, "range_end": end, "revision": at, "limit": limit}),
+            |limit| json!({"key": key, "range_end": end, "revision": at, "limit": limit, "keys_only": keys_only}),
         )?;
         let records: Vec<Record> =
             parse_json_array(&answer["kvs"], parse_record).ok_or_else(|| self.malformed_response_error())?;

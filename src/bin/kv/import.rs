@@ -3,6 +3,8 @@
 //! The command first reads etcd into a temporary backup, and then restores that backup. So etcd
 //! must keep the copied revision uncompacted only during the first step. Nothing is written to the
 //! cluster unless all data was read, and fits into the cluster.
+//!
+//! The cluster serves the data only after a last look at etcd has shown that the copy is current.
 
 #![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
@@ -11,7 +13,7 @@ use super::etcd::{EtcdClient, EtcdPage, KeyCount};
 use super::etcd_cursor::RangeCursor;
 use super::import_options::ImportArgs;
 use super::output::{self, ErrorExit};
-use super::restore;
+use super::restore::{self, RestoreObserver};
 use super::resume::RestoreSource;
 use paxos::backup::format2::{BackupPreamble, Writer};
 use paxos::etcd_snapshot::check_users_are_restorable;
@@ -30,6 +32,7 @@ use std::time::{Duration, Instant};
 
 /// The minimum interval between two progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
+const RESUME_COMMAND: &str = "the same `kv import` command plus `--resume`";
 
 /// Runs the import, and prints a summary.
 pub(crate) fn run(client: &Client, task: &ImportArgs) -> Result<(), ErrorExit> {
@@ -44,17 +47,19 @@ pub(crate) fn run(client: &Client, task: &ImportArgs) -> Result<(), ErrorExit> {
     }
     let roles = importable_roles(client, &mut etcd);
     let copied = roles.as_ref().map(|roles| roles.holders.len() + roles.roles.len()).map_err(Clone::clone);
-    let (file, summary) =
-        read_into_backup(&mut etcd, task.revision, roles.unwrap_or_default()).map_err(add_nothing_written_note)?;
-    let mut progress = ProgressPrinter::new("wrote", summary.keys, "keys");
+    let (file, summary) = read_into_backup(&mut etcd, task.revision, roles.clone().unwrap_or_default())
+        .map_err(add_nothing_written_note)?;
+    let mut observer = ImportObserver {
+        etcd: &mut etcd,
+        summary: &summary,
+        roles: roles.ok(),
+        accepts_changes: task.revision.is_some(),
+        progress: ProgressPrinter::new("wrote", summary.keys, "keys"),
+    };
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
-    let resume_command = format!("the same `kv import` command plus `--resume --revision {}`", summary.revision);
     let resume = task.resume.then_some(RestoreSource::Etcd);
     let restored =
-        restore::restore_from_input(client, BackupInput::from(file), bad_copy, resume, &resume_command, &mut |done| {
-            progress.print_if_due(done)
-        })?;
-    warn_if_etcd_changed(&mut etcd, summary.revision);
+        restore::restore_from_input(client, BackupInput::from(file), bad_copy, resume, RESUME_COMMAND, &mut observer)?;
     match &copied {
         Ok(0) => {}
         Ok(_) => output::print_to_stderr(
@@ -110,6 +115,8 @@ struct ImportSummary {
     expired: u64,
     /// The TTL of each lease, or `None` if it has ended.
     leases: BTreeMap<LeaseId, Option<i64>>,
+    /// The number of copied keys for each lease. Those without a lease count under the ID 0.
+    keys_by_lease: BTreeMap<LeaseId, u64>,
 }
 
 /// Writes etcd's leases and keys to a temporary backup. The keys are read at `revision`, or else at
@@ -205,6 +212,7 @@ impl EtcdCopier<'_> {
             ));
         }
         self.summary.keys += 1;
+        *self.summary.keys_by_lease.entry(*lease).or_default() += 1;
         self.writer.key(record).map_err(temporary_file_error)
     }
 
@@ -240,18 +248,89 @@ impl EtcdCopier<'_> {
     }
 }
 
-/// Warns if etcd has changed since `copied`, the revision at which its keys were read.
-fn warn_if_etcd_changed(etcd: &mut EtcdClient, copied: Revision) {
-    match etcd.count_keys(0) {
-        Ok(KeyCount { current_revision, .. }) if current_revision == copied => {}
-        Ok(KeyCount { current_revision, .. }) => output::print_to_stderr(&format!(
-            "warning: etcd is at revision {current_revision}, and its changes after revision {copied} are not \
-             copied. A client has written to etcd since then, or a lease has ended there"
-        )),
-        Err(ErrorExit { why, .. }) => output::print_to_stderr(&format!(
-            "warning: etcd may have changes after revision {copied}, which are not copied. Reading its current revision failed: {}",
-            why.unwrap_or_default()
-        )),
+/// Prints the progress of an import's restore, and lets it finish only if etcd has not changed.
+struct ImportObserver<'a> {
+    etcd: &'a mut EtcdClient,
+    summary: &'a ImportSummary,
+    /// The users and roles that were copied, if they could be.
+    roles: Option<Roles>,
+    /// Whether the user has asked for one revision, whatever came after it.
+    accepts_changes: bool,
+    progress: ProgressPrinter,
+}
+
+impl RestoreObserver for ImportObserver<'_> {
+    fn on_progress(&mut self, keys: u64) {
+        self.progress.print_if_due(keys);
+    }
+
+    fn before_finish(&mut self) -> Result<(), ErrorExit> {
+        if self.accepts_changes {
+            return Ok(());
+        }
+        let revision = self.summary.revision;
+        match self.find_change() {
+            Ok(None) => Ok(()),
+            Ok(Some(change)) => Err(ErrorExit::new(
+                3,
+                format!(
+                    "the import is not finished, because etcd has changed since revision {revision} was copied: \
+                     {change}. Stop etcd's clients, and run {RESUME_COMMAND}. To give up the later changes instead, \
+                     also add `--revision {revision}`"
+                ),
+            )),
+            Err(ErrorExit { why, .. }) => Err(ErrorExit::new(
+                4,
+                format!(
+                    "the import is not finished, because etcd may have changed since revision {revision} was copied; \
+                     resume with {RESUME_COMMAND}: {}",
+                    why.unwrap_or_default()
+                ),
+            )),
+        }
+    }
+}
+
+impl ImportObserver<'_> {
+    /// Describes something that a client has changed in etcd since the copy. The end of a lease
+    /// does not count: nobody renews the copy of that lease, so it ends too.
+    fn find_change(&mut self) -> Result<Option<String>, ErrorExit> {
+        if let Some(roles) = &self.roles
+            && *roles != self.etcd.roles()?
+        {
+            return Ok(Some("a user or a role was changed".into()));
+        }
+        if let Some(lease) = self.etcd.leases()?.into_iter().find(|lease| !self.summary.leases.contains_key(lease)) {
+            return Ok(Some(format!("the lease {lease:016x} was granted")));
+        }
+        // Look at the keys last, so that as few writes as possible can follow unnoticed.
+        match self.etcd.count_keys(0)?.current_revision {
+            revision if revision == self.summary.revision => Ok(None),
+            revision if revision < self.summary.revision => Ok(Some(format!("its revision fell to {revision}"))),
+            revision => self.find_changed_key(revision),
+        }
+    }
+
+    /// Compares the copy with etcd's keys at the later `revision`.
+    fn find_changed_key(&mut self, revision: Revision) -> Result<Option<String>, ErrorExit> {
+        let mut unseen_by_lease = self.summary.keys_by_lease.clone();
+        let mut next_cursor = Some(RangeCursor::new());
+        while let Some(cursor) = next_cursor {
+            let EtcdPage { records, has_more } = self.etcd.read_page_of_keys(&cursor.next_page_range(), revision)?;
+            next_cursor = cursor.advance_past_page(&records, has_more);
+            for Record { key, mod_revision, lease, .. } in records {
+                if mod_revision > self.summary.revision {
+                    return Ok(Some(format!("the key {:.120} was written", format!("{key:?}"))));
+                }
+                unseen_by_lease.entry(lease).and_modify(|unseen| *unseen = unseen.saturating_sub(1));
+            }
+        }
+        for (lease, _) in unseen_by_lease.into_iter().filter(|(_, unseen)| *unseen > 0) {
+            if lease == 0 || self.etcd.granted_ttl(lease)?.is_some() {
+                return Ok(Some("a key was deleted".into()));
+            }
+        }
+        Ok(None)
     }
 }
 

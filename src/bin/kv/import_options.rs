@@ -34,7 +34,8 @@ pub(crate) struct ImportArgs {
     /// The file with the password of the user in --etcd-user.
     #[arg(long, value_name = "FILE", requires = "etcd_user")]
     etcd_password_file: Option<PathBuf>,
-    /// Copies the keys as they were at this revision of etcd, instead of the present one.
+    /// Copies the keys as they were at this revision of etcd, instead of the present one, and
+    /// accepts that later changes are not copied.
     #[arg(long, value_parser = clap::value_parser!(i64).range(1..))]
     pub(crate) revision: Option<i64>,
     /// Resumes an interrupted import. Any keys already in the cluster must match those in etcd.

@@ -1,6 +1,7 @@
 //! `kv restore`: writes a backup to an empty cluster.
 
 use super::backup_input::BackupInput;
+use super::output::ErrorExit;
 use super::refusals::RejectionReason;
 use super::requirements::RestoreRequirements;
 use super::restore_order::{RestoreOrder, RestoreStage, request_bodies};
@@ -37,8 +38,14 @@ struct BackupContents {
     users: Vec<Line>,
 }
 
+impl BackupContents {
+    fn are_users_enforced(&self) -> bool {
+        self.state.as_ref().is_some_and(|state| state.users == Users::Enforced)
+    }
+}
+
 /// Restores the backup in `path`, and returns a summary.
-pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, Failure> {
+pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, ErrorExit> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
     // Build the command that resumes this restore: the same arguments, with `--resume`. They are
     // safe to print, since no option contains a secret.
@@ -53,9 +60,23 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
         bad_file,
         resume.then_some(RestoreSource::File),
         &resume_command,
-        &mut |_| (),
+        &mut (),
     )
 }
+
+/// Follows a restore, and may keep it from ending.
+pub(super) trait RestoreObserver {
+    /// Called with the number of keys processed so far.
+    fn on_progress(&mut self, _keys: u64) {}
+
+    /// Called when all data is written, but is not served yet. An error leaves the restore
+    /// unfinished.
+    fn before_finish(&mut self) -> Result<(), ErrorExit> {
+        Ok(())
+    }
+}
+
+impl RestoreObserver for () {}
 
 /// Restores the backup in `input`, and returns a summary.
 ///
@@ -63,15 +84,15 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
 /// restore, and `resume` says what kind of input that restore had.
 ///
 /// `bad_file` builds the error for invalid input. `resume_command` is the command that error
-/// messages suggest for resuming. `progress` is called with the number of keys processed so far.
+/// messages suggest for resuming.
 pub(super) fn restore_from_input(
     client: &Client,
     mut input: BackupInput,
     bad_file: impl Fn(String) -> Failure,
     resume: Option<RestoreSource>,
     resume_command: &str,
-    progress: &mut dyn FnMut(u64),
-) -> Result<Value, Failure> {
+    observer: &mut dyn RestoreObserver,
+) -> Result<Value, ErrorExit> {
     let mut users = Vec::new();
     let mut order = RestoreOrder::default();
     let mut requirements = RestoreRequirements::default();
@@ -91,24 +112,20 @@ pub(super) fn restore_from_input(
             .and_then(|text| resume::check_earlier_restore(client, text, &bad_file, input_kind)),
         None => require_empty_cluster(client).map(|()| EarlierRestoreState::Resumable),
     };
-    let summary = earlier.and_then(|earlier| match earlier {
+    let is_enforced = contents.are_users_enforced();
+    let with_hint = |failure| with_access_control_hint(client, &contents, failure);
+    let summary = match earlier.map_err(with_hint)? {
         EarlierRestoreState::Resumable => {
-            let is_enforced = contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced);
-            requirements.check_against_cluster(client, is_enforced, resume.is_some())?;
-            write_to_cluster(client, &input, &contents, order, resume_command, progress)
+            requirements.check_against_cluster(client, is_enforced, resume.is_some()).map_err(with_hint)?;
+            write_to_cluster(client, &input, &contents, order, resume_command, observer)?
         }
         EarlierRestoreState::Complete { keys, floor } => {
-            if contents.state.as_ref().is_some_and(|state| state.users == Users::Enforced) {
+            if is_enforced {
                 warn_if_access_control_is_off(client, "this resumed restore has not written the backup's users");
             }
-            Ok(summary_json(&contents, 0, keys, floor))
+            summary_json(&contents, 0, keys, floor)
         }
-    });
-    let summary = summary.map_err(|failure| match failure {
-        Failure::Usage(why) => Failure::Usage(why + &access_control_hint(client, &contents)),
-        Failure::Unknown(why) => Failure::Unknown(why + &access_control_hint(client, &contents)),
-        other => other,
-    })?;
+    };
     warn_if_users_lost(client, contents.state.map(|state| state.users));
     Ok(summary)
 }
@@ -119,41 +136,27 @@ fn write_to_cluster(
     contents: &BackupContents,
     order: RestoreOrder,
     resume_command: &str,
-    progress: &mut dyn FnMut(u64),
-) -> Result<Value, Failure> {
-    let session = client.open_session_after_read()?;
+    observer: &mut dyn RestoreObserver,
+) -> Result<Value, ErrorExit> {
+    let session =
+        client.open_session_after_read().map_err(|failure| with_access_control_hint(client, contents, failure))?;
     let interrupted = output::format_stderr_message(&format!(
         "interrupted: the cluster may have only a part of the data. Resume with {resume_command}"
     ));
     let _interrupt_message = process::InterruptMessageGuard::install(interrupted);
-    let mut restore =
-        RestoreSession { client, session, sequence: 0, has_written: false, restored: 0, present: 0, progress };
+    let mut restore = RestoreSession {
+        client,
+        session,
+        sequence: 0,
+        has_written: false,
+        restored: 0,
+        present: 0,
+        resume_command,
+        observer,
+    };
     let floor = restore.run(input, contents, order);
     client.end_session(&restore.session);
-    let RestoreSession { restored, present, has_written, .. } = restore;
-    let entries_were = if restored == 1 { "entry was" } else { "entries were" };
-    let floor = floor.map_err(|failure| match failure {
-        Failure::Conflict(entry) => Failure::Conflict(entry),
-        Failure::Usage(_) if !has_written && contents.state.is_some() && is_below_feature_level_2(client) => {
-            Failure::Refused(
-                "nothing was written: a backup of format 2 needs feature level 2. Upgrade all nodes, and run \
-             `kv upgrade finish`"
-                    .into(),
-            )
-        }
-        Failure::Usage(why) => Failure::Usage(format!(
-            "{restored} {entries_were} restored; the cluster permanently refuses the next entries: {why}. This \
-             restore cannot be resumed: stop the nodes, move their data directories aside (`logcat DIR` shows what a \
-             directory holds), fix the cause, and begin again"
-        )),
-        Failure::Refused(why) | Failure::Declined(why) if !has_written => {
-            Failure::Refused(format!("nothing was written: {why}"))
-        }
-        Failure::Refused(why) | Failure::Declined(why) | Failure::Unknown(why) | Failure::SessionLost(why) => {
-            Failure::Unknown(format!("{restored} {entries_were} restored; resume with {resume_command}: {why}"))
-        }
-    })?;
-    Ok(summary_json(contents, restored, present, floor))
+    Ok(summary_json(contents, restore.restored, restore.present, floor?))
 }
 
 fn summary_json(contents: &BackupContents, restored: u64, present: u64, floor: u64) -> Value {
@@ -176,18 +179,25 @@ pub(super) fn fetch_users(client: &Client) -> Result<Value, Failure> {
     client.read(client.request("GET", "/users", |body| body["needs_rights"].is_boolean()))
 }
 
+fn with_access_control_hint(client: &Client, contents: &BackupContents, failure: Failure) -> Failure {
+    match failure {
+        Failure::Usage(why) => Failure::Usage(why + &access_control_hint(client, contents)),
+        Failure::Unknown(why) => Failure::Unknown(why + &access_control_hint(client, contents)),
+        other => other,
+    }
+}
+
 /// Returns a hint about access control to append to a restore error, or an empty string. The hint
 /// says either that the caller is not an administrator, or that the restored data is not protected
 /// yet.
 fn access_control_hint(client: &Client, contents: &BackupContents) -> String {
-    let is_protected = contents.state.as_ref().is_some_and(|state| matches!(state.users, Users::Enforced));
     match (!contents.users.is_empty()).then(|| fetch_users(client)) {
         Some(Err(Failure::Usage(_))) => {
             ". The cluster has users, and you are not an administrator. If these users came from this backup, its \
              restore is complete, since users are restored last: use the tokens of the old cluster"
         }
         Some(Ok(users)) if users["needs_rights"] == true => "",
-        Some(_) if is_protected => {
+        Some(_) if contents.are_users_enforced() => {
             ". The backup's users are restored last, and until then everybody can read the restored data"
         }
         _ => "",
@@ -264,19 +274,67 @@ struct RestoreSession<'a> {
     restored: u64,
     /// The number of entries that the cluster already had.
     present: u64,
-    progress: &'a mut dyn FnMut(u64),
+    resume_command: &'a str,
+    observer: &'a mut dyn RestoreObserver,
+}
+
+/// What a restore has learned from the cluster when all data is written.
+struct WrittenData {
+    /// The cluster's version floor: the version that absent keys report.
+    floor: u64,
+    /// Whether the cluster has recorded the beginning of the restore, and so awaits its end.
+    has_begun: bool,
 }
 
 impl RestoreSession<'_> {
     /// Restores the whole backup, and returns the cluster's resulting version floor: the version
     /// that absent keys report. The users are restored last, so that the credentials with which the
     /// restore began stay valid until its end.
-    fn run(
+    fn run(&mut self, input: &BackupInput, contents: &BackupContents, order: RestoreOrder) -> Result<u64, ErrorExit> {
+        let written = self.write_data(input, contents, order).map_err(|failure| self.explain(failure, contents))?;
+        self.observer.before_finish()?;
+        if written.has_begun {
+            self.finish_restore_and_add_users(&contents.users, contents.are_users_enforced())
+                .map_err(|failure| self.explain(failure, contents))?;
+        }
+        Ok(written.floor)
+    }
+
+    /// Adds to `failure` how far the restore has come, and how to go on.
+    fn explain(&self, failure: Failure, contents: &BackupContents) -> Failure {
+        let RestoreSession { client, restored, has_written, resume_command, .. } = *self;
+        let entries_were = if restored == 1 { "entry was" } else { "entries were" };
+        let failure = match failure {
+            Failure::Conflict(entry) => Failure::Conflict(entry),
+            Failure::Usage(_) if !has_written && contents.state.is_some() && is_below_feature_level_2(client) => {
+                Failure::Refused(
+                    "nothing was written: a backup of format 2 needs feature level 2. Upgrade all nodes, and run \
+                     `kv upgrade finish`"
+                        .into(),
+                )
+            }
+            Failure::Usage(why) => Failure::Usage(format!(
+                "{restored} {entries_were} restored; the cluster permanently refuses the next entries: {why}. This \
+                 restore cannot be resumed: stop the nodes, move their data directories aside (`logcat DIR` shows \
+                 what a directory holds), fix the cause, and begin again"
+            )),
+            Failure::Refused(why) | Failure::Declined(why) if !has_written => {
+                Failure::Refused(format!("nothing was written: {why}"))
+            }
+            Failure::Refused(why) | Failure::Declined(why) | Failure::Unknown(why) | Failure::SessionLost(why) => {
+                Failure::Unknown(format!("{restored} {entries_were} restored; resume with {resume_command}: {why}"))
+            }
+        };
+        with_access_control_hint(client, contents, failure)
+    }
+
+    /// Begins the restore, and writes everything but the users.
+    fn write_data(
         &mut self,
         input: &BackupInput,
-        BackupContents { head, state, users }: &BackupContents,
+        BackupContents { head, state, .. }: &BackupContents,
         mut order: RestoreOrder,
-    ) -> Result<u64, Failure> {
+    ) -> Result<WrittenData, Failure> {
         let begin = json!({"begin": {"revision": state.as_ref().map_or(0, |state| state.revision)}});
         let has_revisions = match self.send_restore_request(begin, |body| body["revision"].is_i64()) {
             Ok(_) => true,
@@ -303,13 +361,7 @@ impl RestoreSession<'_> {
         if let Some(state) = state {
             self.write_settings(&state.settings)?;
         }
-        if has_revisions {
-            self.finish_restore_and_add_users(
-                users,
-                state.as_ref().is_some_and(|state| state.users == Users::Enforced),
-            )?;
-        }
-        Ok(floor["floor"].as_u64().unwrap_or_default())
+        Ok(WrittenData { floor: floor["floor"].as_u64().unwrap_or_default(), has_begun: has_revisions })
     }
 
     /// Sends the requests of one stage. A thread reads the next one from the backup while the
@@ -356,7 +408,7 @@ impl RestoreSession<'_> {
         };
         self.restored += answer["restored"].as_u64().unwrap_or_default();
         self.present += answer["present"].as_u64().unwrap_or_default();
-        (self.progress)(self.restored + self.present);
+        self.observer.on_progress(self.restored + self.present);
         Ok(())
     }
 

@@ -8,7 +8,7 @@ use paxos_harness::{Cluster, kv, text, until};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::fs;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 /// The mock's revision. It has the leases -5 and 8, and 7 has ended since.
 const REVISION: &str = "90";
@@ -105,10 +105,9 @@ fn backup(cluster: &Cluster) -> String {
 #[test]
 fn an_import_copies_keys_with_their_revisions_and_leases() {
     let cluster = start_cluster();
-    // The first token expires, one request fails, and a client writes during the import.
+    // The first token expires, and one request fails.
     let logins = AtomicU64::new(0);
     let requests = AtomicU64::new(0);
-    let counts = AtomicU64::new(0);
     let troubled = gateway(&cluster, keys(), move |request| {
         if request.contains(r#"{"name":"root","password":"a:b"}"#) {
             Some(answer(200, &json!({"token": format!("t{}", logins.fetch_add(1, Ordering::SeqCst))}).to_string()))
@@ -116,8 +115,6 @@ fn an_import_copies_keys_with_their_revisions_and_leases() {
             error(401, 16, "invalid auth token")
         } else if requests.fetch_add(1, Ordering::SeqCst) == 3 {
             error(503, 14, "leader changed")
-        } else if request.contains("count_only") && counts.fetch_add(1, Ordering::SeqCst) > 0 {
-            Some(answer(200, r#"{"header":{"revision":"91"}}"#))
         } else {
             None
         }
@@ -125,8 +122,7 @@ fn an_import_copies_keys_with_their_revisions_and_leases() {
     let (status, out, err) = import(&cluster, &troubled, &["--etcd-user=root:a:b"]);
     let summary = json!({"revision": 90, "imported": 43, "present": 0, "expired": 1, "leases": 2});
     assert_eq!((status, out), (0, format!("{summary}\n")), "{err}");
-    for output in ["read 44 of 44 keys", "wrote 43 of 43 keys", "after revision 90 are not", "roles are not", "is open"]
-    {
+    for output in ["read 44 of 44 keys", "wrote 43 of 43 keys", "roles are not", "is open"] {
         assert!(err.contains(output), "{err}: not {output:?}");
     }
     let lines: Vec<Value> = backup(&cluster).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
@@ -143,6 +139,56 @@ fn an_import_copies_keys_with_their_revisions_and_leases() {
     expected.extend([json!({"key": "leased", "val": "v", "lease": -5}), json!({"key_base64": "/w==", "val": ""})]);
     assert_eq!(lines[4..lines.len() - 1], expected.into_iter().map(with_revisions).collect::<Vec<_>>());
     assert_eq!(kv(&cluster.http_addresses, &["list", "--revision=90"]).0, 5, "etcd's revisions are compacted");
+}
+
+/// Starts a gateway that has moved on to revision 91, with the keys `later`, once it was copied.
+fn gateway_that_changes(cluster: &Cluster, later: Vec<Value>) -> String {
+    let counts = AtomicU64::new(0);
+    gateway(cluster, keys(), move |request| {
+        let has_changed = request.contains("count_only") && counts.fetch_add(1, Ordering::SeqCst) > 0;
+        let page = json!({"header": {"revision": "91"}, "kvs": later});
+        (has_changed || request.contains(r#""revision":"91""#)).then(|| answer(200, &page.to_string()))
+    })
+}
+
+#[test]
+fn an_import_stays_unfinished_if_a_client_has_changed_etcd() {
+    let cluster = start_cluster();
+    let without = |name: &[u8]| Vec::from_iter(keys().into_iter().filter(|it| it["key"] != to_base64(name)));
+    let mut written = keys();
+    written[5]["mod_revision"] = "91".into();
+    for (later, change) in
+        [(written, "\"key 13\" was written"), (without(b"key 13"), "was deleted"), (without(b"leased"), "was deleted")]
+    {
+        let (status, out, err) = import(&cluster, &gateway_that_changes(&cluster, later), &["--resume"]);
+        assert!(status == 3 && out.is_empty() && err.contains(change), "{status} {out} {err}");
+        assert_eq!(cluster.get(0, "leased").expect("an answer").status, 503);
+    }
+    let changed = gateway_that_changes(&cluster, Vec::new());
+    let (status, _, err) = import(&cluster, &changed, &["--resume", "--revision", REVISION]);
+    assert_eq!(status, 0, "{err}");
+    assert_eq!(kv(&cluster.http_addresses, &["get", "--raw", "key 13"]).1, "v");
+}
+
+#[test]
+fn an_import_finishes_if_only_leases_have_ended_in_etcd() {
+    let cluster = start_cluster();
+    let has_ended = AtomicBool::new(false);
+    let mut later = keys();
+    later.retain(|key| key["lease"].is_null());
+    let etcd = gateway(&cluster, keys(), move |request| {
+        // The list of leases is the last thing that the copy reads.
+        let is_later = has_ended.fetch_or(request.contains("lease/leases"), Ordering::SeqCst);
+        let body = if request.contains("/kv/range") {
+            json!({"header": {"revision": "91"}, "kvs": later})
+        } else {
+            json!({"header": {}})
+        };
+        (is_later && (request.contains("/kv/range") || request.contains(r#""ID":"-5""#)))
+            .then(|| answer(200, &body.to_string()))
+    });
+    let (status, _, err) = import(&cluster, &etcd, &[]);
+    assert_eq!(status, 0, "{err}");
 }
 
 #[test]
