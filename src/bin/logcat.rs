@@ -17,7 +17,8 @@ use paxos_model::replica::message::{Act, Operation};
 use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
 use paxos_model::replica::{Options, Replica};
-use paxos_runtime::storage::STORE_FILE;
+use paxos_runtime::memory::run_beside_node;
+use paxos_runtime::storage::{STORE_FILE, is_in_use, resolve_data_directory};
 use std::fmt::Debug;
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
@@ -56,9 +57,12 @@ struct Cli {
 pub(crate) fn main() -> ExitCode {
     let cli: Cli = paxos::arguments::parse();
     let in_words = cli.words || io::stdout().is_terminal();
-    let mut out = BufWriter::new(io::stdout().lock());
     for directory in &cli.directories {
-        match print_log(&mut out, &paxos_runtime::storage::resolve_data_directory(directory), in_words) {
+        let directory = resolve_data_directory(directory);
+        let has_running_node = is_in_use(&directory);
+        let print = move || print_log(&mut BufWriter::new(io::stdout()), &directory, in_words);
+        let out_of_memory = |why| Err(io::Error::other(format!("{why}. Stop the node first")));
+        match if has_running_node { run_beside_node(print).unwrap_or_else(out_of_memory) } else { print() } {
             Ok(()) => {}
             Err(error) if error.kind() == ErrorKind::BrokenPipe => return ExitCode::SUCCESS,
             Err(error) => {

@@ -3,7 +3,7 @@
 use super::admin::root_password::AuthenticationStartupGate;
 use super::admin::{ClusterAdmin, UserAdmin, first_token, seed};
 use super::auth::{AuditLog, Authorizer};
-use super::backup::BackupService;
+use super::backup::{BackupService, serve_backup_pipes};
 use super::level::FeatureLevelRouter;
 use super::monitor::{LeaderTracker, Monitor};
 use super::node::{About, INTERNAL_OPERATION_TIMEOUT, Node, NodeEnvironment, NodeLoopLink};
@@ -97,6 +97,10 @@ impl Service {
         let node = Node::new(link, about, NodeEnvironment::from_running(running, config, is_exposed), stop);
         let service = Service::from_node(node, lease_timers, metrics, DefaultTimeout::from_options(config));
         running.spawn(first_token::watch_token_file(service.users.clone()));
+        // A simulated node cannot wait for a pipe of the real system.
+        if !host::is_simulated() {
+            running.spawn(serve_backup_pipes(service.backups.clone()));
+        }
         if config.serving.root_password.is_some() {
             running.spawn(service.client_gate.clone().enable_authentication_and_open(service.users.clone()));
         } else if is_exposed && !service.node.deployment.demands_certificates {

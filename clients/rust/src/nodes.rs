@@ -85,6 +85,19 @@ pub(crate) struct Answer {
     pub(crate) cluster: Option<String>,
 }
 
+/// The body of a streamed response.
+pub struct ResponseStream {
+    body: InWords<ureq::BodyReader<'static>>,
+    /// The ID of the cluster that answers, in hexadecimal, if the node reports it.
+    pub cluster_id: Option<String>,
+}
+
+impl Read for ResponseStream {
+    fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+        self.body.read(buffer)
+    }
+}
+
 /// The result of opening a streamed response.
 pub(crate) enum OpenedStream {
     /// The node has started to stream the body.
@@ -562,9 +575,9 @@ impl Client {
     }
 
     /// Streams the response body from the first node that starts to respond.
-    pub fn stream(&self, path: &str) -> Result<impl Read + use<>, Failure> {
+    pub fn stream(&self, path: &str) -> Result<ResponseStream, Failure> {
         self.open(path, STREAM_PAUSE_MAX, &[], |opened| match opened {
-            OpenedStream::Stream { body, .. } => Ok(body),
+            OpenedStream::Stream { body, cluster } => Ok(ResponseStream { body, cluster_id: cluster }),
             OpenedStream::Error(body) => Err(Failure::Refused(body.to_string())),
         })
     }

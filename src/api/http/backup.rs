@@ -74,12 +74,13 @@ pub(super) async fn backup(service: &Service, request: &HttpRequest, _: &str) ->
             }
             other => other.into(),
         })?;
+    let cluster_id = backup.cluster_id;
     let parts = backup.map(|part| {
         let part = part.map_err(|error| error.to_string())?;
         metrics::counter!("paxos_http_sent_bytes_total").increment(part.len() as u64);
         Ok(part)
     });
-    Ok(response::ndjson_response(stream::iter(parts)))
+    Ok(response::with_cluster_id(response::ndjson_response(stream::iter(parts)), cluster_id))
 }
 
 /// `GET /restore/status`: reports whether a restore has begun but not finished.

@@ -5,14 +5,13 @@
 use super::destination::{self, OutputDestination, StagedFile};
 use super::output;
 use super::refusals::RejectionReason;
-use paxos::backup::Parts;
 use paxos::backup::format2::{Line, Reader, Users};
 use paxos_client::answer::Failure;
-use paxos_client::nodes::{Client, with};
+use paxos_client::nodes::{Client, ResponseStream, with};
 use paxos_runtime::cluster::retirement::Successor;
 use serde_json::{Value, json};
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read, Seek, Write};
+use std::io::{self, BufReader, Read, Seek, Write};
 use std::path::Path;
 
 /// Where a backup comes from.
@@ -24,15 +23,29 @@ pub(crate) enum BackupSource<'a> {
     Directory(&'a Path),
 }
 
+/// A backup that has begun.
+pub(super) struct BackupStream {
+    bytes: Box<dyn Read>,
+    /// The ID of the cluster. Feature level 0 has none, and nodes up to 0.6 do not report it.
+    pub(super) cluster_id: Option<u64>,
+}
+
+impl From<ResponseStream> for BackupStream {
+    fn from(response: ResponseStream) -> BackupStream {
+        let cluster_id = response.cluster_id.as_ref().and_then(|id| u64::from_str_radix(id, 16).ok());
+        BackupStream { bytes: Box::new(response), cluster_id }
+    }
+}
+
 impl BackupSource<'_> {
     /// Starts the backup, and returns the stream of its bytes. Warns the user if the backup comes
     /// from a single node, and may therefore be stale.
-    fn open_stream(self) -> Result<Box<dyn Read>, Failure> {
+    pub(super) fn open_stream(self) -> Result<BackupStream, Failure> {
         let staleness_warning = "The backup lacks the writes that this node has missed, even acknowledged ones. If \
         another node is left, back that node up too, and use the backup with the highest `slot`";
         match self {
             BackupSource::Cluster(client) => match request_backup_stream(client, "") {
-                Ok(stream) => Ok(Box::new(stream)),
+                Ok(stream) => Ok(stream.into()),
                 Err(Failure::Refused(why)) if !RejectionReason::RestoreUnfinished.matches_error_message(&why) => {
                     Err(Failure::Refused(format!(
                         "{why}. Without a quorum, `kv backup --local` backs up the state of one running node, and \
@@ -49,12 +62,13 @@ impl BackupSource<'_> {
                     other => other,
                 })?;
                 output::print_to_stderr(&format!("warning: no quorum has confirmed this backup. {staleness_warning}"));
-                Ok(Box::new(stream))
+                Ok(stream.into())
             }
             BackupSource::Directory(data) => {
                 let data = paxos_runtime::storage::resolve_data_directory(data);
-                let paxos::DirectoryBackup { parts, undecided_entries: votes } =
+                let paxos::DirectoryBackup { origin, stream } =
                     paxos::backup_of_directory(&data).map_err(Failure::Refused)?;
+                let votes = origin.undecided_entries;
                 let entries = if votes == 1 { "entry" } else { "entries" };
                 output::print_to_stderr(&format!(
                     "warning: this is a backup of one node's disk. {staleness_warning}. It includes {votes} {entries} that the \
@@ -69,32 +83,15 @@ impl BackupSource<'_> {
                         data.display()
                     ));
                 }
-                Ok(Box::new(BackupChunkReader { parts, part: io::Cursor::default() }))
+                Ok(BackupStream { bytes: stream, cluster_id: origin.cluster_id })
             }
         }
     }
 }
 
-/// Adapts [`Parts`], an iterator over the byte chunks of a backup, to the [`Read`] trait.
-struct BackupChunkReader {
-    parts: Parts,
-    part: io::Cursor<Vec<u8>>,
-}
-
-impl Read for BackupChunkReader {
-    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        while self.part.fill_buf()?.is_empty()
-            && let Some(part) = self.parts.next()
-        {
-            self.part = io::Cursor::new(part);
-        }
-        self.part.read(buffer)
-    }
-}
-
 /// Starts a backup in the newest format that the cluster supports. `parameter` is an extra query
 /// parameter, or empty.
-pub(super) fn request_backup_stream(client: &Client, parameter: &str) -> Result<impl Read + use<>, Failure> {
+pub(super) fn request_backup_stream(client: &Client, parameter: &str) -> Result<ResponseStream, Failure> {
     let path = |path: &str| if parameter.is_empty() { path.to_owned() } else { with(path, parameter) };
     match client.stream(&path("/backup?format=2")) {
         // Fall back to format 1 only if the feature level is too low, or if the node does not know
@@ -113,15 +110,15 @@ pub(super) fn request_backup_stream(client: &Client, parameter: &str) -> Result<
 
 /// Runs `kv backup FILE`.
 pub(crate) fn run(source: BackupSource<'_>, file: &Path, force: bool) -> Result<(), Failure> {
-    let summary = write_backup(source, file, force)?;
-    destination::print_summary(file, "backup", &summary)
+    let destination = OutputDestination::open(file, force, "backup")?;
+    destination::print_summary(file, "backup", &write_backup(source.open_stream()?, destination)?)
 }
 
-/// Writes a backup to `file`, and returns a summary.
-pub(crate) fn write_backup(source: BackupSource<'_>, file: &Path, force: bool) -> Result<Value, Failure> {
-    let summary = match OutputDestination::open(file, force, "backup")? {
-        OutputDestination::Stream(output) => write_to_stream(source, output)?,
-        OutputDestination::File(staged) => write_to_file(source, staged)?,
+/// Writes a backup to `destination`, and returns a summary.
+pub(super) fn write_backup(backup: BackupStream, destination: OutputDestination) -> Result<Value, Failure> {
+    let summary = match destination {
+        OutputDestination::Stream(output) => write_to_stream(backup, output)?,
+        OutputDestination::File(staged) => write_to_file(backup, staged)?,
     };
     if summary["users"] == json!(Users::LeftOut) {
         output::print_to_stderr(
@@ -153,8 +150,8 @@ impl<R: Read, W: Write> Read for TeeReader<R, W> {
 
 /// Streams a backup to `output`, verifying it on the way. If the backup is incomplete, the command
 /// fails and leaves partial output.
-fn write_to_stream(source: BackupSource<'_>, output: impl Write) -> Result<Value, Failure> {
-    let mut tee = TeeReader { input: source.open_stream()?, output, write_error: None };
+fn write_to_stream(backup: BackupStream, output: impl Write) -> Result<Value, Failure> {
+    let mut tee = TeeReader { input: backup.bytes, output, write_error: None };
     let read = verify_and_summarize(&mut tee);
     read.map_err(|why| {
         Failure::Refused(match tee.write_error {
@@ -165,8 +162,8 @@ fn write_to_stream(source: BackupSource<'_>, output: impl Write) -> Result<Value
 }
 
 /// Writes a backup to a temporary file, verifies it by reading it back, and only then renames it.
-fn write_to_file(source: BackupSource<'_>, mut staged: StagedFile) -> Result<Value, Failure> {
-    let copied = io::copy(&mut source.open_stream()?, staged.file());
+fn write_to_file(mut backup: BackupStream, mut staged: StagedFile) -> Result<Value, Failure> {
+    let copied = io::copy(&mut backup.bytes, staged.file());
     copied.map_err(|error| {
         let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         let remedy = if is_full { ". Free some space, or write the backup to another file system" } else { "" };

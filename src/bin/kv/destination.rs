@@ -96,7 +96,7 @@ impl StagedFile {
 pub(crate) fn print_summary(file: &Path, command: &str, summary: &Value) -> Result<(), Failure> {
     if file.extension().is_some_and(|it| ["gz", "zst", "xz", "bz2", "zip"].iter().any(|known| it == *known)) {
         output::print_to_stderr(&format!(
-            "the {command} is not compressed, despite its name: to compress it, run `kv {command} - | gzip > FILE`"
+            "the {command} is not compressed, despite its name: to compress it, rename the file, and run `gzip` on it"
         ));
     }
     if is_standard_output(file) {

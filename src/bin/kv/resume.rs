@@ -17,7 +17,7 @@ use std::sync::Arc;
 
 /// From feature level 2 on, a restore begins by raising the cluster's revision to at least the
 /// backup's revision plus this amount.
-const RESTORE_REVISION_JUMP_MIN: Revision = 1 << 30;
+pub(super) const RESTORE_REVISION_JUMP_MIN: Revision = 1 << 30;
 
 /// Where the data to restore comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -238,8 +238,8 @@ fn key_mismatch_error(input_kind: RestoreSource, revision: Option<Revision>, rec
                 .into()
         }
         RestoreSource::Etcd => format!(
-            "etcd at revision {}. Add --revision with the revision that the interrupted import has printed, or use an empty \
-             cluster",
+            "etcd at revision {}. Import into a new cluster. To give up etcd's later changes instead, add --revision \
+             with the revision that the interrupted import has printed",
             revision.unwrap_or_default()
         ),
     };

@@ -9,20 +9,13 @@ use crate::service::level::{FeatureLevelRouter, fits_backup_format_1, require_st
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, RejectionReason, UnavailableReason};
 use crate::service::store::{Store, supported_store_settings};
-use paxos_model::identity::History;
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
-use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::{Options, Replica};
 use paxos_runtime::host;
 use paxos_runtime::node::{Consistency, cluster_settings};
-use paxos_runtime::storage::disk::{peek_of, peek_with_optional_lock};
-use paxos_runtime::storage::location::check_no_broken_link;
-use paxos_runtime::storage::{OpenError, lock_for_reading};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io::{self, BufWriter, Write};
-use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot, watch};
 use tokio::time::timeout_at;
@@ -54,6 +47,8 @@ pub(crate) struct BackupSource {
 
 /// A backup that is being streamed. Yields the chunks of its file.
 pub(crate) struct Backup {
+    /// The ID of the cluster. A cluster at feature level 0 has none.
+    pub(crate) cluster_id: Option<u64>,
     parts: Parts,
     stop: watch::Receiver<bool>,
     _permit: OwnedSemaphorePermit,
@@ -121,7 +116,7 @@ impl BackupService {
         self.permits.available_permits() == 0
     }
 
-    fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
+    pub(super) fn acquire_permit(&self) -> Result<OwnedSemaphorePermit, Error> {
         let busy = |_| {
             UnavailableReason::Busy.into_error(format!(
                 "this node is already sending {CONCURRENT_BACKUPS_MAX} backups, which is the maximum"
@@ -187,7 +182,7 @@ impl BackupService {
     /// time to read the backup.
     ///
     /// Fails with an invalid argument error if `format` is [`BackupFormat::Keys`] and that format
-    /// cannot represent some key or value.
+    /// cannot represent some key, its value or its lease.
     pub(crate) async fn start_backup(
         &self,
         context: &Context<'_>,
@@ -222,7 +217,9 @@ impl BackupService {
         // Use a blocking thread, because starting a backup can be slow: format 1 first scans every
         // key, and format 2 first scans every lease.
         let begun = host::spawn_blocking(move || {
-            Ok(Backup { parts: start_backup_of_state(format, &cluster, &state, Some(&caller))?, stop, _permit: permit })
+            let cluster_id = state.settings.as_ref().map(|settings| settings.cluster_id);
+            let parts = start_backup_of_state(format, &cluster, &state, Some(&caller))?;
+            Ok(Backup { cluster_id, parts, stop, _permit: permit })
         });
         match timeout_at(context.deadline, begun).await {
             Ok(Ok(backup)) => self
@@ -246,42 +243,9 @@ fn node_has_no_data(state: &Executor<Mvcc>) -> bool {
     state.applied == 0 && fits_backup_format_1(&state.machine)
 }
 
-/// A backup that was created from a data directory.
-#[doc(hidden)]
-pub struct DirectoryBackup {
-    pub parts: Parts,
-    /// The number of included log entries that the node does not know to be decided.
-    pub undecided_entries: usize,
-}
-
-/// Creates a backup from the data directory `data`, in the newest format that its store supports.
-/// The backup includes the log entries that the node has accepted but does not know to be decided.
-#[doc(hidden)]
-pub fn backup_from_data_directory(data: &Path) -> Result<DirectoryBackup, String> {
-    check_no_broken_link(data)?;
-    let read = peek_of::<Mvcc>(data).or_else(|error| match error {
-        // A read beside a running node writes to LMDB's reader table, which needs permission and
-        // space. A stopped node can be locked out instead.
-        OpenError::Directory(..) | OpenError::NoRoom(..) => {
-            peek_with_optional_lock(data, Some(&lock_for_reading(data).ok_or(error)?))
-        }
-        _ => Err(error),
-    });
-    let (identity, stored) = read.map_err(|error| error.to_string())?;
-    let stored = stored.filter(|stored| History::of_stored(stored) != History::Blank);
-    let stored = stored.ok_or_else(|| format!("the data directory {} has no data", data.display()))?;
-    let votes = stored.accepted.len();
-    let replica = Replica::new(Configuration::of_voters(0), Options::default());
-    let state = replica.state_with_votes_applied((identity.node as usize).into(), stored);
-    state.machine.check_no_unfinished_restore().map_err(|error| error.to_string())?;
-    let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
-    let parts = start_backup_of_state(format, &identity.cluster, &state, None).map_err(|error| error.to_string())?;
-    Ok(DirectoryBackup { parts, undecided_entries: votes })
-}
-
 /// Starts a backup of `state`. `caller` is `None` if the backup is read directly from a data
 /// directory; no permission is then needed to include the users.
-fn start_backup_of_state(
+pub(super) fn start_backup_of_state(
     format: BackupFormat,
     cluster: &str,
     state: &Executor<Mvcc>,

@@ -2,12 +2,15 @@
 
 mod backups;
 mod bbolt;
+mod directory;
 pub mod etcd_snapshot;
 pub mod format;
 mod local;
+mod pipe;
 mod restore;
 pub(crate) mod revision_jump;
 
 pub(crate) use backups::{BackupFormat, BackupService, BackupSource};
-pub use backups::{DirectoryBackup, backup_from_data_directory};
+pub use directory::{DirectoryBackup, backup_from_data_directory};
+pub(crate) use pipe::serve_backup_pipes;
 pub(crate) use restore::{RestoreBatchResult, permissions_required_for_restore};

@@ -10,9 +10,9 @@ use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt, StreamExt};
 use paxos_model::mvcc::{Command, Mvcc, Reply, Revision};
 use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::OperationId;
-use paxos_runtime::RequestOf;
 pub(crate) use paxos_runtime::cluster::desired::cast_operation_command_type;
 use paxos_runtime::cluster::history;
 use paxos_runtime::cluster::labels;
@@ -25,6 +25,7 @@ use paxos_runtime::node::health_samples::HealthSamples;
 use paxos_runtime::node::{BarrierError, ClientAnswer, Common, Consistency, NodeHandle, Overloaded, Status, WaitMode};
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::PeerVersions;
+use paxos_runtime::{RequestOf, StoredOf};
 use stateright::actor::Id;
 use std::sync::Arc;
 use tokio::sync::oneshot::error::RecvError;
@@ -64,6 +65,12 @@ pub(crate) trait MachineHandle: Send + Sync {
     /// default implementation returns `None`, which suits a state machine without leases.
     fn delegate(&self, _leader: Id, _: Option<(OperationId, u64)>, _: Command) -> Option<BoxFuture<'_, Option<Reply>>> {
         None
+    }
+
+    /// Returns the replica's durable state, with the applied state as its snapshot. The default
+    /// implementation returns `None`, as does a node loop that has ended.
+    fn durable_state(&self) -> BoxFuture<'static, Option<StoredOf<Mvcc>>> {
+        Box::pin(async { None })
     }
 }
 
@@ -162,6 +169,16 @@ impl MachineHandle for NodeHandle<Mvcc> {
         command: Command,
     ) -> Option<BoxFuture<'_, Option<Reply>>> {
         NodeHandle::forward_lease_renewal(self, leader, session, command).map(FutureExt::boxed)
+    }
+
+    fn durable_state(&self) -> BoxFuture<'static, Option<StoredOf<Mvcc>>> {
+        let (sender, receiver) = oneshot::channel();
+        self.inspect(move |state, _| {
+            // With the saved snapshot, a reader would apply the log again, into new memory.
+            let durable = Durable { snapshot: state.executor.clone(), ..Durable::clone(&state.durable) };
+            let _ = sender.send(Arc::new(durable));
+        });
+        receiver.map(Result::ok).boxed()
     }
 }
 

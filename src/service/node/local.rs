@@ -4,9 +4,10 @@
 use super::admission::AdmissionControl;
 use super::link::NodeLoopLink;
 use super::reads::ReadQueue;
-use paxos_model::mvcc::{RequestLimits, Revision};
+use paxos_model::mvcc::{Mvcc, RequestLimits, Revision};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::settings::Settings;
+use paxos_runtime::StoredOf;
 use paxos_runtime::cluster::{Member, Members};
 use paxos_runtime::machine::{Hosted, PermissionsRecord};
 use paxos_runtime::memory::Gauge;
@@ -279,5 +280,11 @@ impl Node {
     /// `to` is `None`.
     pub(crate) fn transfer_leadership(&self, to: Option<Id>) {
         self.link.handle.hand_over(to);
+    }
+
+    /// Returns the replica's durable state, which includes its votes, or `None` if the node loop
+    /// does not give it. The result shares its memory with the replica's state.
+    pub(crate) async fn durable_state(&self) -> Option<StoredOf<Mvcc>> {
+        self.link.machine.durable_state().await
     }
 }

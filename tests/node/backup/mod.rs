@@ -2,6 +2,7 @@
 //! that state back. Both must refuse work that they cannot complete.
 
 mod batches;
+mod directory;
 mod resume;
 mod unfinished;
 mod whole;

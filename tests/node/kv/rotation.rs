@@ -1,10 +1,12 @@
 //! Tests the rotation of backups by `kv backup --into DIR --keep N`.
 
+use super::ranges::{one_node, run_kv};
 use crate::levels::until_ready;
 use paxos_harness::{Cluster, kv};
 use serde_json::{Value, json};
 use std::fs::{self, File};
 use std::path::Path;
+use std::process::Command;
 use std::time::UNIX_EPOCH;
 
 fn names_in(directory: &Path) -> Vec<String> {
@@ -12,6 +14,70 @@ fn names_in(directory: &Path) -> Vec<String> {
     let mut names: Vec<String> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.sort();
     names
+}
+
+/// Runs `kv backup --into` with `--keep 1`, and returns the new file's name and the summary.
+fn rotate(cluster: &Cluster, directory: &Path, options: &[&str]) -> (String, Value) {
+    let into = ["backup", "--keep=1", "--into", directory.to_str().expect("text")];
+    let (status, out, err) = kv(&cluster.http_addresses, &[&into, options].concat());
+    assert_eq!(status, 0, "{err}");
+    let summary: Value = serde_json::from_str(&out).expect("JSON");
+    (summary["file"].as_str().expect("a file").rsplit('/').next().unwrap().to_owned(), summary)
+}
+
+#[test]
+fn a_new_cluster_of_the_same_name_neither_deletes_nor_hides_the_old_backups() {
+    let [old, new, restored] = [(); 3].map(|()| one_node());
+    let directory = tempfile::tempdir().unwrap();
+    let into = directory.path().to_str().expect("text");
+    run_kv(&old, &["put", "order", "paid"]);
+    let (good, _) = rotate(&old, directory.path(), &[]);
+    for count in ["1", "2", "3"] {
+        run_kv(&new, &["put", "heartbeat", count]);
+        assert_eq!(rotate(&new, directory.path(), &[]).1["spared"], json!([good]));
+    }
+    assert_eq!(names_in(directory.path()).len(), 2);
+
+    let (status, _, err) = kv(&restored.http_addresses, &["restore", into]);
+    assert!(status == 1 && err.contains(&format!("lacks the data of the earlier {good}")), "{status}: {err}");
+    run_kv(&restored, &["restore", &format!("{into}/{good}")]);
+    let (latest, _) = rotate(&restored, directory.path(), &[]);
+    let (status, _, err) = kv(&one_node().http_addresses, &["restore", into]);
+    assert!(status == 0 && err.contains(&latest), "a restored cluster continues the old one: {status} {err}");
+}
+
+#[test]
+fn the_last_backup_with_keys_outlives_their_deletion() {
+    let cluster = one_node();
+    let directory = tempfile::tempdir().unwrap();
+    run_kv(&cluster, &["put", "order", "paid"]);
+    let (good, _) = rotate(&cluster, directory.path(), &[]);
+    run_kv(&cluster, &["delete", "--all"]);
+    for _ in 0..2 {
+        let (empty, summary) = rotate(&cluster, directory.path(), &[]);
+        assert_eq!(summary["spared"], json!([good]));
+        assert_eq!(names_in(directory.path()), [good.clone(), empty]);
+    }
+    run_kv(&cluster, &["put", "order", "paid again"]);
+    let (newest, _) = rotate(&cluster, directory.path(), &[]);
+    assert_eq!(names_in(directory.path()), [newest]);
+}
+
+#[test]
+fn a_backup_of_an_earlier_state_deletes_no_later_one() {
+    let mut cluster = one_node();
+    let directory = tempfile::tempdir().unwrap();
+    run_kv(&cluster, &["put", "order", "open"]);
+    assert!(cluster.terminate(0).success());
+    let copy = cluster.directory.path().join("copy");
+    assert!(Command::new("cp").arg("-a").arg(cluster.data(0)).arg(&copy).status().unwrap().success());
+    cluster.start(0);
+    until_ready(&cluster, 0);
+    run_kv(&cluster, &["put", "order", "paid"]);
+    let (good, _) = rotate(&cluster, directory.path(), &[]);
+    let (stale, summary) = rotate(&cluster, directory.path(), &["--data", copy.to_str().expect("text")]);
+    assert_eq!((&summary["deleted"], &summary["spared"]), (&json!([]), &json!([good])));
+    assert_eq!(rotate(&cluster, directory.path(), &[]).1["deleted"], json!([good, stale]));
 }
 
 #[test]
@@ -33,18 +99,16 @@ fn scheduled_backups_delete_only_their_own_older_files() {
     };
     let (first, _) = back_up("2");
 
-    // None of these may be deleted: a renamed copy, a backup dated in the future, another cluster's
-    // backup, and files that merely have the name of a backup.
+    // None of these may be deleted: a renamed copy, a backup dated in the future, a backup whose
+    // cluster is unknown, and files that merely have the name of a backup.
     let backup = fs::read_to_string(directory.join(&first)).unwrap();
-    let of_another_cluster = backup.replacen("\"paxos\"", "\"other\"", 1);
-    assert_ne!(backup, of_another_cluster);
+    let dated = |date: &str| directory.join(format!("backup-{date}{}", &first["backup-20270104".len()..]));
     fs::write(directory.join("backup-before-upgrade.ndjson"), &backup).unwrap();
-    fs::write(directory.join("backup-99990101T000000.000Z.ndjson"), &backup).unwrap();
-    fs::write(directory.join("backup-20000101T000000.000Z.ndjson"), of_another_cluster).unwrap();
-    fs::write(directory.join("backup-20000102T000000.000Z.ndjson"), "notes").unwrap();
-    fs::create_dir(directory.join("backup-20000103T000000.000Z.ndjson")).unwrap();
-    std::os::unix::fs::symlink("backup-before-upgrade.ndjson", directory.join("backup-20000104T000000.000Z.ndjson"))
-        .unwrap();
+    fs::write(dated("99990101"), &backup).unwrap();
+    fs::write(directory.join("backup-20000101T000000.000Z.ndjson"), &backup).unwrap();
+    fs::write(dated("20000102"), "notes").unwrap();
+    fs::create_dir(dated("20000103")).unwrap();
+    std::os::unix::fs::symlink("backup-before-upgrade.ndjson", dated("20000104")).unwrap();
     fs::write(directory.join(".backup-Active.part"), "another run writes this").unwrap();
     let mut expected = names_in(&directory);
     File::create(directory.join(".backup-Killed.part")).unwrap().set_modified(UNIX_EPOCH).unwrap();

@@ -11,9 +11,12 @@
 //! voting and serving. Its peers see only lost messages or a node that is down, so this module
 //! affects liveness but not safety.
 
+mod beside_node;
 pub mod connections;
 mod limits;
 pub mod shares;
+
+pub use beside_node::run_beside_node;
 
 use crate::host;
 use crate::platform;

@@ -25,12 +25,20 @@ pub(crate) use system::files::{
     DSYNC_IS_DURABLE, allocate_disk_blocks, clone_file, evict_from_page_cache, is_on_copy_on_write_file_system,
     mount_id, network_file_system, open_uncached,
 };
-pub(crate) use system::memory::{cgroup_limits, machine_memory_bytes, process_memory};
+pub(crate) use system::memory::{cgroup_limits, free_memory_bytes, machine_memory_bytes, process_memory};
 pub use system::memory::{disable_huge_pages, trim_c_heap};
 pub(crate) use system::process::process_statistics;
 pub use system::process::{adopt_orphans, boot_id, children_outside_group, kill_with_parent};
 pub(crate) use system::sockets::set_stall_timeout;
 pub use system::sockets::{limit_unsent_bytes, parse_unix_socket_address, remote_host_silence_duration};
+
+/// Creates a named pipe that only its owner may open.
+pub fn create_named_pipe(path: &std::path::Path) -> std::io::Result<()> {
+    let path = std::ffi::CString::new(path.as_os_str().as_encoded_bytes())?;
+    // SAFETY: `path` is a string that ends with a zero byte, and outlives the call.
+    let status = unsafe { libc::mkfifo(path.as_ptr(), 0o600) };
+    if status == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+}
 
 /// The memory of this process, in bytes.
 pub(crate) struct ProcessMemory {

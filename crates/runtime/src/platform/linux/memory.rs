@@ -3,6 +3,9 @@
 use crate::platform::ProcessMemory;
 use std::path::{Path, PathBuf};
 
+/// Version 1 of cgroups reports the absence of a limit as a number above this one.
+const UNLIMITED_BYTES_MIN: u64 = 1 << 62;
+
 /// Reads the memory limit from one file of a control group. `u64::MAX` means unlimited.
 fn read_cgroup_limit(file: &Path) -> Option<u64> {
     let text = std::fs::read_to_string(file).ok()?;
@@ -35,11 +38,39 @@ fn limits_of_cgroups(root: &Path, listed: &str) -> Vec<(PathBuf, Option<u64>)> {
     files.map(|file| (file.clone(), read_cgroup_limit(&file))).collect()
 }
 
+/// Returns the bytes that a control group can still allocate below one of its `limits`, for the
+/// group with the fewest. Cached files count as free, because the kernel evicts them.
+fn free_bytes_in_cgroups(limits: Vec<(PathBuf, Option<u64>)>) -> Option<u64> {
+    // Version 2 of cgroups has the first two fields, and version 1 the other two. Version 1 also
+    // has `shmem`, which then counts twice: that errs on the safe side.
+    const USED_FIELDS: [&str; 4] = ["anon", "shmem", "total_rss", "total_shmem"];
+    let free_below = |(file, limit): (PathBuf, Option<u64>)| {
+        let limit = limit.filter(|limit| *limit < UNLIMITED_BYTES_MIN)?;
+        let statistics = std::fs::read_to_string(file.with_file_name("memory.stat")).ok()?;
+        let fields = statistics.lines().filter_map(|line| line.split_once(' '));
+        let used =
+            fields.filter(|(name, _)| USED_FIELDS.contains(name)).filter_map(|(_, bytes)| bytes.parse::<u64>().ok());
+        Some(limit.saturating_sub(used.sum()))
+    };
+    limits.into_iter().filter_map(free_below).min()
+}
+
+/// Returns a field of `/proc/meminfo`, in bytes.
+fn machine_memory_field(name: &str) -> Option<u64> {
+    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
+    let kib: u64 = text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()?;
+    Some(kib << 10)
+}
+
 /// Returns the total memory of the machine, in bytes.
 pub(crate) fn machine_memory_bytes() -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let kib: u64 = text.strip_prefix("MemTotal:")?.split_whitespace().next()?.parse().ok()?;
-    Some(kib << 10)
+    machine_memory_field("MemTotal:")
+}
+
+/// Returns the bytes that this process and its neighbours can together still allocate before the
+/// kernel kills one of them.
+pub(crate) fn free_memory_bytes() -> Option<u64> {
+    machine_memory_field("MemAvailable:").into_iter().chain(free_bytes_in_cgroups(cgroup_limits())).min()
 }
 
 /// Returns each file that may limit the memory of this process, with its limit in bytes if it can
@@ -81,6 +112,24 @@ pub fn trim_c_heap() {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_free_memory_of_a_group_is_its_limit_minus_what_cannot_be_evicted() {
+        let root = tempfile::tempdir().unwrap();
+        for (file, text) in [
+            ("a/memory.max", "300\n"),
+            ("a/memory.stat", "anon 200\nfile 90\nshmem 10\nanon_thp 50\n"),
+            ("a/b/memory.max", "max\n"),
+            ("a/b/memory.stat", "anon 5\n"),
+            ("memory/memory.limit_in_bytes", "500\n"),
+            ("memory/memory.stat", "rss 7\ntotal_cache 300\ntotal_rss 100\n"),
+        ] {
+            std::fs::create_dir_all(root.path().join(file).parent().unwrap()).unwrap();
+            std::fs::write(root.path().join(file), text).unwrap();
+        }
+        let free = |listed| free_bytes_in_cgroups(limits_of_cgroups(root.path(), listed));
+        assert_eq!([free("0::/a/b"), free("4:memory:/"), free("0::/")], [Some(90), Some(400), None]);
+    }
 
     #[test]
     fn the_lowest_limit_of_a_group_and_its_parents_counts_in_both_versions_of_cgroups() {

@@ -14,6 +14,11 @@ pub(crate) fn cgroup_limits() -> Vec<(PathBuf, Option<u64>)> {
     Vec::new()
 }
 
+/// Returns `None`: macOS has no control groups, and swaps before it kills a process.
+pub(crate) fn free_memory_bytes() -> Option<u64> {
+    None
+}
+
 /// Returns the memory use of this process. Reports its physical footprint, as macOS calls it, which
 /// includes compressed pages and excludes unmodified pages of mapped files.
 pub(crate) fn process_memory() -> Option<ProcessMemory> {
