@@ -1,7 +1,12 @@
-//! The file format of `kv save` and `kv load`: one JSON object per line, for each key.
+//! The lines that `kv save`, `kv list` and `kv get` print, and that `kv load` reads: one JSON
+//! object for each key.
 //!
-//! A line has `key` or `key_base64`, `val` or `val_base64`, and a `lease` if the key had one. The
-//! output of `kv list` and `kv get` can be read, too.
+//! A line has `key` or `key_base64`, `val` or `val_base64`, and a `lease` if the key had one. An
+//! absent key has `"exists":false`, or `ver` 0.
+//!
+//! In an output of several lines, the first has `"first":true` and the last has `"last":true`. So a
+//! load notices a missing end wherever the output was cut, and scripts still find a key in every
+//! line. People and earlier releases write neither field, and their files need no end.
 
 #![allow(clippy::disallowed_types, reason = "this module reads or writes files")]
 
@@ -23,21 +28,56 @@ use text_file::Utf8Reader;
 /// The maximum length of a line, in bytes. It allows for the largest value, 10 MiB, even if JSON
 /// escapes every byte as six characters (`\u0000`).
 const LINE_BYTES_MAX: u64 = 64 << 20;
-const LOADED_FIELDS: [&str; 5] = ["key", "key_base64", "val", "val_base64", "lease"];
-/// Fields that `kv list` prints, but that a load ignores, since the cluster assigns them on each
-/// write.
+const LOADED_FIELDS: [&str; 6] = ["key", "key_base64", "val", "val_base64", "lease", "exists"];
+/// Fields that `kv list` prints, but that a load does not write, since the cluster assigns them on
+/// each write.
 const IGNORED_FIELDS: [&str; 4] = ["ver", "version", "create_revision", "mod_revision"];
+const FIRST_LINE_FIELD: &str = "first";
+const LAST_LINE_FIELD: &str = "last";
 const EXAMPLE_LINE: &str = r#"{"key": "a", "val": "1"}"#;
 
-/// Formats an entry as a line for `kv save`.
-pub(crate) fn format_line(entry: &KeyValueEntry) -> String {
+/// Converts an entry to a line of `kv save`.
+pub(crate) fn entry_to_json(entry: &KeyValueEntry) -> Value {
     let mut object = json!({});
     set_bytes_field(&mut object, "key", &entry.key);
     set_bytes_field(&mut object, "val", &entry.val);
     if entry.lease != 0 {
         object["lease"] = entry.lease.into();
     }
-    object.to_string()
+    object
+}
+
+/// Formats the lines of one output, and marks the first and the last of them.
+#[derive(Default)]
+pub(crate) struct LineFormatter {
+    /// The latest line. It is held back until it is known whether another one follows.
+    pending: Option<Value>,
+    has_begun: bool,
+}
+
+impl LineFormatter {
+    /// Takes the next `objects`, and returns the lines that can be printed now.
+    pub(crate) fn push(&mut self, objects: impl IntoIterator<Item = Value>) -> Vec<String> {
+        let mut lines = Vec::new();
+        for object in objects {
+            if let Some(mut line) = self.pending.replace(object) {
+                if !std::mem::replace(&mut self.has_begun, true) {
+                    line[FIRST_LINE_FIELD] = true.into();
+                }
+                lines.push(line.to_string());
+            }
+        }
+        lines
+    }
+
+    /// Returns the last line. Call this only if the output is complete.
+    pub(crate) fn finish(self) -> Option<String> {
+        let mut line = self.pending?;
+        if self.has_begun {
+            line[LAST_LINE_FIELD] = true.into();
+        }
+        Some(line.to_string())
+    }
 }
 
 /// A key and its value, parsed from one line of the file.
@@ -45,8 +85,17 @@ pub(crate) struct KeyValueLine {
     /// The number of the line, counted from 1.
     pub(crate) number: usize,
     pub(crate) key: Vec<u8>,
-    pub(crate) val: Vec<u8>,
+    /// `None` if the line says that the key was absent.
+    pub(crate) val: Option<Vec<u8>>,
     pub(crate) has_lease: bool,
+}
+
+/// What a line that is not blank contains.
+struct ParsedLine {
+    /// `None` for the line `{"revision": N}`.
+    entry: Option<KeyValueLine>,
+    is_first: bool,
+    is_last: bool,
 }
 
 /// Returns how messages refer to `file`: its path, or "the standard input" for `-`.
@@ -72,19 +121,50 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyValueLine>, Failure> 
         }
         _ => {}
     }
-    let mut input = BufReader::new(Utf8Reader::new(magic.as_slice().chain(input)));
+    parse_lines(BufReader::new(Utf8Reader::new(magic.as_slice().chain(input))), &name)
+}
+
+/// Parses and checks all lines of the input that is called `name`.
+fn parse_lines(mut input: impl BufRead, name: &str) -> Result<Vec<KeyValueLine>, Failure> {
     let wrong = |number: usize, why: &str| Failure::Usage(format!("{name}, line {number}: {why}. Nothing was written"));
     let mut lines = Vec::new();
+    let mut is_empty = true;
+    // The marks that have no partner yet. People join and sort files, so a last line may also come
+    // before its first line.
+    let mut first_lines = Vec::new();
+    let mut last_line_count = 0;
     for number in 1.. {
         let mut bytes = Vec::new();
         match input.by_ref().take(LINE_BYTES_MAX + 1).read_until(b'\n', &mut bytes) {
             Ok(0) => break,
-            Ok(_) => lines.extend(parse_key_value_line(number, &bytes).map_err(|why| wrong(number, &why))?),
+            Ok(_) => {}
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {
                 return Err(Failure::Usage(format!("{name} cannot be read: {error}. Save the file as UTF-8")));
             }
-            Err(error) => return Err(unreadable(error)),
+            Err(error) => return Err(Failure::Refused(format!("{name} cannot be read: {error}"))),
         }
+        let Some(line) = parse_line(number, &bytes).map_err(|why| wrong(number, &why))? else { continue };
+        is_empty = false;
+        lines.extend(line.entry);
+        first_lines.extend(line.is_first.then_some(number));
+        last_line_count += usize::from(line.is_last);
+        if last_line_count > 0 && first_lines.pop().is_some() {
+            last_line_count -= 1;
+        }
+    }
+    if is_empty {
+        return Err(Failure::Usage(format!(
+            "{name} is empty, so the command that wrote it may have failed. Nothing was written"
+        )));
+    }
+    if let Some(&number) = first_lines.first() {
+        return Err(wrong(
+            number,
+            &format!(
+                "the output of `kv` that begins here is truncated, since no line with \"{LAST_LINE_FIELD}\":true ends \
+                 it. Save the keys again. To load a part on purpose, remove \"{FIRST_LINE_FIELD}\":true from this line"
+            ),
+        ));
     }
     let mut seen = BTreeMap::new();
     for line in &lines {
@@ -98,8 +178,8 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyValueLine>, Failure> 
     Ok(lines)
 }
 
-/// Parses one line. Returns `None` for a line without a key, such as an empty one.
-fn parse_key_value_line(number: usize, bytes: &[u8]) -> Result<Option<KeyValueLine>, String> {
+/// Parses one line. Returns `None` if it is blank.
+fn parse_line(number: usize, bytes: &[u8]) -> Result<Option<ParsedLine>, String> {
     if bytes.len() as u64 > LINE_BYTES_MAX {
         return Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"));
     }
@@ -111,11 +191,17 @@ fn parse_key_value_line(number: usize, bytes: &[u8]) -> Result<Option<KeyValueLi
     if text.is_empty() {
         return Ok(None);
     }
-    let ObjectWithUniqueFields(fields) = serde_json::from_str(text).map_err(|error| describe_json_error(&error))?;
-    // Skip the line `{"revision": N}`, which `kv list --print-revision` prints first.
-    if fields.len() == 1 && fields.contains_key("revision") {
-        return Ok(None);
-    }
+    let ObjectWithUniqueFields(mut fields) = serde_json::from_str(text).map_err(|error| describe_json_error(&error))?;
+    let mut take_mark = |name| decode_boolean(fields.remove(name).as_ref(), name).map(|mark| mark == Some(true));
+    let is_first = take_mark(FIRST_LINE_FIELD)?;
+    let is_last = take_mark(LAST_LINE_FIELD)?;
+    // `kv list --print-revision` begins with such a line, and a save of no keys consists of it.
+    let is_revision = fields.len() == 1 && fields.contains_key("revision");
+    let entry = if is_revision { None } else { Some(parse_entry(number, &fields)?) };
+    Ok(Some(ParsedLine { entry, is_first, is_last }))
+}
+
+fn parse_entry(number: usize, fields: &Map<String, Value>) -> Result<KeyValueLine, String> {
     if fields.contains_key("cluster") && fields.contains_key("slot") {
         return Err("this file was written by `kv backup`: use `kv restore` to read it, not `kv load`".into());
     }
@@ -124,13 +210,22 @@ fn parse_key_value_line(number: usize, bytes: &[u8]) -> Result<Option<KeyValueLi
     {
         return Err(format!("the field {unknown:?} is unknown. A line looks like {EXAMPLE_LINE}"));
     }
-    let key = decode_bytes_field(&fields, "key")?;
+    let key = decode_bytes_field(fields, "key")?;
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         return Err(format!("a key must have 1 to {KEY_BYTES_MAX} bytes, but this one has {}", key.len()));
     }
-    let val = decode_bytes_field(&fields, "val")?;
+    let val = decode_bytes_field(fields, "val")?;
     let lease = fields.get("lease").map_or(Some(0), Value::as_i64).ok_or("\"lease\" must be a whole number")?;
-    Ok(Some(KeyValueLine { number, key, val, has_lease: lease != 0 }))
+    let was_never_written = val.is_empty() && fields.get("ver").is_some_and(|ver| ver == 0);
+    let exists = decode_boolean(fields.get("exists"), "exists")?.unwrap_or(!was_never_written);
+    if !exists && !val.is_empty() {
+        return Err("the line has a value, but also \"exists\":false".into());
+    }
+    Ok(KeyValueLine { number, key, val: exists.then_some(val), has_lease: lease != 0 })
+}
+
+fn decode_boolean(field: Option<&Value>, name: &str) -> Result<Option<bool>, String> {
+    field.map(|value| value.as_bool().ok_or_else(|| format!("{name:?} must be true or false"))).transpose()
 }
 
 fn describe_json_error(error: &serde_json::Error) -> String {
@@ -181,5 +276,47 @@ impl<'de> Visitor<'de> for ObjectWithUniqueFields {
             }
         }
         Ok(self)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns an output with one key for each letter of `keys`, formatted in pages of two.
+    fn output(keys: &str) -> String {
+        let objects = Vec::from_iter(keys.chars().map(|key| json!({"key": key, "val": "ü"})));
+        let mut formatter = LineFormatter::default();
+        let mut lines = Vec::from_iter(objects.chunks(2).flat_map(|page| formatter.push(page.to_vec())));
+        lines.extend(formatter.finish());
+        lines.join("\n") + "\n"
+    }
+
+    fn key_count(text: impl AsRef<[u8]>) -> Option<usize> {
+        parse_lines(text.as_ref(), "the file").ok().map(|lines| lines.len())
+    }
+
+    #[test]
+    fn an_output_that_is_cut_at_any_byte_is_refused() {
+        for keys in ["a", "ab", "abc", "abcde"] {
+            let whole = output(keys);
+            assert_eq!(key_count(&whole), Some(keys.len()));
+            // The last byte is a line break, which is optional.
+            for length in 0..whole.len() - 1 {
+                let cut = &whole.as_bytes()[..length];
+                assert_eq!(key_count(cut), None, "{length} bytes of {whole}");
+                if length > 0 {
+                    assert_eq!(key_count([cut, output("xy").as_bytes()].concat()), None, "{length} bytes of {whole}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn whole_outputs_may_be_joined_sorted_and_edited() {
+        let joined = output("abc") + &output("d") + &output("ef");
+        assert_eq!(key_count(&joined), Some(6));
+        assert_eq!(key_count(Vec::from_iter(joined.lines().rev()).join("\n")), Some(6));
+        assert_eq!(key_count(joined.replace(r#"{"key":"b","val":"ü"}"#, "") + r#"{"key": "g", "val": ""}"#), Some(6));
     }
 }

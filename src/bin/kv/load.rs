@@ -33,8 +33,8 @@ const BATCH_RETRY_PAUSE: Duration = Duration::from_millis(500);
 pub(crate) struct LoadArgs {
     /// The file, with lines such as {"key": "a", "val": "1"}. `-` is the standard input.
     file: PathBuf,
-    /// Replaces the values of keys that exist, and detaches them from their leases. By default,
-    /// such keys are kept as they are.
+    /// Replaces the values of keys that exist, and detaches them from their leases. Deletes a key
+    /// if its line says that it was absent. By default, such keys are kept as they are.
     #[arg(long)]
     overwrite: bool,
     /// Also loads the keys that had a lease, as keys that never expire. By default, they are
@@ -52,6 +52,10 @@ struct LoadCounts {
     kept: u64,
     /// Overwritten keys that had a lease in the cluster.
     detached: u64,
+    /// Overwritten keys that were deleted, because the file says that they were absent.
+    deleted: u64,
+    /// Keys that are absent both in the file and in the cluster.
+    absent: u64,
 }
 
 pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), ErrorExit> {
@@ -77,16 +81,18 @@ pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), ErrorExit> {
     client.end_session(&loader.session);
     loaded?;
 
-    let LoadCounts { created, overwritten, kept, detached } = loader.counts;
+    let LoadCounts { created, overwritten, kept, detached, deleted, absent } = loader.counts;
     let skipped = if task.ignore_leases { 0 } else { leased };
     output::print_write_result(
-        &json!({"created": created, "overwritten": overwritten, "kept": kept, "skipped": skipped}),
+        &json!({"created": created, "overwritten": overwritten, "kept": kept, "skipped": skipped + absent}),
     );
     for (count, what) in [
         (kept, "kept, because they exist (--overwrite replaces them)"),
         (skipped, "skipped, because they had a lease (--ignore-leases loads them)"),
         (leased - skipped, "loaded without the lease that they had in the file"),
         (detached, "overwritten and detached from their leases, so that they no longer expire"),
+        (absent, "skipped, because the file says that they were absent"),
+        (deleted, "deleted, because the file says that they were absent"),
     ] {
         if count > 0 {
             output::print_to_stderr(&format!("keys {what}: {count}"));
@@ -109,15 +115,18 @@ struct Loader<'a> {
 /// Estimates how many bytes `line` adds to a request. The key counts twice, because the request
 /// both checks and writes it.
 fn estimate_request_bytes(line: &KeyValueLine) -> usize {
-    2 * line.key.len() + line.val.len()
+    2 * line.key.len() + line.val.as_ref().map_or(0, Vec::len)
 }
 
 fn build_get_operation(line: &KeyValueLine) -> Value {
     json!({"get": {"key": to_base64(&line.key), "keys_only": true}})
 }
 
-fn build_put_operation(line: &KeyValueLine) -> Value {
-    json!({"put": {"key": to_base64(&line.key), "val": to_base64(&line.val)}})
+fn build_write_operation(line: &KeyValueLine) -> Value {
+    match &line.val {
+        Some(val) => json!({"put": {"key": to_base64(&line.key), "val": to_base64(val)}}),
+        None => json!({"delete": {"key": to_base64(&line.key)}}),
+    }
 }
 
 impl Loader<'_> {
@@ -172,15 +181,20 @@ impl Loader<'_> {
             let answer = self.send_txn_with_retries(&json!({"success": nested}))?;
             answer["responses"].as_array().into_iter().flatten().map(|response| response["txn"].clone()).collect()
         };
-        for result in results {
+        for (line, result) in batch.iter().zip(results) {
             let previous = &result["responses"][0]["get"]["records"][0];
-            if result["succeeded"] == false {
-                self.counts.kept += 1;
-            } else if previous.is_null() {
-                self.counts.created += 1;
-            } else {
-                self.counts.overwritten += 1;
-                self.counts.detached += u64::from(previous["lease"] != 0);
+            match line.val {
+                _ if result["succeeded"] == false => self.counts.kept += 1,
+                Some(_) if previous.is_null() => self.counts.created += 1,
+                None if previous.is_null() => self.counts.absent += 1,
+                Some(_) => {
+                    self.counts.overwritten += 1;
+                    self.counts.detached += u64::from(previous["lease"] != 0);
+                }
+                None => {
+                    self.counts.overwritten += 1;
+                    self.counts.deleted += 1;
+                }
             }
         }
         Ok(())
@@ -189,9 +203,10 @@ impl Loader<'_> {
     /// Builds the transaction that loads one key.
     fn build_key_txn(&self, line: &KeyValueLine) -> Value {
         if self.overwrite {
-            return json!({"success": [build_get_operation(line), build_put_operation(line)]});
+            return json!({"success": [build_get_operation(line), build_write_operation(line)]});
         }
-        json!({"compare": [{"key": to_base64(&line.key), "op": "=", "create_revision": 0}], "success": [build_put_operation(line)]})
+        let is_absent = json!({"key": to_base64(&line.key), "op": "=", "create_revision": 0});
+        json!({"compare": [is_absent], "success": [build_write_operation(line)]})
     }
 
     /// Loads one key with the smallest possible request, since the key and its value may only just
@@ -200,7 +215,7 @@ impl Loader<'_> {
         if self.overwrite {
             let previous =
                 self.client.read(self.build_txn_request(&json!({"success": [build_get_operation(line)]})))?;
-            self.send_txn_with_retries(&json!({"success": [build_put_operation(line)]}))?;
+            self.send_txn_with_retries(&json!({"success": [build_write_operation(line)]}))?;
             return Ok(previous);
         }
         self.send_txn_with_retries(&self.build_key_txn(line)).map_err(|failure| match failure {

@@ -1,7 +1,7 @@
 //! `kv save`: writes keys and values as JSON lines, all at one revision.
 
 use super::destination::{self, OutputDestination};
-use super::json_lines;
+use super::json_lines::{self, LineFormatter};
 use super::output::{self, ErrorExit};
 use super::pages::{PageReader, RangeQuery};
 use clap::Args;
@@ -46,21 +46,25 @@ fn write_keys(client: &Client, task: &SaveArgs, file: &mut dyn Write) -> Result<
     let name = if is_standard_output { "the standard output".into() } else { task.file.display().to_string() };
     let mut pages =
         PageReader::new(client, RangeQuery { revision: task.revision, ..RangeQuery::for_prefix(&task.prefix) });
-    let mut saved = 0;
-    let mut leased = 0;
-    while let Some(page) = pages.next_page().map_err(|error| interruption_error(error, saved))? {
+    let mut write_lines = |lines: Vec<String>| {
         let mut text = String::new();
-        for entry in &page {
-            let line = json_lines::format_line(entry);
-            text += &if is_terminal { output::escape_for_terminal(&line) } else { line.as_str().into() };
+        for line in &lines {
+            text += &if is_terminal { output::escape_for_terminal(line) } else { line.into() };
             text.push('\n');
         }
         let written = file.write_all(text.as_bytes()).and_then(|()| file.flush());
-        written
-            .map_err(|error| ErrorExit::new(1, format!("the save is incomplete: cannot write to {name}: {error}")))?;
+        written.map_err(|error| ErrorExit::new(1, format!("the save is incomplete: cannot write to {name}: {error}")))
+    };
+    let mut formatter = LineFormatter::default();
+    let mut saved = 0;
+    let mut leased = 0;
+    while let Some(page) = pages.next_page().map_err(|error| interruption_error(error, saved))? {
+        write_lines(formatter.push(page.iter().map(json_lines::entry_to_json)))?;
         saved += page.len();
         leased += page.iter().filter(|entry| entry.lease != 0).count();
     }
+    // A save of no keys has a line too, because a load takes an empty input for a failed save.
+    write_lines(vec![formatter.finish().unwrap_or_else(|| json!({"revision": pages.revision()}).to_string())])?;
     Ok(json!({"saved": saved, "leased": leased, "revision": pages.revision()}))
 }
 

@@ -18,10 +18,25 @@ fn load(address: &str, options: &[&str], input: impl AsRef<[u8]>) -> (i32, Value
     (output.status.code().expect("kv ends by itself"), summary, text(&output.stderr))
 }
 
-fn save_to_string(cluster: &Cluster) -> String {
+fn save(cluster: &Cluster) -> String {
     let (status, out, err) = kv(&cluster.http_addresses, &["save", "-"]);
     assert!(status == 0 && err.contains("\"saved\":"), "{status}: {err}");
     out
+}
+
+/// Returns the lines of a whole output of `kv`, without the marks of its first and last line.
+fn without_marks(output: &str) -> String {
+    let mut lines: Vec<Value> = output.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
+    if let [first, .., last] = &mut lines[..] {
+        for (line, mark) in [(first, "first"), (last, "last")] {
+            assert_eq!(line.as_object_mut().expect("an object").remove(mark), Some(true.into()), "{mark}");
+        }
+    }
+    lines.iter().map(|line| format!("{line}\n")).collect()
+}
+
+fn save_to_string(cluster: &Cluster) -> String {
+    without_marks(&save(cluster))
 }
 
 fn numbered_lines(prefix: &str, count: usize, val: &str) -> String {
@@ -46,7 +61,7 @@ fn any_bytes_come_back_through_a_file() {
     let file = from.directory.path().join("keys.jsonl");
     let file = file.to_str().expect("text");
     run_kv(&from, &["save", file]);
-    assert!(fs::read_to_string(file).unwrap() == lines);
+    assert!(without_marks(&fs::read_to_string(file).unwrap()) == lines);
     assert_eq!(kv(&from.http_addresses, &["save", file]).0, 1, "the file exists");
     run_kv(&from, &["save", file, "--force"]);
 
@@ -73,7 +88,7 @@ fn a_save_is_one_revision_although_clients_write_between_its_pages() {
         _ => ProxyAction::Forward,
     });
     let (status, out, err) = kv(&[busy], &["save", "-"]);
-    assert!(status == 0 && out == lines, "{status}: {err}");
+    assert!(status == 0 && without_marks(&out) == lines, "{status}: {err}");
     assert_ne!(save_to_string(&cluster), lines);
 }
 
@@ -122,8 +137,8 @@ fn a_load_takes_files_as_people_save_them_and_names_the_line_of_an_error() {
     }
     let (status, _, err) = load(node, &[], kv(&cluster.http_addresses, &["backup", "-"]).1);
     assert!(status == 2 && err.contains("kv restore"), "{status}: {err}");
-    assert_eq!(save_to_string(&cluster), "", "a file with an error writes nothing");
-    assert_eq!(load(node, &[], "").1["created"], 0);
+    assert_eq!(run_kv(&cluster, &["keys"]), "", "a file with an error writes nothing");
+    assert_eq!(load(node, &[], save(&cluster)).1["created"], 0);
 
     let typed = format!("\u{feff}{first}\r\n\r\n  \t\n\u{feff} {{\"val\": \"ü\", \"key\": \"b\"}}");
     let expected = "{\"key\":\"a\",\"val\":\"1\"}\n{\"key\":\"b\",\"val\":\"ü\"}\n";
@@ -178,7 +193,7 @@ fn work_in_a_prefix(cluster: &Cluster, credentials: &[(&str, &str)], count: usiz
     let (status, out, err) = kv(&["load", file]);
     assert!(status == 0 && out.contains(&format!("\"created\":{count},")), "{status}: {out} {err}");
     let (status, out, err) = kv(&["save", "--prefix=shop/", "-"]);
-    assert!(status == 0 && out == lines, "{status}: {err}");
+    assert!(status == 0 && without_marks(&out) == lines, "{status}: {err}");
     assert_eq!(kv(&["keys", "--prefix=shop/"]).1.lines().count(), count);
     assert_eq!(kv(&["save", "-"]).0, 2);
 
