@@ -9,10 +9,10 @@ x-environment: &environment
   ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
   ETCD_INITIAL_CLUSTER: node0=http://node0:2380,node1=http://node1:2380,node2=http://node2:2380
   ETCD_INITIAL_CLUSTER_TOKEN: compose
-  # Only a node's very first start bootstraps, by ETCD_BOOTSTRAP_ONCE below. So nodes that have
-  # lost their volumes never form a second cluster.
+  # Only a node's very first start bootstraps. It is recorded in the folder .compose-started, so
+  # nodes that do not find their volumes never form an empty cluster.
+  ETCD_BOOTSTRAP_ONCE: /var/lib/paxos-started
   ETCD_INITIAL_CLUSTER_STATE: existing
-  ETCD_BOOTSTRAP_WITH_ALL: "true"
   ETCD_LOG_FORMAT: console
   # For `paxos-kv` in the containers. The doctor need not warn, since only this host has access.
   PAXOS_ENDPOINTS: http://node0:2379,http://node1:2379,http://node2:2379
@@ -21,16 +21,24 @@ x-environment: &environment
   PAXOS_USER:
   PAXOS_PASSWORD:
 
-x-node: &node
+# In the project's folder, so that it survives a rename of that folder and `docker volume prune`.
+x-started: &started ./.compose-started:/var/lib/paxos-started:z
+
+x-image: &image
   image: ${PAXOS_IMAGE:-localhost/paxos/etcd:compose}
   # Otherwise Compose would ask a registry for the name under which it builds the image.
   pull_policy: never
-  user: "65532:65532"
   read_only: true
-  # `paxos-kv restore -` keeps its input here.
-  tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+
+x-node: &node
+  <<: *image
+  depends_on:
+    prepare: {condition: service_completed_successfully}
+  user: "65532:65532"
+  # `paxos-kv restore -` keeps its input here.
+  tmpfs: [/tmp]
   restart: unless-stopped
   stop_grace_period: 15s
   # Docker would ask the host's name server for a node that is stopped, and might find a stranger.
@@ -43,21 +51,30 @@ x-node: &node
     start_period: 30s
 
 services:
-  node0:
-    <<: *node
-    # All three nodes run this image. The profile `release` takes several times as long to build.
+  # Docker creates .compose-started for root alone. This makes it writable for the nodes, and exits.
+  prepare:
+    <<: *image
+    # All services run this image. The profile `release` takes several times as long to build.
     build:
       context: .
       args:
         PROFILE: ${PAXOS_PROFILE:-dev}
+    command: [etcd, --version]
+    environment:
+      PAXOS_SHARE_DIRECTORY: /var/lib/paxos-started
+    cap_add: [FOWNER]
+    network_mode: none
+    volumes: [*started]
+
+  node0:
+    <<: *node
     environment:
       <<: *environment
       ETCD_NAME: node0
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://node0:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://node0:2379
-      ETCD_BOOTSTRAP_ONCE: /var/lib/paxos-started/node0
     ports: ["127.0.0.1:${PAXOS_PORT0:-2379}:2379"]
-    volumes: ["data0:/var/lib/paxos", "started:/var/lib/paxos-started"]
+    volumes: ["data0:/var/lib/paxos", *started]
 
   node1:
     <<: *node
@@ -66,9 +83,8 @@ services:
       ETCD_NAME: node1
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://node1:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://node1:2379
-      ETCD_BOOTSTRAP_ONCE: /var/lib/paxos-started/node1
     ports: ["127.0.0.1:${PAXOS_PORT1:-22379}:2379"]
-    volumes: ["data1:/var/lib/paxos", "started:/var/lib/paxos-started"]
+    volumes: ["data1:/var/lib/paxos", *started]
 
   node2:
     <<: *node
@@ -77,13 +93,10 @@ services:
       ETCD_NAME: node2
       ETCD_INITIAL_ADVERTISE_PEER_URLS: http://node2:2380
       ETCD_ADVERTISE_CLIENT_URLS: http://node2:2379
-      ETCD_BOOTSTRAP_ONCE: /var/lib/paxos-started/node2
     ports: ["127.0.0.1:${PAXOS_PORT2:-32379}:2379"]
-    volumes: ["data2:/var/lib/paxos", "started:/var/lib/paxos-started"]
+    volumes: ["data2:/var/lib/paxos", *started]
 
 volumes:
   data0:
   data1:
   data2:
-  # Records which nodes have started before. Remove it only together with all three above.
-  started:

@@ -35,8 +35,10 @@ def docker_environment(folder: Path) -> dict[str, str]:
     plugin = folder / "docker/cli-plugins/docker-compose"
     plugin.parent.mkdir(parents=True)
     plugin.symlink_to(subprocess.run(tool, check=True, stdout=subprocess.PIPE, text=True).stdout.strip())
+    # The nodes record their first start beside the file, so each project needs a copy of it.
+    file = shutil.copy(ROOT / "compose.yaml", folder)
     inherited = {name: value for name, value in os.environ.items() if name == "DOCKER_HOST"}
-    return {**inherited, "DOCKER_CONFIG": str(folder / "docker"), "COMPOSE_FILE": str(ROOT / "compose.yaml")}
+    return {**inherited, "DOCKER_CONFIG": str(folder / "docker"), "COMPOSE_FILE": str(file)}
 
 
 class Project:
@@ -161,6 +163,36 @@ def two_lost_volumes(project: Project, writers: Writers) -> None:
     expect('"load-' in backup, "the third node has lost its data")
 
 
+def expect_refusal(project: Project, writers: Writers) -> None:
+    project.compose("up", "--detach", "--no-build")
+    for node in NODES:
+        project.until_logged(node, "shows that it has started before")
+    writers.expect_no_writes()
+
+
+def renamed_project(project: Project, writers: Writers) -> None:
+    """Compose names a project after its folder, and the volumes after the project."""
+    project.compose("down")
+    renamed = f"{project.name}-renamed"
+    project.processes.cleanups.append(partial(project.remove, renamed))
+    project.processes.env["COMPOSE_PROJECT_NAME"] = renamed
+    expect_refusal(project, writers)
+    project.compose("down")
+    project.processes.env["COMPOSE_PROJECT_NAME"] = project.name
+    project.up()
+
+
+def all_volumes_lost(project: Project, writers: Writers) -> None:
+    """The record is removed first, as if the cluster had run before there was one."""
+    record = project.processes.folder / ".compose-started"
+    project.compose("down")
+    shutil.rmtree(record)
+    project.up()
+    writers.check(project.addresses)
+    project.compose("down", "--volumes")
+    expect_refusal(project, writers)
+
+
 def rollback_and_upgrade(project: Project, writers: Writers) -> None:
     started = time.monotonic()
     versions = []
@@ -191,7 +223,7 @@ def run_fault(fault: Callable[[Project, Writers], None], image: str, previous_im
                 writers.until_served(project.addresses)
                 fault(project, writers)
                 same(len(writers.cluster_ids), 1, "the number of clusters that have taken writes")
-                if fault is not two_lost_volumes:
+                if fault not in (two_lost_volumes, all_volumes_lost):
                     writers.check(project.addresses)
                     project.until_healthy()
         except Wrong:
@@ -213,7 +245,7 @@ def run_page(image: str) -> None:
 
 FAULTS = [
     first_start, kill_leader, disconnect_leader, new_addresses, one_lost_volume, two_lost_volumes,
-    rollback_and_upgrade, memory_limit,
+    renamed_project, all_volumes_lost, rollback_and_upgrade, memory_limit,
 ]
 
 

@@ -46,6 +46,12 @@ pub fn main() -> ExitCode {
         let _ = io::stdout().write_all(text.as_bytes());
         ExitCode::SUCCESS
     };
+    if let Some(directory) = std::env::var_os(bootstrap_marker::SHARE_DIRECTORY_ENV_VAR)
+        && let Err(why) = bootstrap_marker::share_directory(directory.as_ref())
+    {
+        let _ = writeln!(io::stderr(), "paxos-etcd: {why}");
+        return ExitCode::FAILURE;
+    }
     let mut flags = match flags::parse(std::env::args_os().skip(1), std::env::vars_os()) {
         Ok(ParsedArguments::Flags(flags)) => flags,
         Ok(ParsedArguments::Help) => return print(table::help_text()),

@@ -75,6 +75,7 @@ pub(crate) async fn prepare_data_directory(
         (Outcome::Unchanged, None) => {
             if !has_store {
                 crate::daemon::directory::check_space_for_first_start(&found.paths.store)?;
+                bootstrap_marker::explain_missing_data(flags);
             }
             let bootstrap = BootstrapIdentity::from_flags(flags, &options.config(), missing_marker.is_some()).await?;
             if !bootstrap.initial_members.is_empty() {

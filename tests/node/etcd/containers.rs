@@ -21,7 +21,7 @@ impl Members {
     /// Returns the command of member `n` as in the Compose file, with a bootstrap marker file.
     fn with_marker(&self, n: usize, list: &str) -> Command {
         let mut command = self.command(n, list, &["--initial-cluster-state=existing"]);
-        command.env("ETCD_BOOTSTRAP_ONCE", format!("m{n}.started"));
+        command.env("ETCD_BOOTSTRAP_ONCE", ".");
         command
     }
 
@@ -64,7 +64,7 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     let root = members.cluster.directory.path().to_owned();
     let taken = TcpListener::bind(&members.cluster.http_addresses[0]).unwrap();
     assert_refused(members.with_marker(0, &list), "cannot listen");
-    assert!(!root.join("m0.started").exists());
+    assert!(!root.join("m0").exists());
     drop(taken);
 
     (0..3).for_each(|n| members.start_with_marker(n, &list));
@@ -72,7 +72,7 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
     members.put(0, "old");
     (0..3).for_each(|n| members.cluster.kill(n));
     fs::rename(root.join("m0.etcd"), root.join("m0.aside")).unwrap();
-    drop(members.spawn_until_logged(members.with_marker(0, &list), "cannot join the cluster yet"));
+    drop(members.spawn_until_logged(members.with_marker(0, &list), "./m0 shows that it has started before"));
 
     members.start_with_marker(1, &list);
     members.start_with_marker(2, &list);
