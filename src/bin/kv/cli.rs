@@ -15,14 +15,20 @@ use std::path::PathBuf;
 /// Reads and writes keys of a replicated store.
 ///
 /// Exit status: 0 done; 1 refused and certainly not done, or a read got no
-/// answer; 2 wrong usage or a malformed request; 3 a version conflict or
-/// a failed condition; 4 the outcome is unknown; 5 the revision to read is compacted.
+/// answer; 2 wrong usage or a malformed request; 3 a version conflict,
+/// a failed condition or a lost lock; 4 the outcome is unknown; 5 the revision
+/// to read is compacted.
 /// `kv lock` exits with the status of the command that it runs.
 #[derive(Parser)]
 #[command(version = paxos::checked_build::VERSION, after_help = EXAMPLES, verbatim_doc_comment)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) connection: ConnectionOptions,
+    /// Writes even if the lock of an enclosing `kv lock` is no longer held
+    ///
+    /// For `kv lock` itself, this applies to all writes of its command.
+    #[arg(long, global = true)]
+    pub(crate) no_lock_guard: bool,
     #[command(subcommand)]
     pub(crate) command: KvSubcommand,
 }
@@ -155,6 +161,8 @@ pub(crate) enum KvSubcommand {
     /// The command gets the fencing token in PAXOS_LOCK_TOKEN, the lock's key
     /// in PAXOS_LOCK_KEY, and its lease in PAXOS_LOCK_LEASE. If the lock may be
     /// lost, the command gets SIGTERM, and SIGKILL a fifth of the TTL later.
+    /// From then on, `kv` refuses its writes to this cluster. If `kv lock` is
+    /// killed, so are the command and all processes that it has started.
     ///
     /// Exit status: that of the command, or 128 + N after signal N;
     /// 123 the lock was not free within --wait; 124 the lock may have been lost;
@@ -293,8 +301,40 @@ pub(crate) enum KvSubcommand {
     Import(ImportArgs),
 }
 
+/// What a command does to the cluster, as far as the locks under which it runs are concerned.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Effect {
+    Reads,
+    /// The command writes keys, and applies the locks' guards itself.
+    WritesKeys,
+    /// The command's requests cannot carry a guard, so the locks are checked before it begins.
+    WritesWithoutCondition,
+}
+
+impl KvSubcommand {
+    pub(crate) fn effect(&self) -> Effect {
+        match self {
+            KvSubcommand::Put { .. } | KvSubcommand::Delete { .. } | KvSubcommand::Txn { .. } => Effect::WritesKeys,
+            KvSubcommand::Get { .. }
+            | KvSubcommand::Keys { .. }
+            | KvSubcommand::List { .. }
+            | KvSubcommand::Save(_)
+            | KvSubcommand::Status { .. }
+            | KvSubcommand::Doctor { .. }
+            | KvSubcommand::Watch { .. }
+            | KvSubcommand::Backup { .. }
+            | KvSubcommand::Lease { task: LeaseSubcommand::Show { .. } | LeaseSubcommand::List }
+            | KvSubcommand::Config { task: ConfigSubcommand::Get }
+            | KvSubcommand::Upgrade { task: UpgradeSubcommand::Status }
+            | KvSubcommand::Member { task: MemberSubcommand::List }
+            | KvSubcommand::User { task: UserSubcommand::List } => Effect::Reads,
+            _ => Effect::WritesWithoutCondition,
+        }
+    }
+}
+
 /// The options of `kv put` that need feature level 2.
-#[derive(Args)]
+#[derive(Args, Default)]
 pub(crate) struct PutOptions {
     /// Allows binary data in the file. By default, it must be UTF-8 text.
     #[arg(long, requires = "file", conflicts_with = "val")]
@@ -410,7 +450,8 @@ pub(crate) enum MemberSubcommand {
     },
     /// Adds a node that replaces another one, which may be permanently down.
     ///
-    /// The old node is removed when the new one becomes a voter.
+    /// The new node inherits the old one's role. A voter is removed when the new node votes, and a
+    /// learner at once.
     Replace {
         /// The number of the node to replace.
         #[arg(value_parser = parse_node_number)]

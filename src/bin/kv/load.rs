@@ -5,6 +5,7 @@
 //! replaced without `--overwrite`.
 
 use super::json_lines::{self, KeyValueLine};
+use super::lock_guard::{GuardedFailure, LockGuards};
 use super::output::{self, ErrorExit};
 use super::process::InterruptMessageGuard;
 use super::refusals::RejectionReason;
@@ -58,7 +59,7 @@ struct LoadCounts {
     absent: u64,
 }
 
-pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), ErrorExit> {
+pub(crate) fn run(client: &Client, guards: &LockGuards, task: &LoadArgs) -> Result<(), ErrorExit> {
     let mut lines = json_lines::read_key_lines(&task.file)?;
     let leased = lines.iter().filter(|line| line.has_lease).count() as u64;
     // Skip leased keys by default. Such a key is typically a lock or a service registration, and
@@ -70,6 +71,7 @@ pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), ErrorExit> {
     ));
     let mut loader = Loader {
         client,
+        guards,
         session: client.open_session()?,
         sequence: 0,
         overwrite: task.overwrite,
@@ -104,6 +106,7 @@ pub(crate) fn run(client: &Client, task: &LoadArgs) -> Result<(), ErrorExit> {
 /// Writes the lines of a file to the cluster in batches, all in one session.
 struct Loader<'a> {
     client: &'a Client,
+    guards: &'a LockGuards,
     session: String,
     sequence: u64,
     overwrite: bool,
@@ -138,12 +141,14 @@ impl Loader<'_> {
                 // The node rejected the batch, so retry with half of it. `kv` cannot look up the
                 // request limits: they may differ between nodes, and not every user may read them.
                 // Halving finds a size that fits, and also isolates a single line that is invalid.
-                Err(Failure::Usage(why))
+                Err(GuardedFailure::Request(Failure::Usage(why)))
                     if batch.len() > 1 && RejectionReason::TooLarge.matches_error_message(&why) =>
                 {
                     self.batch_byte_limit = batch.iter().map(estimate_request_bytes).sum::<usize>() / 2;
                 }
-                Err(Failure::Usage(_)) if batch.len() > 1 => self.batch_key_limit = batch.len() / 2,
+                Err(GuardedFailure::Request(Failure::Usage(_))) if batch.len() > 1 => {
+                    self.batch_key_limit = batch.len() / 2
+                }
                 Err(failure) => return Err(self.interruption_error(failure, file_name, batch)),
             }
         }
@@ -160,7 +165,7 @@ impl Loader<'_> {
     }
 
     /// Builds the error that says at which line the load stopped, and what was written before.
-    fn interruption_error(&self, failure: Failure, file_name: &str, batch: &[KeyValueLine]) -> ErrorExit {
+    fn interruption_error(&self, failure: GuardedFailure, file_name: &str, batch: &[KeyValueLine]) -> ErrorExit {
         let ErrorExit { status, why } = failure.into();
         let place = match batch {
             [first, .., last] => format!("lines {} to {}", first.number, last.number),
@@ -173,12 +178,12 @@ impl Loader<'_> {
         ErrorExit::new(status, format!("{file_name}, {place}: {why}. {progress}. It is safe to run the load again"))
     }
 
-    fn write_batch(&mut self, batch: &[KeyValueLine]) -> Result<(), Failure> {
+    fn write_batch(&mut self, batch: &[KeyValueLine]) -> Result<(), GuardedFailure> {
         let results = if let [line] = batch {
             vec![self.write_single_key(line)?]
         } else {
             let nested: Vec<Value> = batch.iter().map(|line| json!({"txn": self.build_key_txn(line)})).collect();
-            let answer = self.send_txn_with_retries(&json!({"success": nested}))?;
+            let answer = self.send_guarded_txn(&json!({"success": nested}))?;
             answer["responses"].as_array().into_iter().flatten().map(|response| response["txn"].clone()).collect()
         };
         for (line, result) in batch.iter().zip(results) {
@@ -211,17 +216,19 @@ impl Loader<'_> {
 
     /// Loads one key with the smallest possible request, since the key and its value may only just
     /// fit the cluster's limit on the size of a request.
-    fn write_single_key(&mut self, line: &KeyValueLine) -> Result<Value, Failure> {
+    fn write_single_key(&mut self, line: &KeyValueLine) -> Result<Value, GuardedFailure> {
         if self.overwrite {
             let previous =
                 self.client.read(self.build_txn_request(&json!({"success": [build_get_operation(line)]})))?;
-            self.send_txn_with_retries(&json!({"success": [build_write_operation(line)]}))?;
+            self.send_guarded_txn(&json!({"success": [build_write_operation(line)]}))?;
             return Ok(previous);
         }
-        self.send_txn_with_retries(&self.build_key_txn(line)).map_err(|failure| match failure {
-            Failure::Usage(why) if RejectionReason::TooLarge.matches_error_message(&why) => Failure::Usage(format!(
-                "{why}. Without --overwrite, the key is sent twice, so it counts twice towards the request size limit"
-            )),
+        self.send_guarded_txn(&self.build_key_txn(line)).map_err(|failure| match failure {
+            GuardedFailure::Request(Failure::Usage(why)) if RejectionReason::TooLarge.matches_error_message(&why) => {
+                let hint =
+                    "Without --overwrite, the key is sent twice, so it counts twice towards the request size limit";
+                Failure::Usage(format!("{why}. {hint}")).into()
+            }
             other => other,
         })
     }
@@ -230,6 +237,11 @@ impl Loader<'_> {
         let mut request = self.client.request("POST", "/txn?encoding=base64", |body| body["responses"].is_array());
         request.body = txn.to_string();
         request
+    }
+
+    /// Sends a transaction that depends on the locks under which `kv` runs.
+    fn send_guarded_txn(&mut self, txn: &Value) -> Result<Value, GuardedFailure> {
+        self.guards.run_txn(self.client, txn, true, |txn| self.send_txn_with_retries(txn))
     }
 
     /// Sends a transaction, and retries if it is refused or its outcome is unknown. All attempts

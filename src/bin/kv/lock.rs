@@ -2,19 +2,24 @@
 //!
 //! If `kv` cannot renew the lock's lease in time, the command gets SIGTERM while part of the TTL is
 //! still left, and SIGKILL at the earliest time the lease can expire. So the command never runs at
-//! the same time as the next lock holder's command, unless `kv` itself is paused.
+//! the same time as the next lock holder's command, unless `kv` itself is paused. For that case,
+//! the command's own calls of `kv` check the lock: see [`super::lock_guard`]. If `kv` is killed, its
+//! [guardian](super::guardian) kills the command.
 
 #![allow(clippy::disallowed_methods, reason = "the validity of a lease depends on the clock")]
 
 use super::cli::LockArguments;
+use super::guardian::{Guardian, Order, Report};
+use super::lock_guard::{self, HeldLock};
 use super::output::{self, ErrorExit};
-use super::process::{self, SupervisedProcess};
-use libc::{SIGCHLD, SIGKILL, SIGTERM, c_int};
+use super::process;
+use libc::{SIGCHLD, c_int};
 use paxos_client::{Lock, Store};
-use std::io::{self, ErrorKind};
+use std::io;
 use std::os::unix::process::ExitStatusExt;
-use std::process::{Command, ExitStatus};
-use std::sync::mpsc::Receiver;
+use std::process::ExitStatus;
+use std::sync::mpsc::{self, Receiver};
+use std::thread;
 use std::time::{Duration, Instant};
 
 // The exit statuses for the errors of `kv lock` itself. Like `timeout` and `env`, it uses high
@@ -27,6 +32,8 @@ const EXIT_COMMAND_NOT_FOUND: u8 = 127;
 
 /// The grace period between SIGTERM and SIGKILL is the TTL divided by this number.
 const KILL_GRACE_PERIOD_TTL_DIVISOR: u32 = 5;
+/// The start of the command waits for the cluster's ID for at most the TTL divided by this number.
+const CLUSTER_ID_WAIT_TTL_DIVISOR: u32 = 10;
 /// How often the lock's remaining time is checked.
 const LOCK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// How long the command's child processes may outlive it before `kv` prints that it is still
@@ -37,7 +44,14 @@ fn exit_status_for_signal(signal: c_int) -> u8 {
     u8::try_from(128 + signal).unwrap_or(u8::MAX)
 }
 
-pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), ErrorExit> {
+/// Runs the command of `task` in the `guardian`. If `guards_writes` is true, the writes of `kv` in
+/// that command depend on this lock, and on those under which this process runs.
+pub(crate) fn run(
+    store: &Store,
+    task: &LockArguments,
+    guardian: Guardian,
+    guards_writes: bool,
+) -> Result<(), ErrorExit> {
     let name = &task.name;
     let signals = process::catch_signals().map_err(|error| {
         ErrorExit::new(
@@ -45,33 +59,15 @@ pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), ErrorExit> 
             format!("cannot install the handlers that forward signals to the command: {error}"),
         )
     })?;
+    let outer_locks = guards_writes.then(HeldLock::inherited).transpose()?;
+    let cluster_id = request_cluster_id(store);
     let lock = acquire_lock(store, task, &signals)?;
-    let mut command = Command::new(&task.command[0]);
-    command
-        .args(&task.command[1..])
-        .env("PAXOS_LOCK_KEY", lock.key())
-        .env("PAXOS_LOCK_TOKEN", lock.token().to_string())
-        .env("PAXOS_LOCK_LEASE", lock.lease().to_string());
-    let mut process = SupervisedProcess::spawn(command).map_err(|error| {
-        let status = if error.kind() == ErrorKind::NotFound { EXIT_COMMAND_NOT_FOUND } else { EXIT_CANNOT_RUN };
-        ErrorExit::new(status, format!("cannot run {}: {error}", task.command[0].display()))
-    })?;
-    let status = match supervise_command(&mut process, &lock, &signals) {
-        Ok(Some(status)) => status,
-        Ok(None) => {
-            return Err(ErrorExit::new(
-                EXIT_LOCK_LOST,
-                format!("the lock {name} may be lost, so the command was terminated"),
-            ));
-        }
-        Err(error) => {
-            process.send_signal(SIGKILL);
-            return Err(ErrorExit::new(
-                EXIT_LOCK_LOST,
-                format!("the command was killed, since `kv lock` could not wait for its exit status: {error}"),
-            ));
-        }
-    };
+    let guarded = outer_locks.map_or_default(|mut locks| {
+        let cluster_id = cluster_id.recv_timeout(lock.ttl() / CLUSTER_ID_WAIT_TTL_DIVISOR).ok().flatten();
+        locks.push(HeldLock::new(&lock, store.client(), cluster_id));
+        locks
+    });
+    let status = run_command(task, guardian, &lock, &guarded, &signals)?;
     let is_valid = !lock.remaining().is_zero();
     let was_held = lock.release().unwrap_or_else(|error| {
         output::print_to_stderr(&format!(
@@ -88,6 +84,45 @@ pub(crate) fn run(store: &Store, task: &LockArguments) -> Result<(), ErrorExit> 
     match status.signal().map_or_else(|| status.code().unwrap_or_default() as u8, exit_status_for_signal) {
         0 => Ok(()),
         status => Err(ErrorExit { status, why: None }),
+    }
+}
+
+/// Asks for the cluster's ID in the background, so that it does not delay the request for the lock.
+fn request_cluster_id(store: &Store) -> Receiver<Option<String>> {
+    let (sender, receiver) = mpsc::sync_channel(1);
+    let store = store.clone();
+    // Without the ID, the command's writes to any cluster are guarded.
+    let _ = thread::Builder::new().spawn(move || sender.send(lock_guard::cluster_id(store.client())));
+    receiver
+}
+
+/// Runs the command, and returns its status. After an error, none of its processes is left, so the
+/// lock may be released.
+fn run_command(
+    task: &LockArguments,
+    mut guardian: Guardian,
+    lock: &Lock,
+    guarded: &[HeldLock],
+    signals: &Receiver<c_int>,
+) -> Result<ExitStatus, ErrorExit> {
+    guardian.order(&Order::Start(lock_guard::variables(lock, guarded)));
+    match supervise_command(&mut guardian, lock, signals) {
+        Ok(Some(Report::Ended(status))) => {
+            guardian.order(&Order::Leave);
+            Ok(ExitStatus::from_raw(status))
+        }
+        Ok(Some(Report::CannotRun { is_missing, why })) => {
+            let status = if is_missing { EXIT_COMMAND_NOT_FOUND } else { EXIT_CANNOT_RUN };
+            Err(ErrorExit::new(status, format!("cannot run {}: {why}", task.command[0].display())))
+        }
+        Ok(_) => Err(ErrorExit::new(
+            EXIT_LOCK_LOST,
+            format!("the lock {} may be lost, so the command was terminated", task.name),
+        )),
+        Err(error) => Err(ErrorExit::new(
+            EXIT_LOCK_LOST,
+            format!("the command was killed, since `kv lock` could not wait for its exit status: {error}"),
+        )),
     }
 }
 
@@ -109,26 +144,24 @@ fn acquire_lock(store: &Store, task: &LockArguments, signals: &Receiver<c_int>) 
     )
 }
 
-/// Forwards signals to the command until it exits, and returns its status. Returns `None` if the
-/// command had to be terminated because the lock may be lost.
-fn supervise_command(
-    process: &mut SupervisedProcess,
-    lock: &Lock,
-    signals: &Receiver<c_int>,
-) -> io::Result<Option<ExitStatus>> {
+/// Forwards signals to the command until it exits, and returns the guardian's last report. Returns
+/// `None` if the command had to be terminated because the lock may be lost.
+fn supervise_command(guardian: &mut Guardian, lock: &Lock, signals: &Receiver<c_int>) -> io::Result<Option<Report>> {
     let grace = lock.ttl() / KILL_GRACE_PERIOD_TTL_DIVISOR;
-    let forward_next_signal = |process: &mut SupervisedProcess| {
+    let forward_next_signal = |guardian: &mut Guardian| {
         if let Some(signal) = signals.recv_timeout(LOCK_CHECK_INTERVAL).ok().filter(|signal| *signal != SIGCHLD) {
-            process.forward_signal(signal);
+            guardian.order(&Order::Forward(signal));
         }
     };
     let mut exited_at = None;
     let mut has_noted = false;
     loop {
-        if let Some(status) = process.poll_exit_status()? {
-            return Ok(Some(status));
-        }
-        if process.has_exited()
+        let lingers = match guardian.poll()? {
+            Report::Runs => false,
+            Report::Lingers => true,
+            last => return Ok(Some(last.clone())),
+        };
+        if lingers
             && !has_noted
             && exited_at.get_or_insert_with(Instant::now).elapsed() > LINGERING_CHILDREN_NOTICE_DELAY
         {
@@ -142,16 +175,20 @@ fn supervise_command(
         if lock.remaining() <= grace + 2 * LOCK_CHECK_INTERVAL {
             break;
         }
-        forward_next_signal(process);
+        forward_next_signal(guardian);
     }
     let terminated_at = Instant::now();
-    process.send_signal(SIGTERM);
-    // Limit the wait, since `kv` may lack the permission to signal another user's process.
-    while process.poll_exit_status()?.is_none() && !(process.has_exited() && terminated_at.elapsed() > 2 * grace) {
-        if terminated_at.elapsed() >= grace {
-            process.kill();
+    guardian.order(&Order::Terminate);
+    loop {
+        match guardian.poll()? {
+            Report::Ended(_) | Report::CannotRun { .. } => return Ok(None),
+            // Limit the wait, since `kv` may lack the permission to signal another user's process.
+            Report::Lingers if terminated_at.elapsed() > 2 * grace => return Ok(None),
+            Report::Lingers | Report::Runs => {}
         }
-        forward_next_signal(process);
+        if terminated_at.elapsed() >= grace {
+            guardian.order(&Order::Kill);
+        }
+        forward_next_signal(guardian);
     }
-    Ok(None)
 }

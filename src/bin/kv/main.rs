@@ -13,6 +13,8 @@ mod destination;
 mod doctor;
 mod etcd;
 mod etcd_cursor;
+mod guarded_write;
+mod guardian;
 mod import;
 mod import_options;
 mod json_lines;
@@ -20,6 +22,7 @@ mod keys;
 mod lease;
 mod load;
 mod lock;
+mod lock_guard;
 mod login;
 mod member;
 mod output;
@@ -40,8 +43,12 @@ mod user;
 mod value;
 mod watch;
 
-use cli::{Cli, ConfigSubcommand, KvSubcommand, LeaderSubcommand, PutOptions, UpgradeSubcommand};
-use connection::RequiredAvailability;
+use cli::{
+    Cli, ConfigSubcommand, Effect, KvSubcommand, LeaderSubcommand, LockArguments, PutOptions, UpgradeSubcommand,
+};
+use connection::{ConnectionOptions, RequiredAvailability};
+use guardian::Guardian;
+use lock_guard::LockGuards;
 use output::ErrorExit;
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64};
@@ -49,12 +56,11 @@ use paxos_client::{Keys, Store};
 use selection::SelectedKeys;
 use serde_json::{Value, json};
 use std::io::{self, IsTerminal};
-use std::path::Path;
 use std::process::ExitCode;
 
 pub(crate) fn main() -> ExitCode {
     process::exit_on_termination_signals();
-    let Cli { connection, command } = paxos::arguments::parse();
+    let Cli { connection, no_lock_guard, command } = paxos::arguments::parse();
     let availability = match command {
         KvSubcommand::Backup { data: Some(_), .. } => RequiredAvailability::Nothing,
         KvSubcommand::Backup { local: true, .. } | KvSubcommand::Status { .. } | KvSubcommand::Doctor { .. } => {
@@ -62,14 +68,12 @@ pub(crate) fn main() -> ExitCode {
         }
         _ => RequiredAvailability::Quorum,
     };
-    let done = match connection.create_client(availability) {
-        Ok(client) => run(&client.into(), command),
-        // `kv lock` reports this failure with its own exit status instead of 1, since the command
-        // that it runs may exit with 1, too.
-        Err(Failure::Refused(why)) if matches!(command, KvSubcommand::Lock(_)) => {
-            Err(ErrorExit::new(lock::EXIT_LOCK_FAILED, why))
-        }
-        Err(failure) => Err(failure.into()),
+    let done = match command {
+        KvSubcommand::Lock(task) => run_lock(&connection, &task, !no_lock_guard),
+        command => match connection.create_client(availability) {
+            Ok(client) => run(&client.into(), command, !no_lock_guard),
+            Err(failure) => Err(failure.into()),
+        },
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,
@@ -79,8 +83,31 @@ pub(crate) fn main() -> ExitCode {
     }
 }
 
-fn run(store: &Store, command: KvSubcommand) -> Result<(), ErrorExit> {
+#[allow(unsafe_code, reason = "the guardian is a fork of this process")]
+fn run_lock(connection: &ConnectionOptions, task: &LockArguments, guards_writes: bool) -> Result<(), ErrorExit> {
+    // `kv lock` reports its failures with its own exit status instead of 1, since the command that
+    // it runs may exit with 1, too.
+    let failed = |why| ErrorExit::new(lock::EXIT_LOCK_FAILED, why);
+    // SAFETY: the first thread is started later, by the client.
+    let guardian = unsafe { Guardian::fork(&task.command) };
+    let guardian = guardian.map_err(|error| failed(format!("cannot start a process: {error}")))?;
+    match connection.create_client(RequiredAvailability::Quorum) {
+        Ok(client) => lock::run(&client.into(), task, guardian, guards_writes),
+        Err(Failure::Refused(why)) => Err(failed(why)),
+        Err(failure) => Err(failure.into()),
+    }
+}
+
+/// Runs any command but `kv lock`. If `guards_writes` is true, its writes depend on the locks under
+/// which it runs.
+fn run(store: &Store, command: KvSubcommand, guards_writes: bool) -> Result<(), ErrorExit> {
     let client = store.client();
+    let effect = command.effect();
+    let is_guarded = guards_writes && effect != Effect::Reads;
+    let guards = &if is_guarded { LockGuards::for_cluster_of(client)? } else { LockGuards::default() };
+    if effect == Effect::WritesWithoutCondition {
+        guards.check(client)?;
+    }
     let done = match command {
         KvSubcommand::Get { keys, revision, local, raw } => match (keys.into_selected_keys()?, revision) {
             (SelectedKeys::Key(key), None) => get(client, &key, local, raw),
@@ -90,12 +117,29 @@ fn run(store: &Store, command: KvSubcommand) -> Result<(), ErrorExit> {
             (SelectedKeys::Prefix(prefix), _) => return ranges::get_prefix(client, &prefix, revision, local),
         },
         KvSubcommand::Put { key, val, file, ver, options } => {
-            let done = put(client, &key, val, file.as_deref(), ver, &options);
-            return done.map_err(|failure| lease::with_hexadecimal_hint(client, options.lease, failure.into()));
+            let val = match file {
+                Some(file) if options.binary => value::read_bytes(&file)?,
+                Some(file) => value::read_text(&file)?.into_bytes(),
+                None => val.unwrap_or_default().into_bytes(),
+            };
+            let done = if ver.is_none() && !guards.is_empty() {
+                guarded_write::write(store, guards, &key, &val, &options)
+            } else {
+                // The lock is checked only now, because reading the value can take any time.
+                guards.check(client)?;
+                put(client, &key, &val, ver, &options).map_err(ErrorExit::from)
+            };
+            return done.map_err(|exit| lease::with_hexadecimal_hint(client, options.lease, exit));
         }
         KvSubcommand::Delete { keys, ver } => match keys.into_selected_keys()? {
-            SelectedKeys::Key(key) => delete(client, &key, ver),
-            SelectedKeys::Prefix(prefix) => return ranges::delete_prefix(store, &prefix),
+            SelectedKeys::Key(key) if ver.is_none() && !guards.is_empty() => {
+                return guarded_write::write(store, guards, &key, &[], &PutOptions::default());
+            }
+            SelectedKeys::Key(key) => {
+                guards.check(client)?;
+                delete(client, &key, ver)
+            }
+            SelectedKeys::Prefix(prefix) => return ranges::delete_prefix(client, guards, &prefix),
         },
         KvSubcommand::Keys { prefix, start, after, limit } => {
             // Appending a zero byte gives the smallest key after `after`.
@@ -106,11 +150,11 @@ fn run(store: &Store, command: KvSubcommand) -> Result<(), ErrorExit> {
             return records::print_records_with_prefix(store, &prefix, revision, print_revision);
         }
         KvSubcommand::Save(task) => return save::run(client, &task),
-        KvSubcommand::Load(task) => return load::run(client, &task),
-        KvSubcommand::Txn { file, base64 } => return records::run_txn(client, &file, base64),
+        KvSubcommand::Load(task) => return load::run(client, guards, &task),
+        KvSubcommand::Txn { file, base64 } => return records::run_txn(client, guards, &file, base64),
         KvSubcommand::Compact { revision } => return records::compact(store, revision),
         KvSubcommand::Lease { task } => return lease::run(store, task),
-        KvSubcommand::Lock(task) => return lock::run(store, &task),
+        KvSubcommand::Lock(_) => unreachable!("`run_lock` runs this command"),
         KvSubcommand::Status { table, wide } if table || wide || io::stdout().is_terminal() => {
             status::print_table(client, wide)
         }
@@ -186,19 +230,8 @@ fn get(client: &Client, key: &str, local: bool, raw: bool) -> Result<(), Failure
     Ok(())
 }
 
-fn put(
-    client: &Client,
-    key: &str,
-    val: Option<String>,
-    file: Option<&Path>,
-    ver: Option<u64>,
-    options: &PutOptions,
-) -> Result<(), Failure> {
-    let val = match file {
-        Some(file) if options.binary => to_base64(&value::read_bytes(file)?),
-        Some(file) => value::read_text(file)?,
-        None => val.unwrap_or_default(),
-    };
+fn put(client: &Client, key: &str, val: &[u8], ver: Option<u64>, options: &PutOptions) -> Result<(), Failure> {
+    let val = if options.binary { to_base64(val) } else { String::from_utf8_lossy(val).into_owned() };
     let mut request =
         if options.binary { base64_key_request(client, "PUT", key) } else { client.key_request("PUT", key) };
     if let Some(ttl) = options.ttl {

@@ -1,9 +1,10 @@
-//! Runs the command of `kv lock` as a child process, and forwards signals to it.
+//! Runs the command of `kv lock` as a child of the [guardian](super::guardian), and forwards
+//! signals to it.
 //!
 //! The command gets its own process group, so that a signal also reaches its descendants. But if
 //! `kv` runs in the foreground of a terminal, the command stays in the group of `kv`, since another
-//! group could not read from the terminal. `kv` then signals each descendant separately, once that
-//! descendant's parent has exited.
+//! group could not read from the terminal. Each descendant is then signalled separately, once its
+//! parent has exited.
 //!
 //! The other commands of `kv` only print their [`InterruptMessageGuard`] when a signal ends them.
 
@@ -16,10 +17,15 @@ use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Command, ExitStatus};
 use std::sync::OnceLock;
 use std::sync::mpsc::{self, Receiver};
+use std::time::Duration;
 use std::{future, mem, ptr, thread};
 use tokio::signal::unix::{SignalKind, signal};
 
 const FORWARDED_SIGNALS: [c_int; 6] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR1, SIGUSR2];
+/// How often [`kill_descendants`] looks for processes that are left, and the pause before it does.
+/// A process that waits for a device outlives SIGKILL, but runs no more code.
+const KILL_ROUNDS_MAX: usize = 200;
+const KILL_ROUND_PAUSE: Duration = Duration::from_millis(5);
 
 fn is_signal_ignored(signal: c_int) -> bool {
     // SAFETY: all zeros are a valid `sigaction` struct. With a null pointer as the new action,
@@ -48,9 +54,32 @@ pub(crate) fn catch_signals() -> io::Result<Receiver<c_int>> {
     Ok(receiver)
 }
 
+/// Keeps the [`FORWARDED_SIGNALS`] from ending this process, without making its children ignore
+/// them. They and SIGCHLD then only interrupt a read that has a timeout.
+pub(crate) fn survive_forwarded_signals() {
+    extern "C" fn do_nothing(_: c_int) {}
+    for number in FORWARDED_SIGNALS.into_iter().filter(|number| !is_signal_ignored(*number)).chain([SIGCHLD]) {
+        // SAFETY: an empty function is async-signal-safe.
+        unsafe { libc::signal(number, do_nothing as extern "C" fn(c_int) as libc::sighandler_t) };
+    }
+}
+
+/// Kills every descendant of this process that it may signal, whatever its group or session.
+pub(crate) fn kill_descendants() {
+    for _ in 0..KILL_ROUNDS_MAX {
+        // Parents come first, so that no script goes on to its next command.
+        if platform::descendants().into_iter().filter(|id| send_signal_to(*id, SIGKILL)).count() == 0 {
+            return;
+        }
+        thread::park_timeout(KILL_ROUND_PAUSE);
+        // SAFETY: `waitpid` accepts a null pointer for the status.
+        while unsafe { libc::waitpid(-1, ptr::null_mut(), libc::WNOHANG) } > 0 {}
+    }
+}
+
 /// Sends `signal` to a process, or to a group if `id` is negative. Returns whether any process
 /// received it.
-fn send_signal_to(id: pid_t, signal: c_int) -> bool {
+pub(crate) fn send_signal_to(id: pid_t, signal: c_int) -> bool {
     // SAFETY: `kill` takes no pointers, and touches no memory of this process.
     unsafe { libc::kill(id, signal) == 0 }
 }
@@ -60,6 +89,8 @@ pub(crate) struct SupervisedProcess {
     id: pid_t,
     status: Option<ExitStatus>,
     has_own_group: bool,
+    /// The session in which the command was started.
+    session: pid_t,
     /// The most recent signal that asked the command to terminate.
     termination_signal: Option<c_int>,
     /// The command's orphaned descendants that are still running outside its process group.
@@ -67,7 +98,8 @@ pub(crate) struct SupervisedProcess {
 }
 
 impl SupervisedProcess {
-    /// Starts the command. On Linux it is killed if the calling thread ends.
+    /// Starts the command, and takes this process out of the group of `kv`, so that it survives a
+    /// SIGKILL to that group. On Linux the command is killed if the calling thread ends.
     pub(crate) fn spawn(mut command: Command) -> io::Result<SupervisedProcess> {
         // SAFETY: `tcgetpgrp` and `getpgrp` take no pointers, and only read the state of the
         // process.
@@ -76,12 +108,27 @@ impl SupervisedProcess {
             command.process_group(0);
         }
         platform::kill_with_parent(&mut command);
-        // Make `kv` the parent of the command's orphaned descendants, so that it can reap them.
+        // Become the parent of the command's orphaned descendants, to find and to reap them.
         // Otherwise process 1 would inherit them, and if it did not reap them, a zombie would stay
         // in the command's process group forever.
         platform::adopt_orphans();
         let id = command.spawn()?.id() as pid_t;
-        Ok(SupervisedProcess { id, status: None, has_own_group, termination_signal: None, orphans: Vec::new() })
+        // A parent in another group of the same session would let the terminal stop the group of
+        // `kv`, even if there is no shell to continue it. So leave the session in that case.
+        // SAFETY: the calls take no pointers, and touch no memory of this process.
+        let session = unsafe {
+            let session = libc::getsid(0);
+            _ = if has_own_group { libc::setpgid(0, 0) } else { libc::setsid() };
+            session
+        };
+        Ok(SupervisedProcess {
+            id,
+            status: None,
+            has_own_group,
+            session,
+            termination_signal: None,
+            orphans: Vec::new(),
+        })
     }
 
     /// Sends `signal` to the command, or to its process group if it has its own, and to its known
@@ -128,7 +175,7 @@ impl SupervisedProcess {
         let has_group = self.has_own_group && send_signal_to(-self.id, 0);
         let known = mem::replace(
             &mut self.orphans,
-            platform::children_outside_group(if self.has_own_group { self.id } else { -1 }),
+            platform::children_outside_group(self.session, if self.has_own_group { self.id } else { -1 }),
         );
         if matches!(signal, SIGHUP | SIGTERM | SIGKILL) || self.has_own_group && self.termination_signal.is_some() {
             self.orphans.iter().filter(|id| !known.contains(id)).for_each(|id| _ = send_signal_to(*id, signal));

@@ -1,10 +1,10 @@
 //! `kv get --prefix`, `kv get --revision` and `kv delete --prefix`.
 
+use super::lock_guard::LockGuards;
 use super::output::{self, ErrorExit};
 use super::pages::{KeyValueEntry, PageReader, RangeQuery};
 use super::records::set_bytes_field;
 use paxos_client::nodes::Client;
-use paxos_client::{Keys, Operation, Response, Store, Txn};
 use serde_json::json;
 
 /// Formats an entry as `kv get` prints it.
@@ -47,12 +47,9 @@ pub(crate) fn get_at_revision(
 }
 
 /// Deletes all keys with `prefix` in one revision.
-pub(crate) fn delete_prefix(store: &Store, prefix: &str) -> Result<(), ErrorExit> {
-    let result = store.txn(&Txn::new().then(Operation::delete(Keys::prefix(prefix))))?;
-    let deleted = match result.responses.first() {
-        Some(Response::Delete { deleted, .. }) => Some(deleted),
-        _ => None,
-    };
-    output::print_write_result(&json!({"deleted": deleted, "revision": result.revision}));
+pub(crate) fn delete_prefix(client: &Client, guards: &LockGuards, prefix: &str) -> Result<(), ErrorExit> {
+    let answer = guards.write_txn(client, &json!({"success": [{"delete": {"prefix": prefix}}]}), false)?;
+    let deleted = &answer["responses"][0]["delete"]["deleted"];
+    output::print_write_result(&json!({"deleted": deleted, "revision": answer["revision"]}));
     Ok(())
 }

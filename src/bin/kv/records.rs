@@ -1,11 +1,14 @@
 //! `kv list`, `kv txn` and `kv compact`, and how records are printed.
 
+use super::lock_guard::{LockGuards, is_txn_answer};
 use super::output::{self, ErrorExit};
 use super::refusals::RejectionReason;
 use super::value::{self, FileInput};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, to_base64};
 use paxos_client::{Error, Event, Record, Store};
+use paxos_runtime::util::strict_json::Once;
+use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -69,7 +72,19 @@ fn is_read_only(txn: &Value) -> bool {
     })
 }
 
-pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), ErrorExit> {
+/// Any JSON in which no object has a field twice.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "a field is given twice")]
+#[expect(dead_code, reason = "the value is only parsed")]
+enum Unambiguous {
+    Object(Once<Unambiguous>),
+    List(Vec<Unambiguous>),
+    Text(String),
+    Number(f64),
+    Flag(Option<bool>),
+}
+
+pub(crate) fn run_txn(client: &Client, guards: &LockGuards, file: &Path, base64: bool) -> Result<(), ErrorExit> {
     let FileInput { name, bytes } = value::read_input(file, TXN_BYTES_MAX)?;
     let wrong = |why: String| Failure::Usage(format!("{name} does not contain a valid transaction: {why}"));
     if bytes.len() > TXN_BYTES_MAX {
@@ -78,7 +93,7 @@ pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), 
     let text = text_file::decode(&bytes).map_err(wrong)?;
     let txn: Value = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     let path = if base64 { "/txn?encoding=base64" } else { "/txn" };
-    let mut request = client.request("POST", path, |body| body["revision"].is_i64() && body["succeeded"].is_boolean());
+    let mut request = client.request("POST", path, is_txn_answer);
     // Send the original text for the node to validate: the parsed value would hide a duplicate
     // field.
     request.body = text;
@@ -87,7 +102,13 @@ pub(crate) fn run_txn(client: &Client, file: &Path, base64: bool) -> Result<(), 
         output::print(&result.to_string())?;
         result
     } else {
-        let result = client.write(request)?;
+        let result = if guards.is_empty() {
+            client.write(request)?
+        } else {
+            // The guards are added to the parsed value, so the node does not see the original text.
+            serde_json::from_str::<Unambiguous>(&request.body).map_err(|error| wrong(error.to_string()))?;
+            guards.write_txn(client, &txn, base64)?
+        };
         output::print_write_result(&result);
         result
     };

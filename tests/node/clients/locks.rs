@@ -52,7 +52,7 @@ fn a_counter_is_exact_although_holders_and_the_leader_are_paused() {
     let store = store_at(&cluster.http_addresses);
     // Two holders read the counter, and are paused before they write it. Of the first only `kv` is
     // paused, so that it cannot terminate its command.
-    let waits = example("sh").replace("kv txn", "echo $PAXOS_LOCK_TOKEN; read line; trap 'echo $?' EXIT; kv txn");
+    let waits = example("sh").replace("kv put", "echo $PAXOS_LOCK_TOKEN; read line; trap 'echo $?' EXIT; kv put");
     let mut shell = kv_lock(&cluster, &["--ttl=4"], &waits);
     let mut tokens = vec![shell.line().parse::<i64>().unwrap()];
     suspend(&shell.child);
@@ -107,7 +107,7 @@ struct FinalCounter {
 fn count_with_late_writes(script: &str, rounds: usize) -> FinalCounter {
     let cluster = start_cluster(3);
     let store = store_at(&cluster.http_addresses);
-    let waits = script.replace("kv txn", "echo read; read line; trap 'echo $?' EXIT; kv --timeout-ms=20000 txn");
+    let waits = script.replace("kv put", "echo read; read line; trap 'echo $?' EXIT; kv --timeout-ms=20000 put");
     for _ in 0..rounds {
         // `kv` is paused, so it can neither renew the lease nor terminate its command.
         let mut late = kv_lock(&cluster, &["--ttl=4"], &waits);
@@ -136,8 +136,7 @@ fn count_with_late_writes(script: &str, rounds: usize) -> FinalCounter {
 /// Shows that the other tests of the counter can fail: a lock alone does not protect the counter.
 #[test]
 fn without_the_fencing_token_a_paused_holder_loses_an_increment() {
-    let (before, compare) = example("sh").split_once("\"compare\"").unwrap();
-    let unfenced = format!("{before}{}", compare.split_once('\n').unwrap().1);
+    let unfenced = example("sh").replace("kv put", "kv put --no-lock-guard");
     let FinalCounter { value: count, writes } = count_with_late_writes(&unfenced, 1);
     assert!(count < writes, "{count} after {writes} increments");
 }
@@ -273,4 +272,104 @@ fn a_terminated_kv_lock_holds_the_lock_until_all_child_processes_have_exited() {
     holder.send_newline();
     assert_eq!(holder.status(), Some(128 + 15));
     until_contenders(&store, 0);
+}
+
+/// Starts children that are outside the script's process group, outside its session, and orphaned.
+/// All of them have the standard output open.
+const SCATTERED_JOB: &str = "timeout 600 sleep 600 & setsid sleep 600 & (sleep 600 &)";
+
+#[test]
+fn no_process_of_the_job_outlives_a_killed_kv_lock() {
+    let cluster = start_cluster(1);
+    let store = store_at(&cluster.http_addresses);
+    let job = format!("{SCATTERED_JOB}; echo runs; wait");
+    let stopping = format!("sh -c 'trap \"\" TERM; echo runs; sleep 600' & {SCATTERED_JOB}; wait");
+    for (script, signals) in [
+        (job.clone(), &["KILL"][..]),
+        (format!("kv lock inner -- sh -c '{job}'"), &["KILL"]),
+        (stopping, &["TERM", "KILL"]),
+    ] {
+        let mut holder = kv_lock(&cluster, &["--ttl=600"], &script);
+        assert_eq!(holder.line(), "runs");
+        signals.iter().for_each(|signal| send_signal(&holder.child, signal));
+        assert_eq!(holder.status(), None, "{script}");
+        store.leases().unwrap().into_iter().for_each(|lease| store.revoke(lease).unwrap());
+    }
+    let kills_guardian = format!("{SCATTERED_JOB}; kill -KILL $PPID; wait");
+    assert_eq!(kv_lock(&cluster, &["--ttl=600"], &kills_guardian).status(), Some(124));
+
+    // A job that has ended may leave a process behind.
+    let mut ended = kv_lock(&cluster, &["--ttl=600"], "exec 3<&0; (read line <&3; echo survived) &");
+    until("the end of the job", || ended.child.try_wait().unwrap());
+    ended.send_newline();
+    assert_eq!(ended.line(), "survived");
+}
+
+#[test]
+fn a_job_reads_from_the_terminal_and_ends_with_a_killed_kv_lock() {
+    let cluster = start_cluster(1);
+    let mut terminal = python();
+    terminal.args(["-c", include_str!("python/lock_in_terminal.py")]).arg(program("kv"));
+    terminal.args(["--endpoint", &urls(&cluster)[0], "lock", NAME, "--", "sh", "-c"]);
+    terminal.arg(format!("exec >&3 3>&-; {SCATTERED_JOB}; read line; echo got $line >&2; wait"));
+    assert_eq!(PipedProcess::start(&mut terminal).status(), Some(0));
+}
+
+/// Prints the output and the exit status of every kind of write to keys.
+const WRITES: &str = r#"
+run() { kv --timeout-ms=20000 "$@"; echo "status $?"; }
+run put k 1
+run put k 2 --ver 7
+run put k 3 --ver 7
+printf '\377' | run put k --binary --file -
+run put k ''
+run delete k
+run put k 4 --ttl 600 | sed 's/"lease":[0-9]*/"lease":1/'
+run delete k --ver 20
+run put p/1 1
+run delete --prefix p/
+echo '{"key": "loaded", "val": "1"}' | run load -
+echo '{"success": [{"put": {"key": "k", "val": "5"}}]}' | run txn | sed 's/"revision":[0-9]*//'
+echo '{"compare": [{"key": "k", "op": "=", "version": 9}], "failure": [{"delete": {"key": "k"}}]}' | run txn
+echo '{"compare": [{"key": "k", "op": "=", "version": 9}], "success": [{"delete": {"key": "k"}}]}' | run txn
+"#;
+
+/// Returns the lines that `script` prints under a lock, without the revisions.
+fn output_under_lock(cluster: &Cluster, options: &[&str], script: &str) -> Vec<String> {
+    let script = format!("({script}\n) | sed 's/\"revision\":[0-9]*//'; echo end");
+    let holder = kv_lock(cluster, &[&["--ttl=600"], options].concat(), &script);
+    std::iter::repeat_with(|| holder.line()).take_while(|line| line != "end").collect()
+}
+
+#[test]
+fn writes_under_a_lock_print_what_they_print_without_it() {
+    let batch = Vec::from_iter((0..128).map(|key| format!(r#"{{"delete": {{"key": "{key}"}}}}"#))).join(",");
+    let script = format!(
+        r#"{WRITES} echo '{{"success": [{batch}]}}' | run txn; echo '{{"success": [{{"delete": {{"key": "a", "key": "b"}}}}]}}' | run txn"#
+    );
+    let [guarded, plain] =
+        [&[][..], &["--no-lock-guard"]].map(|options| output_under_lock(&start_cluster(1), options, &script));
+    assert_eq!(guarded, plain);
+}
+
+#[test]
+fn a_holder_that_has_lost_a_lock_writes_only_to_other_clusters() {
+    let [cluster, other] = [(); 2].map(|()| start_cluster(1));
+    let store = store_at(&cluster.http_addresses);
+    let script = cluster.directory.path().join("job.sh");
+    let alias = cluster.http_addresses[0].replace("127.0.0.1", "localhost");
+    let elsewhere = &other.http_addresses[0];
+    let refused = format!("{WRITES} run lease revoke $PAXOS_LOCK_LEASE; run put k 6 --endpoint {alias}");
+    let allowed = format!("run put k 7 --endpoint {elsewhere}; run put note 8 --no-lock-guard");
+    std::fs::write(&script, format!("echo $OUTER; read line\n({refused}) | sort -u; ({allowed}) | grep status"))
+        .unwrap();
+    let nested = format!("OUTER=$PAXOS_LOCK_KEY kv lock inner --ttl=600 -- sh {}", script.display());
+    let mut holder = kv_lock(&cluster, &["--ttl=600"], &nested);
+    let outer_key = holder.line();
+    suspend(&holder.child);
+    store.delete(&outer_key).unwrap();
+    holder.send_newline();
+    assert_eq!([holder.line(), holder.line(), holder.line()], ["status 3", "status 0", "status 0"]);
+    assert_eq!((store.get("k").unwrap().ver, store.record("loaded")), (0, Ok(None)));
+    assert_eq!(store_at(&other.http_addresses).get("k").unwrap().val, "7");
 }

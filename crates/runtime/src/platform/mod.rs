@@ -28,7 +28,9 @@ pub(crate) use system::files::{
 pub(crate) use system::memory::{cgroup_limits, free_memory_bytes, machine_memory_bytes, process_memory};
 pub use system::memory::{disable_huge_pages, trim_c_heap};
 pub(crate) use system::process::process_statistics;
-pub use system::process::{adopt_orphans, boot_id, children_outside_group, kill_with_parent};
+pub use system::process::{
+    adopt_orphans, boot_id, children_outside_group, descendants, kill_with_parent, set_process_name,
+};
 pub(crate) use system::sockets::set_stall_timeout;
 pub use system::sockets::{limit_unsent_bytes, parse_unix_socket_address, remote_host_silence_duration};
 

@@ -2,6 +2,7 @@
 
 use crate::platform::ProcessStatistics;
 use procfs::WithCurrentSystemInfo;
+use std::ffi::CStr;
 use std::io;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -42,13 +43,37 @@ pub fn adopt_orphans() {
     unsafe { libc::prctl(libc::PR_SET_CHILD_SUBREAPER, 1 as libc::c_ulong) };
 }
 
-/// Returns the process IDs of this process's children that belong to its session, except those in
-/// the process group `group`.
-pub fn children_outside_group(group: i32) -> Vec<i32> {
-    let Ok(own) = procfs::process::Process::myself().and_then(|it| it.stat()) else { return Vec::new() };
-    // If `/proc` belongs to another PID namespace, the PIDs in it mean different processes here.
-    // Return no children in that case.
-    let all = procfs::process::all_processes().into_iter().filter(|_| own.pid as u32 == std::process::id());
-    let all = all.flatten().filter_map(|process| process.ok()?.stat().ok());
-    all.filter(|it| (it.ppid, it.session) == (own.pid, own.session) && it.pgrp != group).map(|it| it.pid).collect()
+/// Returns the process IDs of this process's children that belong to `session`, except those in the
+/// process group `group`.
+pub fn children_outside_group(session: i32, group: i32) -> Vec<i32> {
+    let own = std::process::id() as i32;
+    let children = all_processes().into_iter().filter(|it| it.ppid == own);
+    children.filter(|it| it.session == session && it.pgrp != group).map(|it| it.pid).collect()
+}
+
+/// Returns the process IDs of this process's descendants, each after its parent.
+pub fn descendants() -> Vec<i32> {
+    let mut others = all_processes();
+    let mut found = vec![std::process::id() as i32];
+    let mut visited = 0;
+    while let Some(&parent) = found.get(visited) {
+        found.extend(others.extract_if(.., |it| it.ppid == parent).map(|it| it.pid));
+        visited += 1;
+    }
+    found.split_off(1)
+}
+
+/// Sets the name by which `ps`, `pkill` and `killall` know this process.
+pub fn set_process_name(name: &CStr) {
+    // SAFETY: the call reads at most 16 bytes of a string that ends with a zero.
+    unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) };
+}
+
+/// Returns nothing if `/proc` belongs to another PID namespace, because the PIDs in it mean
+/// different processes here.
+fn all_processes() -> Vec<procfs::process::Stat> {
+    if !procfs::process::Process::myself().is_ok_and(|own| own.pid as u32 == std::process::id()) {
+        return Vec::new();
+    }
+    procfs::process::all_processes().into_iter().flatten().filter_map(|process| process.ok()?.stat().ok()).collect()
 }

@@ -46,6 +46,24 @@ pub fn adopt_orphans() {}
 
 /// Returns an empty list. Callers look only for orphans that this process has adopted, and on macOS
 /// it never adopts any.
-pub fn children_outside_group(_group: i32) -> Vec<i32> {
+pub fn children_outside_group(_session: i32, _group: i32) -> Vec<i32> {
     Vec::new()
 }
+
+/// Misses a descendant whose parent has exited, and looks at no more than 1,024 children of each
+/// process.
+pub fn descendants() -> Vec<i32> {
+    let mut found = vec![std::process::id() as i32];
+    let mut visited = 0;
+    while let Some(&parent) = found.get(visited) {
+        let mut children = [0_i32; 1024];
+        // SAFETY: the call writes at most as many bytes as `children` has.
+        unsafe { libc::proc_listchildpids(parent, children.as_mut_ptr().cast(), size_of_val(&children) as c_int) };
+        found.extend(children.into_iter().take_while(|child| *child > 0));
+        visited += 1;
+    }
+    found.split_off(1)
+}
+
+/// Does nothing, because macOS names a process after its program.
+pub fn set_process_name(_name: &CStr) {}
