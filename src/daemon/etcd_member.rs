@@ -25,8 +25,9 @@ async fn create_etcd_placeholder_files(data: &Path) {
     }
 }
 
-/// Notifies the service manager once the member serves clients. Once the cluster's feature level
-/// has reached [`placeholders::FIRST_LEVEL_WITH_PLACEHOLDERS`], also creates stand-ins for
+/// Notifies the service manager once the member serves clients, or waits for a minority of the
+/// initial members. Once the cluster's feature level has reached
+/// [`placeholders::FIRST_LEVEL_WITH_PLACEHOLDERS`], also creates stand-ins for
 /// `member/snap/db` and `member/wal`, which etcd's tools look for. Never returns.
 async fn announce_readiness(
     mut phase: watch::Receiver<LifecyclePhase>,
@@ -34,16 +35,18 @@ async fn announce_readiness(
     data: &Path,
 ) {
     let has_level = |status: &Status| status.level >= placeholders::FIRST_LEVEL_WITH_PLACEHOLDERS;
-    let serves = |phase: &LifecyclePhase| *phase == LifecyclePhase::Serving;
+    // A deployment tool may start the last initial members only once the first ones are ready.
+    let has_started =
+        |phase: &LifecyclePhase| matches!(phase, LifecyclePhase::Serving | LifecyclePhase::AwaitingMembers);
     tokio::select! {
         _ = status.wait_for(has_level) => {}
-        _ = phase.wait_for(serves) => {}
+        _ = phase.wait_for(has_started) => {}
     }
     let has_level_at_start = has_level(&status.borrow());
     if has_level_at_start {
         create_etcd_placeholder_files(data).await;
     }
-    if phase.wait_for(serves).await.is_ok() {
+    if phase.wait_for(has_started).await.is_ok() {
         service_manager::notify(service_manager::READY_NOTIFICATION);
     }
     if !has_level_at_start && status.wait_for(has_level).await.is_ok() {

@@ -27,10 +27,16 @@ const REMOVAL_POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// publishes them.
 const MEMBER_ATTRIBUTES_PUBLISH_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a member waits for the last initial members before it reports that it has started.
+/// Members that are started together form their cluster sooner.
+const BOOTSTRAP_WAIT_BEFORE_REPORT: Duration = Duration::from_secs(3);
+
 /// The stage that a member has reached in its lifecycle.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LifecyclePhase {
     Starting,
+    /// A majority of the initial members runs, and has waited for the others for a while.
+    AwaitingMembers,
     /// The member has completed a linearizable read, and any restore of a snapshot has finished.
     Serving,
     Removed,
@@ -92,7 +98,18 @@ impl Service {
     pub(crate) async fn publish_lifecycle_phases(self, phase: watch::Sender<LifecyclePhase>) {
         let node = &self.node;
         let start = async {
-            wait_until_serving(node).await;
+            let report_wait = async {
+                sleep(BOOTSTRAP_WAIT_BEFORE_REPORT).await;
+                while !node.deployment.transport.as_ref().is_some_and(|(_, pins)| pins.waits_beside_a_majority()) {
+                    sleep(REMOVAL_POLL_INTERVAL).await;
+                }
+                phase.send_replace(LifecyclePhase::AwaitingMembers);
+                std::future::pending().await
+            };
+            tokio::select! {
+                () = wait_until_serving(node) => {}
+                () = report_wait => {}
+            }
             // Scripts written for etcd take the following log line as proof that this node is a
             // member. So log it only once the node serves, and not whenever a peer connects.
             if node.members.all().len() > 1 {

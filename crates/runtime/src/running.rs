@@ -47,6 +47,8 @@ use tracing::Instrument;
 const LEADERSHIP_TRANSFER_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the node loop may take to finish its last commit and to close the store.
 const STORE_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a stopping node waits until its peers' positions are saved. The disk may hang.
+const POSITIONS_SAVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The capacity of each input queue of the node loop: peer messages and client requests.
 const INPUT_QUEUE_CAPACITY: usize = 16 * 1024;
 
@@ -185,6 +187,7 @@ impl<M: Hosted> Running<M> {
         let tls = config.tls.as_ref().map(|options| open(options, serving.tls.clone())).transpose()?;
         let peer_tls = serving.peer_tls.as_ref().map(|(options, rules)| open(options, rules.clone())).transpose()?;
         pins.is_restored = serving.seed.is_some();
+        pins.bootstraps_with_majority = serving.bootstraps_with_majority;
         pins.source = serving.peer_source;
         pins.tls = peer_tls.clone().or(tls.clone());
         let hello = Hello {
@@ -436,8 +439,11 @@ impl<M: Hosted> Running<M> {
     #[doc(hidden)]
     pub async fn shut_down(&mut self) -> Result<(), Failure> {
         self.hand_over_leadership().await;
-        self.end();
         let close_timeout = self.node.timeouts().add_request_latency(STORE_CLOSE_TIMEOUT);
+        let pins = self.pins.clone();
+        // The store is still open, so no other process uses the data directory.
+        let _ = timeout(POSITIONS_SAVE_TIMEOUT, host::spawn_blocking(move || pins.save_positions())).await;
+        self.end();
         match timeout(close_timeout, self.wait_for_result()).await {
             Ok(ended) => ended,
             Err(_) => Err(format!(

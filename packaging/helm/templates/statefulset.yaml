@@ -17,9 +17,6 @@ data:
   ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
   # A member with an empty volume can only join. The ConfigMap {{ $name }}-bootstrap overrides this.
   ETCD_INITIAL_CLUSTER_STATE: existing
-  # If an interrupted installation leaves that ConfigMap behind, a majority of empty volumes is
-  # still not enough.
-  ETCD_BOOTSTRAP_WITH_ALL: "true"
 ---
 apiVersion: apps/v1
 kind: StatefulSet

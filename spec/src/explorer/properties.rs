@@ -53,6 +53,8 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "lost-voter-stays-out" => {
             "A node that has lost its disk, and so its promises, does not vote as if it had them."
         }
+        "no-second-bootstrap" => "Empty disks form no second cluster while an initial member still has its disk.",
+        "reverted-disk-is-refused" => "No node connects with a disk that has less than it has seen on that disk.",
         "restart-keeps-identity" => "A restart keeps every fence, and all that a node has saved about disks.",
         "counted-by-store" => "A promise or vote counts only for the disk that gave it, and never for its replacement.",
         "one-cluster-serves" => "Empty disks that hear of their cluster in time bootstrap no second one.",

@@ -156,6 +156,8 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         event: "answered writes are read or decided again after a disk was lost or copied",
         supporting: &[
             "lost-voter-stays-out",
+            "no-second-bootstrap",
+            "reverted-disk-is-refused",
             "restart-keeps-identity",
             "counted-by-store",
             "one-cluster-serves",

@@ -81,6 +81,7 @@ fn status_body(status: NodeStatus) -> Value {
         "uptime_seconds": (host::now() - about.started).as_secs(),
         "removed": removed,
         "fenced": fenced.as_deref(),
+        "waiting": status.waiting,
         "full": replica.full,
         "restoring": revisions.is_some_and(|revisions| revisions.is_restoring),
         "takes_certificates": status.takes_certificates,

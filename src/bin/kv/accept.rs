@@ -11,7 +11,7 @@ const POSSIBLY_INTENDED_FINDINGS: [&str; 7] =
     ["admits_everybody", "even_voters", "implicit_certificate_login", "no_tls", "no_users", "slow_link", "upgrade"];
 /// The codes of the remaining findings that `--accept` allows. `kv doctor` prints no hint about
 /// `--accept` for these.
-const OTHER_ACCEPTABLE_FINDINGS: [&str; 29] = [
+const OTHER_ACCEPTABLE_FINDINGS: [&str; 30] = [
     "broken_link",
     "certificate",
     "certificate_files",
@@ -21,6 +21,7 @@ const OTHER_ACCEPTABLE_FINDINGS: [&str; 29] = [
     "elections",
     "far_leader",
     "fenced",
+    "awaits_members",
     "gateway_certificate_login",
     "lagging",
     "long_revisions",

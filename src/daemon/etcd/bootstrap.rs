@@ -7,11 +7,8 @@ use super::flags::Flags;
 use super::initial_cluster::InitialCluster;
 use super::urls::{self, Url};
 use crate::model::identity::lineage;
-use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::options::Options;
-use paxos_runtime::transport::joining::{
-    ClusterJoinParameters, InitialMemberId, all_members_allow_bootstrap, fetch_join_parameters,
-};
+use paxos_runtime::transport::joining::{ClusterJoinParameters, InitialMemberId, fetch_join_parameters};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
@@ -94,15 +91,12 @@ impl BootstrapIdentity {
             other_names: initial.other_members().map(|(name, _)| name.clone()).collect(),
             ..BootstrapIdentity::default()
         };
+        if may_bootstrap {
+            return Ok(initial_member);
+        }
         let other_urls = initial.other_members().flat_map(|(_, urls)| urls).filter(has_own_scheme);
         let others = Vec::from_iter(other_urls.map(|url| url.address.clone()));
         let mut own = Vec::from_iter(initial.own_peer_urls().iter().map(|url| url.address.clone()));
-        if may_bootstrap
-            && (!flags.is_true("bootstrap-with-all")
-                || initial_member.all_peers_report_no_cluster(&others, &own[0], config).await?)
-        {
-            return Ok(initial_member);
-        }
         if others.is_empty() {
             return Err(
                 "--initial-cluster-state is existing, but --initial-cluster lists no other member to join through"
@@ -121,26 +115,6 @@ impl BootstrapIdentity {
         let ClusterJoinParameters { cluster, cluster_id, node, hosts } = join_info;
         tracing::info!(cluster, node, "this node joins an existing cluster instead of bootstrapping a new one");
         Ok(BootstrapIdentity { cluster, node, initial_members: Vec::new(), cluster_id, hosts, ..initial_member })
-    }
-
-    /// Asks the members at the addresses `others`, and returns whether all of them report that they
-    /// have no cluster yet. They may be asking this member the same question, so this member
-    /// listens on its peer port meanwhile. `own` is this member's peer address.
-    async fn all_peers_report_no_cluster(
-        &self,
-        others: &[String],
-        own: &str,
-        config: &Options,
-    ) -> Result<bool, String> {
-        let listeners = NodeSockets::bind_without_port_zero_warning(config, 0).await?.peers;
-        all_members_allow_bootstrap(
-            others,
-            own,
-            &listeners,
-            InitialMemberId::new(self.digest_of_initial_members(), self.node),
-            config,
-        )
-        .await
     }
 
     /// Returns a digest of the list of initial members, and of the etcd snapshot that they restore,

@@ -324,6 +324,7 @@ impl<'a> ConfigFromFlags<'a> {
         }
         serving.labels = member_names_and_urls(name, client_urls, bootstrap);
         serving.initial_members_digest = bootstrap.digest_of_initial_members();
+        serving.bootstraps_with_majority = !flags.is_true("bootstrap-with-all");
         // As in etcd, an invalid `--initial-cluster` does not prevent the start of a member that
         // has already joined.
         let named = urls::parse_initial_cluster_flag(flags).unwrap_or_default().into_iter();

@@ -106,9 +106,9 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     ),
     flag_group(
         Honoured,
-        "bootstrap-with-all=false",
-        "not an etcd flag; the member bootstraps only after all other members have reported that they have no \
-         cluster yet",
+        "bootstrap-with-all=true",
+        "not an etcd flag; if set to `false`, a majority of empty members bootstraps a cluster, even if another \
+         member has the data of an earlier one",
     ),
     security_flag_group(
         Honoured,

@@ -79,6 +79,8 @@ pub(crate) struct NodeStatus {
     pub(crate) removed: bool,
     /// The reason why this node is fenced (barred from voting and from serving clients), if it is.
     pub(crate) fenced: Option<Arc<str>>,
+    /// For which initial members this node waits, if its data directory is empty.
+    pub(crate) waiting: Option<String>,
     /// The size of the data directory. `None` if the disk did not respond in time.
     pub(crate) store_bytes: Option<u64>,
     /// The maximum size of the database, in bytes: the option `store_max_mib`, or less if the file
@@ -269,6 +271,7 @@ impl Monitor {
                 refused_by: self.peers_refusing_disk_id(),
                 removed: self.node.is_removed(),
                 fenced: self.node.fence_reason().map(|why| others.append_cluster_summaries(&why).into()),
+                waiting: self.node.explain_bootstrap_wait(),
                 other_clusters: others.nodes(),
                 store_bytes,
                 store_limit_bytes: self.node.health_samples().disk_space().0.limit,

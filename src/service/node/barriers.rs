@@ -113,7 +113,10 @@ impl Node {
             if let Some(_guard) = self.try_begin_unbatched_read(consistency) {
                 self.check_may_serve_clients()?;
                 let state = Box::pin(self.state_after_barrier(context.latest_deadline(), consistency));
-                return self.run_until_extensible_deadline(context, state).await.ok_or(Refusal::Deadline)?;
+                return self
+                    .run_until_extensible_deadline(context, state)
+                    .await
+                    .ok_or_else(|| self.explain_refusal(Refusal::Deadline))?;
             }
             let result = self
                 .run_until_extensible_deadline(
@@ -121,7 +124,9 @@ impl Node {
                     self.queue_read_for_next_barrier(context.latest_deadline(), consistency)?,
                 )
                 .await;
-            return result.ok_or(Refusal::Deadline)?.unwrap_or_else(|_| Err(Error::overloaded()));
+            return result
+                .ok_or_else(|| self.explain_refusal(Refusal::Deadline))?
+                .unwrap_or_else(|_| Err(Error::overloaded()));
         }
         let result = self.state_after_shared_barrier(context.deadline, consistency).await;
         let is_late = result.is_err()
@@ -211,7 +216,7 @@ impl Node {
                     .values()
                     .all(|barrier| barrier.deadline > deadline) =>
             {
-                return result.try_recv().unwrap_or_else(|_| Err(Refusal::Deadline.into()));
+                return result.try_recv().unwrap_or_else(|_| Err(self.explain_refusal(Refusal::Deadline)));
             }
             // A running barrier has reached its deadline, too. Wait briefly for that barrier's
             // error, which says more than a plain timeout.

@@ -13,11 +13,12 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::delegation::is_safe_to_submit_twice;
 use paxos_model::mvcc::{self, Answer, Command, MemoryFootprint, Mvcc, Query, Reply};
 use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request, Uncertainty};
+use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, Uncertainty};
 use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, WaitMode};
 use paxos_runtime::telemetry::log_throttle;
+use paxos_runtime::transport::pins::Pins;
 use paxos_runtime::{OutcomeOf, RequestOf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -59,6 +60,17 @@ fn memory_quota_exhausted_error() -> Error {
     UnavailableReason::StoreFull.into_error(
         "the memory quota of a node is used up, so only deletes are accepted; the request was not carried out",
     )
+}
+
+/// Converts `refusal` to an error. If the request has found no leader because the cluster has not
+/// formed, the error names the members for which this node waits.
+fn explain_refusal(refusal: Refusal, pins: Option<&Pins>) -> Error {
+    match (refusal, pins.and_then(Pins::explain_bootstrap_wait)) {
+        (Refusal::Deadline, Some(why)) => {
+            UnavailableReason::NoLeader.into_error(format!("{why}. The request was not carried out"))
+        }
+        _ => refusal.into(),
+    }
 }
 
 /// Returns the next state from `states`. Fails if that state has not applied every slot below
@@ -103,6 +115,16 @@ impl Node {
         Ok(())
     }
 
+    /// If this node has an empty disk and waits for the other initial members, returns a message
+    /// that names them.
+    pub(crate) fn explain_bootstrap_wait(&self) -> Option<String> {
+        self.deployment.transport.as_ref()?.1.explain_bootstrap_wait()
+    }
+
+    pub(super) fn explain_refusal(&self, refusal: Refusal) -> Error {
+        explain_refusal(refusal, self.deployment.transport.as_ref().map(|(_, pins)| &**pins))
+    }
+
     /// Submits an operation to the node loop and waits for its outcome.
     async fn submit_to_node_loop(
         &self,
@@ -129,7 +151,7 @@ impl Node {
         let answer = waiter.wait(answer, deadline + DEADLINE_GRACE_PERIOD, || self.timeouts()).await;
         self.was_last_request_alone.store(self.submitted_since_answer.swap(0, Relaxed) == 1, Relaxed);
         match answer.map(|answer| answer.unwrap_or(ClientAnswer::Interrupted)) {
-            Some(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(refusal.into()),
+            Some(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(self.explain_refusal(refusal)),
             // The write was sent in the node's internal session, which has expired. The error does
             // not mention a session, since the client used none.
             Some(ClientAnswer::Outcome(Outcome::Unknown(Uncertainty::SessionExpired))) if !in_session => {
@@ -363,9 +385,10 @@ impl Node {
     ) -> Result<impl Future<Output = Result<Slot, Error>> + use<>, Error> {
         let barrier = self.link.handle.queue_barrier(consistency, remaining_ms(deadline));
         let barrier = barrier.map_err(|_| Error::overloaded())?;
-        Ok(timeout_at(deadline + DEADLINE_GRACE_PERIOD, barrier).map(|passed| match passed {
+        let pins = self.deployment.transport.as_ref().map(|(_, pins)| pins.clone());
+        Ok(timeout_at(deadline + DEADLINE_GRACE_PERIOD, barrier).map(move |passed| match passed {
             Ok(Ok(applied)) => Ok(applied),
-            Ok(Err(BarrierError::Refused(refusal))) => Err(refusal.into()),
+            Ok(Err(BarrierError::Refused(refusal))) => Err(explain_refusal(refusal, pins.as_deref())),
             Ok(Err(BarrierError::Full)) => Err(store_full_error()),
             Ok(Err(BarrierError::Interrupted)) => Err(Error::read_failed(INTERRUPTED_MESSAGE)),
             Err(_) => Err(Error::read_failed(TIMED_OUT_MESSAGE)),

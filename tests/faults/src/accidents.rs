@@ -257,15 +257,18 @@ impl Mover<'_> {
     fn restore_old_copy(&mut self) -> Result<(), String> {
         let node = self.any_member();
         let data = self.data(node);
-        let old = self.data(node).with_extension("old");
+        let old = data.with_extension("old");
         self.copy_stopped(node, &old)?;
         self.await_operations(self.load.operations() + OPERATIONS_MIN / 4)?;
         let arguments = self.kill(node)?;
-        fs::rename(&data, data.with_extension("aside")).and_then(|()| fs::rename(old, &data)).map_err(error_text)?;
+        fs::remove_dir_all(&data).and_then(|()| fs::rename(old, &data)).map_err(error_text)?;
         self.start(node, arguments)?;
         self.is_killing = true;
-        self.await_fence(node)?;
-        self.swap_disk(node)
+        let aside = data.join("damaged");
+        let is_repaired = |status, _: &Value| status == 200 && aside.exists();
+        self.await_answer(node, HttpRequest::new("GET", "/readyz", ""), "repaired", is_repaired)?;
+        // Otherwise the node would not be repaired a second time.
+        fs::remove_dir_all(&aside).map_err(error_text)
     }
 
     fn remove_beside_silent(&mut self) -> Result<(), String> {

@@ -87,11 +87,12 @@ fn take_snapshots(hosts: &mut Hosts, stopped_hosts: &[usize]) {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_reverted_machine_is_replaced() {
+fn a_reverted_machine_that_gets_no_repair_is_replaced() {
     for binary in [Node, Etcd] {
         let mut hosts = Hosts::start_with_data(binary, 3, &[]);
         take_snapshots(&mut hosts, &[1]);
         hosts.swap_disks([1], "snapshot");
+        hosts.run("mkdir $(dirname $(find data1 -name journal))/damaged");
         hosts.start([1]);
         hosts.follow_advice(1, &hosts.fence("Copy", 1), REPLACE);
         hosts.assert_data_is_served(0..3);
@@ -143,12 +144,15 @@ fn a_removed_node_comes_back() {
 fn a_damaged_node_that_gets_no_repair_is_replaced() {
     for binary in [Node, Etcd] {
         let mut hosts = Hosts::start_with_data(binary, 3, &[]);
-        // Peers refuse to repair an outdated copy of a disk.
-        take_snapshots(&mut hosts, &[1]);
-        hosts.swap_disks([1], "snapshot");
+        // Without a peer, the node gets no repair.
+        hosts.stop(0..3);
         hosts.run("find data1 -name journal -delete");
         hosts.start([1]);
-        hosts.follow_advice(1, &hosts.fence("Damaged", 1), REPLACE);
+        let why = hosts.fence("Damaged", 1);
+        hosts.stop([1]);
+        hosts.start([0, 2]);
+        hosts.put(0, "probe", "1");
+        hosts.follow_advice(1, &why, REPLACE);
         hosts.assert_data_is_served(0..3);
 
         hosts.stop([2]);

@@ -91,28 +91,26 @@ fn members_that_have_lost_their_disks_do_not_bootstrap_again() {
 }
 
 #[test]
-fn bootstrap_with_all_prevents_a_second_cluster_when_the_state_is_left_at_new() {
-    const FLAG: &[&str] = &["--bootstrap-with-all"];
-    const WAITS: &str = "the bootstrap waits until every initial member answers";
+fn the_state_new_forms_no_second_cluster_unless_a_majority_is_declared_enough() {
     let mut members = Members::new(3);
     let list = members.list(0..3);
     let root = members.cluster.directory.path().to_owned();
-    let early = [0, 1].map(|n| members.spawn_until_logged(members.command(n, &list, FLAG), WAITS));
-    members.start(2, &list, FLAG);
+    (0..3).for_each(|n| members.start(n, &list, &[]));
     members.until_listed(2, &[0, 1, 2]);
     members.put(2, "old");
-    drop(early);
-    members.cluster.kill(2);
+    (0..3).for_each(|n| members.cluster.kill(n));
 
     for n in [0, 1] {
         fs::rename(root.join(format!("m{n}.etcd")), root.join(format!("m{n}.aside"))).unwrap();
+        members.start(n, &list, &[]);
     }
-    let mut empty = [0, 1].map(|n| members.spawn_until_logged(members.command(n, &list, FLAG), WAITS));
-    members.start(2, &list, FLAG);
-    for member in &mut empty {
-        assert!(!until("the empty member to exit", || member.0.try_wait().unwrap()).success());
-    }
-    assert!(!root.join("m0.etcd/member/paxos/data.mdb").exists());
+    until("the wait", || members.log(0).find("waits for node 2."));
+    assert_eq!(members.get(0, "/kvstore/old?timeout_ms=1000").0, 503);
+
+    (0..2).for_each(|n| members.cluster.kill(n));
+    (0..2).for_each(|n| members.start(n, &list, &["--bootstrap-with-all=false"]));
+    members.until_ready(0);
+    assert!(!members.has_key(0, "old"));
 }
 
 #[test]

@@ -2,12 +2,14 @@
 //! restore disks, and restart removed nodes. No second cluster may serve, no acknowledged write may
 //! be lost, and no healthy node may be fenced.
 
+mod first_start;
 pub(crate) mod lost_majority;
 mod mounts;
 pub(crate) mod recovered_again;
 mod repair;
 pub(crate) mod replaced;
 mod retired;
+mod reverted;
 
 use crate::access::security::ask;
 use crate::cluster::members::{add_member, member, until_members_settled};
@@ -267,10 +269,10 @@ fn with_a_survivor_that_is_down(level: u64) -> Cluster {
 }
 
 #[test]
-fn a_survivor_and_a_cluster_bootstrapped_on_empty_disks_only_report_each_other() {
+fn a_survivor_and_a_cluster_initialized_on_empty_disks_only_report_each_other() {
     let mut cluster = with_a_survivor_that_is_down(3);
+    (1..3).for_each(|node| cluster.init(node));
     (1..3).for_each(|node| cluster.start(node));
-    // The two nodes cannot distinguish this from the first start of a cluster.
     write(&cluster, 1, "of a second cluster");
     cluster.start(0);
     for (node, other) in [(0, 1), (1, 0)] {
@@ -383,9 +385,14 @@ fn a_disk_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_on
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
     (1..3).for_each(|peer| until_disk_id_saved(&cluster, 0, peer));
     cluster.kill(0);
+    // A second cluster needs an empty disk for every member.
+    let unmounted = cluster.data(0).with_extension("unmounted");
+    fs::rename(cluster.data(0), &unmounted).expect("the disk can be moved");
     (1..3).for_each(|node| wipe(&mut cluster, node));
-    (1..3).for_each(|node| cluster.start(node));
+    (0..3).for_each(|node| cluster.start(node));
     [1, 2, 1].into_iter().for_each(|node| write(&cluster, node, "of a second cluster"));
+    wipe(&mut cluster, 0);
+    fs::rename(unmounted, cluster.data(0)).expect("the disk can be moved");
     ["1", "2"].into_iter().for_each(|peer| assert_succeeds(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
     cluster.start(0);
     until("node 0 to refuse them", || {

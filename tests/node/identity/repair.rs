@@ -66,7 +66,7 @@ fn files(data: &Path) -> BTreeMap<&'static str, Option<Vec<u8>>> {
     ["journal", "data.mdb", "identity.json", "peers.json"].map(|name| (name, fs::read(data.join(name)).ok())).into()
 }
 
-fn disk_id(cluster: &Cluster, node: usize) -> Option<Value> {
+pub(super) fn disk_id(cluster: &Cluster, node: usize) -> Option<Value> {
     Some(cluster.status(node)?["store"].clone())
 }
 
@@ -78,7 +78,7 @@ fn stop(cluster: &mut Cluster, node: usize) -> Value {
     store
 }
 
-fn until_repaired(cluster: &Cluster, node: usize, old: &Value) {
+pub(super) fn until_repaired(cluster: &Cluster, node: usize, old: &Value) {
     until("a new store", || disk_id(cluster, node).filter(|new| new != old));
     until_all_voting(cluster, 3);
 }
@@ -264,7 +264,7 @@ fn a_joined_node_is_repaired_unless_repair_is_off_or_files_of_an_earlier_repair_
 }
 
 #[test]
-fn a_damaged_old_copy_is_not_repaired() {
+fn a_damaged_old_copy_is_repaired() {
     let mut cluster = start_three_nodes(&[]);
     let old = stop(&mut cluster, 1);
     let copy = cluster.directory.path().join("copy");
@@ -275,10 +275,7 @@ fn a_damaged_old_copy_is_not_repaired() {
     fs::remove_dir_all(cluster.data(1)).and_then(|()| fs::rename(copy, cluster.data(1))).expect("it can be moved");
     zero_last_record(&cluster.data(1));
     cluster.start(1);
-    let calls = || metric(&cluster, 1, "paxos_dropped_total{reason=\"recipient\"}");
-    until("more calls than a repair takes", || calls().filter(|calls| *calls >= 12.0));
-    let members = cluster.ask(0, "GET", "/members", None).expect("an answer").body;
-    assert_eq!((&members["members"][1]["role"], disk_id(&cluster, 1)), (&json!("voter"), Some(old)));
+    until_repaired(&cluster, 1, &old);
 }
 
 #[test]

@@ -21,4 +21,9 @@ impl PeerConnectionSignals {
     pub(crate) fn signal_for(&self, peer: u64) -> Arc<Notify> {
         self.0.lock().entry(peer).or_default().clone()
     }
+
+    /// Ends the backoff of every task that connects to a peer.
+    pub(crate) fn signal_all(&self) {
+        self.0.lock().values().for_each(|signal| signal.notify_one());
+    }
 }

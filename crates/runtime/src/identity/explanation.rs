@@ -4,11 +4,33 @@
 use crate::advice::EMBEDDED_LOST_DISK_ADVICE;
 use crate::advice::NodeSetup;
 use crate::wire::rejection::Rejection;
-use paxos_model::identity::{Fence, History, Holder, Identity, Origin, Refusal, View};
+use paxos_model::identity::{AwaitedMembers, Fence, History, Holder, Identity, Origin, Refusal, View};
 
 /// The advice for an embedded node that is no longer a member of the cluster.
 const JOIN_AGAIN_ADVICE: &str =
     "To add the node again, call `Handle::add` at a member, and `Node::join` with a new directory";
+
+/// Explains for which members a node with an empty disk waits. `has_recorded_peers` says that it
+/// has heard all of them at some time.
+pub(crate) fn explain_bootstrap_wait(awaited: &AwaitedMembers, has_recorded_peers: bool, setup: &NodeSetup) -> String {
+    let nodes = if awaited.absent.is_empty() { &awaited.unconfirmed } else { &awaited.absent };
+    let nodes = Vec::from_iter(nodes.iter().map(|node| format!("node {}", usize::from(*node)))).join(", ");
+    let remedy = if !has_recorded_peers {
+        "A new cluster forms once all its initial members run and reach each other. If the cluster has run before, \
+         this node's disk is lost or not mounted: mount it, or start the members that still have their disks"
+            .into()
+    } else if setup.is_embedded || setup.is_paxos_etcd() {
+        "Start all members. If one of them has lost its disk during the first start, and the cluster has never \
+         served, stop all members, move their data directories aside, and start them again"
+            .into()
+    } else {
+        format!(
+            "Start all members. Only if one of them has lost its disk during the first start, {}",
+            setup.init_instructions()
+        )
+    };
+    format!("this node has an empty data directory, and waits for {nodes}. {remedy}")
+}
 
 /// If this node is excluded from voting and from serving clients, returns a message with the reason
 /// and the remedy.
@@ -76,7 +98,8 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
         Fence::SecondCluster { .. } => format!("{}. {}", how_to_keep_data(), how_to_replace()),
         Fence::Copy { .. } => format!(
             "A virtual machine that was reverted to a snapshot is such a copy, and so is a directory that has lost \
-             its identity.json. If the original data directory exists, use only that directory. Otherwise the disk \
+             its identity.json. If the original data directory runs on another host, stop this node for good. \
+             Otherwise the peers repair this node, unless its log says why they cannot. Without a repair, the disk \
              is lost. {}",
             how_to_replace()
         ),
@@ -178,6 +201,9 @@ pub(crate) fn explain_handshake_refusal(refusal: Refusal, refuser: u64, refused:
                  entries that node {refuser} may have voted for before it lost its disk"
             )
         }
+        Refusal::Bootstrapping => {
+            format!("node {refuser} has an empty data directory, and waits until all initial members have met")
+        }
         _ => return None,
     })
 }
@@ -187,6 +213,10 @@ pub(crate) fn explain_handshake_refusal(refusal: Refusal, refuser: u64, refused:
 fn explain_embedded_fence(fence: Fence, is_paused: bool) -> String {
     let remedy = match fence {
         Fence::Removed | Fence::Succeeded { .. } => JOIN_AGAIN_ADVICE,
+        Fence::Copy { .. } => &format!(
+            "If the node's original disk still exists, start the node on that disk. Otherwise start it again with \
+             `Node::open`, so that its peers repair it. If they cannot: {EMBEDDED_LOST_DISK_ADVICE}"
+        ),
         _ => &format!(
             "If the node's original disk still exists, start the node on that disk. {EMBEDDED_LOST_DISK_ADVICE}"
         ),

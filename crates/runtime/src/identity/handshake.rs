@@ -16,6 +16,7 @@
 //! | whether it lacks a quorum, and how much data it has | feature level 4 |
 //! | whether it reads delegations, the kind of its digests | release 0.5.0 |
 //! | whether it reads floats exactly | release 0.6.0 |
+//! | the positions of both disks, the members for a late initial member | release 0.7.0 |
 //!
 //! An answer is either `Ok` followed by a handshake, or a [`Rejection`]. Some rejections are also
 //! followed by a handshake, from which the dialer may learn that its own data directory is wrong.
@@ -31,9 +32,10 @@ use crate::wire::tcp_frames::HANDSHAKE_BYTES_MAX;
 use crate::wire::versions::Versions;
 use paxos_model::encoding::DigestKind;
 use paxos_model::identity::succession::Predecessors;
-use paxos_model::identity::{Abandoned, Greeting, Refusal, Testimony};
+use paxos_model::identity::{Abandoned, Greeting, Position, Refusal, SeenPosition, Testimony};
 use paxos_model::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// The part of a handshake that [`paxos_model::identity`] needs to check that both nodes have the
 /// right data directories.
@@ -87,6 +89,13 @@ pub(crate) struct Handshake {
     pub(crate) digests: DigestKind,
     /// Whether the sender can read every float in a `paxos_embed::Json`.
     pub(crate) reads_exact_floats: bool,
+    /// See [`Greeting::position`].
+    pub(crate) position: Option<Position>,
+    /// See [`Greeting::seen_position`].
+    pub(crate) seen_position: Option<SeenPosition>,
+    /// [`Greeting::members`], each with its address, or with an empty string if that is unknown or
+    /// does not fit.
+    pub(crate) members: BTreeMap<u64, String>,
 }
 
 fn append_serialized(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
@@ -126,6 +135,9 @@ impl Handshake {
             reads_delegations: decode_next(rest).unwrap_or_default(),
             digests: decode_next(rest).unwrap_or_default(),
             reads_exact_floats: decode_next(rest).unwrap_or_default(),
+            position: decode_next(rest).unwrap_or_default(),
+            seen_position: decode_next(rest).unwrap_or_default(),
+            members: decode_next(rest).unwrap_or_default(),
         })
     }
 
@@ -134,8 +146,9 @@ impl Handshake {
         let bytes = append_serialized(bytes, &(&self.hello, self.versions, &self.advertised));
         let Some(identity_part) = &self.identity_part else { return bytes };
         let bytes = append_serialized(bytes, identity_part);
-        // Peers refuse a handshake that is too long, so drop hosts until it fits. Drop the lowest
-        // node numbers first: peers are least likely to know the newest members.
+        // Peers refuse a handshake that is too long, so drop addresses and then hosts until it fits.
+        // Drop the lowest node numbers first: peers are least likely to know the newest members.
+        let mut members = self.members.clone();
         let mut hosts = self.hosts.clone();
         loop {
             let whole = append_serialized(
@@ -154,7 +167,13 @@ impl Handshake {
                 &(self.reads_probes, self.lacks_quorum, self.data_summary, self.reads_delegations),
             );
             let whole = append_serialized(whole, &(self.digests, self.reads_exact_floats));
-            if whole.len() <= HANDSHAKE_BYTES_MAX || hosts.pop_first().is_none() {
+            let whole = append_serialized(whole, &(self.position, self.seen_position, &members));
+            if whole.len() <= HANDSHAKE_BYTES_MAX {
+                return whole;
+            }
+            if let Some(address) = members.values_mut().find(|address| !address.is_empty()) {
+                address.clear();
+            } else if hosts.pop_first().is_none() {
                 return whole;
             }
         }
@@ -180,6 +199,9 @@ impl Handshake {
         let mut greeting = Greeting::new(node_id_from_number(self.hello.from), self.hello.store.0, cluster, testimony);
         greeting.successor = self.successor;
         greeting.lacks_quorum = self.lacks_quorum;
+        greeting.position = self.position;
+        greeting.seen_position = self.seen_position;
+        greeting.members = self.members.keys().copied().map(node_id_from_number).collect();
         greeting
     }
 
@@ -205,7 +227,12 @@ mod tests {
         let mut bytes = own.encode_into(Vec::new());
         bytes.push(9);
         assert_eq!(Handshake::decode(&bytes).as_ref(), Some(&own), "a later version may append more");
-        let of_0_5 = Handshake { reads_exact_floats: false, ..own.clone() };
+        let of_0_6 = Handshake { position: None, ..own.clone() };
+        bytes.truncate(
+            bytes.len() - append_serialized(Vec::new(), &(own.position, own.seen_position, &own.members)).len(),
+        );
+        assert_eq!(Handshake::decode(&bytes[..bytes.len() - 1]).as_ref(), Some(&of_0_6));
+        let of_0_5 = Handshake { reads_exact_floats: false, ..of_0_6 };
         assert_eq!(Handshake::decode(&bytes[..bytes.len() - 2]).as_ref(), Some(&of_0_5));
         let of_0_4 = Handshake { reads_delegations: false, ..of_0_5 };
         assert_eq!(Handshake::decode(&bytes[..bytes.len() - 5]).as_ref(), Some(&of_0_4));
@@ -224,6 +251,10 @@ mod tests {
         assert_eq!(Handshake::decode(&drafted.encode_into(Vec::new())), Some(drafted));
         let crowded = with_hosts(64).encode_into(Vec::new());
         assert!(crowded.len() <= HANDSHAKE_BYTES_MAX && Handshake::decode(&crowded).unwrap().hosts.contains_key(&63));
+        let members = (0..64).map(|node| (node, "a".repeat(250))).collect();
+        let crowded = Handshake { members, ..own.clone() }.encode_into(Vec::new());
+        let members = Handshake::decode(&crowded).unwrap().members;
+        assert!(crowded.len() <= HANDSHAKE_BYTES_MAX && members.len() == 64 && !members[&63].is_empty());
         for verdict in [Ok(()), Err(Rejection::Store(1))] {
             let answer = Handshake::encode_verdict_and_handshake(&verdict, Some(&own));
             let (released, _) = postcard::take_from_bytes::<Result<Hello, Rejection>>(&answer).unwrap();

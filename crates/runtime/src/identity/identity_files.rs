@@ -39,14 +39,14 @@ fn disk_id_in_peers_file(holder: Holder) -> StoreId {
     holder.store().map_or(if holder == Holder::Any { WILDCARD_DISK_ID } else { AWAITING_REPLACEMENT_DISK_ID }, StoreId)
 }
 
-fn checksum(content: &impl Serialize) -> String {
+pub(super) fn checksum(content: &impl Serialize) -> String {
     format!(
         "{:08x}",
         crc32fast::hash(&serde_json::to_vec(content).expect("an identity file should be serializable as JSON"))
     )
 }
 
-fn verify_checksum(stored: &str, content: &impl Serialize) -> Result<(), String> {
+pub(super) fn verify_checksum(stored: &str, content: &impl Serialize) -> Result<(), String> {
     let sum = checksum(content);
     if stored == sum {
         Ok(())

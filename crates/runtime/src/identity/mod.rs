@@ -10,6 +10,7 @@ pub(crate) mod handshake;
 pub(crate) mod identity_files;
 pub(crate) mod other_clusters;
 pub mod pins;
+pub(crate) mod positions_file;
 pub mod predecessors;
 pub(crate) mod refused_stores;
 pub(crate) mod roster;

@@ -6,6 +6,7 @@
 
 use super::explanation;
 use super::identity_files::{IdentityContent, IdentityFiles, binary_version};
+use super::positions_file::{POSITIONS_FILE, PositionsFile};
 use super::predecessors::PredecessorFile;
 use super::refused_stores::DiskRefusals;
 use crate::errors::Failure;
@@ -20,7 +21,7 @@ use crate::util::mutex::Mutex;
 use crate::wire::versions::PeerVersions;
 use paxos_model::identity::repair::Request;
 use paxos_model::identity::succession::Predecessors;
-use paxos_model::identity::{Fence, Greeting, History, Holder, Identity, Opened, Record, Refusal, View};
+use paxos_model::identity::{Fence, Greeting, History, Holder, Identity, Opened, Position, Record, Refusal, View};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -73,8 +74,14 @@ impl IdentityState {
     pub(crate) fn edit_record<T>(&mut self, change: impl FnOnce(&mut Record) -> T) -> T {
         let mut record = self.identity.record().clone();
         let result = change(&mut record);
-        self.identity = Identity::start(node_id_from_number(self.node), record, None);
+        self.start_identity(record, None);
         result
+    }
+
+    /// Rebuilds `self.identity` from `record`, for the start with the random number `run`.
+    fn start_identity(&mut self, record: Record, run: Option<u64>) {
+        let positions = self.identity.seen_positions().clone();
+        self.identity = Identity::start(node_id_from_number(self.node), record, run).with_seen_positions(positions);
     }
 
     /// Whether the identity record has an unsaved change that is needed to keep a replacement disk
@@ -113,6 +120,8 @@ pub struct Pins {
     /// The identity files, or `None` if nothing is saved to disk. The mutex is held while the files
     /// are written. Code that needs both mutexes must lock `files` before `state`.
     files: Option<Mutex<IdentityFiles>>,
+    /// Like `files`, for the peers' positions.
+    positions_file: Option<Mutex<PositionsFile>>,
     state: Mutex<IdentityState>,
     /// The state of the replica, as far as the identity checks need it. Unset until the replica
     /// runs.
@@ -156,6 +165,10 @@ pub struct Pins {
     pub(crate) source: Option<IpAddr>,
     /// Whether the store was created by restoring a snapshot: see [`View::is_restored`].
     pub(crate) is_restored: bool,
+    /// See [`View::bootstraps_with_majority`].
+    pub(crate) bootstraps_with_majority: bool,
+    /// For each peer that this node dials, whether the first attempt has ended.
+    pub(crate) first_dials: watch::Sender<BTreeMap<u64, bool>>,
     /// Keeps a node that was restored from a snapshot from voting before its first handshakes have
     /// finished. Such a node waits briefly at startup. Each handshake that it begins during the
     /// wait holds the read lock, and the task that ends the wait must first take the write lock.
@@ -223,9 +236,13 @@ impl Pins {
         let mut files = directory.map(IdentityFiles::new);
         let saved =
             files.as_mut().map_or_else(|| Ok(IdentityContent::default()), |files| files.open(nodes, used, in_log))?;
-        let identity = Identity::start(node_id_from_number(0), saved.record.clone(), None);
+        let positions_file = directory.map(PositionsFile::open);
+        let positions = positions_file.as_ref().map_or_default(|file| file.saved().clone());
+        let identity =
+            Identity::start(node_id_from_number(0), saved.record.clone(), None).with_seen_positions(positions);
         Ok(Pins {
             files: files.map(Mutex::new),
+            positions_file: positions_file.map(Mutex::new),
             state: Mutex::new(IdentityState {
                 identity,
                 node: 0,
@@ -250,6 +267,8 @@ impl Pins {
             tls: None,
             source: None,
             is_restored: false,
+            bootstraps_with_majority: false,
+            first_dials: watch::Sender::default(),
             initial_handshakes: Default::default(),
         })
     }
@@ -326,7 +345,7 @@ impl Pins {
             }
             let before = state.identity.clone();
             let run = self.files.as_ref().map(|_| rand::random());
-            state.identity = Identity::start(node_id_from_number(node), before.record().clone(), run);
+            state.start_identity(before.record().clone(), run);
             before
         };
         if let Err(error) = self.save_identity_if_changed() {
@@ -365,6 +384,7 @@ impl Pins {
         view.file = node_count as usize;
         let mut view = self.view.get().map_or(view, |view| view.borrow().clone());
         view.is_restored = self.is_restored;
+        view.bootstraps_with_majority = self.bootstraps_with_majority;
         let before = state.identity.clone();
         state.identity.observe(&view);
         let result = rule(&mut state.identity, &view);
@@ -426,8 +446,13 @@ impl Pins {
             )
             .map(Arc::from),
             is_removed: identity.record().fence == Some(Fence::Removed),
+            awaited: identity.awaited_members(view),
         };
         self.admission.send_if_modified(|known| {
+            if known.awaited != admission.awaited {
+                // Each step of a bootstrap reaches the peers only in a new handshake.
+                self.arrivals.signal_all();
+            }
             match (&known.fenced, &admission.fenced) {
                 // Log nothing if this node was removed from the cluster, because the node loop
                 // already logs that.
@@ -475,6 +500,37 @@ impl Pins {
             self.lock().saved = content;
         }
         Ok(())
+    }
+
+    /// Records the `position` that a peer reports on the connection that began with the handshake
+    /// `peer`.
+    pub(crate) fn record_position(&self, peer: &Greeting, position: Position) {
+        self.lock().identity.record_position(peer, position);
+    }
+
+    /// Writes and syncs the peers' positions, if they have changed since the last save. A failure,
+    /// as on a full disk, is only logged, because the node can run without that file.
+    pub(crate) fn save_positions(&self) {
+        let Some(mut file) = self.positions_file.as_ref().map(|file| file.lock()) else { return };
+        let positions = self.lock().identity.seen_positions().clone();
+        if let Err(error) = file.save(positions) {
+            let why = format_args!("{POSITIONS_FILE} cannot be written: {error}");
+            log_throttle::warn("cannot save how far the peers' disks have got", "positions", why);
+        }
+    }
+
+    /// If this node has an empty disk and waits for the other initial members, returns a message
+    /// that names them, and says what to do.
+    pub fn explain_bootstrap_wait(&self) -> Option<String> {
+        let awaited = self.admission.borrow().awaited.clone()?;
+        let has_recorded_peers = !self.lock().identity.record().pins.is_empty();
+        let setup = self.refused.node_setup_for_error_advice(self.roster.own_node_id());
+        Some(explanation::explain_bootstrap_wait(&awaited, has_recorded_peers, setup))
+    }
+
+    /// Whether this node waits for some initial members, although a majority of them runs.
+    pub fn waits_beside_a_majority(&self) -> bool {
+        self.admission.borrow().awaited.as_ref().is_some_and(|awaited| awaited.is_majority_present)
     }
 
     /// Whether the identity record has changes that are not saved to disk yet.

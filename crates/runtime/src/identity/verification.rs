@@ -12,13 +12,15 @@ use super::pins::{Pins, node_id_from_number, now_ms};
 use super::refused_stores::RefusalReason;
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::{Handshake, HandshakeIdentity};
+use crate::identity::roster::HandshakeAdvertisement;
 use crate::machine::DataSummary;
 use crate::storage::identity::StoreId;
 use crate::wire::codec::{Hello, PROTOCOL};
 use crate::wire::rejection::Rejection;
 use crate::wire::versions::Versions;
 use paxos_model::identity::Abandoned;
-use paxos_model::identity::{Contact, Greeting, History, Refusal};
+use paxos_model::identity::{Contact, Greeting, History, Holder, Known, Refusal};
+use paxos_model::replica::registration::TEXT_MAX;
 use stateright::actor::Id;
 
 /// The maximum number of peers whose last handshake is remembered. The limit is needed because a
@@ -73,12 +75,23 @@ impl AddressBook {
     pub(crate) fn build_handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
         pins.set_own_node_and_disk_id(self.me.from, self.me.store);
         let connected = pins.versions.levels().into_keys().map(node_id_from_number);
-        let (greeting, lacks_quorum) = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
+        let (mut greeting, lacks_quorum) = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
             (
                 identity.greet(node_id_from_number(peer), contact, view),
                 identity.lacks_quorum(node_id_from_number(peer), connected, view),
             )
         });
+        // An empty peer takes part once all members have recorded its disk. So a record that a crash
+        // could lose must not be reported.
+        if let Some(evidence) = &mut greeting.testimony
+            && matches!(evidence.of_receiver, Known::Pinned { holder: Holder::Met(_), .. })
+            && pins.lock().has_unsaved_changes_for_peer(node_id_from_number(peer))
+        {
+            evidence.of_receiver = Known::Nothing;
+        }
+        let members = greeting.members.iter().map(|node| usize::from(*node) as u64);
+        let members =
+            members.map(|node| (node, pins.roster.addresses_of(node, self).into_iter().next().unwrap_or_default()));
         let abandoned = pins.roster.known.borrow().dialing.told();
         Handshake {
             hello: Hello { to: peer, ..self.me.clone() },
@@ -102,6 +115,9 @@ impl AddressBook {
             data_summary: pins.data_summary(),
             predecessors: pins.predecessors_to_advertise(),
             initial_members_digest: pins.roster.initial_members_digest(),
+            position: greeting.position,
+            seen_position: greeting.seen_position,
+            members: members.collect(),
         }
     }
 
@@ -151,6 +167,9 @@ impl AddressBook {
         if let Some(record) = pins.lock().identity.successor(&greeting, now_ms()) {
             pins.successor.send_replace(Some(record));
         }
+        if checked == Err(Refusal::Bootstrapping) {
+            self.learn_addresses_of_members(peer, pins);
+        }
         pins.apply_admission_decision(&greeting, checked)?;
         pins.refused.clear_refusal(hello.from);
         pins.refused.other_clusters.forget_node_at_address(&advertised.address);
@@ -182,6 +201,19 @@ impl AddressBook {
                 .update_capabilities(hello.from, |it| it.snapshot_every_max = Some(advertised.snapshot_every_max));
         }
         Ok(())
+    }
+
+    /// Makes this node, which starts late with an empty disk, dial the members that `peer` lists.
+    /// Those that have joined since the bootstrap are not in its configuration.
+    fn learn_addresses_of_members(&self, peer: &Handshake, pins: &Pins) {
+        pins.roster.record_certificate_hosts(peer.advertised.since, &peer.hosts);
+        for (node, address) in &peer.members {
+            if *node != self.me.from && address.len() <= TEXT_MAX {
+                let cluster_id = peer.advertised.cluster_id;
+                let reported = HandshakeAdvertisement { address: address.clone(), cluster_id, ..Default::default() };
+                pins.roster.record_advertised_address(*node, &reported, self);
+            }
+        }
     }
 
     /// Checks whether this node would admit `peer` now, without recording anything about it.

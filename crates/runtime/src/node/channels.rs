@@ -7,7 +7,7 @@ use crate::RequestOf;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use crossbeam_channel::Receiver;
-use paxos_model::identity::{Participation, View};
+use paxos_model::identity::{AwaitedMembers, Participation, View};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::{State, executor::Executor, settings::Settings};
@@ -86,6 +86,8 @@ pub(crate) struct ParticipationStatus {
     /// Whether the node refuses to vote and to serve clients because its data does not fit in its
     /// memory.
     pub(crate) is_too_small: bool,
+    /// The members for which the node waits, because its disk is empty.
+    pub(crate) awaited: Option<AwaitedMembers>,
 }
 
 impl ParticipationStatus {
@@ -93,7 +95,7 @@ impl ParticipationStatus {
     /// votes nor serves clients.
     pub(crate) fn for_insufficient_memory() -> ParticipationStatus {
         let fenced = Some(INSUFFICIENT_MEMORY_MESSAGE.into());
-        ParticipationStatus { participation: Participation::Excluded, fenced, is_removed: false, is_too_small: true }
+        ParticipationStatus { participation: Participation::Excluded, fenced, is_too_small: true, ..Default::default() }
     }
 }
 

@@ -89,7 +89,8 @@ impl<M: Hosted> SideFrame<M> {
         match self {
             SideFrame::Probe(probe) => {
                 let body = append_encoded(probe, vec![LINK_PROBE_FRAME_TAG]);
-                probe.log.iter().fold(body, |body, log| append_encoded(log, body))
+                let Some(log) = &probe.log else { return body };
+                probe.position.iter().fold(append_encoded(log, body), |body, position| append_encoded(position, body))
             }
             SideFrame::Delegation(delegation) => append_encoded(delegation, vec![DELEGATION_FRAME_TAG]),
             SideFrame::Lease(message) => append_encoded(message, vec![LEASE_FRAME_TAG]),
@@ -104,7 +105,8 @@ impl<M: Hosted> SideFrame<M> {
         match tag {
             LINK_PROBE_FRAME_TAG => {
                 let (probe, rest) = postcard::take_from_bytes(payload).ok()?;
-                Some(SideFrame::Probe(Probe { log: postcard::from_bytes(rest).ok(), ..probe }))
+                let Ok((log, rest)) = postcard::take_from_bytes(rest) else { return Some(SideFrame::Probe(probe)) };
+                Some(SideFrame::Probe(Probe { log: Some(log), position: postcard::from_bytes(rest).ok(), ..probe }))
             }
             DELEGATION_FRAME_TAG if body.len() <= DELEGATION_MESSAGE_BYTES_MAX => {
                 decode_delegation_message::<M>(payload).map(SideFrame::Delegation)
@@ -141,6 +143,7 @@ mod tests {
     use super::*;
     use crate::node::flow::probe::{DiskSpeed, Micros, NodeLoad, PeerRole};
     use crate::wire::codec;
+    use paxos_model::identity::Position;
     use paxos_model::mvcc::delegation::ForwardedLeaseRenewals;
     use paxos_model::mvcc::lease_quorum::{Membership, Verdict};
     use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
@@ -173,6 +176,7 @@ mod tests {
                 writes_max: 18,
             },
             log: None,
+            position: None,
         })
     }
 
@@ -272,6 +276,11 @@ mod tests {
         assert_eq!(Probe { log: None, ..probe }, older);
         assert_eq!(SideFrame::<Mvcc>::Probe(probe).encode(), bytes);
         assert_eq!(SideFrame::<Mvcc>::decode(&[&bytes[..], &[1]].concat()), Some(SideFrame::Probe(probe)));
+
+        let position = Position { promised: Ballot { round: 21, node: 2.into() }, decided: 22, filled: 23 };
+        let with_position = SideFrame::<Mvcc>::Probe(Probe { position: Some(position), ..probe });
+        assert_eq!(with_position.encode(), [&bytes[..], &[21, 2, 22, 23]].concat());
+        assert_eq!(SideFrame::decode(&with_position.encode()), Some(with_position));
     }
 
     #[test]

@@ -59,6 +59,9 @@ pub struct ServingOptions {
     /// A digest of the list of initial members. All initial members must have the same digest. The
     /// value 0 matches any digest.
     pub initial_members_digest: u64,
+    /// Whether an empty data directory bootstraps a cluster with a majority of the initial members,
+    /// instead of waiting for all of them.
+    pub bootstraps_with_majority: bool,
     /// The name and the peer address of each member, as given by the flags with which this process
     /// was started.
     pub named_peers: Vec<NamedPeer>,

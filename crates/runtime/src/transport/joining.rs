@@ -12,7 +12,6 @@ use crate::tls::{self, MaybeTlsStream, Tls};
 use crate::wire::codec::Seal;
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read_frame, write_frame};
 use futures_util::future::{join_all, select_all};
-use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt, stream};
 use paxos_certificates::tls_errors::describe_io_error;
 use paxos_model::identity::JoinAnswer;
@@ -322,56 +321,4 @@ async fn answer_join_requests_before_start(
         })
         .await;
     format!("cannot accept connections at this node's peer address {own}")
-}
-
-/// Asks each of the other initial `members` whether this node may take part in a bootstrap, and
-/// waits until all have answered. Returns true if each of them either has no cluster yet, or has
-/// bootstrapped and is still waiting for this node. Returns false as soon as one answers otherwise.
-///
-/// `own` is this node's peer address. While it asks, the node answers the other members on its
-/// `listeners`. A result of false prevents the bootstrap, but true does not bypass any check: the
-/// rules of [`paxos_model::identity`] still apply.
-pub async fn all_members_allow_bootstrap(
-    members: &[String],
-    own: &str,
-    listeners: &Listeners,
-    initial_member: InitialMemberId,
-    config: &Options,
-) -> Result<bool, String> {
-    let tls = load_peer_tls(config, own)?;
-    let is_new_to = async |member: &String| {
-        // First ask the member to look up its own address. An answer of `Unknown` shows that the
-        // member does not belong to a cluster yet.
-        let of_itself =
-            send_join_request(member, JoinRequest::anonymous(member), tls.as_ref(), config).await?.join_answer;
-        let response = send_join_request(member, JoinRequest::new(own, initial_member), tls.as_ref(), config).await?;
-        Ok(match response.join_answer {
-            // The others have already bootstrapped, and are waiting for this node.
-            JoinAnswer::Unmet { .. } => true,
-            JoinAnswer::Unknown => of_itself == JoinAnswer::Unknown,
-            JoinAnswer::Taken(_) | JoinAnswer::Open(..) => false,
-        })
-    };
-    let until_answered = async |member: &String| {
-        let mut logged = String::new();
-        loop {
-            let answer: Result<bool, String> = timeout(JOIN_TIMEOUT / 4, is_new_to(member))
-                .await
-                .unwrap_or_else(|_| Err("the join request got no answer in time".into()));
-            match answer {
-                Ok(is_new) => return is_new,
-                Err(why) if why != logged => {
-                    tracing::warn!(member, why, "the bootstrap waits until every initial member answers");
-                    logged = why;
-                }
-                Err(_) => {}
-            }
-            sleep(JOIN_RETRY_INTERVAL).await;
-        }
-    };
-    let answers = FuturesUnordered::from_iter(members.iter().map(until_answered));
-    tokio::select! {
-        is_new = answers.all(std::future::ready) => Ok(is_new),
-        why = answer_join_requests_before_start(own, listeners, config, tls.as_ref()) => Err(why),
-    }
 }

@@ -105,11 +105,14 @@ async fn run_peer_sender(
         group::labels_with_group(&[("node", &own), ("peer", &peer)])
     );
     failures.increment(0);
+    pins.first_dials.send_modify(|dials| _ = dials.insert(node, false));
     loop {
         let call = DialTarget { node, address: &address, is_probe: false };
         let time = answer_timeout + HANDSHAKE_TIMEOUT_ROUND_TRIPS * links.round_trip(node_id_from_number(node));
         let dialed_at = Instant::now();
-        let (why, moved_to) = match dial(call, &mut name, reached_at, time, &book, &pins).await {
+        let dialed = dial(call, &mut name, reached_at, time, &book, &pins).await;
+        pins.first_dials.send_if_modified(|dials| dials.insert(node, true) != Some(true));
+        let (why, moved_to) = match dialed {
             Ok(PeerConnection { stream, peer, at, failed }) => {
                 answer_timeout = INITIAL_HANDSHAKE_REPLY_TIMEOUT;
                 reasons.mark_connected();
@@ -454,6 +457,7 @@ async fn receive_frames<M: Hosted>(
     let seal = Seal::of(&handshake.hello);
     let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
     let links = to.upgrade()?.node.links.clone();
+    let greeting = handshake.to_identity_greeting();
     let mut body = Vec::new();
     let received_bytes = metrics::counter!("paxos_peer_received_bytes_total", group::labels_with_group(&[]));
     let mut stream = BufReader::with_capacity(WRITE_BATCH_BYTES, stream);
@@ -473,7 +477,7 @@ async fn receive_frames<M: Hosted>(
         // it applied the new settings, so it must be checked against them.
         if log.has_changed().unwrap_or(false) {
             log.mark_unchanged();
-            if let Err(refused) = book.check_peer_without_recording(&handshake.to_identity_greeting(), &pins) {
+            if let Err(refused) = book.check_peer_without_recording(&greeting, &pins) {
                 return Some(Err(refused));
             }
         }
@@ -492,6 +496,9 @@ async fn receive_frames<M: Hosted>(
         if let Some(frame) = SideFrame::<M>::decode(&body) {
             match frame {
                 SideFrame::Probe(probe) => {
+                    if let Some(position) = probe.position {
+                        pins.record_position(&greeting, position);
+                    }
                     links.record_probe(node_id_from_number(peer), probe, Instant::now().into_std())
                 }
                 SideFrame::Delegation(delegation) => {
@@ -563,12 +570,9 @@ async fn accept_handshake(
     };
     if let Some(question) = joining::decode_join_request(&hello) {
         let address = &question.address;
-        // A join request normally names the sender's address, which its certificate must cover. The
-        // exception is an initial member that only asks whether this node already has a cluster:
-        // that request names this node's address.
-        let asks_about_this_node = *address == pins.roster.own_address();
+        // A join request names the sender's address, which its certificate must cover.
         let host = split_host_port(address).map(|(host, _)| host);
-        if !asks_about_this_node && !certifies_host(&stream, address) && !certifies_source_address(host).await {
+        if !certifies_host(&stream, address) && !certifies_source_address(host).await {
             return Err(DropReason {
                 label: "certificate",
                 why: format!("the remote node asks to join at {address:?}, which its certificate does not name"),
@@ -661,7 +665,8 @@ async fn accept_handshake(
     });
     let is_relative = have_common_ancestor_cluster(&hello.cluster, &book.me.cluster)
         && (is_certified || certifies_host(&stream, &peer.advertised.address));
-    if is_relative && checked.is_err() {
+    let is_bootstrapping = matches!(checked, Err(HandshakeRefusal::Store(Refusal::Bootstrapping)));
+    if is_relative && checked.is_err() && !is_bootstrapping {
         pins.record_peer_of_other_cluster(&peer);
     }
     let own = match &checked {
@@ -679,6 +684,10 @@ async fn accept_handshake(
         Err(_) => None,
     };
     let answered = write_frame(&mut stream, &Handshake::encode_verdict_and_handshake(&verdict, own.as_ref())).await;
+    if is_bootstrapping {
+        // This is a step of every first start, and no fault of the peer.
+        return answered.map(|()| None).map_err(fault);
+    }
     checked.map_err(|refused| DropReason {
         label: refused.to_rejection(hello).name(),
         why: book.explain_refusal(&refused, hello, pins),

@@ -123,6 +123,7 @@ pub(crate) async fn receive_datagrams<M: Hosted>(
     pins: Arc<Pins>,
     node: NodeHandle<M>,
 ) {
+    pins.roster.wait_until_log_applied().await;
     let mut buffer = vec![0; RECEIVED_DATAGRAM_BYTES_MAX];
     let received = metrics::counter!("paxos_peer_received_bytes_total", group::labels_with_group(&[]));
     loop {

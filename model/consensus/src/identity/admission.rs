@@ -3,7 +3,7 @@
 //! A node records a member's disk ID at first contact, or when the log registers the disk. That
 //! record is a [`Pin`]. Only a later registration or the operator changes it: see `replacement.rs`.
 
-use super::{Contact, Greeting, History, Identity, Known, Runs, Standing, StoreNumber, Testimony, View};
+use super::{Contact, Fence, Greeting, History, Identity, Known, Runs, Standing, StoreNumber, Testimony, View};
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -89,8 +89,8 @@ pub enum Refusal {
     OtherStore,
     /// The peer has a replacement disk, which is not safe to admit yet.
     NotAdmittedYet,
-    /// The peer runs on a copy of its disk: the original has run since the copy was taken, or runs
-    /// now.
+    /// The peer runs on a copy of its disk: the original has restarted or stored more since the
+    /// copy was taken, or runs now.
     Copy,
     /// A copy of the peer's disk has taken the peer's place while the peer was running.
     Displaced,
@@ -103,6 +103,8 @@ pub enum Refusal {
     /// This node has a replacement disk, and the peer lacks slots in which the lost disk may have
     /// voted.
     BelowFloor,
+    /// This node has an empty disk, and not all initial members have recorded it yet.
+    Bootstrapping,
 }
 
 impl Identity {
@@ -110,7 +112,12 @@ impl Identity {
     /// connection.
     pub fn meet(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
         self.handle_peer_report_on_own_disk(peer, contact, view);
-        self.admit(peer, contact, view)
+        self.admit(peer, contact, view)?;
+        if self.has_own_disk_gone_back(peer, view) {
+            self.set_fence(Some(Fence::Copy { witness: peer.node }));
+            return Err(Refusal::Excluded);
+        }
+        Ok(())
     }
 
     /// Handles the reply of a peer that this node has dialed: its handshake message, and whether it
@@ -164,7 +171,16 @@ impl Identity {
         if let Some(pin) = self.record.pins.get(&peer.node) {
             pin.check_peer_disk(peer, contact, view)?;
         }
+        if self.has_peer_gone_back(peer) {
+            return Err(Refusal::Copy);
+        }
         self.check_exclusion_and_log_length(peer)?;
+        if self.awaits_members(view) {
+            self.continue_bootstrap(peer, view);
+            if self.awaits_members(view) {
+                return Err(Refusal::Bootstrapping);
+            }
+        }
         // Record the disk IDs of known members only. The log may later assign an unknown node
         // number to a different disk.
         if standing == Standing::Member {
@@ -172,6 +188,9 @@ impl Identity {
         }
         if let (Some(pin), Some(evidence)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
             pin.record_peer_disk_report(evidence);
+        }
+        if let Some(position) = peer.position {
+            self.record_position(peer, position);
         }
         Ok(())
     }

@@ -40,7 +40,8 @@ pub enum Fence {
         /// The node of the existing cluster that revealed the conflict.
         witness: Id,
     },
-    /// The node was started on a copy of its data directory instead of the original.
+    /// The node runs on a copy of its data directory instead of the original. A volume that was
+    /// reverted to a snapshot is such a copy.
     Copy {
         /// The peer that detected the copy. That peer was connected to this node earlier, when the
         /// node ran on the original disk.

@@ -1,7 +1,7 @@
 //! The messages that two nodes exchange in a handshake. Older releases must be able to decode them,
 //! so fields and variants may only be added at the end.
 
-use super::{History, Holder, Identity, Origin, Runs, Standing, StoreNumber, View};
+use super::{History, Holder, Identity, Origin, Position, Runs, SeenPosition, Standing, StoreNumber, View};
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -25,12 +25,34 @@ pub struct Greeting {
     /// sender is connected to. Earlier releases do not send this field.
     #[doc(hidden)]
     pub lacks_quorum: bool,
+    /// How far the sender's disk has got. Releases up to 0.6 do not report that.
+    pub position: Option<Position>,
+    /// The furthest position that the receiver has reported to the sender.
+    pub seen_position: Option<SeenPosition>,
+    /// The members in the sender's log, if that log has no disk for the receiver. The receiver may
+    /// then be an initial member that starts late, and must ask all of them. Otherwise empty.
+    pub members: Vec<Id>,
 }
 
 impl Greeting {
     /// Builds a handshake message from the fields that were received.
     pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, testimony: Option<Testimony>) -> Greeting {
-        Greeting { node, store, cluster, testimony, successor: None, lacks_quorum: false }
+        Greeting {
+            node,
+            store,
+            cluster,
+            testimony,
+            successor: None,
+            lacks_quorum: false,
+            position: None,
+            seen_position: None,
+            members: Vec::new(),
+        }
+    }
+
+    /// The random number of the start in which the sender made this handshake.
+    pub(super) fn run(&self) -> Option<u64> {
+        self.testimony.as_ref()?.runs.latest()
     }
 }
 
@@ -125,7 +147,16 @@ impl Identity {
             pinned_created: record.pins.get(&peer).map_or(0, |pin| pin.created),
             is_at_its_address: contact.is_at_its_address,
         };
-        let greeting = Greeting::new(self.node, record.store, record.cluster, Some(testimony));
-        Greeting { successor: self.requested_replacement_disk_id(), ..greeting }
+        let members = match (&view.settings, view.registered_disk_id(peer)) {
+            (Some(settings), None) => settings.latest().members.keys().copied().collect(),
+            _ => Vec::new(),
+        };
+        Greeting {
+            successor: self.requested_replacement_disk_id(),
+            position: Some(view.position),
+            seen_position: self.seen_position(peer),
+            members,
+            ..Greeting::new(self.node, record.store, record.cluster, Some(testimony))
+        }
     }
 }

@@ -28,11 +28,13 @@
 //!
 //! # An example
 //!
-//! 1. Nodes 0, 1 and 2 bootstrap a cluster. Each saves the disk IDs of the others (a [`Pin`] for
-//!    each peer), and refuses any other disk under those numbers (`admission.rs`). From feature
-//!    level 1 on, the log also *registers* each member's disk ID.
+//! 1. Nodes 0, 1 and 2 start with empty disks. They bootstrap a cluster once each has saved the
+//!    disk IDs of all others (`bootstrap.rs`), a [`Pin`] for each peer. Each refuses any other disk
+//!    under those numbers (`admission.rs`). From feature level 1 on, the log also *registers* each
+//!    member's disk ID.
 //! 2. Node 2 loses its disk, and restarts with a new disk ID. That looks like a first start
-//!    (`opening.rs`), so the node listens for a while before it bootstraps (`participation.rs`).
+//!    (`opening.rs`), so the node waits for all other initial members. It also listens for a while
+//!    for members that have joined later (`participation.rs`).
 //! 3. Node 0 dials node 2. Its handshake says which disk ID it has recorded for that number
 //!    (`handshake.rs`). Node 2 sees that this is another disk, and fences itself (`fencing.rs`).
 //! 4. The operator declares the old disk lost. The cluster admits the new one, with a *floor*: the
@@ -42,13 +44,14 @@
 //! cluster only pause where an empty disk would be fenced (`pausing.rs`). Feature level 0 has
 //! further rules (`legacy.rs`).
 //!
-//! A damaged disk whose [`Record`] is intact is replaced without the operator (`repair.rs`). A
-//! cluster that `node recover` has replaced is fenced (`succession.rs`). A new member that was
-//! given no node number asks for it (`joining.rs`).
+//! A damaged or reverted disk whose [`Record`] is intact is replaced without the operator
+//! (`repair.rs`). A cluster that `node recover` has replaced is fenced (`succession.rs`). A new
+//! member that was given no node number asks for it (`joining.rs`).
 //!
 //! A copy of a disk has the same disk ID as the original. So each start also gets a random number,
-//! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`). If a whole
-//! cluster is copied to new addresses, it does not dial the original (`dialing.rs`).
+//! a *run*, and peers refuse a disk that lacks the last run they saw (`runs.rs`), or a promise or
+//! vote that it has reported (`position.rs`). If a whole cluster is copied to new addresses, it
+//! does not dial the original (`dialing.rs`).
 //!
 //! # What the runtime does
 //!
@@ -65,20 +68,22 @@
 //!    peer's disk ID, [`Pin::floor`] and [`Record::floor`] are synced. It waits at most 250 ms for
 //!    the sync of a peer's recent starts ([`Runs`]), so that a full or hanging disk does not
 //!    isolate the node.
+//! 6. It reports the node's synced [`Position`] on each connection from time to time, passes such
+//!    reports to [`Identity::record_position`], and saves [`Identity::seen_positions`] lazily.
 //!
 //! # What cannot be detected
 //!
 //! A *witness* is a node that has voted or decided, and has recorded the ID of the lost disk.
 //!
-//! - An empty disk that may bootstrap by itself looks like a first start until it hears a witness.
-//!   A majority of such disks that hears no witness in time serves as a second cluster.
-//! - An old copy looks like the original to a node that has seen no later run. So does a copy that
-//!   was taken while the node ran, unless the original answers. A node that crashes before it has
-//!   synced a peer's run has not seen that run.
+//! - If all initial members have lost their disks, and no witness dials them in time, they serve as
+//!   a second cluster.
+//! - An old copy looks like the original to a node that has seen no later run or position, unless
+//!   the original answers. A node that crashes has not seen what it had not synced.
 //!
 //! `spec/README.md` states the guarantees and their assumptions exactly.
 
 mod admission;
+mod bootstrap;
 mod dialing;
 mod fencing;
 mod handshake;
@@ -89,6 +94,7 @@ pub mod lineage;
 mod opening;
 mod participation;
 mod pausing;
+mod position;
 #[doc(hidden)]
 pub mod repair;
 mod replacement;
@@ -98,6 +104,7 @@ pub mod succession;
 mod view;
 
 pub use admission::{Holder, Pin, Refusal};
+pub use bootstrap::AwaitedMembers;
 pub use dialing::{ABANDONED_MAX, Abandoned, Addresses, Calling};
 pub use fencing::Fence;
 pub use handshake::{Contact, Greeting, Known, Testimony};
@@ -105,11 +112,13 @@ pub use handshake::{Contact, Greeting, Known, Testimony};
 pub use joining::JoinAnswer;
 pub use opening::Opened;
 pub use participation::Participation;
+pub use position::{Position, SeenPosition, SeenPositions};
 pub use replacement::{Step, is_pair};
 pub use runs::Runs;
 pub use view::{History, Standing, View};
 
 use crate::replica::ballot::Slot;
+use bootstrap::Bootstrap;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -122,7 +131,8 @@ pub type StoreNumber = u128;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Origin {
-    /// The node found its data directory empty, and assumed that it starts for the first time.
+    /// The node found its data directory empty. It takes that for a first start once all other
+    /// initial members have recorded the disk: see `bootstrap.rs`.
     Implicit,
     /// The operator initialized the disk for a new cluster.
     Explicit,
@@ -242,6 +252,10 @@ impl Record {
 pub struct Identity {
     node: Id,
     record: Record,
+    seen_positions: SeenPositions,
+    bootstrap: Bootstrap,
+    /// If this node runs on a copy and asks for a repair, the ID of the disk that is to replace it.
+    successor_of_copy: Option<StoreNumber>,
     /// Whether the node has been up for long enough that, if it is a member that lost its disk, the
     /// other members would have dialed it by now.
     has_waited_for_dials: bool,
@@ -263,7 +277,16 @@ impl Identity {
         if let Some(run) = run {
             record.runs.record_start(run);
         }
-        Identity { node, record, has_waited_for_dials: false, paused_by_peer: None, is_pause_renewed: false }
+        Identity {
+            node,
+            record,
+            seen_positions: SeenPositions::new(),
+            bootstrap: Bootstrap::default(),
+            successor_of_copy: None,
+            has_waited_for_dials: false,
+            paused_by_peer: None,
+            is_pause_renewed: false,
+        }
     }
 
     /// The part of the identity that the node must save.

@@ -1,7 +1,7 @@
 //! Classifies a data directory without `identity.json`. Such a directory is new, or an earlier
 //! release created it.
 
-use super::{History, Origin, Record, StoreNumber};
+use super::{History, Origin, Record, Runs, StoreNumber};
 use crate::machine::StateMachine;
 use crate::replica::durable::Durable;
 
@@ -41,6 +41,10 @@ impl Record {
             return;
         }
         let is_empty = opened.history == History::Blank;
+        if is_empty {
+            // An empty disk has accepted no peer, whatever files were left beside it.
+            self.pins.values_mut().for_each(|pin| pin.runs = Runs::default());
+        }
         let origin = if is_empty && !opened.joins { Origin::Implicit } else { Origin::Existing };
         *self = Record {
             pins: std::mem::take(&mut self.pins),

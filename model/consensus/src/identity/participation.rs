@@ -1,9 +1,10 @@
 //! Decides which inputs reach the replica.
 //!
 //! A node with an empty disk cannot tell whether it starts for the first time or has lost its disk.
-//! Members keep dialing a lost node's address, so before a node bootstraps by itself, it waits for
-//! longer than their dialing interval. That wait is best effort. A node that was told not to
-//! bootstrap need not wait: see [`Origin::Awaiting`].
+//! It asks the other initial members (`bootstrap.rs`), but it does not know the members that have
+//! joined later. Those keep dialing a lost node's address, so before a node bootstraps by itself,
+//! it waits for longer than their dialing interval. That wait is best effort. A node that was told
+//! not to bootstrap need not wait: see [`Origin::Awaiting`].
 
 use super::{History, Identity, Origin, View};
 use crate::machine::Value;
@@ -22,8 +23,9 @@ pub enum Participation {
     /// until it has applied every slot below the given one. Before that, it might use an outdated
     /// membership in which it is a quorum by itself.
     From(Slot),
-    /// The node has an empty disk, and waits for a while in case an existing cluster dials it.
-    /// Until then it takes no part in elections, and so does not bootstrap a cluster.
+    /// The node has an empty disk. It waits for the other initial members, and for a while in case
+    /// an existing cluster dials it. Until then it takes no part in elections, and so does not
+    /// bootstrap a cluster.
     Listening,
     /// The node neither votes nor serves clients.
     Excluded,
@@ -63,10 +65,10 @@ impl Identity {
 
     /// Returns whether this node may now vote, lead and serve clients.
     pub fn participation(&self, view: &View) -> Participation {
+        let is_new = self.record.origin == Origin::Implicit && view.history == History::Blank;
         if self.is_excluded() {
             Participation::Excluded
-        } else if self.record.origin == Origin::Implicit && view.history == History::Blank && !self.has_waited_for_dials
-        {
+        } else if self.awaits_members(view) || is_new && !self.has_waited_for_dials {
             Participation::Listening
         } else if self.record.floor > 0 {
             Participation::From(self.record.floor)

@@ -1,4 +1,7 @@
-//! Replaces a damaged disk under its node number, without an operator.
+//! Replaces a damaged or reverted disk under its node number, without an operator.
+//!
+//! A disk counts as *reverted* if it is fenced as a copy, runs at the member's address, and the
+//! original does not answer. It is repaired like a damaged one.
 //!
 //! 1. A node finds its data damaged, but its [`Record`] intact. It stays up, fenced, and changes no
 //!    file. Its handshakes report its disk ID, its runs, and a random ID for the replacement disk,
@@ -26,8 +29,6 @@ use crate::replica::registration::Promotion;
 use crate::replica::settings::Settings;
 use stateright::actor::Id;
 
-/// The first feature level that supports automatic repairs.
-const REPAIR_FEATURE_LEVEL_MIN: u32 = 3;
 /// The minimum number of voters for a repair. With fewer, the other voters do not form a quorum.
 const REPAIR_VOTERS_MIN: usize = 3;
 
@@ -49,7 +50,7 @@ pub struct Damage {
 
 /// Why a damaged node does not ask for a repair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs, reason = "`Identity::start_damaged` lists the condition for each variant")]
+#[allow(missing_docs, reason = "`check_obstacles` lists the condition for each variant")]
 pub enum RepairObstacle {
     TurnedOff,
     Fenced,
@@ -85,27 +86,28 @@ impl Identity {
         damage: Damage,
         random: u64,
     ) -> Result<Identity, RepairObstacle> {
-        let obstacles = [
-            (!damage.may_repair, RepairObstacle::TurnedOff),
-            // `pins` holds the disk IDs of peers only. If it has an entry for this node's own
-            // number, the data directory belongs to another node.
-            (record.fence.is_some() || record.pins.contains_key(&node), RepairObstacle::Fenced),
-            (damage.has_files_aside, RepairObstacle::FilesAside),
-            (!record.is_repairable, RepairObstacle::Unsupported),
-            (damage.is_new_version, RepairObstacle::NewVersion),
-            (!damage.second_store_fits, RepairObstacle::NoSpace),
-        ];
-        if let Some((_, why)) = obstacles.into_iter().find(|(applies, _)| *applies) {
-            return Err(why);
-        }
+        check_obstacles(node, &record, record.fence.is_some(), damage)?;
         record.fence = Some(Fence::Damaged { successor: replacement_disk_id(&record.runs, random) });
         Ok(Identity::start(node, record, None))
     }
 
-    /// The ID that this damaged node has chosen for its replacement disk.
+    /// Lets this running node, which is fenced as a copy, ask its peers for a repair. The ID of the
+    /// replacement disk is derived from `random`.
+    pub fn ask_for_repair_of_copy(&mut self, damage: Damage, random: u64) -> Result<(), RepairObstacle> {
+        let is_copy = matches!(self.record.fence, Some(Fence::Copy { .. }));
+        // A peer has detected the copy, so the checks of a new version cannot be at fault.
+        check_obstacles(self.node, &self.record, !is_copy, Damage { is_new_version: false, ..damage })?;
+        self.successor_of_copy = Some(replacement_disk_id(&self.record.runs, random));
+        Ok(())
+    }
+
+    /// The ID that this node has chosen for its replacement disk, if it asks for a repair.
     pub(super) fn requested_replacement_disk_id(&self) -> Option<StoreNumber> {
-        let Some(Fence::Damaged { successor }) = self.record.fence else { return None };
-        Some(successor)
+        match self.record.fence? {
+            Fence::Damaged { successor } => Some(successor),
+            Fence::Copy { .. } => self.successor_of_copy,
+            _ => None,
+        }
     }
 
     /// Returns the identity record to write to this damaged node's replacement disk, if the
@@ -130,15 +132,14 @@ impl Identity {
         let runs = &peer.testimony.as_ref()?.runs;
         let pin = self.record.pins.get(&peer.node)?;
         let registered = view.registered_disk_id(peer.node)?;
-        let is_member = registered == peer.store && runs.can_continue_history(&pin.runs);
         // The log may register a replacement disk that was never created, because the peer
         // restarted in the middle of an earlier repair.
-        let is_left_over = registered == replacement_disk_id(runs, registered as u64)
+        let is_left_over = runs.contains((registered >> 64) as u64)
             && registered != successor
             && pin.runs.latest().is_none()
             && !settings.latest().is_voter(peer.node);
         let learners_awaiting_promotion = learners_awaiting_promotion(settings);
-        let agrees = (is_member || is_left_over)
+        let agrees = (registered == peer.store || is_left_over)
             && self.is_peer_in_same_cluster(peer)
             // The disk ID recorded for the peer must be the one in the log. It is not if the
             // operator has declared the disk lost, and then no automatic repair is done.
@@ -157,6 +158,22 @@ impl Identity {
     }
 }
 
+/// Fails if node `node` must not ask for a repair. `has_other_fault` says that it is fenced for a
+/// reason that a repair does not remove.
+fn check_obstacles(node: Id, record: &Record, has_other_fault: bool, damage: Damage) -> Result<(), RepairObstacle> {
+    let obstacles = [
+        (!damage.may_repair, RepairObstacle::TurnedOff),
+        // `pins` holds the disk IDs of peers only. If it has an entry for this node's own number,
+        // the data directory belongs to another node.
+        (has_other_fault || record.pins.contains_key(&node), RepairObstacle::Fenced),
+        (damage.has_files_aside, RepairObstacle::FilesAside),
+        (!record.is_repairable, RepairObstacle::Unsupported),
+        (damage.is_new_version, RepairObstacle::NewVersion),
+        (!damage.second_store_fits, RepairObstacle::NoSpace),
+    ];
+    obstacles.into_iter().find(|(applies, _)| *applies).map_or(Ok(()), |(_, why)| Err(why))
+}
+
 /// Computes the ID of a replacement disk. Each start of a node draws a random number, which `runs`
 /// records. The ID's upper 64 bits are that number for the damaged disk's last start, so that peers
 /// can tell which disk is being replaced.
@@ -173,9 +190,8 @@ fn learners_awaiting_promotion(settings: &Settings) -> Vec<Id> {
     waiting.map(|(node, _)| *node).collect()
 }
 
-/// Whether a cluster with these settings supports automatic repairs: it needs a high enough feature
-/// level and enough voters. A node that is being repaired still counts as a voter.
+/// Whether a cluster with these settings supports automatic repairs: it needs enough voters. A node
+/// that is being repaired still counts as a voter.
 pub(super) fn settings_allow_auto_repair(settings: &Settings) -> bool {
-    settings.level >= REPAIR_FEATURE_LEVEL_MIN
-        && settings.latest().voters().count() + learners_awaiting_promotion(settings).len() >= REPAIR_VOTERS_MIN
+    settings.latest().voters().count() + learners_awaiting_promotion(settings).len() >= REPAIR_VOTERS_MIN
 }

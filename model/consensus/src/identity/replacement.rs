@@ -116,6 +116,8 @@ impl Identity {
             let runs = evidence.map(|evidence| evidence.runs.clone()).unwrap_or_default();
             let holder = Holder::Forced(peer.store, runs.latest());
             *pin = Pin { holder, floor: view.stored, lost: pin.lost, runs, created: 0 };
+            // The operator may have forced in a disk that has gone back.
+            self.seen_positions.remove(&peer.node);
         } else if let Some(evidence) = evidence.filter(|_| view.settings.is_none()) {
             self.handle_legacy_evidence(LegacyEvidence::ReplacementClaim(peer, evidence), view);
         }

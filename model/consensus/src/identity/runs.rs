@@ -29,6 +29,11 @@ impl Runs {
         self.recent.last().copied()
     }
 
+    /// Whether `run` is one of the remembered starts.
+    pub(super) fn contains(&self, run: u64) -> bool {
+        self.recent.contains(&run)
+    }
+
     /// Whether this history of node starts can be a continuation of the history `earlier`. That is
     /// true for the original disk, but not for an old copy.
     ///

@@ -1,7 +1,7 @@
 //! The part of the replica's state that decides which peers a node accepts, and whether it may
 //! vote.
 
-use super::StoreNumber;
+use super::{Position, StoreNumber};
 use crate::machine::StateMachine;
 use crate::replica::State;
 use crate::replica::ballot::{Ballot, Slot};
@@ -77,6 +77,11 @@ pub struct View {
     /// Whether the disk holds a vote for an undecided slot, that is, for slot `stored` or a later
     /// one.
     pub has_stored_vote: bool,
+    /// How far the synced state on the disk has got.
+    pub position: Position,
+    /// Whether the operator lets an empty disk bootstrap a cluster without waiting for all initial
+    /// members. The runtime sets this field; [`View::of`] leaves it false.
+    pub bootstraps_with_majority: bool,
     /// Whether the disk was created in order to restore a snapshot. The name of its cluster is then
     /// derived from that snapshot. The runtime sets this field; [`View::of`] leaves it false.
     #[doc(hidden)]
@@ -101,6 +106,8 @@ impl View {
             applied,
             stored: stored.decided,
             has_stored_vote: holds_non_bootstrap_vote(stored),
+            position: Position::of(stored),
+            bootstraps_with_majority: false,
             is_restored: false,
         }
     }

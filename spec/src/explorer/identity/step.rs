@@ -28,11 +28,14 @@ pub(super) fn headline(action: &Action) -> (usize, String) {
         Action::Empty(host, Founding::RequireInit) => (*host, "empty disk, must not bootstrap".into()),
         Action::Empty(host, Founding::Restore) => (*host, "restored snapshot".into()),
         Action::Empty(host, Founding::Init) => (*host, "empty disk, `node init`".into()),
+        Action::Empty(host, Founding::Majority) => (*host, "empty disk, a majority is enough".into()),
         Action::Empty(host, _) => (*host, "empty disk".into()),
         Action::Stop(host) => (*host, "crashes".into()),
         Action::Restart(host) => (*host, "restarts".into()),
         Action::Image(host) => (*host, "its disk is copied".into()),
         Action::Restore(from, host) => (*host, format!("starts on the image of host {from}")),
+        Action::SnapshotMachine(host) => (*host, "its disk and memory are copied".into()),
+        Action::RevertMachine(host) => (*host, "is reverted to its snapshot".into()),
         Action::Upgrade(host) => (*host, "is upgraded".into()),
         Action::Listen => (0, "all hosts stop listening".into()),
         Action::Call(caller, callee) => (*caller, format!("dials host {callee}")),
@@ -89,6 +92,7 @@ fn reason(host: usize, peer: usize, refusal: Refusal) -> String {
         Refusal::PeerExcluded => format!("host {peer} does not participate"),
         Refusal::Excluded => format!("host {host} does not participate"),
         Refusal::BelowFloor => format!("host {peer} lacks what the lost store voted on"),
+        Refusal::Bootstrapping => format!("host {host} waits for all initial members"),
         other => format!("{other:?}"),
     }
 }

@@ -85,6 +85,11 @@ const NO_ELECTION_WINNER: FindingKind = (
     "Enough voters are running. Look for disks that hang, or whose syncs take several seconds. Otherwise check the \
      network between the `rpc` addresses, and the certificates. If members have new addresses, read their logs.",
 );
+const NODE_WAITS: FindingKind = (
+    Warning,
+    "awaits_members",
+    "Follow the instructions that the node gives. Do not run `node init` on a disk that was lost.",
+);
 const NODE_FENCED: FindingKind = (
     Critical,
     "fenced",
@@ -451,11 +456,14 @@ impl FindingCollector<'_> {
 
     fn check_quorum(&mut self) {
         let overview = self.overview;
+        for member in &overview.members {
+            if let Some(Status { node, waiting: Some(why), .. }) = &member.status {
+                self.add_finding(NODE_WAITS, &[*node], format!("node {node} waits for other members"), why.clone());
+            }
+        }
         if overview.leader.is_none() {
-            let up = overview
-                .voters()
-                .filter(|voter| voter.status.as_ref().is_some_and(Status::is_neither_removed_nor_fenced))
-                .count();
+            let may_vote = |status: &Status| status.is_neither_removed_nor_fenced() && status.waiting.is_none();
+            let up = overview.voters().filter(|voter| voter.status.as_ref().is_some_and(may_vote)).count();
             let all = overview.voters().count();
             let needed = overview.quorum_size();
             let detail = format!(

@@ -30,6 +30,7 @@ pub(super) struct Status {
     pub(super) allowance_ms: u64,
     pub(super) removed: bool,
     pub(super) fenced: Option<String>,
+    pub(super) waiting: Option<String>,
     pub(super) full: bool,
     pub(super) restoring: bool,
     pub(super) too_full_to_vote: bool,

@@ -45,12 +45,28 @@ pub(super) async fn run(mut client: Client, accident: Accident) {
     until_all_know_each_other(&mut client).await;
     journal::note(format_args!("ACCIDENT: {accident:?}, beginning with m{}", members[0].index));
     match accident {
-        Accident::DisksNotMounted => start_on_wrong_disks(client, &members[..count / 2 + 1]).await,
+        Accident::DisksNotMounted => {
+            let (empty, others) = members.split_at(count / 2 + 1);
+            // Only the disk of an initial member protects the cluster while it is down.
+            let are_down = others.iter().any(is_initial) && client.random.percent(50);
+            start_on_wrong_disks(client, empty, if are_down { others } else { &[] }).await;
+        }
         Accident::OldCopy => {
             let member = members[0];
-            member.while_down(|| copy_data(member.machine.directory(), &beside(member, "wrong"))).await;
+            let copy = || copy_data(member.machine.directory(), &beside(member, "wrong"));
+            if client.random.percent(70) {
+                // No other task runs meanwhile, so this is a snapshot of a running node's volume.
+                copy();
+                journal::count("snapshots of a running node's disk");
+            } else {
+                member.while_down(copy).await;
+            }
             until_all_know_each_other(&mut client).await;
-            start_on_wrong_disks(client, &[member]).await;
+            if cluster.level() > 0 && cluster.voters().len() >= 3 {
+                revert_disk(client, member).await;
+            } else {
+                start_on_wrong_disks(client, &[member], &[]).await;
+            }
         }
         Accident::DiskReplaced => replace_disk(client, members[0], &members[1..]).await,
         Accident::RemovalBesideOutage => remove_beside_outage(client, members[0], &members[1..]).await,
@@ -89,10 +105,37 @@ async fn until_excluded(member: &Member) {
     until(|| member.state().node.as_ref().is_none_or(|node| node.fenced().is_some())).await;
 }
 
-async fn start_on_wrong_disks(client: Client, members: &[&Member]) {
+/// Starts `member` on its old copy, and waits until its peers have repaired it.
+async fn revert_disk(client: Client, member: &Member) {
     let cluster = client.cluster;
+    let voters = cluster.voters();
+    let registered_disk = || Some(cluster.settings()?.registration(member.state().id?)?.store.clone());
+    let reverted = registered_disk();
+    member.state().awaits_repair = true;
+    take_disk_out(cluster, member).await;
+    // The clients go on asking the member, so its answers are checked all the time.
+    until(|| registered_disk() != reverted).await;
+    client.write_at(member).await;
+    until(|| cluster.voters() == voters).await;
+    member.state().awaits_repair = false;
+    member.state().has_lost_disk = false;
+    journal::count("reverted disks repaired");
+}
+
+/// Starts `members` on wrong disks. The members in `down` are down at first.
+async fn start_on_wrong_disks(client: Client, members: &[&Member], down: &[&Member]) {
+    let cluster = client.cluster;
+    for member in down {
+        member.begin_outage();
+        member.machine.kill();
+    }
     let records = join_all(members.iter().map(|member| take_disk_out(cluster, member))).await;
     let mut operator = Operator { client };
+    if !down.is_empty() {
+        sleep(HANDSHAKE_TIME).await;
+        operator.expect_no_answers(members[0]).await;
+        down.iter().for_each(|member| member.end_outage());
+    }
     for member in members {
         operator.expect_no_answers(member).await;
         until_excluded(member).await;

@@ -93,6 +93,8 @@ pub(super) struct MemberState {
     pub(super) is_leaving: bool,
     /// Whether the machine lacks the disk that its peers know.
     pub(super) has_lost_disk: bool,
+    /// Whether the machine's disk was reverted, and its peers have not repaired it yet.
+    pub(super) awaits_repair: bool,
 }
 
 impl Member {

@@ -234,6 +234,10 @@ impl Observer<Mvcc> for MemberObserver {
         let mut state = self.member.state();
         state.id = Some(id);
         state.node = Some(node.clone());
+        // A repair exchanges the disk between two starts.
+        if state.awaits_repair {
+            lock(&self.cluster.invariants).take_disk(self.member.index);
+        }
         drop(state);
         self.member.has_started.notify_waiters();
         self.check(|invariants, machine| invariants.check_loaded(machine, id, &stored.cloned().unwrap_or_default()));

@@ -555,7 +555,7 @@ impl<M: Hosted> ReplicaDriver<M> {
     pub fn next_disk_job(&mut self, now: Instant) -> Option<DiskJob<M>> {
         let can_lead = self.can_lead();
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
-            let probes = flow.due_probes(&self.replica, state, can_lead, now);
+            let probes = flow.due_probes(&self.replica, state, &self.stored, can_lead, now);
             probes.into_iter().for_each(|(peer, probe)| self.router.peers.send_probe(peer, probe));
         }
         if self.awaits_disk {

@@ -6,6 +6,7 @@ use crate::node::health::health_samples::{LinkMeasurements, duration_as_ms};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
 use crate::node::side_frame::SideFrame;
 use crate::util::mutex::Mutex;
+use paxos_model::identity::Position;
 use paxos_model::kv::Kv;
 use paxos_model::replica::preference::{LogPosition, LogReport};
 use stateright::actor::Id;
@@ -265,6 +266,7 @@ impl Link {
             is_saturated: self.meter.is_saturated(),
             load,
             log,
+            position: None,
         }
     }
 }
@@ -350,6 +352,7 @@ impl Links {
         &self,
         stamp: u64,
         load: NodeLoad,
+        position: Option<Position>,
         report_for: impl Fn(Option<LogPosition>) -> Option<LogReport>,
         now: Instant,
     ) -> Vec<(Id, Vec<u8>)> {
@@ -358,7 +361,7 @@ impl Links {
         readers
             .map(|(peer, link)| {
                 let probe = link.build_outgoing_probe(stamp, load, report_for(link.log_position()), now);
-                (*peer, SideFrame::<Kv>::Probe(probe).encode())
+                (*peer, SideFrame::<Kv>::Probe(Probe { position, ..probe }).encode())
             })
             .collect()
     }

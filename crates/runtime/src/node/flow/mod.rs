@@ -37,6 +37,8 @@ use admission::WriteCapacity;
 use conditions::{IDLE_PROBE_INTERVAL_TICKS, LinkAndDiskConditions, transferable_bytes};
 use election::ElectionTimer;
 use overlap::{RoundPacer, pipelined_round_interval};
+use paxos_model::identity::Position;
+use paxos_model::replica::durable::Durable;
 use paxos_model::replica::inputs::{HandoverTarget, SendLimits, Window};
 use paxos_model::replica::message::Message;
 use paxos_model::replica::operation::entry_bytes;
@@ -453,6 +455,7 @@ impl<M: Hosted> FlowControl<M> {
         &mut self,
         replica: &Replica<M>,
         state: &State<M>,
+        synced: &Durable<M>,
         can_lead: bool,
         now: Instant,
     ) -> Vec<(Id, Vec<u8>)> {
@@ -488,6 +491,7 @@ impl<M: Hosted> FlowControl<M> {
         self.links.encode_probes_for_peers(
             self.first_stamp + micros,
             load,
+            Some(Position::of(synced)),
             |receiver| Some(LogReport::new(replica, self.conditions.id, state, can_lead, receiver)),
             self.started_at + Duration::from_micros(micros),
         )

@@ -91,7 +91,7 @@ mod tests {
         let (options, links, outbound, memory) = Default::default();
         let mut flow = FlowControl::<Kv>::new(0.into(), options, links, outbound, memory, 0, start);
         flow.links.record_connection(1.into(), reads_probes);
-        flow.links.encode_probes_for_peers(1, NodeLoad::default(), |_| None, start);
+        flow.links.encode_probes_for_peers(1, NodeLoad::default(), None, |_| None, start);
         probe.into_iter().for_each(|probe| flow.links.record_probe(1.into(), probe, start + PARTITION_TIME));
         flow.refresh_link_conditions(start + PARTITION_TIME);
         peer_log(1.into(), &flow.conditions).map(|log| log.report)

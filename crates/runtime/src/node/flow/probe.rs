@@ -2,9 +2,10 @@
 //!
 //! A probe travels in the same TCP stream as the replica's messages. So when the peer echoes a
 //! probe's timestamp, all earlier messages have left every queue on the path, including those of a
-//! proxy. A probe is not an output of the replica, and does not wait for a disk sync. Probes affect
-//! only timing, never correctness.
+//! proxy. A probe is not an output of the replica, and does not wait for a disk sync. Its measurements
+//! affect only timing, never correctness.
 
+use paxos_model::identity::Position;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::preference::LogReport;
 use serde::{Deserialize, Serialize};
@@ -96,4 +97,8 @@ pub(crate) struct Probe {
     /// `side_frame.rs` encodes and decodes it separately.
     #[serde(skip)]
     pub(crate) log: Option<LogReport>,
+    /// How far the sender's disk has got. It follows `log` in the same way. The receiver uses it to
+    /// detect a disk that has gone back, and not for timing.
+    #[serde(skip)]
+    pub(crate) position: Option<Position>,
 }

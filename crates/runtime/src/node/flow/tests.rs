@@ -33,7 +33,7 @@ impl LinkedNodes {
     fn tick(&mut self, reaches_peer: bool, hears_peer: bool) {
         self.conditions.now += TICK;
         self.stamp += TICK.as_micros() as u64;
-        self.links.encode_probes_for_peers(self.stamp, NodeLoad::default(), |_| None, self.conditions.now);
+        self.links.encode_probes_for_peers(self.stamp, NodeLoad::default(), None, |_| None, self.conditions.now);
         self.echo = if reaches_peer { self.stamp } else { self.echo };
         if hears_peer {
             let probe = Probe { stamp: self.stamp, echo: self.echo, ..Probe::default() };

@@ -23,6 +23,7 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::error::Elapsed;
 use tokio::time::{sleep, timeout};
@@ -136,12 +137,16 @@ pub(crate) async fn dial(
     let time_limit = if is_listening { RESTORED_NODE_HANDSHAKE_TIMEOUT } else { time_limit };
     let mut failed = Vec::new();
     let mut timed_out = false;
+    let is_reached = AtomicBool::new(false);
     for at in addresses {
         let attempt = async |encrypts| {
             let connected = timeout(connect_timeout, connect(at, pins.source)).await?;
             let _awaited = is_listening.then(|| pins.initial_handshakes.try_read());
             Ok::<_, Elapsed>(match connected {
-                Ok(stream) => timeout(time_limit, perform_handshake(stream, encrypts, call, book, pins)).await?,
+                Ok(stream) => {
+                    is_reached.store(true, Ordering::Relaxed);
+                    timeout(time_limit, perform_handshake(stream, encrypts, call, book, pins)).await?
+                }
                 Err(error) => Err(error.to_string().into()),
             })
         };
@@ -170,6 +175,9 @@ pub(crate) async fn dial(
             }
         };
         failed.push(format!("{at}: {why}"));
+    }
+    if !is_reached.into_inner() && pins.admission.borrow().awaited.is_some() {
+        pins.apply_identity_rule(|identity, _| identity.forget_absent_member(node_id_from_number(call.node)));
     }
     Err(DialFailure { why: failed.join("; "), timed_out })
 }
@@ -206,7 +214,9 @@ async fn perform_handshake(
         // This node has dialed itself, so there is no peer to check.
         return Ok((stream, own));
     }
-    if let Some(peer) = peer.as_ref().filter(|_| verdict.is_err() && !is_probe) {
+    let refusal = peer.as_ref().and_then(|peer| peer.identity_part.as_ref()?.refusal);
+    let is_disputed = verdict.is_err() && refusal != Some(Refusal::Bootstrapping);
+    if let Some(peer) = peer.as_ref().filter(|_| is_disputed && !is_probe) {
         pins.record_peer_of_other_cluster(peer);
         pins.apply_identity_rule(|identity, view| {
             identity.heed_successor((node_id_from_number(node), address), &peer.predecessors, view)
@@ -250,7 +260,6 @@ async fn perform_handshake(
     if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {
         return Err(format!("node {from} answers at this address").into());
     }
-    let refusal = peer.as_ref().and_then(|peer| peer.identity_part.as_ref()?.refusal);
     let checked = match &peer {
         Some(peer) if is_probe => book.check_peer_without_recording(&peer.to_identity_greeting(), pins),
         Some(peer) => book.check_handshake(peer, Some(refusal.map_or(Ok(()), Err)), contact, pins),

@@ -26,6 +26,9 @@ const OTHER_CLUSTER_SILENCE_BEFORE_RESUME: Duration = Duration::from_secs(4);
 /// How often the node updates its identity record from the replica's state, and saves it, while the
 /// cluster settings stay the same.
 const IDENTITY_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
+/// How often the node saves its peers' positions, if they have changed. A crash makes it forget the
+/// reports of this last period.
+const POSITIONS_SAVE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Watches the cluster settings that `node` has applied. When they change, updates the peers' send
 /// queues, their recorded disk IDs and the feature level that peers must support. Runs until the
@@ -137,7 +140,7 @@ fn end_wait_for_incoming_peer(pins: &Pins) {
 }
 
 /// Keeps this node's identity record up to date: periodically updates the record from the replica's
-/// state, and saves any changes. Also drives the identity's two timers, [`STARTUP_WAIT_FOR_PEERS`]
+/// state, and saves it and the peers' positions. Also drives the identity's two timers, [`STARTUP_WAIT_FOR_PEERS`]
 /// and [`OTHER_CLUSTER_SILENCE_BEFORE_RESUME`]. Runs until the task is aborted.
 pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
     pins.roster.wait_until_log_applied().await;
@@ -146,7 +149,9 @@ pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
     let mut intervals = interval_at(Instant::now() + IDENTITY_UPDATE_INTERVAL, IDENTITY_UPDATE_INTERVAL);
     let mut listened = Duration::ZERO;
     intervals.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut logged_wait = None;
     loop {
+        let mut saves_positions = false;
         tokio::select! {
             () = pins.save_requested.notified() => {}
             _ = intervals.tick() => {
@@ -159,6 +164,14 @@ pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
                     pins.apply_identity_rule(|identity, _| identity.listened());
                     end_wait_for_incoming_peer(&pins);
                 }
+                if listened >= STARTUP_WAIT_FOR_PEERS
+                    && let Some(why) = pins.explain_bootstrap_wait()
+                    && logged_wait.as_ref() != Some(&why)
+                {
+                    tracing::warn!("{why}");
+                    logged_wait = Some(why);
+                }
+                saves_positions = listened.as_millis().is_multiple_of(POSITIONS_SAVE_INTERVAL.as_millis());
             }
         }
         let task_pins = pins.clone();
@@ -168,7 +181,11 @@ pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
             if task_pins.apply_identity_rule(|identity, view| identity.owes_vote(view)) {
                 task_pins.wake_replacement_task.notify_one();
             }
-            task_pins.save_identity_if_changed()
+            let saved = task_pins.save_identity_if_changed();
+            if saves_positions {
+                task_pins.save_positions();
+            }
+            saved
         });
         if let Ok(Err(error)) = saved.await {
             log_throttle::warn(

@@ -1,5 +1,5 @@
-//! Bootstraps a new cluster. As soon as a majority of its members runs, the cluster starts directly
-//! at a feature level (protocol version) above 0.
+//! Bootstraps a new cluster. As soon as a majority of its members takes part, the cluster starts
+//! directly at a feature level (protocol version) above 0.
 //!
 //! An *initial member* is a node whose disk was created for a new cluster
 //! ([`Durable::of_founder`]). The disk begins with the *bootstrap marker*: a no-op in slot 0, at
@@ -22,9 +22,8 @@
 //! bootstrap entry raises the cluster to the lowest level that any reported marker asks for.
 //!
 //! The quorum that bootstraps a cluster knows nothing about the other members. If one of those runs
-//! the first release, its peers refuse it afterwards; that member has applied nothing. A node with
-//! an empty disk cannot tell whether it starts for the first time or has lost its data. So a
-//! majority that lost its disks bootstraps a second cluster if it hears no other member.
+//! the first release, its peers refuse it afterwards; that member has applied nothing.
+//! [`crate::identity`] decides when a node with an empty disk may take part.
 
 use super::settings::Settings;
 use crate::machine::{StateMachine, Value};

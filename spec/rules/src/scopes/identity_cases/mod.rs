@@ -11,11 +11,13 @@
 //! release that sends no evidence in its handshake.
 
 mod admission;
+mod bootstrap;
 mod counting;
 mod facts;
 mod fencing;
 pub(super) mod laws;
 mod lineage;
+mod positions;
 mod repair;
 mod replacement;
 mod starting;
@@ -86,6 +88,8 @@ impl Case {
         view.history = History::InCluster;
         view.applied = 30;
         view.stored = 30;
+        // `bootstrap.rs` has the cases of a disk that waits for all initial members.
+        view.bootstraps_with_majority = true;
         let [mut record, other] = [(OWN, 50), (PEER, 40)].map(|(store, created)| {
             let mut record = Record::new(store, Origin::Implicit, true, created);
             record.cluster = Some(7);
@@ -268,6 +272,8 @@ impl<T: PartialEq + Debug> Table<'_, T> {
 fn explore(tally: &Tally) -> Result<(), Broken> {
     let tables = Tables { tally, broken: OnceCell::new() };
     admission::cases(&tables);
+    bootstrap::cases(&tables);
+    positions::cases(&tables);
     fencing::cases(&tables);
     replacement::cases(&tables);
     repair::cases(&tables);

@@ -19,6 +19,10 @@ pub(super) fn cases(tables: &Tables<'_>) {
     successor_records(tables);
 }
 
+fn copy() -> Fence {
+    Fence::Copy { witness: 1.into() }
+}
+
 fn start(case: &Case, damage: Damage) -> Result<Option<StoreNumber>, RepairObstacle> {
     let identity = Identity::start_damaged(0.into(), case.record.clone(), damage, 5)?;
     Ok(identity.greet(1.into(), Contact::default(), &case.view).successor.filter(|_| identity.is_excluded()))
@@ -38,7 +42,7 @@ fn repair_requests(tables: &Tables<'_>) {
     t.is("it is one of three voters", true);
     t.case("it is registered in slot 1", |c| c.settings().since = 1, true);
     for level in 1..=paxos_model::mvcc::NEWEST_LEVEL {
-        t.case(&format!("the level is {level}"), |c| c.settings().level = level, level >= 3);
+        t.case(&format!("the level is {level}"), |c| c.settings().level = level, true);
     }
 
     let t = tables.table("the successor for which a damaged node asks", |c| start(c, DAMAGE));
@@ -46,6 +50,7 @@ fn repair_requests(tables: &Tables<'_>) {
     let t = t.given(|c| c.record.is_repairable = true);
     t.is("its cluster supports repairs", Ok(Some(NEXT)));
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Err(RepairObstacle::Fenced));
+    t.case("it is fenced as a copy", |c| c.record.fence = Some(copy()), Err(RepairObstacle::Fenced));
     t.case(
         "the record is a peer's",
         |c| c.record.pins = [(0.into(), c.peer_disk().clone())].into(),
@@ -63,6 +68,17 @@ fn repair_requests(tables: &Tables<'_>) {
     let reasons =
         [RepairObstacle::TurnedOff, RepairObstacle::FilesAside, RepairObstacle::NewVersion, RepairObstacle::NoSpace];
     t.case("one fact is against it", |c| c.record.is_repairable = true, reasons.map(Err));
+
+    let t = tables.table("the successor for which a running node asks, in its first start of a new version", |c| {
+        let mut identity = c.identity();
+        identity.ask_for_repair_of_copy(Damage { is_new_version: true, ..DAMAGE }, 5)?;
+        Ok(identity.greet(1.into(), Contact::default(), &c.view).successor)
+    });
+    t.case("its cluster does not support repairs", |c| c.record.fence = Some(copy()), Err(RepairObstacle::Unsupported));
+    let t = t.given(|c| c.record.is_repairable = true);
+    t.is("it is healthy", Err(RepairObstacle::Fenced));
+    t.case("it was removed", |c| c.record.fence = Some(Fence::Removed), Err(RepairObstacle::Fenced));
+    t.case("it is fenced as a copy", |c| c.record.fence = Some(copy()), Ok(Some(NEXT)));
 
     let t = tables.table("the holder after a handshake", |c| {
         peer_disk(&c.record_after_handshake()).map(|peer_disk| peer_disk.holder)
@@ -95,12 +111,12 @@ fn repair_steps(tables: &Tables<'_>) {
     voter.case("it is not damaged", |c| c.peer.successor = None, None);
     voter.case("it has another store", |c| c.peer.store = OTHER, None);
     voter.case("it is of another cluster", |c| c.peer.cluster = Some(8), None);
-    voter.case("it lacks a run", |c| c.peer_disk().runs = runs([1, 2]), None);
+    voter.case("it was reverted", |c| c.peer_disk().runs = runs([1, 2]), Some("demote"));
     voter.case("it is elsewhere", |c| c.contact = Contact::new(false, false), None);
     voter.case("the original answers", |c| c.contact = Contact::new(true, true), None);
     voter.case("the operator replaces it", |c| c.peer_disk().holder = Expected, None);
     voter.case("the settings have changed since", |c| c.settings().since += 1, None);
-    voter.case("the level is 2", |c| c.settings().level = 2, None);
+    voter.case("the level is 1", |c| c.settings().level = 1, Some("demote"));
     let learner = voter.given(|c| _ = c.members(&[0, 2], &[1]));
     for (promotion, expected) in [
         (Promotion::Votes, Some("register")),
@@ -123,6 +139,7 @@ fn repair_steps(tables: &Tables<'_>) {
     learner.case("the successor of another store is registered", with_registered(NEXT + (1 << 64)), None);
     let again = learner.given(with_registered(NEXT + 1));
     again.is("the successor of its last process is registered", Some("register"));
+    again.case("it is a copy, and has restarted", |c| c.evidence.runs = runs([1, 2]), Some("register"));
     again.case("that successor has run", |c| c.peer_disk().runs = runs([9]), None);
     voter.case("that successor votes", with_registered(NEXT + 1), None);
 }

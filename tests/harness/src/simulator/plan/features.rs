@@ -53,9 +53,11 @@ pub enum Change {
 /// accidents happen after the faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Accident {
-    /// A majority starts on empty disks, and later gets its own disks back.
+    /// A majority starts on empty disks, perhaps while the others are down, and later gets its own
+    /// disks back.
     DisksNotMounted,
-    /// A member starts on an old copy of its disk, and later gets its own disk back.
+    /// A member starts on a copy of its disk that was taken while it ran or was down. Its peers
+    /// repair it if they can. Otherwise it gets its own disk back.
     OldCopy,
     /// A member of `node` loses its disk, and its peers are told to admit its next one.
     DiskReplaced,

@@ -102,7 +102,7 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
         let leaves_out = random.pick(&[2, 4, 100]);
         let others = (0..known).filter(|other| *other != host && !random.one_in(leaves_out));
         let group: Vec<usize> = [host].into_iter().chain(others).collect();
-        let wiped = Action::Empty(other, random.pick(&[Founding::Implicit, Founding::RequireInit]));
+        let wiped = Action::Empty(other, random.pick(&[Founding::Implicit, Founding::Majority, Founding::RequireInit]));
         let drawn = if is_unlucky && random.one_in(3) { random.pick(&ACCIDENTS) } else { random.next_below(40) };
         let action = match drawn {
             0..10 if known < hosts => {
@@ -134,13 +134,16 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
                 actions.extend((0..known).filter(|host| *host != other).map(|host| Action::Replace(host, other)));
                 Action::Chore(group)
             }
+            34 if random.one_in(2) => Action::SnapshotMachine(host),
             34 => Action::Image(host),
+            35 if random.one_in(3) => Action::RevertMachine(host),
             35 => Action::Restore(host, host),
             36 if random.one_in(2) => Action::Replace(host, other),
             37 if random.one_in(2) => Action::Remove(other, group),
             38 => Action::Raise(group),
             39 if random.one_in(3) => {
-                actions.extend(group.iter().map(|host| Action::Empty(*host, Founding::Implicit)));
+                let bootstrap_mode = random.pick(&[Founding::Implicit, Founding::Majority]);
+                actions.extend(group.iter().map(|host| Action::Empty(*host, bootstrap_mode)));
                 actions.push(Action::Listen);
                 Action::Write(host, group)
             }

@@ -11,14 +11,23 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Founding {
-    /// The node assumes that this is the first start of a new cluster.
+    /// The default: the node takes part once all other initial members have recorded its disk.
     Implicit,
+    /// The node has `--bootstrap-with-all=false`, and assumes that this is a first start.
+    Majority,
     /// The node waits until `node init` has been run or a peer admits it.
     RequireInit,
     /// The operator has run `node init`.
     Init,
     /// The directory contains a snapshot to restore. All snapshots in a world are the same.
     Restore,
+}
+
+impl Founding {
+    /// Whether the node concludes by itself that its cluster is new.
+    pub(super) fn is_implicit(self) -> bool {
+        matches!(self, Founding::Implicit | Founding::Majority)
+    }
 }
 
 /// One coarse step in a scope of identity.
@@ -83,6 +92,10 @@ pub enum Action {
     /// The process crashes if it is running. The next process reports its data directory as
     /// damaged, and either asks for a repair or exits. The disk is not changed.
     Damage(usize),
+    /// A snapshot is taken of the running host, with its memory. Its disk is also kept as its image.
+    SnapshotMachine(usize),
+    /// The host continues from that snapshot, without a restart.
+    RevertMachine(usize),
 }
 
 impl fmt::Display for Action {
@@ -91,6 +104,9 @@ impl fmt::Display for Action {
         let runs = |group: &[usize]| format!("{} run, and the first tries to lead", hosts(group));
         match self {
             Action::Empty(host, Founding::Implicit) => write!(f, "host {host} starts on an empty disk"),
+            Action::Empty(host, Founding::Majority) => {
+                write!(f, "host {host} starts on an empty disk, and may bootstrap with a majority")
+            }
             Action::Empty(host, Founding::RequireInit) => {
                 write!(f, "host {host} starts on an empty disk, and must not bootstrap")
             }
@@ -124,6 +140,8 @@ impl fmt::Display for Action {
             Action::Raise(group) => write!(f, "{} raise the feature level", hosts(group)),
             Action::RaiseAgain(group) => write!(f, "{} raise the feature level again", hosts(group)),
             Action::Damage(host) => write!(f, "host {host} restarts, and calls its store damaged"),
+            Action::SnapshotMachine(host) => write!(f, "a snapshot is taken of host {host}, with its memory"),
+            Action::RevertMachine(host) => write!(f, "host {host} is reverted to its snapshot, and continues"),
             Action::Add(host, group) => write!(f, "{} add host {host}", hosts(group)),
             Action::Remove(host, group) => write!(f, "{} remove host {host}", hosts(group)),
         }

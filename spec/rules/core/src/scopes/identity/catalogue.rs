@@ -6,7 +6,7 @@ use super::action::Action::{
     self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, ForceReplace, Hold, Image, Listen, Meet, Raise, Read,
     Remove, Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
 };
-use super::action::Founding::{self, Implicit, Init, RequireInit};
+use super::action::Founding::{self, Implicit, Init, Majority, RequireInit};
 use super::replace_scopes::{self, replaced_store_returns};
 use super::safety::{
     COPY_FENCED, FOREIGN_HANDSHAKE, NEW_STORE_FENCED, NEW_STORE_VOTES, REMOVED_FENCED, SECOND_CLUSTER_FENCED,
@@ -19,7 +19,11 @@ use super::world::Seat;
 pub fn scopes() -> Vec<IdentityScope> {
     let mut scopes = vec![
         lost_after_growth(),
-        two_disks_lost("two-disks-lost", "Two of three initial members come back with empty disks.", true),
+        two_disks_lost(
+            "two-disks-lost",
+            "Two of three members come back empty, and may bootstrap with a majority.",
+            true,
+        ),
         two_disks_lost("two-disks-lost-at-level-0", "As two-disks-lost, where clusters have no ID.", false),
         second_cluster_raised(),
         replaced_in_a_second_cluster(),
@@ -28,6 +32,8 @@ pub fn scopes() -> Vec<IdentityScope> {
         lost_without_witness(),
         late_node_at_level_0(),
     ];
+    scopes.extend(super::bootstrap::scopes());
+    scopes.extend(super::reverting::scopes());
     scopes.extend(super::foreign_node_scopes::scopes());
     scopes.extend(replace_scopes::scopes());
     scopes.extend([
@@ -130,7 +136,7 @@ fn lost_after_growth() -> IdentityScope {
 }
 
 fn two_disks_lost(name: &'static str, description: &'static str, is_marked: bool) -> IdentityScope {
-    let lost = [Chores(hosts_in("012")), Empty(1, Implicit), Empty(2, Implicit)];
+    let lost = [Chores(hosts_in("012")), Empty(1, Majority), Empty(2, Majority)];
     IdentityScope {
         moves: vec![
             (4, vec![Listen, Call(0, 1), Call(1, 0), Call(2, 1), write("12"), read("012")]),
@@ -189,7 +195,7 @@ fn second_cluster_replaced() -> IdentityScope {
 
 fn replaced_in_both_clusters() -> IdentityScope {
     let description = "A second cluster at level 0 replaces a node, and then the first, which has an ID, is asked to.";
-    let second = [Empty(1, Implicit), Empty(2, Implicit), Listen, write("12")];
+    let second = [Empty(1, Majority), Empty(2, Majority), Listen, write("12")];
     let replaced = [Empty(2, RequireInit), ForceReplace(1, 2), Chores(hosts_in("12")), write("12")];
     let script = [&raised("012")[..], &second, &replaced];
     IdentityScope {
@@ -204,7 +210,7 @@ fn lost_without_witness() -> IdentityScope {
     let script = [Empty(2, Init), write("02"), write("01")];
     IdentityScope {
         moves: vec![
-            (1, vec![Empty(1, Implicit), Empty(1, RequireInit), Empty(1, Init)]),
+            (1, vec![Empty(1, Implicit), Empty(1, Majority), Empty(1, RequireInit), Empty(1, Init)]),
             (3, vec![Listen, Call(0, 1), write("12"), write("21"), read("02"), read("012"), Restore(1, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, UNDETECTABLE],
@@ -217,11 +223,11 @@ fn late_node_at_level_0() -> IdentityScope {
         "At level 0, a node that starts late connects to an empty disk before the one that it stands in for.";
     let mut seats = Seat::cluster(3, 3, true);
     seats[0].is_marked = false;
-    let script = [Empty(1, Implicit), Empty(2, Implicit), Listen];
+    let script = [Empty(1, Majority), Empty(2, Majority), Listen];
     IdentityScope {
         moves: vec![(4, vec![write("02"), write("12"), Meet(hosts_in("12")), Restore(1, 1), Call(0, 1)])],
         witnesses: vec![FOREIGN_HANDSHAKE, NEW_STORE_FENCED],
-        ..scope("late-node-at-level-0", description, seats, &[&bootstrapped("01", Implicit), &script])
+        ..scope("late-node-at-level-0", description, seats, &[&bootstrapped("01", Majority), &script])
     }
 }
 
@@ -336,7 +342,7 @@ fn removed_from_a_pair() -> IdentityScope {
 
 fn removed_nodes_found() -> IdentityScope {
     let description = "Two of three nodes are removed, and bootstrap a second cluster on empty disks.";
-    let removed = [Remove(1, hosts_in("012")), Remove(2, hosts_in("02")), Empty(1, Implicit), Empty(2, Implicit)];
+    let removed = [Remove(1, hosts_in("012")), Remove(2, hosts_in("02")), Empty(1, Majority), Empty(2, Majority)];
     IdentityScope {
         moves: vec![(4, vec![Listen, write("12"), Call(1, 0), read("012")])],
         witnesses: vec![REMOVED_FENCED, FOREIGN_HANDSHAKE],
@@ -351,7 +357,7 @@ fn removed_nodes_found() -> IdentityScope {
 
 fn removed_nodes_found_at_level_0() -> IdentityScope {
     let description = "As removed-nodes-found, where both clusters begin at level 0.";
-    let removed = [Remove(1, hosts_in("012")), Remove(2, hosts_in("02")), Empty(1, Implicit), Empty(2, Implicit)];
+    let removed = [Remove(1, hosts_in("012")), Remove(2, hosts_in("02")), Empty(1, Majority), Empty(2, Majority)];
     IdentityScope {
         name: "removed-nodes-found-at-level-0",
         description,
@@ -367,13 +373,13 @@ fn foreign_cluster() -> IdentityScope {
     let hosts = [(0, 0, [0, 1, 5]), (0, 1, [0, 1, 4]), (1, 0, [2, 3, 4]), (1, 1, [0, 3, 4]), (1, 2, [0, 1, 4])];
     let of_three = Seat::cluster(3, 3, true);
     let seats = hosts.map(|(site, node, to)| Seat { site, addresses: to.into(), ..of_three[node].clone() });
-    let first = [Empty(0, Init), Empty(1, Implicit), Listen, write("01"), Empty(3, Implicit)];
+    let first = [Empty(0, Init), Empty(1, Majority), Listen, write("01"), Empty(3, Majority)];
     let actions =
         vec![write("01"), write("412"), write("234"), Remove(3, hosts_in("24")), Meet(hosts_in("043")), read("14")];
     IdentityScope {
         moves: vec![(3, actions)],
         witnesses: vec![FOREIGN_HANDSHAKE, WRITE_ANSWERED],
-        ..scope("foreign-cluster", description, seats.into(), &[&first, &bootstrapped("24", Implicit)])
+        ..scope("foreign-cluster", description, seats.into(), &[&first, &bootstrapped("24", Majority)])
     }
 }
 
@@ -385,11 +391,11 @@ fn beside_a_release() -> IdentityScope {
     let script = [Empty(2, Implicit), write("02"), write("01")];
     IdentityScope {
         moves: vec![
-            (1, vec![Empty(1, Implicit), Empty(1, RequireInit)]),
+            (1, vec![Empty(1, Majority), Empty(1, RequireInit)]),
             (3, vec![Call(1, 0), read("21"), write("10"), Replace(0, 1), Chores(hosts_in("021")), Upgrade(0), Listen]),
         ],
         witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES],
-        ..scope("beside-a-release", description, seats, &[&bootstrapped("01", Implicit), &script])
+        ..scope("beside-a-release", description, seats, &[&bootstrapped("01", Majority), &script])
     }
 }
 

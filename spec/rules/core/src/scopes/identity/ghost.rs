@@ -4,6 +4,7 @@
 //! the replicas' logs. The checker asks the identity code only whether a node is fenced.
 
 use super::action::Founding;
+use super::reverting::DiskContent;
 use super::safety::{FOREIGN_HANDSHAKE, ONE_CLUSTER_SERVES, UNDETECTABLE};
 use super::world::{Disk, World};
 use crate::collections::VecMap;
@@ -49,6 +50,11 @@ pub(super) struct DiskHistory {
     pub(super) store: u64,
     /// The bootstrap mode in which the disk was created, or `None` if its node joined a cluster.
     pub(super) bootstrap_mode: Option<Founding>,
+    /// How many stores had been created when this disk was put into its host.
+    pub(super) mounted_at: u64,
+    /// Whether this disk was in its host when another initial member of its cluster took part for
+    /// the first time, after waiting for all of them.
+    pub(super) has_seen_bootstrap: bool,
     /// Whether an earlier store had the same node number.
     pub(super) is_successor: bool,
     /// Whether this store has had a handshake with a node that admits it: the operator declared the
@@ -100,6 +106,8 @@ pub(super) struct DiskHistory {
     pub(super) runs: Vec<u64>,
     /// For each member, the store and the incarnation that this node admitted last.
     pub(super) last_admitted: VecMap<Id, AdmittedPeer>,
+    /// For each member, what its disk held when it last reported its position to this node.
+    pub(super) seen_disks: VecMap<Id, DiskContent>,
     /// The node numbers that the operator has declared lost at this node, each with whether the
     /// successor is to be admitted at once, without a quorum.
     pub(super) awaited_successors: VecMap<Id, bool>,
@@ -183,6 +191,8 @@ pub(super) struct GhostState {
     pub(super) sites: VecMap<usize, Site>,
     /// For each store, its latest incarnation on a disk that is not an old copy.
     pub(super) latest_runs: Vec<Option<u64>>,
+    /// Whether any host has run on an image of a disk.
+    pub(super) has_mounted_image: bool,
 }
 
 impl GhostState {
@@ -247,6 +257,8 @@ impl World {
         DiskHistory {
             store,
             bootstrap_mode: (self.seat(host).file > 0).then_some(bootstrap_mode),
+            mounted_at: store,
+            has_seen_bootstrap: false,
             is_successor,
             is_admitted: false,
             has_evidence: false,
@@ -270,6 +282,7 @@ impl World {
             lineage: None,
             runs: Vec::new(),
             last_admitted: VecMap::new(),
+            seen_disks: VecMap::new(),
             awaited_successors: VecMap::new(),
             latest_store_at_declaration: VecMap::new(),
             decided_when_forced: VecMap::new(),
@@ -282,6 +295,11 @@ impl World {
             self.is_up(*other) && self.seat(*other).site == self.seat(host).site && self.node(*other) != self.node(host)
         };
         (0..self.hosts.len()).filter(is_beside).filter_map(|other| self.history(other).runs.last().copied())
+    }
+
+    pub(super) fn note_mounted_image(&mut self, host: usize) {
+        self.ghost.has_mounted_image = true;
+        self.history_mut(host).mounted_at = self.ghost.latest_runs.len() as u64;
     }
 
     pub(super) fn note_start(&mut self, host: usize, run: u64) {
@@ -395,7 +413,7 @@ impl World {
         let is_witness =
             knows_meant_node && !self.has_empty_store(caller) && !self.is_fenced(caller) && !self.is_immune(callee);
         let history = self.history_mut(callee);
-        history.has_evidence |= is_witness && history.bootstrap_mode == Some(Founding::Implicit);
+        history.has_evidence |= is_witness && history.bootstrap_mode.is_some_and(Founding::is_implicit);
     }
 
     /// Updates the history of `host` before it handles the handshake message of `peer`. If `host`
@@ -459,6 +477,6 @@ impl World {
         history.has_evidence |= hears;
         history.is_admitted_by_legacy |= is_release && verdict == Some(Ok(()));
         history.is_contested |=
-            is_contested && history.bootstrap_mode == Some(Founding::Implicit) || is_outvoted_by_copy;
+            is_contested && history.bootstrap_mode.is_some_and(Founding::is_implicit) || is_outvoted_by_copy;
     }
 }

@@ -17,6 +17,8 @@
 //! | `background_tasks.rs` | a node's background tasks, in place of the runtime's |
 //! | `ghost.rs` | the checker's own history of each disk and cluster |
 //! | `safety.rs` | the safety properties, with their assumptions |
+//! | `bootstrap.rs` | the property that empty disks form no second cluster, and its scopes |
+//! | `reverting.rs` | disks that go back, what peers must detect of that, and its scopes |
 //! | `serving.rs` | the property that no foreign node stops a quorum |
 //! | `recovery.rs` | the property that every member eventually votes |
 //! | `repair.rs` | damaged disks, and the property that says when peers may repair one |
@@ -27,6 +29,7 @@
 
 mod action;
 mod background_tasks;
+mod bootstrap;
 mod catalogue;
 mod foreign_node_scopes;
 mod ghost;
@@ -39,6 +42,7 @@ mod replace_scopes;
 pub mod replacement;
 #[doc(hidden)]
 pub mod restart;
+mod reverting;
 mod safety;
 mod serving;
 mod transport;
@@ -66,6 +70,7 @@ impl Coarse for World {
     fn properties() -> Vec<&'static str> {
         SAFETY
             .into_iter()
+            .chain([bootstrap::NO_SECOND_BOOTSTRAP, reverting::REVERTED_DISK_REFUSED])
             .chain([recovery::EVERY_MEMBER_VOTES, repair::REPAIR_IS_ALLOWED, restart::RESTART_KEEPS])
             .collect()
     }

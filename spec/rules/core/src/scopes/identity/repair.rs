@@ -28,21 +28,41 @@ pub(super) struct Repairs {
     requests: VecMap<Id, (Request, Option<&'static str>)>,
 }
 
+fn damage_of(disk: &Disk) -> Damage {
+    let has_files_aside = disk.history.has_files_aside;
+    Damage { may_repair: true, has_files_aside, is_new_version: false, second_store_fits: true }
+}
+
 impl World {
     /// See [`super::Action::Damage`].
     pub(super) fn start_damaged(&mut self, host: usize) {
         self.hosts[host].stop();
         let (node, Some(disk)) = (self.node(host), &self.hosts[host].disk) else { return };
-        let has_files_aside = disk.history.has_files_aside;
-        let damage = Damage { may_repair: true, has_files_aside, is_new_version: false, second_store_fits: true };
         let successor = self.ghost.latest_runs.len() as u64 + 1;
-        let Ok(identity) = Identity::start_damaged(node, disk.record.clone(), damage, successor) else { return };
+        let Ok(identity) = Identity::start_damaged(node, disk.record.clone(), damage_of(disk), successor) else {
+            return;
+        };
         self.ghost.latest_runs.push(None);
         self.held.retain(|held| held.to != host);
         let state = Some(self.seats[host].replica.on_start(node, &None, &mut Out::new()));
         let (dialing, barriers) = Default::default();
         let repairs = Repairs { successor: Some(successor), ..Repairs::default() };
         self.hosts[host].process = Some(Process { state, identity, dialing, barriers, repairs });
+    }
+
+    /// Lets `host` ask for a repair, if it is fenced as a copy. Returns whether it has begun to ask.
+    fn ask_for_repair_of_copy(&mut self, host: usize) -> bool {
+        let successor = self.ghost.latest_runs.len() as u64 + 1;
+        let at = &mut self.hosts[host];
+        let damage = damage_of(at.disk());
+        let process = at.process_mut();
+        if process.repairs.successor.is_some() || process.identity.ask_for_repair_of_copy(damage, successor).is_err() {
+            return false;
+        }
+        at.disk = at.saved();
+        at.process_mut().repairs.successor = Some(successor);
+        self.ghost.latest_runs.push(None);
+        true
     }
 
     /// Whether the store of `host` has asked for a repair, and the log has registered another
@@ -90,16 +110,13 @@ impl Transport<'_> {
         let original_answers = self.peers(host).any(|other| self.world.node(other) == handshake.node);
         let world = &*self.world;
         let asker = self.world.history(peer);
-        let last_admitted = world.history(host).last_admitted.get(&handshake.node);
+        // An original looks like a copy to a peer that has admitted a copy in its place.
+        let is_copy = asker.is_old_copy || asker.is_detected_copy || world.site(peer).is_given_up;
         let objections = [
             (original_answers, "while the original answers"),
             (!is_at_its_address, "at another address than the member's"),
-            (world.hosts[peer].disk().record.fence.is_some(), "that is fenced"),
+            (world.hosts[peer].disk().record.fence.is_some() && !is_copy, "that is fenced, and no copy"),
             (asker.has_files_aside, "that has files aside"),
-            (
-                last_admitted.is_some_and(|peer| peer.run.is_some_and(|run| !asker.runs.contains(&run))),
-                "that it knows to be old",
-            ),
         ];
         let objection = objections.into_iter().find(|(applies, _)| *applies).map(|(_, what)| what);
         let dialed_at = world.view(host).settings.map_or(0, |settings| settings.since);
@@ -112,6 +129,9 @@ impl Transport<'_> {
     /// The background task for repairs, both at a damaged host and at its peers. Returns whether it
     /// made progress.
     pub(super) fn repair(&mut self, host: usize) -> bool {
+        if self.world.ask_for_repair_of_copy(host) {
+            return true;
+        }
         let repairs = &mut self.world.hosts[host].process_mut().repairs;
         if let (Some(successor), Some(record)) = (repairs.successor, repairs.granted.take()) {
             self.world.set_aside(host, successor, record);
@@ -127,7 +147,6 @@ impl Transport<'_> {
             let wanted = request.peer.successor.map(|id| id as u64);
             let registered = registered_store(settings, node);
             let objections = [
-                (settings.level < 3, "below feature level 3"),
                 (members.is_voter(node) && members.voters().count() < 3, "in a cluster of two"),
                 (members.is_voter(node) && site.demoted.keys().any(is_out), "while another node is demoted"),
                 (registered > wanted, "by the request of a process that has ended"),

@@ -13,7 +13,7 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
     vec![repaired(), interrupted(), false_alarms(), two_of_five(), copy(), not_repaired(), false_alarms_longer()]
 }
 
-fn at_newest_level(group: &str) -> Vec<Action> {
+pub(super) fn at_newest_level(group: &str) -> Vec<Action> {
     [raised(group), vec![RaiseAgain(hosts_in(group)); paxos_model::mvcc::NEWEST_LEVEL as usize - 1], vec![write(group)]]
         .concat()
 }
@@ -31,7 +31,7 @@ fn repaired() -> IdentityScope {
         ],
         recovering: hosts_in("012"),
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
-        ..of_three("repaired", description, &[write("01"), Damage(1)])
+        ..scope("repaired", description, Seat::cluster(3, 3, false), &[&raised("012"), &[write("01"), Damage(1)]])
     }
 }
 
@@ -93,11 +93,11 @@ fn copy() -> IdentityScope {
 }
 
 fn not_repaired() -> IdentityScope {
-    let description = "A node is damaged below feature level 3, after its removal, or as one of two voters.";
-    let script: [&[Action]; 2] = [&raised("012"), &[RaiseAgain(hosts_in("012"))]];
+    let description = "A node is damaged after its removal, or as one of two voters.";
+    let script: [&[Action]; 1] = [&raised("012")];
     IdentityScope {
         moves: vec![
-            (3, vec![RaiseAgain(hosts_in("012")), Remove(1, hosts_in("02")), Remove(2, hosts_in("012")), Damage(1)]),
+            (3, vec![Remove(1, hosts_in("02")), Remove(2, hosts_in("012")), Damage(1)]),
             (1, vec![Chores(hosts_in("021"))]),
         ],
         witnesses: vec![DAMAGED_FENCED],

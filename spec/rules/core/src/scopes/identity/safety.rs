@@ -122,7 +122,8 @@ impl World {
                 format!("host {host} admits the copy at host {peer}, and has verified the original since, or hears it")
             });
         }
-        if is_copy && !self.is_isolated_copy(peer, host) {
+        // A copy that lacks what this node has seen is no excuse: `check_connection` judges it.
+        if is_copy && !self.is_isolated_copy(peer, host) && !self.has_seen_further(host, peer) {
             self.site_mut(host).moved.extend((!is_known_copy).then_some(admitted.store));
             self.give_up(host);
         }
@@ -133,11 +134,16 @@ impl World {
         if settings.map_or(usize::from(node) < self.seat(host).file, |settings| settings.has_had(node)) {
             self.history_mut(host).last_admitted.insert(node, admitted);
         }
+        self.note_reported_position(host, peer);
     }
 
     /// Checks and records that `host` has admitted `peer` in place of a disk that the operator
     /// declared lost at `host`.
     fn check_replacement(&mut self, host: usize, peer: usize, at_once: bool) {
+        if at_once {
+            let node = self.node(peer);
+            self.history_mut(host).seen_disks.remove(&node);
+        }
         let own = self.history(host);
         let other = self.history(peer);
         let site = self.site(host);
@@ -249,12 +255,13 @@ impl World {
         let node = self.node(host);
         let store = self.history(host).store;
         let is_first_voter = *self.site_mut(host).first_voters.get_or_insert_with(node, || store) == store;
+        self.check_bootstrap(host, is_first_voter);
         let history = self.history(host);
-        // A learner that is lost before its first promise has forgotten nothing.
-        let is_new_member = history.bootstrap_mode.is_none() && is_first_voter;
+        // A disk that is lost before its first promise has forgotten nothing.
+        let is_new_member = is_first_voter && (history.bootstrap_mode.is_none() || self.waits_for_all(host));
         if history.is_successor && !history.is_admitted && !history.is_old_copy && !is_new_member {
             let is_excused = match history.bootstrap_mode {
-                Some(Founding::Implicit | Founding::Restore) => history.has_gone_ahead,
+                Some(Founding::Implicit | Founding::Majority | Founding::Restore) => history.has_gone_ahead,
                 Some(Founding::Init) => true,
                 Some(Founding::RequireInit) | None => false,
             };

@@ -112,7 +112,9 @@ impl World {
         let is_alone = settings.map_or(self.seat(host).file, |settings| settings.next_number) == 1;
         let pauses = match own.bootstrap_mode {
             Some(Founding::Restore) => self.has_empty_store(host),
-            Some(Founding::Implicit) => is_alone && is_missed && self.is_immune(host) && own.lineage != other.lineage,
+            Some(Founding::Implicit | Founding::Majority) => {
+                is_alone && is_missed && self.is_immune(host) && own.lineage != other.lineage
+            }
             _ => false,
         };
         if is_witness && pauses {

@@ -11,7 +11,7 @@ use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::scopes::cluster::{self, Network, Stepped};
 use crate::scopes::fields;
-use paxos_model::identity::{Contact, Greeting, Participation, Record, Refusal, Standing, StoreNumber};
+use paxos_model::identity::{AwaitedMembers, Contact, Greeting, Participation, Record, Refusal, Standing, StoreNumber};
 use paxos_model::kv::{Command, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
@@ -24,7 +24,7 @@ use std::borrow::Cow;
 pub(super) const CLIENT: usize = 1 << 10;
 /// The maximum number of rounds of dialing in one action. A round is repeated only if it changed an
 /// identity record.
-const CALLS_MAX: usize = 4;
+const CALLS_MAX: usize = 6;
 /// The maximum number of ballots that a candidate begins in one action.
 const BALLOTS_MAX: usize = 16;
 /// A group counts as idle after this many resend ticks without a decision. A promotion takes two
@@ -129,8 +129,12 @@ impl<'a> Transport<'a> {
         }
     }
 
-    fn records(&self) -> (Vec<Record>, usize) {
-        let record = |host: &usize| self.world.hosts[*host].process().identity.record().clone();
+    /// Everything whose change makes a node dial again.
+    fn records(&self) -> (Vec<(Record, Option<AwaitedMembers>)>, usize) {
+        let record = |host: &usize| {
+            let identity = &self.world.hosts[*host].process().identity;
+            (identity.record().clone(), identity.awaited_members(&self.world.view(*host)))
+        };
         (self.group.iter().map(record).collect(), self.admitted.len())
     }
 
@@ -150,6 +154,9 @@ impl<'a> Transport<'a> {
             let dialing = &self.world.hosts[caller].process().dialing;
             in_log.is_some_and(|at| at.rpc.parse() == Ok(callee) && dialing.calls(usize::from(node) as u64, &at.rpc))
         };
+        // A handshake that lists the members also has their addresses.
+        let identity = &self.world.hosts[caller].process().identity;
+        let is_known = is_known || identity.awaited_members(&view).is_some_and(|it| it.absent.contains(&node));
         let has_address = is_known && (self.is_at_its_address(caller, callee) || is_called_by_log());
         node != self.world.node(caller) && (has_address || self.admitted.contains(&(caller, callee)))
     }
@@ -210,6 +217,7 @@ impl<'a> Transport<'a> {
         self.world.findings.events.push(Event::Handshake([caller, callee], [own, verdict]));
         self.note_request(caller, callee, &answer.handshake, answer.contact.is_at_its_address);
         if own.is_ok() && verdict.is_ok() {
+            self.world.check_connection(caller, callee);
             self.links.push(Connection { caller: answer, callee: hello });
         }
         self.recheck_admitted_peer(caller);
@@ -220,8 +228,7 @@ impl<'a> Transport<'a> {
     fn end(&self, host: usize, peer: usize) -> ConnectionEnd {
         let world = &*self.world;
         let contact_at_peer = Contact::new(self.is_at_its_address(peer, host), false);
-        let mut handshake =
-            world.hosts[peer].process().identity.greet(world.node(host), contact_at_peer, &world.view(peer));
+        let mut handshake = world.greet(&world.hosts[peer].process().identity, peer, host, contact_at_peer);
         handshake.lacks_quorum = self.lacks_quorum(peer, host);
         if world.hosts[host].is_release || world.hosts[peer].is_release {
             handshake.testimony = None;
@@ -259,6 +266,7 @@ impl<'a> Transport<'a> {
         }
         fields::note("Handshake", || (handshake.node, handshake.store, handshake.cluster, &handshake.testimony));
         fields::note("Record", || identity.record());
+        self.world.check_refusal(host, peer, own);
         match own {
             Ok(()) => {
                 self.admitted.insert((host, peer));
@@ -304,9 +312,18 @@ impl<'a> Transport<'a> {
     pub(super) fn recheck_admitted_peer(&mut self, host: usize) {
         let view = self.world.view(host);
         let identity = &mut self.world.hosts[host].process_mut().identity;
-        let mut admits =
-            |end: &ConnectionEnd| end.host != host || identity.recheck_admitted_peer(&end.handshake, &view).is_ok();
-        self.links.retain(|link| admits(&link.caller) && admits(&link.callee));
+        let mut refused = Vec::new();
+        self.links.retain(|link| {
+            let mut admits = |end: &ConnectionEnd, peer: usize| {
+                let verdict =
+                    if end.host == host { identity.recheck_admitted_peer(&end.handshake, &view) } else { Ok(()) };
+                verdict.inspect_err(|refusal| refused.push((peer, *refusal))).is_ok()
+            };
+            admits(&link.caller, link.callee.host) && admits(&link.callee, link.caller.host)
+        });
+        for (peer, refusal) in refused {
+            self.world.check_refusal(host, peer, Err(refusal));
+        }
         for peer in self.peers(host).collect::<Vec<_>>() {
             self.world.note_connection(host, peer);
         }
@@ -431,6 +448,21 @@ impl<'a> Transport<'a> {
             }
             idle = if self.decided() == before { idle + 1 } else { 0 };
         }
+        self.report_positions();
+    }
+
+    /// Lets each host report its position on the connections that it has opened. The handshakes of
+    /// those connections are older than the reports, and are checked again.
+    fn report_positions(&mut self) {
+        if !self.world.reports_positions {
+            return;
+        }
+        for Connection { caller, callee } in &self.links {
+            let position = self.world.view(caller.host).position;
+            self.world.hosts[callee.host].process_mut().identity.record_position(&callee.handshake, position);
+            self.world.note_reported_position(callee.host, caller.host);
+        }
+        self.group.clone().into_iter().for_each(|host| self.recheck_admitted_peer(host));
     }
 
     fn tick(&mut self, host: usize) {

@@ -10,7 +10,8 @@ use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
 use paxos_model::identity::{
-    Abandoned, Addresses, Calling, History, Identity, Opened, Origin, Participation, Record, StoreNumber, View, is_pair,
+    Abandoned, Addresses, Calling, Contact, Greeting, History, Identity, Opened, Origin, Participation, Record,
+    SeenPositions, StoreNumber, View, is_pair,
 };
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -68,6 +69,7 @@ pub(super) struct Disk {
     /// The identity record as of the last crash. A running process holds the current one, and every
     /// change to it counts as saved at once.
     pub(super) record: Record,
+    pub(super) seen_positions: SeenPositions,
     /// The peer addresses at the last start.
     pub(super) addresses: Addresses,
     pub(super) abandoned: Abandoned,
@@ -92,6 +94,8 @@ pub(super) struct Host {
     pub(super) disk: Option<Disk>,
     pub(super) process: Option<Process>,
     pub(super) image: Option<Arc<Disk>>,
+    /// The process at the time of the image, if a snapshot of the whole machine was taken.
+    pub(super) memory_image: Option<Arc<Process>>,
     pub(super) is_release: bool,
     /// The number of times that the host has started.
     pub(super) starts: u64,
@@ -126,11 +130,12 @@ impl Host {
     }
 
     /// The disk as a crash would leave it now.
-    fn saved(&self) -> Option<Disk> {
+    pub(super) fn saved(&self) -> Option<Disk> {
         let disk = self.disk.clone()?;
         Some(match &self.process {
             Some(process) if process.repairs.successor.is_none() => {
-                Disk { record: process.identity.record().clone(), ..disk }
+                let identity = &process.identity;
+                Disk { record: identity.record().clone(), seen_positions: identity.seen_positions().clone(), ..disk }
             }
             _ => disk,
         })
@@ -155,6 +160,8 @@ pub struct World {
     pub(super) findings: Findings,
     /// The replicas' steps, if the caller has asked to record them.
     pub(super) handled: Option<Vec<RecordedStep>>,
+    /// Whether nodes tell each other how far their disks have got.
+    pub(super) reports_positions: bool,
 }
 
 impl World {
@@ -163,7 +170,7 @@ impl World {
         let options = Options { pre_vote: false, window: 1, snapshot_every: 0, ..Options::default() };
         let replica = |seat: &Seat| {
             let mut replica = current_replica(Configuration::of_voters(seat.file), options.clone());
-            // The levels from 2 on change nothing in this state machine. Repairs need level 3.
+            // The levels from 2 on change nothing in this state machine.
             replica.level = paxos_model::mvcc::NEWEST_LEVEL;
             replica
         };
@@ -175,6 +182,7 @@ impl World {
             ghost: GhostState::default(),
             findings: Findings::default(),
             handled: None,
+            reports_positions: true,
         }
     }
 
@@ -218,6 +226,8 @@ impl World {
                 });
             }
             Action::Damage(host) => self.start_damaged(*host),
+            Action::SnapshotMachine(host) => self.snapshot_machine(*host),
+            Action::RevertMachine(host) => self.revert_machine(*host),
             Action::Add(host, group) => self.add(self.node(*host), group),
             Action::Remove(host, group) => {
                 let node = self.node(*host);
@@ -245,7 +255,15 @@ impl World {
     pub(super) fn view(&self, host: usize) -> View {
         let mut view = View::of(self.seat(host).file, self.hosts[host].state(), &self.hosts[host].disk().durable);
         view.is_restored = self.history(host).bootstrap_mode == Some(Founding::Restore);
+        view.bootstraps_with_majority = self.history(host).bootstrap_mode == Some(Founding::Majority);
         view
+    }
+
+    /// The handshake message that `host` sends to `peer`.
+    pub(super) fn greet(&self, identity: &Identity, host: usize, peer: usize, contact: Contact) -> Greeting {
+        let mut handshake = identity.greet(self.node(peer), contact, &self.view(host));
+        handshake.position.take_if(|_| !self.reports_positions);
+        handshake
     }
 
     pub(super) fn participation(&self, host: usize) -> Participation {
@@ -273,16 +291,17 @@ impl World {
         record.adopt(store, Opened::of(&durable, joins), created + seat.clock);
         record.cluster = cluster.filter(|_| joins);
         match bootstrap_mode {
-            Founding::Implicit | Founding::Restore => {}
+            Founding::Implicit | Founding::Majority | Founding::Restore => {}
             Founding::RequireInit => record.require_init(History::Blank),
             Founding::Init => _ = record.init(false),
         }
-        let (addresses, abandoned) = Default::default();
+        let (seen_positions, addresses, abandoned) = Default::default();
+        let disk = Disk { durable: Arc::new(durable), record, seen_positions, addresses, abandoned, history };
         let at = &mut self.hosts[host];
         at.stop();
-        if let Some(lost) = at.disk.replace(Disk { durable: Arc::new(durable), record, addresses, abandoned, history })
-        {
+        if let Some(lost) = at.disk.replace(disk) {
             at.image = Some(Arc::new(lost));
+            at.memory_image = None;
         }
         self.start(host);
     }
@@ -300,7 +319,8 @@ impl World {
         let dialing = self.start_dialing(host, &state);
         let node = self.node(host);
         let at = &mut self.hosts[host];
-        let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run));
+        let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run))
+            .with_seen_positions(at.disk().seen_positions.clone());
         at.process = Some(Process {
             state: Some(state),
             identity,
@@ -309,6 +329,7 @@ impl World {
             repairs: Repairs::default(),
         });
         self.check_restart(host, true);
+        self.check_bootstrap_is_kept(host);
         let view = self.view(host);
         self.hosts[host].process_mut().identity.observe(&view);
     }
@@ -328,11 +349,12 @@ impl World {
         self.seats[host].replica.on_start(self.node(host), &stored, &mut Out::new())
     }
 
-    fn take_image(&mut self, host: usize) {
+    pub(super) fn take_image(&mut self, host: usize) {
         let at = &mut self.hosts[host];
         if let Some(mut image) = at.saved() {
             image.history.is_old_copy |= at.process.is_some();
             at.image = Some(Arc::new(image));
+            at.memory_image = None;
         }
     }
 
@@ -341,6 +363,7 @@ impl World {
         let Some(image) = self.hosts[from].image.clone().filter(|_| self.node(from) == self.node(host)) else { return };
         self.hosts[host].process = None;
         self.hosts[host].disk = Some(Disk::clone(&image));
+        self.note_mounted_image(host);
         self.start(host);
     }
 

@@ -69,6 +69,8 @@ impl Coarse for Cluster {
     fn new(seats: &[Seat]) -> Cluster {
         let mut world = World::new(seats);
         world.handled = Some(Vec::new());
+        // No disk goes back here, and each report would be a further state.
+        world.reports_positions = false;
         for HostSetup { replica, .. } in Arc::make_mut(&mut world.seats) {
             // A snapshot truncates the whole log, and transfers count few ticks.
             replica.options.tail = 0;
@@ -274,8 +276,8 @@ impl Cluster {
         let callee_view = self.world.view(callee);
         let contact = Contact::new(true, false);
         let callee_verdict =
-            at_callee.meet(&at_caller.greet(self.world.node(callee), contact, &caller_view), contact, &callee_view);
-        let answer = at_callee.greet(self.world.node(caller), contact, &callee_view);
+            at_callee.meet(&self.world.greet(&at_caller, caller, callee, contact), contact, &callee_view);
+        let answer = self.world.greet(&at_callee, callee, caller, contact);
         let caller_verdict = at_caller.answered((&answer, callee_verdict), contact, &caller_view);
         HandshakeResult { identities: [at_caller, at_callee], verdicts: [caller_verdict, callee_verdict] }
     }

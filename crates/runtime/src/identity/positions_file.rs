@@ -1,0 +1,83 @@
+//! The file that records how far each peer's disk has got: see [`SeenPositions`].
+//!
+//! The positions change with every write. So they have a file of their own, which is saved lazily.
+
+use super::identity_files::{checksum, verify_checksum};
+use crate::util::private_files::NewFile;
+use paxos_model::identity::SeenPositions;
+use serde::{Deserialize, Serialize};
+use std::fs;
+use std::io::{self, ErrorKind, Write};
+use std::path::{Path, PathBuf};
+
+pub(crate) const POSITIONS_FILE: &str = "positions.json";
+
+#[derive(Serialize, Deserialize)]
+struct Content {
+    peers: SeenPositions,
+    /// A position that was altered upwards would make this node refuse an intact disk.
+    checksum: String,
+}
+
+/// The file `positions.json` of one data directory.
+#[derive(Debug)]
+pub(crate) struct PositionsFile {
+    path: PathBuf,
+    saved: SeenPositions,
+}
+
+impl PositionsFile {
+    /// Reads the file in `directory`. A missing or damaged file counts as empty, because the peers
+    /// report their positions again.
+    pub(crate) fn open(directory: &Path) -> PositionsFile {
+        let path = directory.join(POSITIONS_FILE);
+        let read = || -> io::Result<SeenPositions> {
+            let Content { peers, checksum } = serde_json::from_slice(&fs::read(&path)?)?;
+            verify_checksum(&checksum, &peers).map_err(io::Error::other)?;
+            Ok(peers)
+        };
+        let saved = read().unwrap_or_else(|error| {
+            if error.kind() != ErrorKind::NotFound {
+                tracing::warn!(%error, "{POSITIONS_FILE} cannot be read, so this node has forgotten how far its \
+                    peers' disks had got");
+            }
+            SeenPositions::new()
+        });
+        PositionsFile { path, saved }
+    }
+
+    pub(crate) fn saved(&self) -> &SeenPositions {
+        &self.saved
+    }
+
+    /// Writes and syncs the file, unless it holds `peers` already.
+    pub(crate) fn save(&mut self, peers: SeenPositions) -> io::Result<()> {
+        if peers != self.saved {
+            let content = Content { checksum: checksum(&peers), peers };
+            let mut file = NewFile::in_data_directory(&self.path)?;
+            file.write_all(&serde_json::to_vec(&content)?)?;
+            file.finish(true)?;
+            self.saved = content.peers;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use paxos_model::identity::{Position, SeenPosition};
+
+    #[test]
+    fn positions_survive_a_restart_and_are_dropped_if_they_are_altered() {
+        let directory = tempfile::tempdir().unwrap();
+        let position = Position { decided: 1234, filled: 1235, ..Position::default() };
+        let peers = SeenPositions::from([(2.into(), SeenPosition { run: u64::MAX, position })]);
+        PositionsFile::open(directory.path()).save(peers.clone()).unwrap();
+        assert_eq!(*PositionsFile::open(directory.path()).saved(), peers);
+
+        let path = directory.path().join(POSITIONS_FILE);
+        fs::write(&path, fs::read_to_string(&path).unwrap().replace("1234", "9234")).unwrap();
+        assert!(PositionsFile::open(directory.path()).saved().is_empty());
+    }
+}

@@ -1,0 +1,100 @@
+//! Detects a disk that has gone back, such as a volume that was reverted to a snapshot.
+//!
+//! Each node reports the [`Position`] of what it has synced, and its peers remember the latest
+//! report. An intact disk never goes back, not even in a power cut. So a disk that is behind one of
+//! its own reports has lost promises or votes.
+//!
+//! Reports can overtake each other. So two positions are compared only if their order is certain:
+//!
+//! - A peer compares a handshake with the reports from an *earlier start* of the node.
+//! - The node compares its present position with a report from its *current start*, which the peer
+//!   returns in its handshake. This detects a virtual machine that was reverted with its memory.
+
+use super::{Greeting, Identity, View};
+use crate::machine::StateMachine;
+use crate::replica::ballot::{Ballot, Slot};
+use crate::replica::durable::Durable;
+use serde::{Deserialize, Serialize};
+use stateright::actor::Id;
+use std::collections::BTreeMap;
+
+/// How far a disk has got. On an intact disk, no field ever decreases.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Position {
+    /// The highest promised ballot.
+    pub promised: Ballot,
+    /// The number of decided slots.
+    pub decided: Slot,
+    /// The number of slots that are decided or have a vote.
+    pub filled: Slot,
+}
+
+impl Position {
+    /// Returns the position of a disk that holds `stored`. That state must have been synced.
+    pub fn of<S: StateMachine>(stored: &Durable<S>) -> Position {
+        let filled = stored.decided.saturating_add(stored.accepted.len() as Slot);
+        Position { promised: stored.promised, decided: stored.decided, filled }
+    }
+
+    fn is_behind(self, other: Position) -> bool {
+        self.promised < other.promised || self.decided < other.decided || self.filled < other.filled
+    }
+}
+
+/// A position that a peer has reported.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct SeenPosition {
+    /// The random number of the peer's start in which it made the report.
+    pub run: u64,
+    /// The reported position.
+    pub position: Position,
+}
+
+/// The furthest position that each peer has reported.
+pub type SeenPositions = BTreeMap<Id, SeenPosition>;
+
+impl Identity {
+    /// The positions that the node should save from time to time. If a crash loses the latest ones,
+    /// the node detects less, but it refuses no intact disk.
+    pub fn seen_positions(&self) -> &SeenPositions {
+        &self.seen_positions
+    }
+
+    /// Gives a starting node the positions that it has `saved`.
+    pub fn with_seen_positions(self, saved: SeenPositions) -> Identity {
+        Identity { seen_positions: saved, ..self }
+    }
+
+    /// Records the `position` that a peer reports on the connection that began with the handshake
+    /// `peer`.
+    pub fn record_position(&mut self, peer: &Greeting, position: Position) {
+        let Some(run) = peer.run().filter(|run| self.accepted_run(peer.node) == Some(*run)) else { return };
+        if self.seen_position(peer.node).is_none_or(|seen| !position.is_behind(seen.position)) {
+            self.seen_positions.insert(peer.node, SeenPosition { run, position });
+        }
+    }
+
+    /// The latest start of `peer` that this node has accepted.
+    fn accepted_run(&self, peer: Id) -> Option<u64> {
+        self.record.pins.get(&peer)?.runs.latest()
+    }
+
+    /// The furthest position that `peer` has reported in the latest start that this node has
+    /// accepted. A report from another start may be that of a disk that has been replaced.
+    pub(super) fn seen_position(&self, peer: Id) -> Option<SeenPosition> {
+        self.seen_positions.get(&peer).copied().filter(|seen| self.accepted_run(peer) == Some(seen.run))
+    }
+
+    /// Whether `peer` has restarted, and is behind what it reported before the restart. The caller
+    /// has checked that the peer has the recorded disk, and remembers the accepted start.
+    pub(super) fn has_peer_gone_back(&self, peer: &Greeting) -> bool {
+        let (Some(seen), Some(position)) = (self.seen_position(peer.node), peer.position) else { return false };
+        peer.run() != Some(seen.run) && position.is_behind(seen.position)
+    }
+
+    /// Whether this node is behind what it has reported to `peer` since it started.
+    pub(super) fn has_own_disk_gone_back(&self, peer: &Greeting, view: &View) -> bool {
+        let is_current_start = |seen: &SeenPosition| self.record.runs.latest() == Some(seen.run);
+        peer.seen_position.filter(is_current_start).is_some_and(|seen| view.position.is_behind(seen.position))
+    }
+}
