@@ -51,6 +51,8 @@ pub struct Server {
     /// `address` as a base URL, or the URL of the node's Unix socket if it has no TCP port.
     url: String,
     running: Box<dyn RunningNode>,
+    /// What the node knows about its own disk and those of its peers.
+    pub(crate) pins: Arc<Pins>,
     /// Tells the HTTP interface to stop.
     stop: watch::Sender<bool>,
     http: Task<()>,
@@ -247,7 +249,7 @@ impl Server {
             phase
         });
         let http = host::spawn(http::serve_with_connection_limit(service, clients, config.connection_limit()));
-        Ok(Server { address, url, running: Box::new(running), stop, http, phase })
+        Ok(Server { address, url, pins: running.pins.clone(), running: Box::new(running), stop, http, phase })
     }
 
     /// Returns the base URL at which clients reach the node.

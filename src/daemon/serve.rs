@@ -20,7 +20,8 @@ use crate::transport::pins::Pins;
 use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_runtime::advice::NodeSetup;
-use paxos_runtime::cluster::repair::Repair;
+use paxos_runtime::cluster::repair::{Repair, save_successor};
+use paxos_runtime::cluster::reverted_disk;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::host;
 use paxos_runtime::memory::Gauge;
@@ -134,8 +135,8 @@ pub struct DataDirectoryStartPolicy {
 }
 
 /// Runs one node until it is stopped. `file` is the configuration file from which `config` was
-/// read, if any. If the node's store is damaged, the node neither votes nor serves clients until
-/// its peers have agreed to a repair. It then starts again on a new store.
+/// read, if any. If the node's store is damaged or reverted, the node neither votes nor serves
+/// clients until its peers have agreed to a repair. It then starts again on a new store.
 pub async fn run_node(
     config: Options,
     file: Option<&Path>,
@@ -205,17 +206,35 @@ pub async fn run_node_with_signals(
             }
             Ok(vec![(local_node.number(), server)])
         };
+        let bind = async || NodeSockets::of_node(&config, index).await;
+        let reopen = async || {
+            let sockets = retry_until_resources_released(bind).await?;
+            let trace = retry_until_resources_released(async || open_trace_files(trace, &config, local_node)).await?;
+            Ok::<_, String>((sockets, trace))
+        };
         let (error, failed) = match serve.await {
             Err(error) => (error, Vec::new()),
             Ok(mut servers) => {
-                let removal = etcd_member::wait_until_member_removed(&servers[0].1, config.nodes[index].data.clone());
-                match run_until_stopped(&mut servers, &mut signals, |_| {}, removal).await {
-                    Ok(_) => return Ok(()),
+                let data = &config.nodes[index].data;
+                let removal = etcd_member::wait_until_member_removed(&servers[0].1, data.clone());
+                let repair = reverted_disk::wait_for_repair(servers[0].1.pins.clone(), data.clone(), may_repair);
+                let successor = async {
+                    tokio::select! {
+                        () = removal => None,
+                        record = repair => Some(record),
+                    }
+                };
+                match run_until_stopped(&mut servers, &mut signals, |_| {}, successor).await.map(Option::flatten) {
+                    Ok(None) => return Ok(()),
+                    Ok(Some(record)) => {
+                        retry_until_resources_released(async || save_successor(data, record.clone())).await?;
+                        (sockets, opened_trace) = reopen().await?;
+                        continue;
+                    }
                     Err(error) => (error, servers),
                 }
             }
         };
-        let bind = async || NodeSockets::of_node(&config, index).await;
         // If the store does not fit in memory, keep running with an empty in-memory store, outside
         // the cluster, until the memory limit is raised. A process that exited would be restarted
         // over and over, and could not report the problem to `kv doctor`.
@@ -244,9 +263,7 @@ pub async fn run_node_with_signals(
                 return Ok(());
             }
             tracing::info!("the memory limit was raised: this node loads its data directory again");
-            sockets = retry_until_resources_released(bind).await?;
-            opened_trace =
-                retry_until_resources_released(async || open_trace_files(trace, &config, local_node)).await?;
+            (sockets, opened_trace) = reopen().await?;
             continue;
         }
         let paxos_runtime::cluster::repair::StartedRepair { mut repair, store, pins } =
@@ -273,8 +290,7 @@ pub async fn run_node_with_signals(
             return Ok(());
         };
         repair.save_new_identity(record)?;
-        sockets = retry_until_resources_released(bind).await?;
-        opened_trace = retry_until_resources_released(async || open_trace_files(trace, &config, local_node)).await?;
+        (sockets, opened_trace) = reopen().await?;
     }
 }
 

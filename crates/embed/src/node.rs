@@ -2,6 +2,7 @@
 
 use crate::health::{HealthMonitor, describe_failure};
 use crate::older_members::OlderMembers;
+use crate::repair::StartingNode;
 use crate::shared::SharedMachine;
 use crate::{Config, Error, Handle, Session, Ticket, repair};
 use paxos_runtime::addresses::NodeSockets;
@@ -122,11 +123,28 @@ impl NodeStart<'_> {
     }
 }
 
+/// A node that runs, but has no [`Handle`] yet.
+struct SpawnedNode<M: Hosted> {
+    node: StartingNode<M>,
+    older_members: Arc<OlderMembers>,
+    span: Span,
+    thread: TaskThread,
+}
+
 /// Why one attempt to start a node has failed.
 enum SpawnError {
     /// The node's files are damaged, which its peers may be able to repair.
     Damaged(Failure),
     Other(StartError),
+}
+
+impl From<SpawnError> for StartError {
+    fn from(error: SpawnError) -> StartError {
+        match error {
+            SpawnError::Damaged(damage) => StartError::Storage(describe_failure(damage)),
+            SpawnError::Other(error) => error,
+        }
+    }
 }
 
 impl SpawnError {
@@ -140,7 +158,7 @@ impl SpawnError {
 
 impl<M: Hosted> Node<M> {
     /// Starts node `number` of [`Config::addresses`], with its data in `directory`. Nodes with
-    /// empty directories bootstrap a new cluster, so prefer [`Node::open`] for later starts.
+    /// empty directories bootstrap a new cluster once all of them run.
     pub async fn start(config: &Config, number: usize, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let options = config.initial_member_options::<M>(number, &directory.into()).map_err(StartError::Config)?;
         let sockets = bind_node_sockets(config, &options, number).await?;
@@ -207,26 +225,29 @@ impl<M: Hosted> Node<M> {
         let directory = &start.options.nodes[index].data;
         refuse_retired_directory(directory)?;
         refuse_undecodable_data::<M>(directory)?;
-        let node = match Node::spawn(&start, sockets) {
+        let bind = async || bind_node_sockets(config, &start.options, index).await;
+        let mut spawned = match Node::spawn(&start, sockets) {
             Err(SpawnError::Damaged(damage)) => {
                 repair::ask_peers::<M>(&start, damage).await?;
-                Node::spawn(&start, bind_node_sockets(config, &start.options, index).await?)
+                Node::spawn(&start, bind().await?)
             }
             spawned => spawned,
-        };
-        let node = node.map_err(|error| match error {
-            SpawnError::Damaged(damage) => StartError::Storage(describe_failure(damage)),
-            SpawnError::Other(error) => error,
-        })?;
+        }?;
+        if spawned.node.repair_if_reverted(directory).instrument(spawned.span.clone()).await? {
+            spawned = Node::spawn(&start, bind().await?)?;
+        }
+        let node = Node::monitor(&start, spawned);
         // The wait fails only if the node has ended, which its health reports.
         let _ = node.status().wait_for(|status| *status != Status::default()).await;
         Ok(node)
     }
 
-    /// Opens the data directory. Then starts the node, and the background task that monitors its
-    /// health.
-    fn spawn(start: &NodeStart<'_>, BoundSockets { sockets, thread }: BoundSockets) -> Result<Node<M>, SpawnError> {
-        let NodeStart { config, ref options, index, ticket } = *start;
+    /// Opens the data directory, and starts the node.
+    fn spawn(
+        start: &NodeStart<'_>,
+        BoundSockets { sockets, thread }: BoundSockets,
+    ) -> Result<SpawnedNode<M>, SpawnError> {
+        let NodeStart { ref options, index, ticket, .. } = *start;
         let directory = &options.nodes[index].data;
         let older_members = OlderMembers::load(directory, start.number());
         let (running, span) = start.enter::<M, _>(&thread, || {
@@ -239,6 +260,13 @@ impl<M: Hosted> Node<M> {
             let running = start.run(Box::new(store), pins, sockets);
             Ok((running.map_err(|failure| SpawnError::new(failure, StartError::Launch))?, Span::current()))
         })?;
+        Ok(SpawnedNode { node: StartingNode::new(running), older_members, span, thread })
+    }
+
+    /// Starts the background task that monitors the health of a node.
+    fn monitor(NodeStart { config, options, .. }: &NodeStart<'_>, spawned: SpawnedNode<M>) -> Node<M> {
+        let SpawnedNode { node, older_members, span, thread } = spawned;
+        let running = node.into_running();
         let _span = span.enter();
         let health = watch::Sender::default();
         let handle = Handle::new(&running, options, older_members, health.subscribe());
@@ -246,7 +274,7 @@ impl<M: Hosted> Node<M> {
         let monitor =
             Arc::new(HealthMonitor::new(running, handle.clone(), health, config.full_cluster_name::<M>().into()));
         thread.spawn(monitor.clone().run().in_current_span());
-        Ok(Node { handle, monitor, _thread: thread })
+        Node { handle, monitor, _thread: thread }
     }
 
     /// Returns a handle through which the application reads and writes. Clone the handle for each

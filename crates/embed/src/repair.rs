@@ -1,12 +1,14 @@
-//! Lets the peers repair a node whose files are damaged, before that node starts.
+//! Lets the peers repair a node whose files are damaged or reverted, before that node starts.
 
 use crate::node::{NodeStart, StartError, bind_node_sockets};
 use crate::shared::SharedMachine;
 use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
-use paxos_runtime::cluster::repair::{Repair, StartedRepair};
+use paxos_runtime::cluster::repair::{Repair, StartedRepair, save_successor};
+use paxos_runtime::cluster::reverted_disk;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::running::Running;
+use std::path::Path;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -14,10 +16,48 @@ use tokio::time::timeout;
 /// handshakes. The wait must end, because the program may start those peers only afterwards.
 const REPAIR_GRANT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A node that only asks for a repair. It ends when it is dropped, as by a cancelled start.
-struct AskingNode<M: Hosted>(Option<Running<SharedMachine<M>>>);
+/// A node that its constructor has not returned yet. It ends when it is dropped, as by a cancelled
+/// start.
+pub(crate) struct StartingNode<M: Hosted>(Option<Running<SharedMachine<M>>>);
 
-impl<M: Hosted> Drop for AskingNode<M> {
+impl<M: Hosted> StartingNode<M> {
+    pub(crate) fn new(running: Running<SharedMachine<M>>) -> StartingNode<M> {
+        StartingNode(Some(running))
+    }
+
+    pub(crate) fn into_running(mut self) -> Running<SharedMachine<M>> {
+        self.0.take().expect("a node that was stopped for a repair is not used again")
+    }
+
+    /// Stops a node whose store is about to be replaced, so that a failure does not matter.
+    async fn stop(&mut self) {
+        if let Some(running) = &mut self.0 {
+            let _ = running.shut_down().await;
+        }
+        if let Some(running) = self.0.take() {
+            running.close().await;
+        }
+    }
+
+    /// If the peers find that this node's disk has gone back, asks them for a repair. If they agree,
+    /// stops the node and returns true. The next start then sets the old files in `data` aside.
+    pub(crate) async fn repair_if_reverted(&mut self, data: &Path) -> Result<bool, StartError> {
+        let Some(Running { pins, node, .. }) = &self.0 else { return Ok(false) };
+        if !reverted_disk::is_found_at_start(pins).await {
+            return Ok(false);
+        }
+        if let Err(why) = reverted_disk::ask_for_repair(pins, data, true) {
+            tracing::warn!("{why}");
+            return Ok(false);
+        }
+        let wait_max = node.timeouts().add_request_latency(REPAIR_GRANT_TIMEOUT);
+        let Ok(record) = timeout(wait_max, reverted_disk::wait_for_grant(pins)).await else { return Ok(false) };
+        self.stop().await;
+        save_successor(data, record).map(|()| true).map_err(StartError::Storage)
+    }
+}
+
+impl<M: Hosted> Drop for StartingNode<M> {
     fn drop(&mut self) {
         self.0.iter().for_each(Running::end);
     }
@@ -37,15 +77,9 @@ pub(crate) async fn ask_peers<M: Hosted>(start: &NodeStart<'_>, mut damage: Fail
         Ok::<_, StartError>((repair, running.map_err(|failure| StartError::Launch(failure.to_string()))?))
     })?;
     let wait_max = running.node.timeouts().add_request_latency(REPAIR_GRANT_TIMEOUT);
-    let mut node = AskingNode::<M>(Some(running));
+    let mut node = StartingNode::<M>::new(running);
     let grant = timeout(wait_max, repair.wait_for_repair_grant()).await;
-    if let Some(running) = &mut node.0 {
-        // This node has no files, so it has nothing to lose by a failure.
-        let _ = running.shut_down().await;
-    }
-    if let Some(running) = node.0.take() {
-        running.close().await;
-    }
+    node.stop().await;
     let record = grant.map_err(|_| {
         StartError::Storage(format!(
             "{cause}. The peers have not agreed to repair this node within {wait_max:.0?}, and no file was changed. \

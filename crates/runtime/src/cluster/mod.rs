@@ -31,6 +31,7 @@ pub mod repair;
 pub mod replacement;
 #[doc(hidden)]
 pub mod retirement;
+pub mod reverted_disk;
 pub(crate) mod scrubbing;
 pub(crate) mod slow_disk;
 #[cfg(feature = "server")]

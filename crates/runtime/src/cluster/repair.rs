@@ -129,25 +129,42 @@ impl Repair {
     /// Waits until the peers have granted the repair by registering this node's new disk ID.
     /// Returns the identity record for the new, empty store.
     pub async fn wait_for_repair_grant(&mut self) -> Record {
-        let record = self.granted.wait_for(Option::is_some).await.ok().and_then(|record| record.clone());
-        match record {
-            Some(record) => record,
-            None => std::future::pending().await,
-        }
+        wait_for_grant(&mut self.granted).await
     }
 
     /// Saves `record`, the identity record of the new store. The next time that the data directory
     /// is opened, the damaged files are moved aside and the new store is created.
     pub fn save_new_identity(self, record: Record) -> Result<(), String> {
-        let Repair { data, content, .. } = self;
-        if !set_aside::has_space_for_second_store(&data) {
-            return Err(format!("{} is damaged. {}", data.display(), explain_repair_obstacle(RepairObstacle::NoSpace)));
-        }
-        let content = IdentityContent { record, opened_by: None, awaits_store: true, ..content };
-        let saved = set_aside::prepare_move_aside(&data, &[pins::RECORD_FILE, pins::FILE]);
-        let saved = saved.and_then(|()| IdentityFiles::new(&data).write_identity_file(&content));
-        saved.map_err(|error| format!("{} is damaged, and its files cannot be set aside: {error}", data.display()))
+        save_record_of_new_store(&self.data, self.content, record)
     }
+}
+
+/// Waits until `granted` has the identity record of the new store.
+pub(super) async fn wait_for_grant(granted: &mut watch::Receiver<Option<Record>>) -> Record {
+    let record = granted.wait_for(Option::is_some).await.ok().and_then(|record| record.clone());
+    match record {
+        Some(record) => record,
+        None => std::future::pending().await,
+    }
+}
+
+/// Like [`Repair::save_new_identity`], for a node that has asked for its repair with its store open,
+/// and has now stopped.
+pub fn save_successor(data: &Path, record: Record) -> Result<(), String> {
+    let _lock = lock(data).map_err(|error| error.to_string())?;
+    let content = IdentityFiles::new(data).read_identity_file()?.unwrap_or_default();
+    save_record_of_new_store(data, content, record)
+}
+
+fn save_record_of_new_store(data: &Path, content: IdentityContent, record: Record) -> Result<(), String> {
+    let path = data.display();
+    if !set_aside::has_space_for_second_store(data) {
+        return Err(format!("{path} needs a repair. {}", explain_repair_obstacle(RepairObstacle::NoSpace)));
+    }
+    let content = IdentityContent { record, opened_by: None, awaits_store: true, ..content };
+    let saved = set_aside::prepare_move_aside(data, &[pins::RECORD_FILE, pins::FILE]);
+    let saved = saved.and_then(|()| IdentityFiles::new(data).write_identity_file(&content));
+    saved.map_err(|error| format!("{path} needs a repair, and its files cannot be set aside: {error}"))
 }
 
 /// Finishes a repair if the identity record of the new store has been saved: moves the damaged
@@ -203,7 +220,7 @@ pub fn initial_member_by_identity_file(data: &Path, count: usize) -> Option<usiz
     [data.into()].into_iter().chain(aside).find_map(by_file_in)
 }
 
-fn explain_repair_obstacle(why: RepairObstacle) -> String {
+pub(super) fn explain_repair_obstacle(why: RepairObstacle) -> String {
     let why = match why {
         RepairObstacle::TurnedOff => "the node was started with --no-repair",
         RepairObstacle::Fenced => {

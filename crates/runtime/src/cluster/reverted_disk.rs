@@ -3,7 +3,7 @@
 //! Unlike a damaged node, it keeps its store open while it asks. So `kv doctor` can still tell how
 //! far its data goes, which matters if no majority is left to repair it.
 
-use super::repair::explain_repair_obstacle;
+use super::repair::{self, explain_repair_obstacle};
 use crate::host;
 use crate::identity::pins::Pins;
 use crate::storage::set_aside;
@@ -56,18 +56,11 @@ pub fn ask_for_repair(pins: &Pins, data: &Path, is_enabled: bool) -> Result<(), 
 /// Waits until the peers have registered the disk for which this node asks. Returns the identity
 /// record of that disk.
 pub async fn wait_for_grant(pins: &Pins) -> Record {
-    let mut granted = pins.successor.subscribe();
-    loop {
-        if let Some(record) = granted.borrow_and_update().clone() {
-            return record;
-        }
-        // This cannot fail, because `pins` owns the sender.
-        let _ = granted.changed().await;
-    }
+    repair::wait_for_grant(&mut pins.successor.subscribe()).await
 }
 
 /// Waits until the node is fenced as a copy, has asked for a repair, and has been granted one. The
-/// caller then stops the node, and passes the result to [`super::repair::save_successor`].
+/// caller then stops the node, and passes the result to [`repair::save_successor`].
 pub async fn wait_for_repair(pins: Arc<Pins>, data: PathBuf, is_enabled: bool) -> Record {
     let mut changes = pins.admission.subscribe();
     while !is_fenced_as_copy(&pins) {
