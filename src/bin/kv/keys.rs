@@ -32,7 +32,7 @@ pub(crate) fn run(client: &Client, prefix: &str, start: &str, limit: Option<u64>
     Ok(output::print_lines(keys.map_err(|_| ErrorExit::new(2, output::NOT_UTF8_MESSAGE))?)?)
 }
 
-fn server_lacks_range_route(why: &str) -> bool {
+pub(super) fn server_lacks_range_route(why: &str) -> bool {
     RejectionReason::LevelTooLow.matches_error_message(why) || RejectionReason::UnknownRoute.matches_error_message(why)
 }
 

@@ -217,15 +217,16 @@ fn get(client: &Client, key: &str, local: bool, raw: bool) -> Result<(), Failure
     // Ask for the value as text first, and as base64 only if it is not UTF-8. Text works with every
     // server: earlier releases do not support base64, and clusters below feature level 2 store only
     // text.
-    let mut entry = read(client.key_request("GET", key), &["not_text"])?;
-    if !answer::is_entry(&entry) {
-        entry = decode_binary_entry(key, read(base64_key_request(client, "GET", key), &[])?);
-    }
+    let read_entry = || match read(client.key_request("GET", key), &["not_text"])? {
+        entry if answer::is_entry(&entry) => Ok(entry),
+        _ => Ok(decode_binary_entry(key, read(base64_key_request(client, "GET", key), &[])?)),
+    };
     if raw {
+        let entry = read_entry()?;
         let text = || entry["val"].as_str().unwrap_or_default().into();
         output::print_raw(&from_base64(&entry["val_base64"]).unwrap_or_else(text))?;
     } else {
-        output::print(&entry.to_string())?;
+        output::print(&ranges::add_lease_or_absence(client, key, local, read_entry)?.to_string())?;
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! `kv list`, `kv txn` and `kv compact`, and how records are printed.
 
+use super::json_lines::LineFormatter;
 use super::lock_guard::{LockGuards, is_txn_answer};
 use super::output::{self, ErrorExit};
 use super::refusals::RejectionReason;
@@ -59,8 +60,9 @@ pub(crate) fn print_records_with_prefix(
         None => store.list(prefix)?,
     };
     let first = print_revision.then(|| json!({"revision": listing.revision}));
-    let lines: Vec<String> =
-        first.into_iter().chain(listing.records.iter().map(record_to_json)).map(|line| line.to_string()).collect();
+    let mut formatter = LineFormatter::default();
+    let mut lines = formatter.push(first.into_iter().chain(listing.records.iter().map(record_to_json)));
+    lines.extend(formatter.finish());
     Ok(output::print_lines(lines.iter().map(String::as_str))?)
 }
 

@@ -141,7 +141,9 @@ fn kv_has_binary_values_and_leases() {
     assert_eq!(kv(all, &["put", "a//b", "--file", path]).0, 2);
     let lease = run_kv_json(all, &["put", "a//b", "--binary", "--file", path, "--ttl", "600"])[0]["lease"].to_string();
     let entry = json!({"key": "a//b", "val_base64": "/wAK", "ver": 1});
-    assert_eq!(run_kv_json(all, &["get", "a//b"])[0], entry);
+    let mut with_lease = entry.clone();
+    with_lease["lease"] = lease.parse::<i64>().unwrap().into();
+    assert_eq!(run_kv_json(all, &["get", "a//b"])[0], with_lease);
     assert_eq!(run_kv_json(all, &["list"])[0]["val_base64"], "/wAK");
     for stale in [&["put", "a//b", "text", "--ver=1"][..], &["put", "a//b", "--binary", "--file", path, "--ver=1"]] {
         let (status, out, err) = kv(all, stale);

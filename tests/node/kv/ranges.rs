@@ -1,6 +1,7 @@
 //! Tests `kv` with keys that have empty values, with prefixes, and at earlier revisions.
 
 use super::proxy::{ProxyAction, start_proxy};
+use super::save_load::without_marks;
 use crate::levels::until_ready;
 use paxos_harness::{Cluster, kv};
 use serde_json::{Value, json};
@@ -85,11 +86,11 @@ fn get_reads_a_prefix_and_earlier_revisions() {
     let before = &put_all(&cluster, &[("p/a", "old"), ("p/empty", ""), ("q", "other")]);
     let after = &put_all(&cluster, &[("p/a", "new"), ("p/ab", "later")]);
     let present = entry("p/a", "new", 2) + &entry("p/ab", "later", 1) + &entry("p/empty", "", 1);
-    assert_eq!(run_kv(&cluster, &["get", "--prefix", "p/"]), present);
-    assert_eq!(run_kv(&cluster, &["get", "p/", "--prefix", "--local"]), present);
-    assert_eq!(run_kv(&cluster, &["get", "--all"]), present + &entry("q", "other", 1));
+    assert_eq!(without_marks(&run_kv(&cluster, &["get", "--prefix", "p/"])), present);
+    assert_eq!(without_marks(&run_kv(&cluster, &["get", "p/", "--prefix", "--local"])), present);
+    assert_eq!(without_marks(&run_kv(&cluster, &["get", "--all"])), present + &entry("q", "other", 1));
     let earlier = entry("p/a", "old", 1) + &entry("p/empty", "", 1);
-    assert_eq!(run_kv(&cluster, &["get", "--prefix", "p/", "--revision", before]), earlier);
+    assert_eq!(without_marks(&run_kv(&cluster, &["get", "--prefix", "p/", "--revision", before])), earlier);
     assert_eq!(run_kv(&cluster, &["get", "p/a", "--revision", after]), entry("p/a", "new", 2));
     assert_eq!(run_kv(&cluster, &["get", "p/a", "--raw", "--revision", before]), "old");
     assert_eq!(run_kv(&cluster, &["get", "p/ab", "--revision", before]), entry("p/ab", "", 0));

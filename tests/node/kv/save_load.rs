@@ -25,7 +25,7 @@ fn save(cluster: &Cluster) -> String {
 }
 
 /// Returns the lines of a whole output of `kv`, without the marks of its first and last line.
-fn without_marks(output: &str) -> String {
+pub(super) fn without_marks(output: &str) -> String {
     let mut lines: Vec<Value> = output.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     if let [first, .., last] = &mut lines[..] {
         for (line, mark) in [(first, "first"), (last, "last")] {
@@ -90,6 +90,69 @@ fn a_save_is_one_revision_although_clients_write_between_its_pages() {
     let (status, out, err) = kv(&[busy], &["save", "-"]);
     assert!(status == 0 && without_marks(&out) == lines, "{status}: {err}");
     assert_ne!(save_to_string(&cluster), lines);
+}
+
+#[test]
+fn a_load_refuses_the_output_of_a_command_that_lost_its_node() {
+    let [from, to] = [one_node(), one_node()];
+    assert_eq!(load(&from.http_addresses[0], &[], numbered_lines("k", 100, "v")).0, 0);
+    for command in [&["save", "-"][..], &["get", "--all"]] {
+        for (pages, cause) in [(0, "is empty"), (1, "is truncated")] {
+            let requests = AtomicUsize::new(0);
+            let failing = start_proxy(&from.http_addresses[0], move |_| {
+                let body = r#"{"error": "no user has this token", "code": "unauthenticated"}"#;
+                let refusal = format!("HTTP/1.1 401 X\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+                let is_up = requests.fetch_add(1, Ordering::Relaxed) < pages;
+                if is_up { ProxyAction::Forward } else { ProxyAction::AnswerWith(refusal) }
+            });
+            let (status, part, _) = kv(&[failing], command);
+            assert_ne!(status, 0, "{command:?}");
+            let (status, _, err) = load(&to.http_addresses[0], &[], part);
+            assert!(status == 2 && err.contains(cause), "{command:?}: {status} {err}");
+        }
+    }
+    assert_eq!(run_kv(&to, &["keys"]), "");
+}
+
+#[test]
+fn a_load_refuses_a_listing_that_is_cut_after_any_line() {
+    let [from, to] = [one_node(), one_node()];
+    put_all(&from, &[("a", "1"), ("b", ""), ("c", "3")]);
+    for command in [&["save", "-"][..], &["get", "--all"], &["list"], &["list", "--print-revision"]] {
+        let whole = kv(&from.http_addresses, command).1;
+        for (end, _) in whole.trim_end().match_indices('\n') {
+            assert_eq!(load(&to.http_addresses[0], &[], &whole[..=end]).0, 2, "{command:?}: {}", &whole[..end]);
+        }
+        assert_eq!(load(&to.http_addresses[0], &[], &whole).1["created"], 3, "{command:?}");
+        run_kv(&to, &["delete", "--all"]);
+    }
+}
+
+#[test]
+fn the_output_of_get_keeps_leases_and_absences() {
+    let [from, to] = [one_node(), one_node()];
+    put_all(&from, &[("deleted", "v"), ("empty", "")]);
+    run_kv(&from, &["delete", "deleted"]);
+    run_kv(&from, &["put", "lock", "held", "--ttl=1h"]);
+    let revision = put_all(&from, &[("plain", "v")]);
+    let get_each = |options: &[&str]| -> String {
+        ["deleted", "empty", "lock", "plain", "unknown"]
+            .map(|key| run_kv(&from, &[&["get", key], options].concat()))
+            .concat()
+    };
+    for lines in [get_each(&[]), get_each(&["--revision", &revision]), run_kv(&from, &["get", "--all"])] {
+        run_kv(&to, &["delete", "--all"]);
+        assert_eq!(load(&to.http_addresses[0], &[], &lines).0, 0);
+        assert_eq!(run_kv(&to, &["keys"]), "empty\nplain\n", "{lines}");
+    }
+
+    put_all(&to, &[("deleted", "stale")]);
+    assert_eq!(load(&to.http_addresses[0], &[], get_each(&[])).1["kept"], 3);
+    let (status, _, err) = load(&to.http_addresses[0], &["--overwrite"], get_each(&[]));
+    assert!(status == 0 && err.contains("deleted, because the file says that they were absent: 1"), "{status} {err}");
+    assert_eq!(run_kv(&to, &["keys"]), "empty\nplain\n");
+    // Earlier releases print an empty value like this.
+    assert_eq!(load(&to.http_addresses[0], &[], r#"{"key":"old","val":"","ver":1}"#).1["created"], 1);
 }
 
 #[test]
