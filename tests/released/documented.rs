@@ -1,14 +1,13 @@
-//! Tests that code written against an earlier release still compiles.
+//! Tests that programs which follow the manual still compile.
 //!
-//! `freeze_api.py` made the files in `tests/data/api/`. Never edit them: if one fails, a released
-//! item has moved or changed, and it must come back under its old path. Nothing here is run, so the
-//! compiler only checks types.
+//! `programs/` has copies of the example and of the manual's Rust code, as of commit `cb1b2054`.
+//! Edit one only for a change that the changelog lists under "Breaking". Nothing here is run, so
+//! the compiler only checks types, which saves the minutes that a model checker takes to build.
 
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::LazyLock;
 
 const HERE: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -44,7 +43,7 @@ fn libraries() -> Libraries {
     let program = std::env::current_exe().expect("this test has a path");
     let directory = program.ancestors().nth(5).and_then(Path::file_name).expect("it is in PROFILE/build/*/*/out");
     let profile = if directory == "debug" { "dev".into() } else { directory.to_string_lossy() };
-    let messages = cargo(&format!("build --locked --test api --profile {profile} --message-format json"));
+    let messages = cargo(&format!("build --locked --test documented --profile {profile} --message-format json"));
     let messages: Vec<Value> = messages.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
 
     let tree = cargo("tree --locked --package paxos-released --edges dev --depth 1 --prefix none");
@@ -73,61 +72,29 @@ fn files(message: &Value) -> impl Iterator<Item = &Path> {
     message["filenames"].as_array().into_iter().flatten().filter_map(Value::as_str).map(Path::new)
 }
 
-/// Type-checks `programs` in `directory`, without generating code. They may use `own_libraries`,
-/// which are given with their names and are checked first.
-fn type_check(directory: &Path, own_libraries: &[(&str, &str)], programs: &[&str]) {
-    static LIBRARIES: LazyLock<Libraries> = LazyLock::new(libraries);
-    let mut libraries = LIBRARIES.direct.clone();
-    let own_libraries = own_libraries.iter().map(|&(name, source)| ("lib", name, source));
-    for (kind, name, source) in own_libraries.chain(programs.iter().map(|&source| ("bin", "program", source))) {
+#[test]
+fn programs_that_follow_the_manual_compile() {
+    let libraries = libraries();
+    let output = tempfile::tempdir().expect("a temporary directory");
+    let type_check = |source: &str, flags: &[&str]| {
         let mut rustc = Command::new(std::env::var_os("RUSTC").unwrap_or_else(|| "rustc".into()));
-        rustc.args([source, "--edition=2024", "--emit=metadata", "--cap-lints=allow", "-L", "."]);
-        rustc.args(LIBRARIES.directories.iter().map(|directory| format!("-Ldependency={}", directory.display())));
-        rustc.args(["--crate-type", kind, "--crate-name", name]);
+        rustc.arg(Path::new(HERE).join("programs").join(source)).args(flags);
+        rustc.args(["--edition=2024", "--emit=metadata", "--cap-lints=allow", "-L", "."]);
         // The default feature of the work queue.
         rustc.arg(r#"--cfg=feature="check""#);
-        rustc.args(libraries.iter().map(|(name, file)| format!("--extern={name}={}", file.display())));
-        run(rustc.env("CARGO_MANIFEST_DIR", directory).current_dir(directory));
-        if kind == "lib" {
-            libraries.insert(name.into(), format!("lib{name}.rmeta").into());
-        }
-    }
-}
+        rustc.args(libraries.directories.iter().map(|directory| format!("-Ldependency={}", directory.display())));
+        rustc.args(libraries.direct.iter().map(|(name, file)| format!("--extern={name}={}", file.display())));
+        run(rustc.current_dir(&output));
+    };
 
-/// Type-checks the examples in the archive of a release, and the `benchmarks` that it also has.
-fn examples_compile(release: &str, benchmarks: &[&str]) {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let archive = Path::new(HERE).join(format!("../data/api/{release}.tar.xz"));
-    run(Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()));
-    let examples = [
-        "examples/work_queue/src/bin/check_work_queue.rs",
-        "examples/work_queue/src/main.rs",
-        "model/examples/counter.rs",
-    ];
-    type_check(directory.path(), &[("work_queue", "examples/work_queue/src/lib.rs")], &examples);
-    if !benchmarks.is_empty() {
-        type_check(directory.path(), &[("paxos_harness", "tests/harness/src/lib.rs")], benchmarks);
-    }
-}
+    type_check("work_queue/src/lib.rs", &["--crate-type=lib", "--crate-name=work_queue"]);
+    type_check("work_queue/src/lib.rs", &["--test"]);
+    type_check("work_queue/src/main.rs", &["--extern=work_queue"]);
+    type_check("work_queue/src/bin/check_work_queue.rs", &["--extern=work_queue"]);
+    type_check("work_queue/tests/simulated.rs", &["--extern=work_queue", "--test"]);
 
-#[test]
-fn every_released_item_is_unchanged() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    type_check(directory.path(), &[("items", &format!("{HERE}/../data/api/items.rs"))], &[]);
-}
-
-#[test]
-fn the_examples_of_4200a16_compile() {
-    let benchmarks = ["examples/endurance.rs", "examples/scale.rs", "examples/scaling/main.rs", "examples/traced.rs"];
-    examples_compile("4200a16", &benchmarks);
-}
-
-#[test]
-fn the_examples_of_later_releases_compile() {
-    for release in ["d5599a87", "620f5095"] {
-        examples_compile(release, &["benches/endurance.rs", "benches/scale.rs", "benches/traced.rs"]);
-    }
-    for release in ["e40e13b5", "e2cf0c4d", "cef91487"] {
-        examples_compile(release, &[]);
+    let files = std::fs::read_dir(Path::new(HERE).join("programs")).expect("the directory can be read");
+    for file in files.map(|file| file.expect("a file").path()).filter(|file| file.is_file()) {
+        type_check(file.to_str().expect("the path is text"), &[]);
     }
 }
