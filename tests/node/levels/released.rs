@@ -1,8 +1,8 @@
 //! Tests compatibility with earlier releases. The current binaries must read samples of the data
 //! that a release stored and sent, and must give the same answers as it did.
 //!
-//! The binaries of each release made its samples, with `make_samples.py` and `make_store.py` in
-//! `tests/released/`. A change that fails these tests would break upgrades from that release.
+//! The binaries of each release made its samples: see `tests/data/README.md`. A change that fails
+//! these tests would break upgrades from that release.
 
 use paxos::Machine;
 use paxos::model::trace::line::{Line, kind};
