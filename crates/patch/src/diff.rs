@@ -1,7 +1,6 @@
 //! Reads a unified diff, as `git diff` and `diff -u` write it.
 
-use super::names;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Component, PathBuf};
 
 /// The part of a diff that changes one file.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -30,12 +29,6 @@ pub(super) enum LineKind {
 }
 
 impl Hunk {
-    /// Returns the hunk with outdated identifiers replaced by their current names in `file`.
-    pub(super) fn with_current_identifiers(&self, file: &Path) -> Hunk {
-        let lines = self.lines.iter().map(|(kind, line)| (*kind, names::line_with_current_names(line, file)));
-        Hunk { line: self.line, lines: lines.collect() }
-    }
-
     /// Returns whether the hunk has only added lines and no context, as in a diff that creates a
     /// new file.
     pub(super) fn only_adds_lines(&self) -> bool {

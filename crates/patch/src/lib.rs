@@ -4,9 +4,7 @@
 //! bug (a mutant) should keep applying as the code evolves. So these differences are allowed:
 //!
 //! - *Comments and blank lines*: a hunk is placed by its lines of code alone.
-//! - *Old names*: a patch may use the names that files and identifiers had in an earlier release
-//!   (`names.rs`, `renamed.rs`). A line also matches if it has since been wrapped to fit the longer
-//!   names.
+//! - *Wrapped lines*: a line also matches if `rustfmt` has since split it.
 //! - *Imports*: if the imports that a hunk changes are gone, the hunk only adds its new ones.
 //! - *Code that moved*: a hunk that does not fit in its own file may fit in another file of the
 //!   same crate.
@@ -17,10 +15,9 @@
 //! `git apply` does. A hunk that fits only in another file, or only with changed context, must fit
 //! at exactly one place.
 //!
-//! [`stale`] lists the patches that apply only thanks to these rules. The mutants of this workspace
-//! do not depend on the rules, because they are find-and-replace edits in TOML files (`table.rs`).
-//! [`Workshop`] is the build directory in which `check mutants` and `must_fail` compile the changed
-//! sources.
+//! The mutants of this workspace do not depend on these rules, because they are find-and-replace
+//! edits in TOML files (`table.rs`). [`Workshop`] is the build directory in which `check mutants`
+//! and `must_fail` compile the changed sources.
 
 #![forbid(unsafe_code)]
 
@@ -31,17 +28,13 @@ mod imports;
 #[doc(hidden)]
 pub mod joined;
 mod mirror;
-mod names;
 mod process;
-mod refresh;
-mod renamed;
 #[doc(hidden)]
 pub mod table;
 mod tokens;
 
 pub use build_directory::Workshop;
 pub use process::{Ended, cargo, run};
-pub use refresh::{Stale, stale};
 
 use diff::{FileDiff, Hunk};
 use hunk::HunkMatch;
@@ -122,11 +115,8 @@ impl PatchedSources<'_> {
     }
 
     fn apply_file_diff(&mut self, diff: &FileDiff) -> Result<(), String> {
-        let Some(path_in_patch) = diff.new.as_deref().or(diff.old.as_deref()).map(names::renamed_file) else {
-            return Ok(());
-        };
-        let file = names::current_path(&path_in_patch, self.root);
-        if let Some(old) = diff.old.as_deref().map(|old| names::current_path(old, self.root))
+        let Some(file) = diff.new.clone().or(diff.old.clone()) else { return Ok(()) };
+        if let Some(old) = diff.old.clone()
             && old != file
         {
             let text = self.current_file_text(&old)?.ok_or_else(|| format!("{} does not exist", old.display()))?;
@@ -135,9 +125,7 @@ impl PatchedSources<'_> {
         }
         let mut shift = 0;
         for (index, hunk) in diff.hunks.iter().enumerate() {
-            let source = self.current_file_text(&file)?.unwrap_or_default();
-            let mut hunk =
-                renamed::hunk_with_current_names(&hunk.with_current_identifiers(&path_in_patch), &file, &source);
+            let mut hunk = hunk.clone();
             let mut found = self.locate_hunk(&hunk, &file, shift);
             if let (Err(_), Some(imports)) =
                 (&found, self.current_file_text(&file)?.and_then(|text| hunk.to_import_insertion(&text)))
