@@ -13,15 +13,3 @@ pub use paxos_runtime::telemetry::{line_queue, trace};
 pub use paxos_runtime::util::private_files;
 pub use paxos_runtime::{addresses, node, storage, tls, transport};
 pub use text_file;
-
-/// The former name of [`maintenance`].
-#[deprecated(note = "now `maintenance`")]
-pub mod upkeep {
-    pub use super::maintenance::*;
-}
-
-/// The former name of [`crate::checked_build`].
-#[deprecated(note = "now `checked_build`")]
-pub mod protocol {
-    pub use super::checked_build::*;
-}

@@ -27,16 +27,12 @@
 //!
 //! This crate only re-exports three others. `paxos-consensus` has the replica, and does not depend
 //! on the key-value store. `paxos-store` is that store, re-exported as [`mvcc`]. `paxos-storage`
-//! has the journal, checkpoints and recovery. Applications depend on this crate. Its paths are a
-//! stable API, except for items marked `#[doc(hidden)]`.
+//! has the journal, checkpoints and recovery.
 
 #![forbid(unsafe_code)]
 
 #[doc(hidden)]
 pub use paxos_consensus::encoding;
-#[allow(deprecated, reason = "programs of the first release use it")]
-#[doc(inline)]
-pub use paxos_consensus::mark;
 #[doc(inline)]
 pub use paxos_consensus::{coverage, identity, kv, machine, replica, trace};
 #[doc(hidden)]

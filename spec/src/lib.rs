@@ -29,7 +29,6 @@ pub mod explorer;
 mod gallery;
 pub mod mutants;
 pub mod record;
-mod released_names;
 pub mod replay;
 pub mod report;
 pub mod scopes;
@@ -37,9 +36,10 @@ pub mod scopes;
 /// The model checker, which knows nothing of this protocol.
 pub use paxos_engine as engine;
 pub use paxos_model::replica::Mode;
+/// The Go original, which is a crate of its own.
+pub use paxos_original as original;
 pub use paxos_rules::{display, properties, refinement};
 pub use properties::specified::Checkable;
-pub use released_names::original;
 pub use scopes::laws::broken_law;
 
 /// Runs the `check` command line for your own state machine, with the arguments of this process.

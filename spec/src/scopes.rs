@@ -8,8 +8,6 @@ pub use paxos_rules::scopes::{
     Losses, Scope, ScopeOf, SystemOf, Timers, Variation, anywhere, arrives_once, catalogue, comparisons, display,
     explanation, laws, machine, prefix, referee, standalone, witness,
 };
-#[allow(deprecated, reason = "programs of the first release use them")]
-pub use paxos_rules::scopes::{alone, words};
 
 /// The scopes of any state machine, for the command line.
 pub mod any_machine {

@@ -7,12 +7,8 @@
 #![forbid(unsafe_code)]
 
 pub mod code;
-#[cfg(feature = "toml")]
-mod legacy;
 pub mod protocol;
 
-#[cfg(feature = "toml")]
-pub use legacy::resolved;
 #[doc(hidden)]
 pub use source_snapshot::FileContentsByPath;
 

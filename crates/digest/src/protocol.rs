@@ -7,9 +7,6 @@ use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-#[cfg(feature = "toml")]
-pub use super::legacy::versions;
-
 /// The path of the JSON file that the last successful model check wrote: `spec/record.json`, or the
 /// copy of that file in a published package.
 pub const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("RECORD"));

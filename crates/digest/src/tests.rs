@@ -53,11 +53,3 @@ fn only_comments_and_layout_are_ignored() {
     }
     assert_eq!(code("fn f() {}\n\nfn g( {}"), Err("line 3 is not Rust".into()));
 }
-
-#[cfg(feature = "toml")]
-#[test]
-fn the_error_names_a_dependency_that_is_missing_from_the_lock_file() {
-    let lock = "[[package]]\nname = 'paxos-model'\ndependencies = ['imbl']\n[[package]]\nname = 'actor-step'\n";
-    let lock = lock.parse().expect("it is TOML");
-    assert_eq!(super::resolved(&lock, &super::MODEL).unwrap_err(), "Cargo.lock lacks imbl: build first");
-}

@@ -15,8 +15,6 @@
 //! no higher version left, but a write without a version can still delete it. The key then keeps
 //! its version.
 
-pub use crate::released_names::kv::Place;
-
 use crate::machine::StateMachine;
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;

@@ -17,12 +17,8 @@ pub mod encoding;
 pub mod identity;
 pub mod kv;
 pub mod machine;
-mod released_names;
 pub mod replica;
 pub mod trace;
-
-#[allow(deprecated, reason = "programs of the first release use it")]
-pub use released_names::mark;
 
 /// Whether integer overflow panics in this crate: see `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]

@@ -33,7 +33,6 @@ mod ghost;
 mod path;
 mod properties;
 mod reduction;
-mod released_names;
 mod run;
 mod settings;
 mod simulate;
@@ -52,7 +51,6 @@ pub use ghost::{
 pub use path::{StepRecord, decode, encode, replay, walk};
 pub use properties::{DEAD_STAYS_DEAD, NO_PANIC, PREDICATES_MAX, RULES_MAX};
 #[doc(hidden)]
-pub use released_names::{Seat, Telling, TellingOf};
 pub use run::{Limits, Outcome, Progress, RunOptions, Stop, Strategy, now, resident_bytes, run, seek, shorten, thin};
 pub use settings::Settings;
 pub use simulate::{Random, Simulation, SimulationOptions, random_path, simulate};

@@ -5,8 +5,6 @@
 //! Before a long run, [`prepare`] and [`ensure_writable`] find out whether the files can be
 //! written.
 
-pub use crate::released_names::files::write_counterexample;
-
 use super::{Counterexample, RunReport, ScopeReport, Verdict, story, svg};
 use serde::Serialize;
 use std::{

@@ -18,8 +18,6 @@ pub mod svg;
 pub mod table;
 pub mod violations;
 
-#[allow(deprecated, reason = "programs of the first release use it")]
-pub use crate::released_names::report::replay;
 pub use paxos_rules::bounds::OWN;
 pub use paxos_rules::verdict::{
     Counterexample, MarksReport, PropertyReport, ScopeReport, StepKind, StoryStep, UnreachedMark, Verdict,

@@ -3,7 +3,7 @@
 use crate::agreement::ballot;
 use crate::clauses::read;
 use paxos_model::replica::ballot::Ballot;
-use paxos_rules::refinement::explore::{Bounds, Found, Instance};
+use paxos_rules::refinement::explore::{Found, Instance};
 use paxos_rules::refinement::invariant::clauses;
 use paxos_rules::refinement::protocol::Protocol;
 use stateright::actor::Id;
@@ -28,16 +28,6 @@ fn the_rust_protocol_reaches_as_many_states_as_tlc() {
         let (bounds, states) = scope(name);
         assert_eq!(bounds.exhaust(), Found { states, broken: None }, "{name}");
     }
-}
-
-#[test]
-fn the_released_bounds_are_an_instance_whose_members_never_change() {
-    let released = Bounds { nodes: 2, ballots: 2, slots: 2, values: 2, decides: true };
-    let states = released.within(6);
-    assert!(states.iter().any(|state| !state.decided.is_empty()));
-    assert_eq!(states, scope("exact-two-slots").0.within(6));
-    assert!(Bounds { decides: false, ..released }.within(6).iter().all(|state| state.decided.is_empty()));
-    assert_eq!(released.domain().quorums, [BTreeSet::from([0, 1].map(Id::from))]);
 }
 
 #[test]

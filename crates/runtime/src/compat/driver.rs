@@ -110,15 +110,6 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 }
 
-impl ReplicaDriver {
-    /// The old name of [`ReplicaDriver::take_request`].
-    #[deprecated(note = "now `take_request`")]
-    #[inline]
-    pub fn take_ask(&mut self, ask: node::Ask, now: Instant) {
-        self.take_request(ask, now);
-    }
-}
-
 impl<M: Hosted> OutputRouter<M> {
     /// Creates a router for node `id` that reaches other nodes through `peers`. If `trace` is
     /// given, the node's actions are recorded in it.

@@ -96,9 +96,3 @@ pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
 #[doc(hidden)]
 pub use requests::waiter::{QueuedWrite, SlidingDeadline, WaitMode, WriteQueues};
 pub(crate) use run::{NodeIo, spawn_node_threads, thread_spawn_error};
-
-// Aliases for the names that these types had in the first release.
-pub use {
-    ClientAnswer as Answered, NumberedRequest as Ask, OutputRouter as Outlet, PendingRequests as Clients,
-    ReplicaDriver as Core,
-};

@@ -43,6 +43,3 @@ pub use {
     crate::identity::other_clusters::ClusterSummary, crate::identity::refused_stores::DiskRefusals,
     crate::identity::roster::PeerRoster, crate::transport::probe::answers, crate::transport::probe::has_quorum,
 };
-
-// Aliases for compatibility: the first release exported these types under these names.
-pub use {AddressBook as Book, PeerQueues as Lanes};

@@ -64,8 +64,6 @@ pub use paxos::{acceptor, ballot, election, handover, leader, learner, proposer}
 #[doc(hidden)]
 pub use paxos::{backoff, preference};
 
-#[allow(deprecated, reason = "programs of the first release use them")]
-pub use crate::released_names::replica::{gateway, handing, pieces};
 #[doc(inline)]
 pub use inputs::Mode;
 pub use options::Options;

@@ -16,8 +16,6 @@ use paxos_model::replica::snapshot_items::SnapshotKey;
 use stateright::actor::Id;
 use std::fmt::Debug;
 
-pub use crate::released_names::display::{done, outcome};
-
 /// The name and the value of each part of a state.
 pub type Fields = Vec<(String, String)>;
 

@@ -18,7 +18,6 @@ mod messages;
 pub mod properties;
 pub mod recorded;
 pub mod refinement;
-mod released_names;
 pub mod scopes;
 #[doc(hidden)]
 pub mod storage;

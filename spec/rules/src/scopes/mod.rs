@@ -24,9 +24,3 @@ mod widths;
 pub use catalogue::any_machine::scopes as for_machine;
 #[doc(inline)]
 pub use paxos_rules_core::scopes::*;
-
-/// Now [`standalone`].
-#[deprecated(note = "now `standalone`")]
-pub mod alone {
-    pub use super::standalone::*;
-}

@@ -19,8 +19,6 @@
 //! making progress. If the sender fails, any replica with the same snapshot can continue. (D.
 //! Ongaro's thesis, section 5, has the same transfer, but there a new leader starts over.)
 
-pub use crate::released_names::snapshot::Serving;
-
 use super::executor::{Executor, OwnedSession, Verdict};
 use super::operation::{Done, Entry, OperationId, OperationKey, entry_bytes};
 use super::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};

@@ -2,8 +2,6 @@
 //! the state machine under test, which counts how many times each command was applied. The count
 //! reveals a second application even if the command is idempotent.
 
-pub use crate::released_names::audit::Place;
-
 use super::specified::Specified;
 use crate::display::{self, Fields, Words};
 use paxos_model::encoding::EncodingFormat;

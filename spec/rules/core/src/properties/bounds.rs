@@ -7,8 +7,6 @@
 //! The rule does not check anything outside of the replica: connections, files and the node's own
 //! queues.
 
-pub use crate::released_names::bounds::beyond_window;
-
 use super::founding::founds;
 use super::judged::Judged;
 use super::record::RecordOf;

@@ -35,7 +35,6 @@
 
 mod facts;
 
-pub use crate::released_names::invariant::Told;
 pub use facts::{ClauseFacts, Facts, Topic, forgotten};
 
 use super::refines;

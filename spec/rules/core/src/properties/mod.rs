@@ -38,5 +38,3 @@ pub mod step;
 pub mod timers;
 pub mod transition;
 
-#[allow(deprecated, reason = "programs of the first release use it")]
-pub use crate::released_names::properties::party;

@@ -6,7 +6,6 @@
 
 pub use super::judged::Judged;
 pub use super::seen::{Extent, Seen};
-pub use crate::released_names::step::Looks;
 
 use super::rule::Rule;
 use super::transition::{self, ReplicaStep, stored_or_empty};

@@ -2,8 +2,6 @@
 
 #![allow(clippy::disallowed_types, reason = "the order of a set of states does not matter")]
 
-pub use crate::released_names::explore::Bounds;
-
 use super::invariant::clauses;
 use super::protocol::{Action, Domain, Protocol, majorities};
 use crate::collections::{VecSet, collect};

@@ -38,8 +38,6 @@ pub mod standalone;
 pub mod story;
 pub mod witness;
 
-#[allow(deprecated, reason = "programs of the first release use them")]
-pub use crate::released_names::scopes::words;
 #[doc(inline)]
 pub use crate::store::replicated as level_2;
 #[doc(hidden)]

@@ -1,8 +1,6 @@
 //! Witnesses: events that must happen somewhere in a scope. They show that the scope does not pass
 //! merely because too little happens in it.
 
-pub use crate::released_names::witness::WITNESS_RULES;
-
 use super::ScopeOf;
 use crate::engine::{Depends, Ghost, View};
 use crate::properties::audit::AuditOf;
