@@ -12,6 +12,5 @@ mod explorer;
 mod levels;
 mod members;
 mod readme;
-mod released;
 mod rules;
 mod varied;

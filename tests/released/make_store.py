@@ -10,7 +10,6 @@ data/             their data directories
 config.json       the configuration of the voters
 backup.ndjson     a backup
 expected.json     the learner's command, the users' secrets, and requests with the release's answers
-traces/           a short trace of each node of another cluster, from feature level 2 on
 """
 
 from __future__ import annotations
@@ -167,18 +166,6 @@ def fill_roles(recorder: Recorder) -> None:
     recorder.keep(400, recorder.send("POST", "/txn", {"success": [{"delete": {"key": key}} for key in KEYS[:4]]}))
 
 
-def trace(programs: Path, directory: Path) -> None:
-    """A cluster of its own writes the traces, since a node that traces writes no checkpoints."""
-    with Processes() as processes:
-        cluster = Cluster(processes, 3, OPTIONS, programs, ["--trace", str(directory)]).start()
-        for node in cluster.members:
-            lease = node.done("POST", "/leases", {"ttl": 60})["lease"]
-            node.done("POST", "/txn", {"success": [{"put": {"key": node.name, "val": "v", "lease": lease}}]})
-            node.done("GET", "/range?prefix=")
-            node.done("DELETE", f"/leases/{lease}")
-        cluster.close()
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("commit", choices=list(RELEASES)[1:], help="of the release")
@@ -199,7 +186,6 @@ def main() -> None:
         has_revisions = RELEASES[flags.commit] >= 2
         if has_revisions:
             fill_revisions(recorder)
-            trace(programs, samples / "traces")
         record_reads(recorder, has_revisions)
         cluster.kv("backup", samples / "backup.ndjson")
         settings = recorder.node.done("GET", "/config")

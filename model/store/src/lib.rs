@@ -210,11 +210,7 @@ impl Hash for Mvcc {
         (history.len(), deleted.len(), self.leases.len(), requests.len()).hash(state);
         (self.head, counters, base, history, deleted, &self.leases, requests, &self.users).hash(state);
         (self.owners.leases.len(), &self.owners.leases, &self.age_report, &self.quotas, exempt_write).hash(state);
-        (&self.labels, &self.alarms).hash(state);
-        // The traces of earlier releases hold digests that were taken without this map.
-        if !self.marked_leases.is_empty() {
-            (self.marked_leases.len(), &self.marked_leases).hash(state);
-        }
+        (&self.labels, &self.alarms, self.marked_leases.len(), &self.marked_leases).hash(state);
     }
 }
 

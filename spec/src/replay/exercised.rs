@@ -1,22 +1,22 @@
 //! Determines which rules a step of a trace exercises, as [`Rule::asked`] does for scopes.
 
-use super::machine::Traced;
 use crate::properties::judge::Rule;
 use crate::properties::step::Seen;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::message::Message::{Accept, Prepare, Reply, Request};
 use paxos_model::replica::message::Request::Write;
 
 /// The names of the rules about single steps that apply to this step.
-pub(super) fn by_step<M: Traced>(seen: &Seen<'_, M>) -> impl Iterator<Item = &'static str> {
+pub(super) fn by_step(seen: &Seen<'_, Mvcc>) -> impl Iterator<Item = &'static str> {
     of_steps().into_iter().filter(|(_, applies)| applies(seen)).map(|(rule, _)| rule.name())
 }
 
-type Applies<M> = fn(&Seen<'_, M>) -> bool;
+type Applies = fn(&Seen<'_, Mvcc>) -> bool;
 
 /// Returns the rules about single steps, each with a test for whether it applies to a step. Scopes
 /// check the same rules.
-pub(super) fn of_steps<M: Traced>() -> [(Rule, Applies<M>); 12] {
-    let answers: Applies<M> = |seen| seen.sends.iter().any(|(_, message)| matches!(message, Reply { .. }));
+pub(super) fn of_steps() -> [(Rule, Applies); 12] {
+    let answers: Applies = |seen| seen.sends.iter().any(|(_, message)| matches!(message, Reply { .. }));
     [
         (Rule::PromisesKept, |seen| seen.after.durable.promised.round > 0),
         (Rule::OneAnswer, answers),

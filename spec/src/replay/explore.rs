@@ -3,7 +3,7 @@
 //! single path.
 
 use super::SHOWN;
-use super::shown::{Steps, with_steps};
+use super::shown::Steps;
 use super::timeline::Absence;
 use super::verdicts::Replayed;
 use super::windows::TracePager;
@@ -54,14 +54,14 @@ impl Hash for At {
 /// Prints each node as far as its state is known at this point.
 impl fmt::Debug for At {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let nodes: BTreeMap<Id, _> = with_steps!(&self.playback.shown, shown => {
-            // Before its first step in the list, a node has the state in which it takes that step.
-            let before = shown.range(self.steps..).rev().map(|shown| (shown.node, shown.before.as_ref()));
-            let after = shown.range(..self.steps).map(|shown| (shown.node, Some(&shown.after)));
-            let mut latest = BTreeMap::new();
-            latest.extend(before.chain(after));
-            latest.into_iter().map(|(node, moment)| (node, moment.map(|moment| moment.fields()))).collect()
-        });
+        let shown = &self.playback.shown;
+        // Before its first step in the list, a node has the state in which it takes that step.
+        let before = shown.range(self.steps..).rev().map(|shown| (shown.node, shown.before.as_ref()));
+        let after = shown.range(..self.steps).map(|shown| (shown.node, Some(&shown.after)));
+        let mut latest = BTreeMap::new();
+        latest.extend(before.chain(after));
+        let nodes: BTreeMap<Id, _> =
+            latest.into_iter().map(|(node, moment)| (node, moment.map(|moment| moment.fields()))).collect();
         if self.steps == self.playback.steps.len() {
             for (rule, why) in &self.playback.broken {
                 writeln!(f, "BROKEN: {rule}: {why}\n")?;
@@ -84,7 +84,7 @@ impl fmt::Debug for At {
 impl Playback {
     /// The latest steps of a replay.
     pub fn new(replayed: &Replayed) -> Playback {
-        let shown = replayed.shown.last(SHOWN);
+        let shown: Steps = replayed.shown.range(replayed.shown.len().saturating_sub(SHOWN)..).cloned().collect();
         let timeline = &replayed.timeline;
         let absent = |step| timeline.nodes().filter_map(|node| Some((node, timeline.absence(node, step)?))).collect();
         let absent = (timeline.now.step - shown.len() as u64..=timeline.now.step).map(absent).collect();

@@ -2,12 +2,12 @@
 
 #![allow(clippy::disallowed_types, reason = "a trace is files")]
 
-use super::machine::Traced;
+use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
 use paxos_model::trace::file::FileName;
-use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, StepTraceLine, Taken, format_of};
+use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, StepTraceLine, Taken};
 use rustc_hash::FxHashSet;
 use serde::Deserialize;
 use stateright::actor::Id;
@@ -40,11 +40,11 @@ type FileNumber = (u64, u64);
 
 /// The traces to be replayed.
 #[derive(Debug)]
-pub(super) struct Traces<M: Traced> {
+pub(super) struct Traces {
     /// The files of each node, in order.
     pub(super) parts: BTreeMap<Id, Vec<TraceFile>>,
     /// What the first lines of all files have in common: cluster, options and sources.
-    pub(super) begin: Begin<M>,
+    pub(super) begin: Begin<Mvcc>,
     /// The members whose traces are complete.
     pub(super) fully_traced: BTreeSet<Id>,
     /// Votes in slots below this one may be missing from the traces.
@@ -59,10 +59,9 @@ pub(super) struct Lines {
     text: Vec<u8>,
     /// When the node began its trace by its own clock, in microseconds since 1970.
     pub(super) began: Option<u64>,
-    format: u32,
 }
 
-/// The part of a file's first line that is the same for every state machine.
+/// The part of a file's first line that is the same in every format.
 #[derive(Deserialize)]
 struct FirstLine {
     begin: FileHeader,
@@ -78,7 +77,7 @@ impl Lines {
     pub(super) fn open(path: &Path) -> Result<Lines, String> {
         let file = File::open(path).map_err(|error| format!("cannot read {}: {error}", path.display()))?;
         let reader = BufReader::with_capacity(1 << 20, file);
-        Ok(Lines { path: path.into(), reader, number: 0, text: Vec::new(), began: None, format: FORMAT })
+        Ok(Lines { path: path.into(), reader, number: 0, text: Vec::new(), began: None })
     }
 
     /// The length of the line that was read last.
@@ -103,7 +102,7 @@ impl Lines {
     }
 
     /// The next line; `None` at the end.
-    pub(super) fn next<M: Traced>(&mut self) -> Result<Option<Line<M>>, String> {
+    pub(super) fn next(&mut self) -> Result<Option<Line<Mvcc>>, String> {
         if !self.read()? {
             return Ok(None);
         }
@@ -111,13 +110,12 @@ impl Lines {
             && let Ok(FirstLine { begin }) = serde_json::from_slice(&self.text)
         {
             self.began = begin.began;
-            self.format = begin.format;
-            if level_of::<M>(self.format).is_none() {
-                let path = self.path.display();
-                let format = self.format;
+            if begin.format != FORMAT {
                 return Err(format!(
-                    "{path}: the trace has format {format}, and this binary reads either format {FORMAT}, or the formats 2, 3, 4 and {}, at a time",
-                    format_of::<Mvcc>()
+                    "{}: the trace has format {}, and this binary reads only format {FORMAT}. Replay it with the \
+                     `check` of the version that wrote it",
+                    self.path.display(),
+                    begin.format
                 ));
             }
         }
@@ -131,34 +129,15 @@ impl Lines {
     }
 }
 
-/// The highest feature level of a node whose trace has `format`, if `M` can replay that trace.
-pub(super) fn level_of<M: Traced>(format: u32) -> Option<u32> {
-    // From level 2 on, a release's format is its highest level.
-    let is_earlier = (2..M::highest_level()).contains(&format);
-    if format == format_of::<M>() { Some(M::highest_level()) } else { is_earlier.then_some(format) }
-}
-
 /// No cluster has more members than this.
 const MEMBERS_MAX: usize = 32;
 
-/// Whether the first trace in `paths` is that of a node with the store of feature level 2.
-pub(super) fn are_of_mvcc(paths: &[PathBuf]) -> Result<bool, String> {
-    for path in expanded(paths)? {
-        let mut lines = Lines::open(&path)?;
-        if lines.read()? {
-            return Ok(serde_json::from_slice(&lines.text)
-                .is_ok_and(|FirstLine { begin }| level_of::<Mvcc>(begin.format).is_some()));
-        }
-    }
-    Ok(false)
-}
-
 /// Finds the traces in `paths`, which are files or directories, and puts them in order.
-pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
+pub(super) fn find(paths: &[PathBuf]) -> Result<Traces, String> {
     let mut parts: BTreeMap<Id, Vec<TraceFile>> = BTreeMap::new();
     // Files that lack even a first line. The node took no step while they were open.
     let mut empty: BTreeSet<(Id, FileNumber)> = BTreeSet::new();
-    let mut common: Option<Begin<M>> = None;
+    let mut common: Option<Begin<Mvcc>> = None;
     for path in expanded(paths)? {
         let Some(line) = Lines::open(&path)?.next()? else {
             empty.extend(name_of(&path).map(|name| (Id::from(name.node as usize), name.number)));
@@ -172,11 +151,11 @@ pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
             return Err(format!("{}: more than {MEMBERS_MAX} members", path.display()));
         }
         if let Some(common) = &common {
-            let same = |begin: &Begin<M>| (begin.cluster.clone(), begin.protocol.clone());
+            let same = |begin: &Begin<Mvcc>| (begin.cluster.clone(), begin.protocol.clone());
             // Compare the members only if both nodes took them from their configuration files. Two
             // kinds of node do not: one that joined later has no members in its file, and one at
             // feature level 1 or higher takes them from the replicated settings.
-            let in_file = |begin: &Begin<M>| !begin.configuration.members.is_empty() && !has_settings(begin);
+            let in_file = |begin: &Begin<Mvcc>| !begin.configuration.members.is_empty() && !has_settings(begin);
             let other_members = in_file(common) && in_file(&begin) && common.configuration != begin.configuration;
             if same(common) != same(&begin) || other_members {
                 let advice = "give files of one cluster whose nodes were built from the same sources";
@@ -215,7 +194,7 @@ pub(super) fn find<M: Traced>(paths: &[PathBuf]) -> Result<Traces<M>, String> {
 }
 
 /// Returns whether the replicated settings define the members at the beginning of a file.
-fn has_settings<M: Traced>(begin: &Begin<M>) -> bool {
+fn has_settings(begin: &Begin<Mvcc>) -> bool {
     match &begin.at {
         At::Start(stored) => stored.as_ref().is_some_and(|stored| stored.snapshot.settings.is_some()),
         At::Middle { state, .. } => state.executor.settings.is_some(),
@@ -224,10 +203,10 @@ fn has_settings<M: Traced>(begin: &Begin<M>) -> bool {
 
 /// Returns whether the file begins with the start of a new node. Such a node has stored only its
 /// first incarnation number and, if it is an initial member of a new cluster, the bootstrap marker.
-fn is_new<M: Traced>(at: &At<M>) -> bool {
+fn is_new(at: &At<Mvcc>) -> bool {
     match at {
         At::Start(None) => true,
-        At::Start(Some(stored)) => (1..=M::highest_level())
+        At::Start(Some(stored)) => (1..=Mvcc::highest_level())
             .map(|level| Durable::of_founder_at(0, level))
             .chain([Durable::default()])
             .any(|first| **stored == Durable { incarnation: stored.incarnation, ..first }),
@@ -237,7 +216,7 @@ fn is_new<M: Traced>(at: &At<M>) -> bool {
 
 /// Returns a slot from which on the node cannot have voted yet. A node never votes beyond its
 /// horizon.
-fn votes_end<M: Traced>(begin: &Begin<M>) -> Slot {
+fn votes_end(begin: &Begin<Mvcc>) -> Slot {
     let stored = match &begin.at {
         At::Start(stored) => stored,
         At::Middle { saved, .. } => saved,
@@ -299,12 +278,12 @@ fn name_of(path: &Path) -> Option<FileName> {
 }
 
 /// Every message that the traces contain: sender, receiver, digest.
-pub(super) fn all_sends<M: Traced>(parts: &BTreeMap<Id, Vec<PathBuf>>) -> Result<FxHashSet<(Id, Id, Digest)>, String> {
+pub(super) fn all_sends(parts: &BTreeMap<Id, Vec<PathBuf>>) -> Result<FxHashSet<(Id, Id, Digest)>, String> {
     let mut sends = FxHashSet::default();
     for (node, paths) in parts {
         for path in paths {
             let mut lines = Lines::open(path)?;
-            while let Some(line) = lines.next::<M>()? {
+            while let Some(line) = lines.next()? {
                 if let Line::Step(Taken { out, .. }) = line {
                     sends.extend(out.sends.into_iter().map(|(dst, _, digest)| (*node, dst, digest)));
                 }

@@ -1,12 +1,12 @@
 //! The common history of all nodes: every vote that became durable, the values that were chosen by
 //! these votes, and the messages that left a node.
 
-use super::machine::Traced;
 use super::verdicts::Violations;
 use crate::display;
 use crate::properties::founding::{founds, is_vote};
 use crate::properties::judge::Rule;
 use imbl::ordmap::DiffItem;
+use paxos_model::mvcc::{Command, Mvcc};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -20,7 +20,7 @@ use std::marker::PhantomData;
 
 /// The history so far.
 #[derive(Default)]
-pub(super) struct History<M: Traced> {
+pub(super) struct History {
     /// Each membership, by the first slot to which it applies.
     configurations: BTreeMap<Slot, Configuration>,
     /// Every node that is known to have been a member, or that has a trace.
@@ -47,7 +47,7 @@ pub(super) struct History<M: Traced> {
     pub(super) exercised_rules: BTreeSet<&'static str>,
     /// The number of steps that all nodes have completed.
     pub(super) steps: u64,
-    machine: PhantomData<M>,
+    machine: PhantomData<Mvcc>,
 }
 
 /// A chosen value.
@@ -60,7 +60,7 @@ struct Chosen {
     ballots: BTreeSet<Ballot>,
 }
 
-impl<M: Traced> History<M> {
+impl History {
     pub(super) fn new(configuration: Configuration) -> Self {
         History {
             fully_traced: configuration.members.keys().copied().collect(),
@@ -122,14 +122,14 @@ impl<M: Traced> History<M> {
     }
 
     /// Records the write that a client asks for.
-    pub(super) fn ask(&mut self, message: &MessageOf<M>) {
+    pub(super) fn ask(&mut self, message: &MessageOf<Mvcc>) {
         if let Message::Request { request: Request::Write { act, .. }, .. } = message {
             self.asked.insert(Digest::of(act));
         }
     }
 
     /// Records that what a node had saved is durable: its votes and its snapshot.
-    pub(super) fn stored(&mut self, node: Id, before: &Durable<M>, after: &Durable<M>, broken: &mut Violations) {
+    pub(super) fn stored(&mut self, node: Id, before: &Durable<Mvcc>, after: &Durable<Mvcc>, broken: &mut Violations) {
         // `diff` visits only what changed.
         for item in before.accepted.diff(&after.accepted) {
             let (slot, ballot) = match item {
@@ -153,14 +153,7 @@ impl<M: Traced> History<M> {
         }
     }
 
-    fn vote(
-        &mut self,
-        node: Id,
-        slot: Slot,
-        ballot: Ballot,
-        entry: &message::Entry<M::Command>,
-        broken: &mut Violations,
-    ) {
+    fn vote(&mut self, node: Id, slot: Slot, ballot: Ballot, entry: &message::Entry<Command>, broken: &mut Violations) {
         let value = Digest::of(entry);
         self.exercised_rules.insert(Rule::OneValueABallot.name());
         let configuration = self.at(slot).clone();
@@ -168,7 +161,7 @@ impl<M: Traced> History<M> {
         let values = self.votes.entry((slot, ballot)).or_default();
         let in_ballot = chosen.iter().filter(|(_, chosen)| chosen.ballots.contains(&ballot)).map(|(value, _)| value);
         if values.keys().chain(in_ballot).any(|other| *other != value) {
-            let entry = display::entry::<M>(entry);
+            let entry = display::entry::<Mvcc>(entry);
             let why = format!("a vote in slot {slot} at ballot {ballot} is for `{entry}`, another for another value");
             broken.add(Rule::OneValueABallot.name(), why);
         }
@@ -183,7 +176,7 @@ impl<M: Traced> History<M> {
                 let ballots = others.filter(|(_, values)| values.contains_key(&value)).map(|((_, ballot), _)| *ballot);
                 chosen.insert(value, Chosen { first: ballot, since: self.steps, ballots: ballots.collect() });
                 if self.decided.get(&slot).is_some_and(|decided| *decided != value) {
-                    let entry = display::entry::<M>(entry);
+                    let entry = display::entry::<Mvcc>(entry);
                     let why = format!("in slot {slot}, `{entry}` is chosen, but another value was decided");
                     broken.add(Rule::DecidedIsChosen.name(), why);
                 }
@@ -192,7 +185,7 @@ impl<M: Traced> History<M> {
         let other = chosen.iter().find(|(other, _)| **other != value);
         if let (Some(Chosen { first: now, .. }), Some((_, Chosen { first: before, .. }))) = (chosen.get(&value), other)
         {
-            let entry = display::entry::<M>(entry);
+            let entry = display::entry::<Mvcc>(entry);
             let why = format!(
                 "in slot {slot} another value was chosen at ballot {before}, and `{entry}` was chosen at ballot {now}"
             );
@@ -214,7 +207,7 @@ impl<M: Traced> History<M> {
 
     /// Records the decisions in the state with which a file begins, for the slots whose votes may
     /// be missing from the traces.
-    pub(super) fn decided_before(&mut self, durable: &Durable<M>, broken: &mut Violations) {
+    pub(super) fn decided_before(&mut self, durable: &Durable<Mvcc>, broken: &mut Violations) {
         for (slot, entry) in durable.log.range(..durable.decided.min(self.unseen_below)) {
             self.decide(*slot, Some(entry), broken);
         }
@@ -223,7 +216,7 @@ impl<M: Traced> History<M> {
     /// Checks that a node may treat `slot` as decided: its value must have been chosen. `entry` is
     /// the node's entry for the slot, or `None` if the node has none. Violations are added to
     /// `broken`.
-    pub(super) fn decide(&mut self, slot: Slot, entry: Option<&message::Entry<M::Command>>, broken: &mut Violations) {
+    pub(super) fn decide(&mut self, slot: Slot, entry: Option<&message::Entry<Command>>, broken: &mut Violations) {
         self.exercised_rules.insert(Rule::DecidedIsChosen.name());
         if slot < self.unseen_below {
             // The traces may lack votes for this slot, so do not require a quorum. Check only that
@@ -232,7 +225,7 @@ impl<M: Traced> History<M> {
             let value = Digest::of(entry);
             let is_other = self.chosen.get(&slot).is_some_and(|values| !values.contains_key(&value));
             if is_other || *self.decided.entry(slot).or_insert(value) != value {
-                let entry = display::entry::<M>(entry);
+                let entry = display::entry::<Mvcc>(entry);
                 let why = format!("decides `{entry}` in slot {slot}, where another value is chosen or decided");
                 broken.add(Rule::DecidedIsChosen.name(), why);
             }
@@ -245,7 +238,7 @@ impl<M: Traced> History<M> {
             return;
         };
         if !self.chosen.get(&slot).is_some_and(|values| values.contains_key(&Digest::of(entry))) {
-            let entry = display::entry::<M>(entry);
+            let entry = display::entry::<Mvcc>(entry);
             broken.add(
                 Rule::DecidedIsChosen.name(),
                 format!("decides `{entry}` in slot {slot}, which no quorum voted for"),
@@ -261,7 +254,7 @@ impl<M: Traced> History<M> {
             }
         };
         if let Some(operation) = entry.operations().iter().find(|operation| self.is_complete() && unasked(operation)) {
-            let operation = display::operation::<M>(operation);
+            let operation = display::operation::<Mvcc>(operation);
             broken.add(Rule::Validity.name(), format!("slot {slot} holds `{operation}`, which no client asked for"));
         }
     }
@@ -272,7 +265,7 @@ impl<M: Traced> History<M> {
         self.at(0).is_quorum(&self.initial_members)
     }
 
-    fn is_unasked(&self, act: &Act<M::Command>) -> bool {
+    fn is_unasked(&self, act: &Act<Command>) -> bool {
         !self.asked.contains(&Digest::of(act))
     }
 }

@@ -3,11 +3,11 @@
 //! next incarnation starts from a state that the node saved.
 
 use super::history::History;
-use super::machine::Traced;
 use super::verdicts::{RELEASED_AFTER_COMMIT, STARTS_FROM_SAVED, Violations};
 use crate::properties::participants::Stored;
 use crate::properties::transition::{storage_goes_back, stored_or_empty};
 use paxos_model::identity;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::storage::equivalence::starts_alike;
@@ -25,14 +25,14 @@ struct UnreleasedMessage {
 }
 
 /// An incarnation of a node, up to the step that the replay has reached.
-pub(super) struct Incarnation<M: Traced> {
+pub(super) struct Incarnation {
     pub(super) node: Id,
     pub(super) number: u64,
-    pub(super) replica: Replica<M>,
+    pub(super) replica: Replica<Mvcc>,
     /// The state in memory; `None` before the first step.
-    pub(super) state: Option<State<M>>,
+    pub(super) state: Option<State<Mvcc>>,
     /// The value that was saved last.
-    pub(super) saved: Option<Stored<M>>,
+    pub(super) saved: Option<Stored<Mvcc>>,
     /// The number of the next step.
     pub(super) step: u64,
     /// The timers that are set, or `None` if that is unknown because the traces begin in the middle
@@ -49,18 +49,17 @@ pub(super) struct Incarnation<M: Traced> {
     committed: Option<u64>,
     /// The latest saved state that is known to be durable; `Some(None)` if the disk is empty.
     /// `None` if it is unknown, as when the trace begins in the middle of an incarnation.
-    durable: Option<Option<Stored<M>>>,
+    durable: Option<Option<Stored<Mvcc>>>,
     /// If the first file begins in the middle of the incarnation, the last value saved before it.
-    before: Option<Stored<M>>,
+    before: Option<Stored<Mvcc>>,
     /// Saved values that may have become durable, each with the step that saved it.
-    saves: VecDeque<(u64, Stored<M>)>,
+    saves: VecDeque<(u64, Stored<Mvcc>)>,
 }
 
-impl<M: Traced> Incarnation<M> {
+impl Incarnation {
     /// Returns the incarnation as it is at the beginning of a file.
-    pub(super) fn begin(begin: &Begin<M>) -> Self {
-        let mut replica = Replica::new(begin.configuration.clone(), begin.options.clone());
-        replica.level = super::files::level_of::<M>(begin.format).unwrap_or(replica.level);
+    pub(super) fn begin(begin: &Begin<Mvcc>) -> Self {
+        let replica = Replica::new(begin.configuration.clone(), begin.options.clone());
         let mut incarnation = Incarnation {
             node: begin.node,
             number: begin.life,
@@ -97,7 +96,7 @@ impl<M: Traced> Incarnation<M> {
 
     /// Checks that the file with the header `begin` continues this incarnation exactly where the
     /// replay is.
-    pub(super) fn ensure_continued_by(&self, begin: &Begin<M>) -> Result<(), String> {
+    pub(super) fn ensure_continued_by(&self, begin: &Begin<Mvcc>) -> Result<(), String> {
         let At::Middle { step, sent, saved, state } = &begin.at else {
             return Err("it begins with a start of the node".into());
         };
@@ -120,7 +119,7 @@ impl<M: Traced> Incarnation<M> {
     /// Returns whether the next start, `at`, is on a different, empty data directory, because the
     /// node was repaired or replaced. Each data directory counts its incarnations from its own
     /// random number. So one that has merely lost its contents is not mistaken for a new one.
-    pub(super) fn is_followed_by_new_store(&self, at: &At<M>) -> bool {
+    pub(super) fn is_followed_by_new_store(&self, at: &At<Mvcc>) -> bool {
         let At::Start(Some(next)) = at else { return false };
         let is_apart = |from: u64| next.incarnation.abs_diff(from) > u32::MAX.into();
         identity::History::of_stored(next) == identity::History::Blank
@@ -134,11 +133,11 @@ impl<M: Traced> Incarnation<M> {
     /// then added to `history`. Storage may have moved the snapshot, and dropped entries below it.
     pub(super) fn check_next_start(
         &mut self,
-        stored: &Option<Stored<M>>,
-        history: &mut History<M>,
+        stored: &Option<Stored<Mvcc>>,
+        history: &mut History,
         broken: &mut Violations,
     ) {
-        let is_it = |saved: Option<&Stored<M>>| match (stored, saved) {
+        let is_it = |saved: Option<&Stored<Mvcc>>| match (stored, saved) {
             (Some(stored), Some(saved)) => starts_alike(stored, saved, &self.replica.configurations),
             (stored, saved) => stored.is_none() && saved.is_none(),
         };
@@ -172,7 +171,7 @@ impl<M: Traced> Incarnation<M> {
     /// Checks a gap in the traces. The node was restarted after this incarnation, and the next
     /// trace begins some restarts later, with the state `stored`. That state must not be older than
     /// the state that this incarnation made durable.
-    pub(super) fn check_after_gap(&self, stored: &Option<Stored<M>>, broken: &mut Violations) {
+    pub(super) fn check_after_gap(&self, stored: &Option<Stored<Mvcc>>, broken: &mut Violations) {
         let Some(durable) = &self.durable else { return };
         if let Some(why) = storage_goes_back(&stored_or_empty(durable), &stored_or_empty(stored)) {
             broken.add(STARTS_FROM_SAVED, format!("after a gap in the traces, the node {why}"));
@@ -180,7 +179,7 @@ impl<M: Traced> Incarnation<M> {
     }
 
     /// Records the outputs of a step: the saved value and the messages.
-    pub(super) fn record_outputs(&mut self, saved: Option<Stored<M>>, sends: impl Iterator<Item = (Id, Digest)>) {
+    pub(super) fn record_outputs(&mut self, saved: Option<Stored<Mvcc>>, sends: impl Iterator<Item = (Id, Digest)>) {
         if let Some(value) = saved {
             self.saves.push_back((self.step, value.clone()));
             self.saved = Some(value);
@@ -194,7 +193,7 @@ impl<M: Traced> Incarnation<M> {
     }
 
     /// Records that everything saved up to and including `step` is durable.
-    pub(super) fn commit(&mut self, step: u64, history: &mut History<M>, broken: &mut Violations) {
+    pub(super) fn commit(&mut self, step: u64, history: &mut History, broken: &mut Violations) {
         if step >= self.step {
             broken.add(RELEASED_AFTER_COMMIT, format!("step {step} is reported as durable, but was not taken"));
         }
@@ -207,7 +206,7 @@ impl<M: Traced> Incarnation<M> {
     }
 
     /// Records that the first `messages` messages of this incarnation have left the node.
-    pub(super) fn release(&mut self, messages: u64, history: &mut History<M>, broken: &mut Violations) {
+    pub(super) fn release(&mut self, messages: u64, history: &mut History, broken: &mut Violations) {
         if messages > self.sent || messages < self.released {
             let sent = self.sent;
             let before = self.released;
@@ -247,7 +246,7 @@ impl<M: Traced> Incarnation<M> {
 }
 
 /// Describes a stored state in a few words.
-fn describe_stored<M: Traced>(stored: &Option<Stored<M>>) -> String {
+fn describe_stored(stored: &Option<Stored<Mvcc>>) -> String {
     stored.as_ref().map_or_else(
         || "nothing".into(),
         |stored| {

@@ -23,7 +23,6 @@ mod explore;
 mod files;
 mod history;
 mod incarnation;
-mod machine;
 mod play;
 mod player;
 mod shown;

@@ -3,7 +3,6 @@
 use super::files::{self, TraceFile, Traces};
 use super::history::History;
 use super::incarnation::Incarnation;
-use super::machine::Traced;
 use super::player::Player;
 use super::shown::{NodeState, ReplayedStep};
 use super::timeline::Timeline;
@@ -15,14 +14,14 @@ use crate::display;
 use crate::engine::{NO_PANIC, panic_text};
 use crate::properties::participants::Stored;
 use crate::properties::step::Seen;
-use paxos_model::kv::Kv;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::MessageOf;
 use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::line::{At, Begin, Digest, Line, Outputs, Taken};
-use paxos_model::trace::{Input, OutputOf};
+use paxos_model::trace::{self, Input, OutputOf};
 use paxos_rules::collections::collect;
+use paxos_rules::recorded::broken_rules;
 use rustc_hash::FxHashSet;
 use stateright::actor::{Command as Output, Id};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -66,19 +65,7 @@ pub fn replay_for_page(paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Resu
 }
 
 fn replay_keeping(steps_max: usize, paths: &[PathBuf], progress: &mut dyn FnMut(u64)) -> Result<Replayed, String> {
-    if files::are_of_mvcc(paths)? {
-        replay_with::<Mvcc>(steps_max, paths, progress)
-    } else {
-        replay_with::<Kv>(steps_max, paths, progress)
-    }
-}
-
-fn replay_with<M: Traced>(
-    steps_max: usize,
-    paths: &[PathBuf],
-    progress: &mut dyn FnMut(u64),
-) -> Result<Replayed, String> {
-    let Traces { parts, begin, fully_traced, unseen_below } = files::find::<M>(paths)?;
+    let Traces { parts, begin, fully_traced, unseen_below } = files::find(paths)?;
     let paths = |parts: &Vec<TraceFile>| parts.iter().map(|part| part.path.clone()).collect();
     let paths: BTreeMap<Id, Vec<PathBuf>> = collect(parts.iter().map(|(node, parts)| (*node, paths(parts))));
     let mut history = History::new(begin.configuration.clone());
@@ -86,10 +73,10 @@ fn replay_with<M: Traced>(
     history.unseen_below = unseen_below;
     history.members.extend(parts.keys().copied());
     // If traces are missing, a message that no trace contains is not waited for.
-    let known = if history.is_complete() { None } else { Some(files::all_sends::<M>(&paths)?) };
+    let known = if history.is_complete() { None } else { Some(files::all_sends(&paths)?) };
     let timeline = Timeline::new(begin.configuration.clone(), begin.options.election.clone());
     let mut play = Replayer { history, known, paths, steps_max, timeline, ..Replayer::default() };
-    let mut players: Vec<Player<M>> = parts.into_iter().map(|(node, parts)| Player::new(node, parts)).collect();
+    let mut players: Vec<Player> = parts.into_iter().map(|(node, parts)| Player::new(node, parts)).collect();
     for player in &mut players {
         player.read_next()?;
     }
@@ -113,7 +100,7 @@ fn replay_with<M: Traced>(
         chosen: play.history.chosen(),
         rules,
         broken: play.broken.0.into_iter().map(|(rule, why)| (rule.to_owned(), why)).collect(),
-        shown: M::keep(play.shown),
+        shown: play.shown,
         timeline: play.timeline,
         chosen_ages: play.history.chosen_ages(),
         exercised_rules: play.history.exercised_rules,
@@ -122,12 +109,12 @@ fn replay_with<M: Traced>(
 }
 
 #[derive(Default)]
-struct Replayer<M: Traced> {
-    history: History<M>,
+struct Replayer {
+    history: History,
     /// Every message that a trace contains as sent; `None` if the traces are complete.
     known: Option<FxHashSet<(Id, Id, Digest)>>,
     paths: BTreeMap<Id, Vec<PathBuf>>,
-    shown: VecDeque<ReplayedStep<M>>,
+    shown: VecDeque<ReplayedStep>,
     timeline: Timeline,
     /// The maximum number of steps in `shown`.
     steps_max: usize,
@@ -142,9 +129,9 @@ struct Replayer<M: Traced> {
     nowhere: u64,
 }
 
-impl<M: Traced> Replayer<M> {
+impl Replayer {
     /// Gives each node a turn. Returns false when all traces have ended.
-    fn turn(&mut self, players: &mut [Player<M>]) -> Result<bool, String> {
+    fn turn(&mut self, players: &mut [Player]) -> Result<bool, String> {
         // Replay the steps in time order, to the extent that the nodes' clocks agree. If the
         // earliest node waits for a message, only the next node in time may overtake it: a node
         // that restarts much later must stay down until then.
@@ -180,7 +167,7 @@ impl<M: Traced> Replayer<M> {
 
     /// Replays up to `TURN` lines of each node's trace, stopping before a line written after the
     /// time `until`. Returns at once when a rule is broken.
-    fn turn_until(&mut self, until: u64, players: &mut [Player<M>]) -> Result<TurnResult, String> {
+    fn turn_until(&mut self, until: u64, players: &mut [Player]) -> Result<TurnResult, String> {
         let mut moved = false;
         let mut waits = Vec::new();
         for (index, player) in players.iter_mut().enumerate() {
@@ -206,7 +193,7 @@ impl<M: Traced> Replayer<M> {
 
     /// Replays the next line of `player`'s trace. A line that delivers a message may have to wait
     /// until the replay has seen that message sent. If `never_wait` is true, the line never waits.
-    fn follow(&mut self, player: &mut Player<M>, never_wait: bool) -> Result<LineResult, String> {
+    fn follow(&mut self, player: &mut Player, never_wait: bool) -> Result<LineResult, String> {
         let Some(line) = &player.next else { return Ok(LineResult::Ended) };
         if let Line::Step(Taken { input: Input::Deliver { src, msg }, .. }) = line
             && !never_wait
@@ -259,7 +246,7 @@ impl<M: Traced> Replayer<M> {
 
     /// Handles the first line of a file, which either continues the previous file's incarnation or
     /// begins a new one.
-    fn begin(&mut self, player: &mut Player<M>, begin: Begin<M>) {
+    fn begin(&mut self, player: &mut Player, begin: Begin<Mvcc>) {
         // The votes of a lost data directory stay in the history, so the votes of its replacement
         // are still checked against them for `agreement`.
         player.incarnation.take_if(|incarnation| incarnation.is_followed_by_new_store(&begin.at));
@@ -302,7 +289,7 @@ impl<M: Traced> Replayer<M> {
         self.incarnations += 1;
     }
 
-    fn step(&mut self, player: &mut Player<M>, taken: Taken<M>) -> Result<(), String> {
+    fn step(&mut self, player: &mut Player, taken: Taken<Mvcc>) -> Result<(), String> {
         let place = player.place.clone();
         let began = player.began();
         let bytes = player.bytes();
@@ -323,7 +310,7 @@ impl<M: Traced> Replayer<M> {
                 "{place}: step {number} follows after {steps} steps; the first step of an incarnation is its start"
             ));
         }
-        let run = || M::step(&incarnation.replica, incarnation.node, before.as_ref(), &stored, &taken.input);
+        let run = || trace::step(&incarnation.replica, incarnation.node, before.as_ref(), &stored, &taken.input);
         let step = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(step) => step,
             Err(payload) => {
@@ -362,7 +349,7 @@ impl<M: Traced> Replayer<M> {
             self.history.decide(slot, after.durable.log.get(&slot), &mut self.broken);
         }
         incarnation.record_outputs(saved, sends.iter().map(|(dst, message)| (*dst, Digest::of(message))));
-        let moment = |state: &State<M>, saved: &Option<Stored<M>>, timers: &Option<BTreeSet<Timer>>| NodeState {
+        let moment = |state: &State<Mvcc>, saved: &Option<Stored<Mvcc>>, timers: &Option<BTreeSet<Timer>>| NodeState {
             state: state.clone(),
             saved: saved.clone(),
             timers: timers.iter().flatten().cloned().collect(),
@@ -390,7 +377,7 @@ impl<M: Traced> Replayer<M> {
     }
 
     /// Checks that the outputs recorded in the trace equal those of the replayed step.
-    fn compare(&mut self, place: &str, taken: &Taken<M>, again: &Outputs) {
+    fn compare(&mut self, place: &str, taken: &Taken<Mvcc>, again: &Outputs) {
         let was = &taken.out;
         if was == again {
             return;
@@ -419,8 +406,8 @@ impl<M: Traced> Replayer<M> {
     fn run_timers(
         &mut self,
         timers: &mut Option<BTreeSet<Timer>>,
-        input: &Input<MessageOf<M>, Timer>,
-        outputs: &[OutputOf<Replica<M>>],
+        input: &Input<MessageOf<Mvcc>, Timer>,
+        outputs: &[OutputOf<Replica<Mvcc>>],
     ) {
         let Some(set) = timers else { return };
         if let Input::Timeout(timer) = input
@@ -445,14 +432,14 @@ impl<M: Traced> Replayer<M> {
     }
 
     /// Checks a step against the rules that apply to single steps.
-    fn check_step(&mut self, incarnation: &Incarnation<M>, seen: &Seen<'_, M>) {
+    fn check_step(&mut self, incarnation: &Incarnation, seen: &Seen<'_, Mvcc>) {
         self.history.exercised_rules.extend(exercised::by_step(seen).chain([SAME_OUTPUTS, NO_PANIC]));
-        for (rule, why) in M::broken(&incarnation.replica, seen) {
+        for (rule, why) in broken_rules(&incarnation.replica, seen) {
             self.broken.add(rule.name(), why);
         }
     }
 
-    fn show(&mut self, shown: ReplayedStep<M>) {
+    fn show(&mut self, shown: ReplayedStep) {
         self.history.steps += 1;
         self.bytes += shown.bytes;
         self.shown.push_back(shown);
@@ -469,14 +456,14 @@ impl<M: Traced> Replayer<M> {
 
     /// Reports the violation when every unfinished node waits for a message from a sender whose
     /// trace is complete. Some node must then have received a message that had not been sent.
-    fn report_unsent_messages(&mut self, players: &[Player<M>]) -> Result<(), String> {
-        let all = files::all_sends::<M>(&self.paths)?;
+    fn report_unsent_messages(&mut self, players: &[Player]) -> Result<(), String> {
+        let all = files::all_sends(&self.paths)?;
         let waiting = players.iter().filter_map(|player| match &player.next {
             Some(Line::Step(Taken { n, input: Input::Deliver { src, msg }, .. })) => Some((player, *n, *src, msg)),
             _ => None,
         });
         let waiting: Vec<_> = waiting.collect();
-        let from_nowhere = |(player, _, src, msg): &&(&Player<M>, _, Id, &MessageOf<M>)| {
+        let from_nowhere = |(player, _, src, msg): &&(&Player, _, Id, &MessageOf<Mvcc>)| {
             !all.contains(&(*src, player.node, Digest::of(*msg)))
         };
         let mut to_report: Vec<_> = waiting.iter().filter(from_nowhere).collect();
@@ -488,7 +475,7 @@ impl<M: Traced> Replayer<M> {
             let place = &player.place;
             let node = usize::from(player.node);
             let src = usize::from(*src);
-            let msg = display::message::<M>(msg);
+            let msg = display::message::<Mvcc>(msg);
             let why =
                 format!("{place}: in step {n}, node {node} receives a message that node {src} has not sent: {msg}");
             self.broken.add(SENT_BEFORE_RECEIVED, why);
@@ -498,10 +485,10 @@ impl<M: Traced> Replayer<M> {
 }
 
 /// Messages with their receivers.
-type Sends<M> = Vec<(Id, MessageOf<M>)>;
+type Sends = Vec<(Id, MessageOf<Mvcc>)>;
 
 /// The messages and the last saved value among the outputs of a step.
-fn split_outputs<M: Traced>(outputs: Vec<OutputOf<Replica<M>>>) -> (Sends<M>, Option<Stored<M>>) {
+fn split_outputs(outputs: Vec<OutputOf<Replica<Mvcc>>>) -> (Sends, Option<Stored<Mvcc>>) {
     let mut sends = Vec::new();
     let mut saved = None;
     for output in outputs {
@@ -519,7 +506,6 @@ mod tests {
     use super::*;
     use crate::replay::tests::{ballot, begins, entry, history, incarnation, voted};
     use paxos_model::replica::message::Message;
-    use paxos_rules::recorded::Recorded;
     use std::sync::Arc;
 
     /// If a trace begins with a replica that starts from a stored state, the votes in that state
@@ -544,8 +530,9 @@ mod tests {
             let msg = Message::Accept { ballot: ballot(1, 1), slot: 0, entry: entry(val) };
             Input::Deliver { src: 1.into(), msg }
         };
-        let started = Kv::step(&incarnation.replica, node, None, &None, &Input::Start).state.expect("it has a state");
-        let step = Kv::step(&incarnation.replica, node, Some(&started), &None, &accept("a"));
+        let started =
+            trace::step(&incarnation.replica, node, None, &None, &Input::Start).state.expect("it has a state");
+        let step = trace::step(&incarnation.replica, node, Some(&started), &None, &accept("a"));
         let after = step.state.expect("it votes");
         let (sends, saved) = split_outputs(step.outputs);
         let broken = |input| {

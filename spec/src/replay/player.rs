@@ -2,8 +2,8 @@
 
 use super::files::{Lines, TraceFile};
 use super::incarnation::Incarnation;
-use super::machine::Traced;
 use super::timeline::Absence;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::inputs::{Mode, RuntimeMeasurements};
 use paxos_model::trace::line::Line;
 use stateright::actor::Id;
@@ -11,16 +11,16 @@ use std::collections::VecDeque;
 
 /// The trace of one node, as far as the replay has followed it.
 #[derive(Default)]
-pub(super) struct Player<M: Traced> {
+pub(super) struct Player {
     pub(super) node: Id,
     parts: VecDeque<TraceFile>,
     lines: Option<Lines>,
     /// The next line; `None` at the end.
-    pub(super) next: Option<Line<M>>,
+    pub(super) next: Option<Line<Mvcc>>,
     /// The mode and the measurements with which the step in that line was taken.
     pub(super) mode: Mode,
     pub(super) measured: RuntimeMeasurements,
-    pub(super) incarnation: Option<Incarnation<M>>,
+    pub(super) incarnation: Option<Incarnation>,
     /// Whether the present file continues where the one before ends.
     pub(super) follows: bool,
     /// Whether steps are missing since the last one that was replayed.
@@ -31,7 +31,7 @@ pub(super) struct Player<M: Traced> {
     pub(super) place: String,
 }
 
-impl<M: Traced> Player<M> {
+impl Player {
     pub(super) fn new(node: Id, parts: Vec<TraceFile>) -> Self {
         Player { node, parts: parts.into(), ..Player::default() }
     }
@@ -90,7 +90,7 @@ impl<M: Traced> Player<M> {
     }
 
     /// Returns the node's current incarnation. Fails if the trace has not begun one.
-    pub(super) fn incarnation(&mut self) -> Result<&mut Incarnation<M>, String> {
+    pub(super) fn incarnation(&mut self) -> Result<&mut Incarnation, String> {
         let place = &self.place;
         self.incarnation.as_mut().ok_or_else(|| format!("{place}: the first line does not begin a trace"))
     }

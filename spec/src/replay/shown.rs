@@ -1,6 +1,5 @@
 //! Keeps the latest steps of a replay, and describes them for the Explorer and for counterexamples.
 
-use super::machine::Traced;
 use super::time::time_of_day;
 use crate::properties::participants::Stored;
 use crate::report::StoryStep;
@@ -29,13 +28,13 @@ const CHANGED_MAX: usize = 60;
 
 /// The state of a node at one point.
 #[derive(Clone)]
-pub(super) struct NodeState<M: Traced> {
-    pub(super) state: State<M>,
-    pub(super) saved: Option<Stored<M>>,
+pub(super) struct NodeState {
+    pub(super) state: State<Mvcc>,
+    pub(super) saved: Option<Stored<Mvcc>>,
     pub(super) timers: Vec<Timer>,
 }
 
-impl<M: Traced> NodeState<M> {
+impl NodeState {
     /// The state in words.
     pub(super) fn fields(&self) -> Fields {
         display::replica(&self.state, &self.saved, &self.timers)
@@ -43,7 +42,7 @@ impl<M: Traced> NodeState<M> {
 
     /// The same state with only the slots, keys and sessions that `cut` selects.
     pub(super) fn cut(&self, cut: &Selection) -> Self {
-        let shorten = |durable: &mut Durable<M>| {
+        let shorten = |durable: &mut Durable<Mvcc>| {
             durable.log = durable.log.range(cut.first..).map(|(slot, entry)| (*slot, entry.clone())).collect();
             durable.accepted = durable.accepted.range(cut.first..).map(|(slot, ballot)| (*slot, *ballot)).collect();
         };
@@ -91,7 +90,7 @@ impl Selection {
     }
 
     /// The selection for consecutive states of one node.
-    pub(super) fn of<M: Traced>(moments: &[&NodeState<M>]) -> Selection {
+    pub(super) fn of(moments: &[&NodeState]) -> Selection {
         let mut cut = Selection { first: 0, keys: BTreeSet::new(), sessions: BTreeMap::new() };
         let Some(begin) = moments.first() else { return cut };
         let decided = moments.iter().map(|moment| moment.state.durable.decided).min().unwrap_or(0);
@@ -99,7 +98,7 @@ impl Selection {
         let Executor { machine, sessions, .. } = &begin.state.executor;
         let items = machine.released().into_iter().flat_map(|store| store.items(None));
         cut.keys.extend(items.filter_map(|(place, _)| key_of(place)).take(LISTED));
-        let from = |session: &Session<M>| session.done.keys().rev().nth(LISTED - 1).copied().unwrap_or(0);
+        let from = |session: &Session<Mvcc>| session.done.keys().rev().nth(LISTED - 1).copied().unwrap_or(0);
         cut.sessions.extend(sessions.iter().rev().take(LISTED).map(|(id, session)| (*id, from(session))));
         for pair in moments.windows(2) {
             let [before, after] = [pair[0], pair[1]].map(|moment| &moment.state.executor);
@@ -131,39 +130,12 @@ fn key_of(place: StoreKey) -> Option<Arc<str>> {
     }
 }
 
-/// The latest steps, with the state machine that the nodes ran.
-#[derive(Clone)]
-pub(super) enum Steps {
-    Kv(VecDeque<ReplayedStep<Kv>>),
-    Mvcc(VecDeque<ReplayedStep<Mvcc>>),
-}
-
-/// Evaluates `$body` with `$shown` bound to the list in `$steps`, whatever its machine.
-macro_rules! with_steps {
-    ($steps:expr, $shown:ident => $body:expr) => {
-        match $steps {
-            $crate::replay::shown::Steps::Kv($shown) => $body,
-            $crate::replay::shown::Steps::Mvcc($shown) => $body,
-        }
-    };
-}
-pub(super) use with_steps;
-
-impl Steps {
-    pub(super) fn len(&self) -> usize {
-        with_steps!(self, shown => shown.len())
-    }
-
-    /// The last `count` steps.
-    pub(super) fn last(&self, count: usize) -> Steps {
-        let left_out = self.len().saturating_sub(count);
-        with_steps!(self, shown => Traced::keep(shown.range(left_out..).cloned().collect()))
-    }
-}
+/// The latest steps.
+pub(super) type Steps = VecDeque<ReplayedStep>;
 
 /// A step of a node.
 #[derive(Clone)]
-pub(super) struct ReplayedStep<M: Traced> {
+pub(super) struct ReplayedStep {
     pub(super) node: Id,
     /// The number of the node's incarnation.
     pub(super) incarnation: u64,
@@ -172,23 +144,22 @@ pub(super) struct ReplayedStep<M: Traced> {
     /// The time, in microseconds since the node began its trace.
     pub(super) us: u64,
     /// The time at which the node began its trace, in microseconds since 1970 on the node's clock.
-    /// Nodes of the first release do not record it.
     pub(super) began: Option<u64>,
     /// The time since the first step of all traces, in microseconds.
     pub(super) elapsed_us: u64,
     /// The length of its line.
     pub(super) bytes: usize,
-    pub(super) input: Input<MessageOf<M>, Timer>,
+    pub(super) input: Input<MessageOf<Mvcc>, Timer>,
     /// The node before the step; `None` if that is unknown.
-    pub(super) before: Option<NodeState<M>>,
-    pub(super) after: NodeState<M>,
-    pub(super) sends: Vec<(Id, MessageOf<M>)>,
+    pub(super) before: Option<NodeState>,
+    pub(super) after: NodeState,
+    pub(super) sends: Vec<(Id, MessageOf<Mvcc>)>,
     pub(super) saves: bool,
     /// The rules that the step broke, with the reasons.
     pub(super) broke: Vec<String>,
 }
 
-impl<M: Traced> ReplayedStep<M> {
+impl ReplayedStep {
     /// Formats the time of this step as a time of day (UTC) by the node's clock. If the trace has
     /// no wall-clock time, gives the seconds since the trace began.
     pub(super) fn time(&self) -> String {
@@ -224,19 +195,19 @@ impl<M: Traced> ReplayedStep<M> {
         let input = match &self.input {
             Input::Start => self.start_in_words().into(),
             Input::Timeout(timer) => display::timer(timer),
-            Input::Deliver { msg, .. } => display::message::<M>(msg),
+            Input::Deliver { msg, .. } => display::message::<Mvcc>(msg),
         };
         !wanted.is_empty()
             && (has_text(&input, wanted)
-                || self.sends.iter().any(|(_, message)| has_text(&display::message::<M>(message), wanted)))
+                || self.sends.iter().any(|(_, message)| has_text(&display::message::<Mvcc>(message), wanted)))
     }
 
     /// Describes this step, as step `number` of a counterexample or a page.
     pub(super) fn to_story_step(&self, number: usize, is_member: impl Fn(Id) -> bool) -> StoryStep {
         let who = |node: usize| if is_member(node.into()) { format!("node {node}") } else { "client".to_owned() };
-        let both: Vec<&NodeState<M>> = self.before.iter().chain([&self.after]).collect();
+        let both: Vec<&NodeState> = self.before.iter().chain([&self.after]).collect();
         let cut = Selection::of(&both);
-        let description = Told::<M> {
+        let description = Told::<Mvcc> {
             node: self.node.into(),
             input: &self.input,
             before: self.before.as_ref().map(|before| before.cut(&cut).fields()).unwrap_or_default(),

@@ -5,7 +5,8 @@ use super::history::History;
 use super::incarnation::Incarnation;
 use super::verdicts::Violations;
 use crate::properties::participants::Stored;
-use paxos_model::kv::{Command, Kv, Put};
+use paxos_model::kv::Put;
+use paxos_model::mvcc::{Command, Mvcc};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
@@ -31,7 +32,7 @@ pub(super) fn ballot(round: u64, node: usize) -> Ballot {
 }
 
 /// The stored state of a node that cast these votes.
-pub(super) fn voted(votes: &[(Slot, Ballot, &str)]) -> Durable<Kv> {
+pub(super) fn voted(votes: &[(Slot, Ballot, &str)]) -> Durable<Mvcc> {
     let mut durable = Durable::default();
     for (slot, ballot, val) in votes {
         durable.accepted.insert(*slot, *ballot);
@@ -41,7 +42,7 @@ pub(super) fn voted(votes: &[(Slot, Ballot, &str)]) -> Durable<Kv> {
 }
 
 /// The history of a cluster of three voters, whose clients have asked for `a` and `b`.
-pub(super) fn history() -> History<Kv> {
+pub(super) fn history() -> History {
     let mut history = History::new(Configuration::of_voters(3));
     for val in ["a", "b"] {
         let request = Request::Write { session: None, act: act(val) };
@@ -52,7 +53,7 @@ pub(super) fn history() -> History<Kv> {
 
 /// Adds `votes` to `history` in order, and returns the names of the rules that they break. Each
 /// vote is added as if its node had stored nothing before.
-fn broken(history: &mut History<Kv>, votes: &[(usize, Slot, Ballot, &str)]) -> Vec<&'static str> {
+fn broken(history: &mut History, votes: &[(usize, Slot, Ballot, &str)]) -> Vec<&'static str> {
     let mut broken = Violations::default();
     for (node, slot, ballot, val) in votes {
         history.stored((*node).into(), &Durable::default(), &voted(&[(*slot, *ballot, val)]), &mut broken);
@@ -60,7 +61,7 @@ fn broken(history: &mut History<Kv>, votes: &[(usize, Slot, Ballot, &str)]) -> V
     broken.0.into_iter().map(|(rule, _)| rule).collect()
 }
 
-fn decided(history: &mut History<Kv>, slot: Slot, entry: Option<&Entry<Command>>) -> Vec<&'static str> {
+fn decided(history: &mut History, slot: Slot, entry: Option<&Entry<Command>>) -> Vec<&'static str> {
     let mut broken = Violations::default();
     history.decide(slot, entry, &mut broken);
     broken.0.into_iter().map(|(rule, _)| rule).collect()
@@ -144,7 +145,7 @@ fn an_unrequested_value_violates_validity_if_the_traces_are_complete() {
 fn one_slot_with_two_states_is_refused() {
     let mut history = history();
     let mut broken = Violations::default();
-    let mut stored = Durable::<Kv>::default();
+    let mut stored = Durable::<Mvcc>::default();
     stored.snapshot.applied = 4;
     history.stored(0.into(), &Durable::default(), &stored, &mut broken);
     history.stored(1.into(), &Durable::default(), &stored, &mut broken);
@@ -163,7 +164,7 @@ fn one_slot_with_two_states_is_refused() {
 }
 
 /// The beginning of a trace file of node 0.
-pub(super) fn begins(at: At<Kv>) -> Begin<Kv> {
+pub(super) fn begins(at: At<Mvcc>) -> Begin<Mvcc> {
     Begin {
         format: FORMAT,
         protocol: String::new(),
@@ -180,14 +181,14 @@ pub(super) fn begins(at: At<Kv>) -> Begin<Kv> {
 
 /// Returns the header of a file that begins in the middle of an incarnation which has saved
 /// `saved`.
-fn middle(saved: Option<Stored<Kv>>) -> At<Kv> {
-    let replica = Replica::<Kv>::new(Configuration::of_voters(3), Options::default());
+fn middle(saved: Option<Stored<Mvcc>>) -> At<Mvcc> {
+    let replica = Replica::<Mvcc>::new(Configuration::of_voters(3), Options::default());
     At::Middle { step: 3, sent: 0, saved, state: Box::new(replica.on_start(0.into(), &None, &mut Out::new())) }
 }
 
 /// Returns an incarnation that has saved one of these values in each step, and sent a message after
 /// each save.
-pub(super) fn incarnation(saves: &[Durable<Kv>]) -> Incarnation<Kv> {
+pub(super) fn incarnation(saves: &[Durable<Mvcc>]) -> Incarnation {
     let mut incarnation = Incarnation::begin(&begins(At::Start(None)));
     for value in saves {
         incarnation.record_outputs(Some(Arc::new(value.clone())), [(Id::from(1), Digest(7))].into_iter());
@@ -216,7 +217,7 @@ fn no_message_leaves_before_the_state_that_it_depends_on_is_durable() {
 #[test]
 fn a_node_starts_from_what_was_durable_or_about_to_be() {
     let saves = [voted(&[(0, ballot(1, 0), "a")]), voted(&[(0, ballot(1, 0), "a"), (1, ballot(1, 0), "b")])];
-    let start = |stored: Option<Stored<Kv>>, committed: bool| {
+    let start = |stored: Option<Stored<Mvcc>>, committed: bool| {
         let mut history = history();
         let mut broken = Violations::default();
         let mut incarnation = incarnation(&saves);
@@ -272,7 +273,7 @@ fn durable_state_must_survive_a_gap_in_the_traces() {
         Durable { promised, ..voted(votes) }
     };
     let durable = voted(&[(0, ballot(2, 0), "a")]);
-    let check_after_gap = |stored: Option<Durable<Kv>>| {
+    let check_after_gap = |stored: Option<Durable<Mvcc>>| {
         let mut history = history();
         let mut broken = Violations::default();
         let mut incarnation = incarnation(std::slice::from_ref(&durable));

@@ -7,8 +7,8 @@
 #[cfg(test)]
 mod tests;
 
-use super::machine::Traced;
 use super::shown::ReplayedStep;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::{Configuration, Role as Member};
 use paxos_model::replica::{Role, State};
@@ -130,7 +130,7 @@ impl Timeline {
     }
 
     /// Records the next step. `follows` is false if steps of its node are missing before it.
-    pub(super) fn note<M: Traced>(&mut self, shown: &ReplayedStep<M>, follows: bool) {
+    pub(super) fn note(&mut self, shown: &ReplayedStep, follows: bool) {
         let node = shown.node;
         let state = &shown.after.state;
         let starts = shown.input == Input::Start;
@@ -152,7 +152,7 @@ impl Timeline {
 
     /// Advances the timeline to the step `shown`. If the trace has no wall-clock time, an
     /// incarnation's clock counts from the time at which the replay first saw it.
-    fn advance<M: Traced>(&mut self, shown: &ReplayedStep<M>, before: Option<&NodeStatus>) -> ClockOrigin {
+    fn advance(&mut self, shown: &ReplayedStep, before: Option<&NodeStatus>) -> ClockOrigin {
         let clock = shown.began.map(|began| began.saturating_add(shown.us));
         self.first_clock_us = self.first_clock_us.or(clock);
         let by_clock = clock.zip(self.first_clock_us).map(|(clock, first)| clock.saturating_sub(first));
@@ -165,7 +165,7 @@ impl Timeline {
     }
 
     /// Notes the outage that `shown` ends, if there is one.
-    fn note_return<M: Traced>(&mut self, shown: &ReplayedStep<M>, before: &mut NodeStatus, follows: bool) {
+    fn note_return(&mut self, shown: &ReplayedStep, before: &mut NodeStatus, follows: bool) {
         let pause = Duration::from_micros(shown.us.saturating_sub(before.us));
         let lasted = seconds(self.now.elapsed_us - before.point.elapsed_us);
         let (absence, what) = if !follows {
@@ -203,7 +203,7 @@ impl Timeline {
     }
 
     /// Notes a campaign or its success. Returns the election that the node is in after the step.
-    fn note_role<M: Traced>(&mut self, shown: &ReplayedStep<M>, before: Option<&NodeStatus>) -> Option<Election> {
+    fn note_role(&mut self, shown: &ReplayedStep, before: Option<&NodeStatus>) -> Option<Election> {
         let (ballot, leads) = match &shown.after.state.role {
             Role::Preparing(proposer) => (proposer.ballot, false),
             Role::Leading(leader) => (leader.ballot, true),
@@ -247,7 +247,7 @@ impl Timeline {
     }
 
     /// Notes a change of members at the first node that applies it.
-    fn note_members<M: Traced>(&mut self, shown: &ReplayedStep<M>) {
+    fn note_members(&mut self, shown: &ReplayedStep) {
         let Some(settings) = &shown.after.state.executor.settings else { return };
         let known = shown.before.as_ref().map(|before| before.state.executor.settings.as_ref());
         let (from, after) = settings.configurations.latest();
@@ -320,7 +320,7 @@ impl Timeline {
     }
 
     /// The role of `node` in its first undecided slot, as far as it knows.
-    pub(super) fn member<M: Traced>(&self, node: Id, state: &State<M>) -> Option<Member> {
+    pub(super) fn member(&self, node: Id, state: &State<Mvcc>) -> Option<Member> {
         let named = state.executor.settings.as_ref().map(|settings| settings.configurations.at(state.durable.decided));
         named.map_or(self.members.get(&node), |named| named.members.get(&node)).copied()
     }

@@ -1,11 +1,10 @@
 //! The result of a replay, and the rules that a replay checks.
 
-use super::shown::{Steps, with_steps};
+use super::shown::Steps;
 use super::timeline::Timeline;
 use crate::engine::NO_PANIC;
 use crate::properties::judge::Rule;
 use crate::report::{Counterexample, StoryStep};
-use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::trace::line::Digest;
 use stateright::actor::Id;
@@ -89,9 +88,8 @@ impl Replayed {
     /// The latest steps in words, `count` at most.
     pub(super) fn story(&self, count: usize) -> Vec<StoryStep> {
         let is_member = |node| self.members.contains(&node);
-        with_steps!(self.shown.last(count), last => {
-            (1..).zip(&last).map(|(number, shown)| shown.to_story_step(number, is_member)).collect()
-        })
+        let last = self.shown.range(self.shown.len().saturating_sub(count)..);
+        (1..).zip(last).map(|(number, shown)| shown.to_story_step(number, is_member)).collect()
     }
 
     /// Returns the violation as a counterexample like those of scopes, with the last steps before
@@ -150,5 +148,5 @@ pub(super) fn rules(complete: bool, unseen: bool) -> Vec<Judged> {
     let border = |name: &'static str| Judged { name, limited: if complete { None } else { boundary_rule_limit(name) } };
     let of = |rule: &Rule| Judged { name: rule.name(), limited: limited(*rule) };
     let rules = BOUNDARY_RULES.into_iter().map(border).chain([Judged { name: NO_PANIC, limited: None }]);
-    rules.chain(super::exercised::of_steps::<Kv>().map(|(rule, _)| rule).iter().chain(&OF_HISTORY).map(of)).collect()
+    rules.chain(super::exercised::of_steps().map(|(rule, _)| rule).iter().chain(&OF_HISTORY).map(of)).collect()
 }

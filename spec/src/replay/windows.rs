@@ -1,7 +1,6 @@
 //! Serves a long trace to the Explorer's page, one range of steps at a time.
 
-use super::machine::Traced;
-use super::shown::{NodeState, ReplayedStep, Selection, with_steps};
+use super::shown::{NodeState, ReplayedStep, Selection};
 use super::time::Period;
 use super::timeline::{Absence, Point, TimelineEvent};
 use super::verdicts::Replayed;
@@ -9,7 +8,6 @@ use crate::explorer::{self, server::decode};
 use paxos_model::trace::line::Digest;
 use serde_json::{Value, json};
 use stateright::actor::Id;
-use std::collections::VecDeque;
 
 /// The maximum number of steps in one answer.
 const SIZE_MAX: usize = 4_000;
@@ -48,7 +46,7 @@ impl<'a> TracePager<'a> {
         let found = if let Some(wanted) = asked("find").map(decode) {
             self.find(&wanted, near).ok_or_else(|| format!("no step has “{wanted}”"))
         } else if let Some(link) = asked("step") {
-            let index = with_steps!(&self.replayed.shown, shown => shown.iter().position(|shown| shown.link() == link));
+            let index = self.replayed.shown.iter().position(|shown| shown.link() == link);
             index.map(|index| index + 1).ok_or_else(|| "the step of this link is not among these steps".to_owned())
         } else {
             Ok(near)
@@ -63,10 +61,7 @@ impl<'a> TracePager<'a> {
     fn find(&self, wanted: &str, after: usize) -> Option<usize> {
         let wanted = wanted.trim().to_lowercase();
         let wanted = wanted.trim_start_matches("ballot ");
-        with_steps!(&self.replayed.shown, shown => Self::find_in(shown, wanted, after))
-    }
-
-    fn find_in<M: Traced>(shown: &VecDeque<ReplayedStep<M>>, wanted: &str, after: usize) -> Option<usize> {
+        let shown = &self.replayed.shown;
         let by_time = Period::parse(wanted).map(|period| period.matches(shown.iter().map(ReplayedStep::clock_ms)));
         let is_match = |index: &usize| by_time.as_ref().map_or_else(|| shown[*index].has(wanted), |all| all[*index]);
         (after..shown.len()).chain(0..after).find(is_match).map(|index| index + 1)
@@ -84,11 +79,8 @@ impl<'a> TracePager<'a> {
     /// and of any that is absent from then on.
     /// The page opens at the state after the first `at` of these steps.
     pub(super) fn steps(&self, from: usize, end: usize, at: usize) -> Value {
-        with_steps!(&self.replayed.shown, shown => self.steps_of(shown, from, end, at))
-    }
-
-    fn steps_of<M: Traced>(&self, shown: &VecDeque<ReplayedStep<M>>, from: usize, end: usize, at: usize) -> Value {
-        let state = |moment: &NodeState<M>, cut: &Selection| {
+        let shown = &self.replayed.shown;
+        let state = |moment: &NodeState, cut: &Selection| {
             let moment = moment.cut(cut);
             let mut node = explorer::replica(&moment.state);
             node["fields"] = json!(moment.fields());
@@ -113,7 +105,7 @@ impl<'a> TracePager<'a> {
         let timeline = &self.replayed.timeline;
         let dropped = self.replayed.dropped();
         let absence = |node: Id, number: usize| timeline.absence(node, dropped + number as u64);
-        let view = |index: usize, moment: Option<&NodeState<M>>, number: usize| {
+        let view = |index: usize, moment: Option<&NodeState>, number: usize| {
             let node = self.nodes[index];
             let mut view = moment.map(|moment| {
                 let mut view = state(moment, &cuts[index]);
@@ -125,7 +117,7 @@ impl<'a> TracePager<'a> {
             }
             view
         };
-        let mut latest: Vec<Option<&NodeState<M>>> = self.nodes.iter().map(begins).collect();
+        let mut latest: Vec<Option<&NodeState>> = self.nodes.iter().map(begins).collect();
         let first: Vec<_> = latest.iter().enumerate().map(|(index, moment)| view(index, *moment, from)).collect();
         let elapsed_us = shown.get(from.saturating_sub(1)).map_or(0, |shown| shown.elapsed_us);
         let mut moments = vec![json!({"nodes": first, "elapsed": elapsed_us})];

@@ -4,8 +4,7 @@
 //! The binaries of each release made its samples: see `tests/data/README.md`. A change that fails
 //! these tests would break upgrades from that release.
 
-use paxos::Machine;
-use paxos::model::trace::line::{Line, kind};
+use paxos::model::trace::line::kind;
 use paxos::transport::codec::{self, HEADER, Hello, Seal};
 use paxos_harness::programs::{program, workspace};
 use paxos_harness::{Answer, Cluster, kv, programs, raw, text, until};
@@ -383,31 +382,10 @@ fn peer_messages_are_encoded_as_in_the_first_release() {
 }
 
 #[test]
-fn traces_of_formats_2_to_5_are_replayed() {
-    ["d5599a87", "620f5095", "e40e13b5", "e2cf0c4d", "cef91487"]
-        .into_iter()
-        .map(samples_of)
-        .for_each(assert_traces_replay);
-}
-
-fn assert_traces_replay(samples: TempDir) {
+fn a_trace_of_an_earlier_release_is_refused_with_a_remedy() {
+    let samples = samples_of("cef91487");
     let replay = Command::new(programs::check()).current_dir(&samples).args(["replay", "traces"]).output();
     let replay = replay.expect("check runs");
-    let output = text(&replay.stdout) + &text(&replay.stderr);
-    assert!(replay.status.success() && output.contains("3 nodes, 3 incarnations"), "{output}");
-}
-
-#[test]
-fn traces_are_encoded_as_in_the_first_release() {
-    let samples = samples();
-    for trace in contents(&samples, "traces") {
-        let trace = text(&trace);
-        // The node was killed, perhaps while it wrote the last line.
-        let lines: Vec<&str> = trace.split_inclusive('\n').filter(|line| line.ends_with('\n')).collect();
-        assert!(lines.len() > 10);
-        for line in lines {
-            let parsed: Line<Machine> = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
-            assert_eq!(serde_json::to_value(&parsed).expect("JSON"), parse(line));
-        }
-    }
+    assert_eq!(replay.status.code(), Some(2));
+    assert!(text(&replay.stderr).contains("the version that wrote it"), "{replay:?}");
 }

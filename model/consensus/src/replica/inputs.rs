@@ -45,32 +45,16 @@ pub struct Mode {
     #[serde(skip)]
     #[doc(hidden)]
     pub saves_learned_entries: bool,
-    /// Whether the number of incarnations that a new disk skips depends on that disk. Otherwise two
-    /// disks of one node can arrive at the same incarnation number. So this is false only in the
-    /// replay of a trace of 0.5.0 or earlier, which lacks the field.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
-    pub varies_skip: bool,
 }
 
 impl Mode {
     /// The mode of the nodes of this release.
-    pub const CURRENT: Mode = Mode {
-        takes_shortcuts: true,
-        saves_permissions: true,
-        controls_flow: true,
-        saves_learned_entries: true,
-        varies_skip: true,
-    };
+    pub const CURRENT: Mode =
+        Mode { takes_shortcuts: true, saves_permissions: true, controls_flow: true, saves_learned_entries: true };
 
     /// The mode of the releases up to 0.3.0, and of [`Replica::new`].
-    pub const V0_3: Mode = Mode {
-        takes_shortcuts: false,
-        saves_permissions: false,
-        controls_flow: false,
-        saves_learned_entries: false,
-        varies_skip: true,
-    };
+    pub const V0_3: Mode =
+        Mode { takes_shortcuts: false, saves_permissions: false, controls_flow: false, saves_learned_entries: false };
 
     /// The mode of a node whose transport is supplied by the application, and provides no
     /// measurements of the network links.

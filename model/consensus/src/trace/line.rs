@@ -24,19 +24,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 
 /// The version of the trace format. It changes whenever the encoding of a line, a message or a
-/// replica's state changes.
-pub const FORMAT: u32 = 1;
-
-/// Returns the version of the trace format for state machine `S`: [`FORMAT`], or the machine's
-/// highest feature level if that is higher. While a feature level is in development, each of its
-/// drafts has its own version: draft 7 of level 4 has the version 4007.
-pub fn format_of<S: StateMachine>() -> u32 {
-    let format = S::highest_level().max(FORMAT);
-    match S::draft() {
-        0 => format,
-        draft => 1000 * format + draft,
-    }
-}
+/// replica's state changes. A trace is a diagnostic, so `check replay` reads only this version.
+pub const FORMAT: u32 = 6;
 
 /// A digest, to tell whether two values are equal. It can be compared only between binaries from
 /// the same compiler, and does not protect against forgery.
@@ -104,7 +93,7 @@ pub enum Line<S: StateMachine> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "S: StateMachine")]
 pub struct Begin<S: StateMachine> {
-    /// The version of the trace format: see [`format_of`].
+    /// The version of the trace format: see [`FORMAT`].
     pub format: u32,
     /// A digest of the protocol's source code, as it was when the node's binary was built.
     pub protocol: String,

@@ -4,15 +4,14 @@ use crate::replay::tests::begins;
 use crate::replay::windows::TracePager;
 use crate::replay::{Replayed, replay, replay_for_page};
 use crate::report::svg::sequence_diagram;
-use paxos_model::kv::Kv;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::inputs::{RuntimeMeasurements, SendLimits, Window};
 use paxos_model::replica::message::{Act, Message, MessageOf, Request};
 use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::Input;
 use paxos_model::trace::line::{At, Begin, Line, Outputs, StepTraceLine, StepWithInputs, Taken};
-use paxos_rules::recorded::Recorded;
+use paxos_model::trace::{self, Input};
 use serde_json::{Value, json};
 use stateright::actor::Command;
 use std::collections::{BTreeMap, VecDeque};
@@ -21,8 +20,8 @@ use std::sync::Arc;
 #[derive(Default)]
 struct Node {
     /// `None` while the node is down.
-    state: Option<State<Kv>>,
-    stored: Option<Arc<Durable<Kv>>>,
+    state: Option<State<Mvcc>>,
+    stored: Option<Arc<Durable<Mvcc>>>,
     /// The lines of each incarnation.
     files: Vec<String>,
     steps: u64,
@@ -59,7 +58,7 @@ impl Cluster {
     }
 
     /// Gives a node an input, and delivers all that follows to the nodes that run.
-    fn give(&mut self, number: usize, input: Input<MessageOf<Kv>, Timer>) {
+    fn give(&mut self, number: usize, input: Input<MessageOf<Mvcc>, Timer>) {
         let mut replica = Replica::new(Configuration::of_voters(3), options());
         replica.set_measurements(self.measured);
         let mut inputs = VecDeque::from([(number, input)]);
@@ -70,7 +69,7 @@ impl Cluster {
             }
             self.us += 10;
             node.has_flush &= input != Input::Timeout(Timer::Flush);
-            let step = Kv::step(&replica, number.into(), node.state.as_ref(), &node.stored, &input);
+            let step = trace::step(&replica, number.into(), node.state.as_ref(), &node.stored, &input);
             let n = node.steps;
             let us = self.us;
             let out = Outputs::of(&step.outputs, node.stored.as_deref());
@@ -80,13 +79,13 @@ impl Cluster {
             let lines = [
                 json!(StepTraceLine {
                     step: StepWithInputs {
-                        taken: Taken::<Kv> { n, us, input, out },
+                        taken: Taken::<Mvcc> { n, us, input, out },
                         mode: replica.mode(),
                         measured: self.measured
                     }
                 }),
-                json!(Line::<Kv>::Committed { step: n, us }),
-                json!(Line::<Kv>::Released { messages: node.sent, us }),
+                json!(Line::<Mvcc>::Committed { step: n, us }),
+                json!(Line::<Mvcc>::Released { messages: node.sent, us }),
             ];
             node.files.last_mut().unwrap().extend(lines.iter().map(|line| format!("{line}\n")));
             for output in step.outputs {

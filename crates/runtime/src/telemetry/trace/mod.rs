@@ -19,7 +19,7 @@ use files::TraceFiles;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::line::{At, Begin, Line, Outputs, StepTraceLine, StepWithInputs, Taken, format_of};
+use paxos_model::trace::line::{At, Begin, FORMAT, Line, Outputs, StepTraceLine, StepWithInputs, Taken};
 use paxos_model::trace::{Input, OutputOf};
 use serde::Serialize;
 use stateright::actor::{Command as Output, Id};
@@ -98,7 +98,7 @@ impl<M: Hosted> Trace<M> {
         writer.flush();
         let incarnation = writer.files.next_incarnation();
         let begin = Begin {
-            format: format_of::<M>(),
+            format: FORMAT,
             protocol: env!("PAXOS_PROTOCOL_DIGEST").into(),
             cluster: writer.cluster.clone(),
             node: id,
@@ -235,9 +235,8 @@ impl<M: Hosted> TraceWriter<M> {
         self.step += 1;
         let mut mode = replica.mode();
         let measured = replica.measurements();
-        // A replica whose disk is full does not save permission changes at once. Version 4 of the
-        // trace format can record this only through `saves_permissions`, so clear that flag while
-        // the disk is full.
+        // A replica whose disk is full does not save permission changes at once. A trace records
+        // this only through `saves_permissions`, so clear that flag while the disk is full.
         mode.saves_permissions &= !measured.is_full;
         self.write_json_line(&StepTraceLine { step: StepWithInputs { taken, mode, measured } });
         if self.buffer.len() >= WRITE_BUFFER_BYTES || self.files.is_full() {

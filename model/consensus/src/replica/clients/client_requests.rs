@@ -262,8 +262,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// session. With the same distance, this disk would then take that disk's session for its own,
     /// and the replies to that disk's writes for the replies to its own.
     fn incarnations_to_skip(&self) -> u64 {
-        let variable =
-            if self.replica.mode.varies_skip { self.state.durable.incarnation % VARIABLE_SKIP_MAX } else { 0 };
+        let variable = self.state.durable.incarnation % VARIABLE_SKIP_MAX;
         INCARNATIONS_PER_DISK_MAX + variable
     }
 

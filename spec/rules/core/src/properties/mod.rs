@@ -37,4 +37,3 @@ pub mod specified;
 pub mod step;
 pub mod timers;
 pub mod transition;
-

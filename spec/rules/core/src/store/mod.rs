@@ -12,7 +12,6 @@
 pub mod lease_quorum;
 mod lost_majority;
 pub mod messages;
-mod recorded;
 pub mod replicated;
 mod served;
 pub mod standalone;

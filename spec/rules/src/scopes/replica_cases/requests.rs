@@ -212,17 +212,10 @@ fn relays(cluster: &Cluster<'_>) -> Result<(), Broken> {
 fn incarnations(cluster: &Cluster<'_>) -> Result<(), Broken> {
     const OPENED_BY: u64 = (1 << 48) + 7;
     const FIXED_SKIP: u64 = 1 << 32;
-    for (stored, is_legacy_trace, expected) in [
-        (OPENED_BY, false, OPENED_BY + 1),
-        (OPENED_BY - 1, false, OPENED_BY + FIXED_SKIP + 6 + 1),
-        (OPENED_BY - 1, true, OPENED_BY + FIXED_SKIP + 1),
-    ] {
+    for (stored, expected) in [(OPENED_BY, OPENED_BY + 1), (OPENED_BY - 1, OPENED_BY + FIXED_SKIP + 6 + 1)] {
         let mut snapshot = Executor::default();
         snapshot.apply(0, &opening(OPENED_BY), cluster.settings.latest());
         let mut node = cluster.start(0, snapshot, "the node has a session, and the store has counted as far or less");
-        if is_legacy_trace {
-            node.mode.varies_skip = false;
-        }
         Arc::make_mut(&mut node.state.durable).incarnation = stored;
         node.deliver(CLIENT, write(1));
         node.expect("its incarnation", node.state.durable.incarnation, expected)?;
