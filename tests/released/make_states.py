@@ -87,7 +87,7 @@ class Maker:
         def is_just_after_snapshot() -> bool:
             self.nodes[0].done("PUT", "/kvstore/counter", {"val": "counted"})
             status = self.nodes[0].status()
-            return bool(0 < status["snapshot"] and 2 <= status["decided"] - status["snapshot"] <= 8)
+            return bool(status["snapshot"] > 0 and 2 <= status["decided"] - status["snapshot"] <= 8)
 
         self.processes.until("a new snapshot", is_just_after_snapshot, 120)
 

@@ -45,7 +45,7 @@ def interrupt_snapshot(
     for _ in range(10):
         with contextlib.closing(_Bottleneck(address, listen)) as bottleneck:
             start()
-            processes.until("the transfer stalls", lambda: bottleneck.bytes_left < 0, 60)  # noqa: B023
+            processes.until("the transfer stalls", lambda: bottleneck.bytes_left < 0, 60)
             # Other messages may have used up the bytes, in which case no chunk is ever saved.
             time.sleep(2)
             kill()

@@ -1,5 +1,6 @@
 //! Tests feature levels, cluster-wide settings, and the handover of the leadership.
 
+mod archived_states;
 pub(crate) mod level_2;
 pub(crate) mod level_3;
 pub(crate) mod level_5;

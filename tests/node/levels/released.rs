@@ -22,7 +22,7 @@ fn samples() -> TempDir {
     samples_of("06fb914")
 }
 
-fn samples_of(release: &str) -> TempDir {
+pub(super) fn samples_of(release: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let archive = workspace().join(format!("tests/data/released/{release}.tar.xz"));
     let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()).output();
@@ -31,11 +31,11 @@ fn samples_of(release: &str) -> TempDir {
     directory
 }
 
-fn read(samples: &TempDir, name: &str) -> String {
+pub(super) fn read(samples: &TempDir, name: &str) -> String {
     fs::read_to_string(samples.path().join(name)).expect("a sample")
 }
 
-fn parse(text: &str) -> Value {
+pub(super) fn parse(text: &str) -> Value {
     serde_json::from_str(text).expect("JSON")
 }
 
@@ -47,7 +47,7 @@ fn contents(samples: &TempDir, name: &str) -> Vec<Vec<u8>> {
     contents
 }
 
-fn elements(value: &Value) -> &[Value] {
+pub(super) fn elements(value: &Value) -> &[Value] {
     value.as_array().expect("an array")
 }
 
@@ -71,7 +71,7 @@ pub(crate) fn send(cluster: &Cluster, node: usize, exchange: &Value) -> Answer {
 }
 
 /// Sends a request that a node of a release has answered. The answer must be the same.
-fn assert_answers_as_recorded(cluster: &Cluster, node: usize, exchange: &Value) {
+pub(super) fn assert_answers_as_recorded(cluster: &Cluster, node: usize, exchange: &Value) {
     let Answer { status, body } = send(cluster, node, exchange);
     assert_eq!(exchange["status"], status, "node {node}: {exchange}\n{body}");
     if exchange["answer"]["error"].is_string() {
@@ -130,13 +130,13 @@ fn the_data_of_killed_nodes_is_read_whole() {
     (0..3).for_each(|node| is_whole(&cluster, node));
 }
 
-/// Waits until no other test run uses the eight ports from `first` on, which are recorded in the
-/// log of a release's samples. They are reserved for this test until the returned socket is
-/// dropped.
-fn fixed_ports(first: u16) -> TcpListener {
+/// Waits until no other test run uses `count` ports from `first` on, which are recorded in the log
+/// of a release's samples. They are reserved for this test until the returned socket, at the port
+/// after them, is dropped.
+pub(super) fn fixed_ports(first: u16, count: u16) -> TcpListener {
     let listen = |port| TcpListener::bind(("127.0.0.1", port)).ok();
-    until(&format!("the ports {first} to {} to be free", first + 8), || {
-        listen(first + 8).filter(|_| (first..first + 8).all(|port| listen(port).is_some()))
+    until(&format!("the ports {first} to {} to be free", first + count), || {
+        listen(first + count).filter(|_| (first..first + count).all(|port| listen(port).is_some()))
     })
 }
 
@@ -184,7 +184,7 @@ fn assert_data_directories_open(release: &str, first_port: u16) {
     const LEARNER: usize = 3;
     let samples = samples_of(release);
     let expected = parse(&read(&samples, "expected.json"));
-    let _ports = fixed_ports(first_port);
+    let _ports = fixed_ports(first_port, 8);
     let mut cluster = Cluster::at_fixed_ports(&read(&samples, "config.json"));
     fs::rename(samples.path().join("data"), cluster.directory.path().join("data")).expect("a directory can be moved");
     (0..3).for_each(|node| cluster.start(node));

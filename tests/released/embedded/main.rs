@@ -1,8 +1,8 @@
 //! One node of `Readings`. `make_embedded.py` builds it with the library of the commit whose data
 //! it archives, so it uses that commit's items.
 //!
-//! `run SETUP` starts a node by a [`Setup`] in JSON. Each line of the input is then a [`Request`] in
-//! JSON, and gets one line of output. `inspect DIRECTORY` describes a data directory.
+//! `run SETUP` starts a node by a [`Setup`] in JSON. Each line of the input is then a [`Request`]
+//! in JSON, and gets one line of output. `inspect DIRECTORY` describes a data directory.
 
 mod readings;
 

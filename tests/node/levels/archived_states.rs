@@ -1,0 +1,144 @@
+//! Starts nodes on data directories in rare states, which the binaries of `cb1b2054` have left.
+//! Every node must then have the whole content that `tests/released/make_states.py` recorded.
+
+use super::released::{assert_answers_as_recorded, elements, fixed_ports, parse, read, samples_of, send};
+use paxos_harness::{Answer, Cluster, kv, program, until};
+use paxos_model::mvcc::NEWEST_LEVEL;
+use serde_json::{Value, json};
+use std::net::TcpListener;
+use std::process::Command;
+use tempfile::TempDir;
+
+/// The nodes of one archive.
+struct Archive {
+    /// Declared first, so that the nodes are killed before their files and ports are given up.
+    cluster: Cluster,
+    samples: TempDir,
+    expected: Value,
+    _ports: TcpListener,
+}
+
+impl Archive {
+    /// Starts every node with its recorded command, and compares its content with the record.
+    fn open(name: &str) -> Archive {
+        let samples = samples_of(&format!("cb1b2054/{name}"));
+        let expected = parse(&read(&samples, "expected.json"));
+        let ports = fixed_ports(expected["first_port"].as_u64().expect("a port") as u16, 11);
+        let addresses = Vec::from_iter(elements(&expected["nodes"]).iter().map(|node| json!({"store": node["http"]})));
+        let cluster = Cluster::at_fixed_ports(&json!({"nodes": addresses}).to_string());
+        let mut archive = Archive { cluster, samples, expected, _ports: ports };
+        archive.nodes().for_each(|node| archive.start(node));
+        archive.assert_is_whole();
+        for node in archive.nodes() {
+            let config = archive.ask(node, "GET", "/config").body;
+            for field in ["level", "members", "settings"] {
+                assert_eq!(config[field], archive.expected["config"][field], "{field} at node {node}");
+            }
+        }
+        archive
+    }
+
+    fn nodes(&self) -> std::ops::Range<usize> {
+        0..self.cluster.http_addresses.len()
+    }
+
+    fn start(&mut self, node: usize) {
+        let mut words = elements(&self.expected["nodes"][node]["command"]).iter().filter_map(Value::as_str);
+        let mut command = Command::new(program(words.next().expect("a program")));
+        self.cluster.start_as(node, command.args(words).current_dir(&self.samples));
+    }
+
+    /// Sends a request as the administrator, if the cluster has users.
+    fn ask(&self, node: usize, method: &str, path: &str) -> Answer {
+        let request = json!({"method": method, "path": path, "headers": self.expected["headers"], "body": ""});
+        send(&self.cluster, node, &request)
+    }
+
+    fn assert_is_whole(&self) {
+        for node in self.nodes() {
+            until("a node to be ready", || (self.ask(node, "GET", "/readyz").status == 200).then_some(()));
+        }
+        for node in self.nodes() {
+            for exchange in elements(&self.expected["exchanges"]) {
+                assert_answers_as_recorded(&self.cluster, node, exchange);
+            }
+        }
+    }
+
+    fn finish_upgrade(&self) {
+        until("the newest level", || (self.ask(0, "POST", "/upgrade").body["level"] == NEWEST_LEVEL).then_some(()));
+    }
+
+    /// The content must also outlast an upgrade, and a restart from what this version has stored.
+    fn assert_stays_whole(mut self) {
+        self.finish_upgrade();
+        self.nodes().for_each(|node| self.cluster.kill(node));
+        self.nodes().for_each(|node| self.start(node));
+        self.assert_is_whole();
+    }
+}
+
+#[test]
+fn a_member_far_behind_and_one_with_part_of_a_snapshot_catch_up() {
+    Archive::open("level-5-lagging").assert_stays_whole();
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn lagging_members_catch_up_at_every_earlier_level() {
+    (0..5).for_each(|level| Archive::open(&format!("level-{level}-lagging")).assert_stays_whole());
+}
+
+#[test]
+fn a_log_with_the_raises_from_level_0_to_5_is_applied_to_a_snapshot_of_level_0() {
+    Archive::open("level-5-raised-from-0").assert_stays_whole();
+}
+
+#[test]
+fn a_lease_that_another_user_revoked_at_level_2_stays_revoked() {
+    Archive::open("level-2-lease-revoked-by-another-user").assert_stays_whole();
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn a_delete_that_level_2_refused_for_its_size_stays_without_effect() {
+    Archive::open("level-2-write-of-too-many-keys").assert_stays_whole();
+}
+
+#[test]
+fn a_restore_that_was_begun_at_level_2_is_resumed_after_the_upgrade() {
+    let archive = Archive::open("level-2-unfinished-restore");
+    archive.finish_upgrade();
+    let backup = archive.samples.path().join("backup.ndjson");
+    let (status, _, output) = kv(&archive.cluster.http_addresses, &["restore", "--resume", &backup.to_string_lossy()]);
+    assert_eq!(status, 0, "{output}");
+    for node in archive.nodes() {
+        let records = archive.ask(node, "GET", "/range?prefix=&encoding=base64").body["records"].take();
+        assert_eq!(records, archive.expected["restored"], "at node {node}");
+    }
+}
+
+#[test]
+fn a_node_that_was_replaced_at_level_0_stays_a_member() {
+    Archive::open("level-0-replaced").assert_stays_whole();
+}
+
+#[test]
+fn a_replacement_that_was_begun_at_level_0_admits_the_empty_disk() {
+    Archive::open("level-0-unfinished-replacement").assert_stays_whole();
+}
+
+#[test]
+fn members_of_paxos_etcd_keep_their_data_whether_they_bootstrapped_or_joined() {
+    Archive::open("etcd-cluster").assert_stays_whole();
+}
+
+#[test]
+fn a_member_that_took_over_the_directory_of_etcd_keeps_its_data() {
+    Archive::open("etcd-swapped").assert_stays_whole();
+}
+
+#[test]
+fn a_member_that_forced_a_new_cluster_keeps_its_data() {
+    Archive::open("etcd-forced").assert_stays_whole();
+}
