@@ -5,8 +5,6 @@
 //! printed in Rust's `Debug` format, as in the first release, so that scripts keep working.
 
 use clap::Parser;
-use paxos::storage::identity::Identity;
-use paxos::storage::{OpenError, disk};
 use paxos_model::kv::{Put, StoreKey};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Bytes, Command, ItemKey, KeyRange, Maintenance, Mvcc, Request};
@@ -18,6 +16,8 @@ use paxos_model::replica::snapshot::Arriving;
 use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
 use paxos_model::replica::{Options, Replica};
 use paxos_runtime::memory::run_beside_node;
+use paxos_runtime::storage::identity::Identity;
+use paxos_runtime::storage::{OpenError, disk};
 use paxos_runtime::storage::{STORE_FILE, is_in_use, resolve_data_directory};
 use std::fmt::Debug;
 use std::fs;

@@ -2,10 +2,10 @@
 //! process reports readiness once it serves, and it exits when its member is removed.
 
 use super::{placeholders, service_manager};
-use crate::node::Status;
 use crate::server::Server;
 use crate::service::LifecyclePhase;
 use paxos_runtime::host;
+use paxos_runtime::node::Status;
 use std::future::pending;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

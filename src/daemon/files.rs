@@ -2,7 +2,7 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
 
-use crate::private_files::{NewFile, create_directory};
+use paxos_runtime::util::private_files::{NewFile, create_directory};
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
 use std::os::unix::fs::FileExt;

@@ -1,10 +1,10 @@
 //! Writes the program's log to the standard error, and its printed lines to the standard output.
-//! The caller does not block if nobody reads them; see [`crate::line_queue`].
+//! The caller does not block if nobody reads them; see [`paxos_runtime::telemetry::line_queue`].
 
 #![allow(clippy::disallowed_types, reason = "the outputs are open files")]
 
 use crate::join_command::with_installed_binary_names;
-use crate::line_queue::LineQueue;
+use paxos_runtime::telemetry::line_queue::LineQueue;
 use rustix::event::{PollFd, PollFlags, poll};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::fmt::Arguments;

@@ -6,19 +6,12 @@ use super::output::print_line;
 use super::signals::SignalHandler;
 use super::started_with::LastStartOptions;
 use super::{etcd_member, service_manager, spare_bootstrap};
-use crate::addresses::NodeSockets;
 use crate::metrics;
 use crate::model::mvcc::Mvcc;
-use crate::node::Status;
 use crate::server::{self, NodeStorage, Server};
-use crate::storage::Store;
-use crate::storage::disk::DiskStore;
-use crate::storage::memory::MemoryStore;
-use crate::storage::process_limits::{SmallerStore, store_mib_max};
-use crate::trace::Trace;
-use crate::transport::pins::Pins;
 use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
+use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::cluster::repair::{Repair, save_successor};
 use paxos_runtime::cluster::reverted_disk;
@@ -28,7 +21,14 @@ use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use paxos_runtime::memory::connections::CONNECTIONS_MIN;
 use paxos_runtime::memory::shares;
+use paxos_runtime::node::Status;
 use paxos_runtime::options::{NodeConfig, Options};
+use paxos_runtime::storage::Store;
+use paxos_runtime::storage::disk::DiskStore;
+use paxos_runtime::storage::memory::MemoryStore;
+use paxos_runtime::storage::process_limits::{SmallerStore, store_mib_max};
+use paxos_runtime::telemetry::trace::Trace;
+use paxos_runtime::transport::pins::Pins;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -306,8 +306,8 @@ pub fn check_start_preconditions(
     Box::pin(async move {
         let NodeConfig { data, rpc, .. } = &config.nodes[local_node.index()];
         fit_connections_to_file_limit(&mut config.clone(), 1)?;
-        crate::tls::check_tls_files(config, local_node.number(), rpc)?;
-        crate::storage::refuse_network(data, overrides.allow_network_disk)?;
+        paxos_runtime::tls::check_tls_files(config, local_node.number(), rpc)?;
+        paxos_runtime::storage::refuse_network(data, overrides.allow_network_disk)?;
         Ok(if binds { Some(NodeSockets::of_node(config, local_node.index()).await?) } else { None })
     })
 }

@@ -2,8 +2,8 @@
 //! `docs/operate/deploy.md` lists each signal and its effect.
 
 use super::{output, service_manager};
-use crate::tls;
 use paxos_runtime::host;
+use paxos_runtime::tls;
 use std::process;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

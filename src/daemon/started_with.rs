@@ -1,8 +1,8 @@
 //! Records in a data directory which options its node was started with. `node recover` and `node
 //! replace` may be given only that directory, and must not lose the node's TLS settings.
 
-use crate::private_files::NewFile;
 use paxos_runtime::options::{Listen, Options};
+use paxos_runtime::util::private_files::NewFile;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};

@@ -4,11 +4,11 @@
 use super::pages;
 use paxos::model::kv::{FLOOR_MAX, VERSION_MAX};
 use paxos::model::mvcc::limits::RESTORE_BATCH_MAX;
-use paxos::storage::identity;
-use paxos::transport::versions::NEWEST;
 use paxos::{KEY_MAX, RESTORE_MAX, TIMEOUT_MS_MAX, VALUE_MAX, backup};
 use paxos_harness::programs::workspace;
 use paxos_harness::text;
+use paxos_runtime::storage::identity;
+use paxos_runtime::transport::versions::NEWEST;
 use std::fs;
 use std::process::Command;
 

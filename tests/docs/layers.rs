@@ -45,7 +45,7 @@ fn no_layer_imports_one_above_it() {
 #[test]
 fn every_source_is_an_entry_point_or_in_a_layer() {
     let source = workspace().join("src");
-    let entry_points = ["lib.rs", "server.rs", "compat.rs", "arguments.rs", "api/mod.rs", "daemon", "bin"];
+    let entry_points = ["lib.rs", "server.rs", "arguments.rs", "api/mod.rs", "daemon", "bin"];
     for file in files(&source) {
         let mut known = LAYERS.iter().map(|(layer, ..)| *layer).chain(entry_points);
         assert!(known.any(|place| file.starts_with(source.join(place))), "{}", file.display());

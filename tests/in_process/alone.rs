@@ -5,8 +5,8 @@ use paxos::model::kv::{Command, Put};
 use paxos::model::replica::Options;
 use paxos::model::replica::configuration::Configuration;
 use paxos::model::replica::message::{Act, Outcome, Request};
-use paxos::node::{ClientAnswer, Peers, Settings, start};
-use paxos::storage::memory::MemoryStore;
+use paxos_runtime::node::{ClientAnswer, Peers, Settings, start};
+use paxos_runtime::storage::memory::MemoryStore;
 use stateright::actor::Id;
 use std::sync::Arc;
 

@@ -11,13 +11,13 @@ use flate2::read::MultiGzDecoder;
 use paxos::backup::Head;
 use paxos::backup::format2::{Line, Reader, State};
 use paxos::etcd_snapshot;
-use paxos::text_file::Utf8Reader;
 use sha2::{Digest, Sha256};
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
+use text_file::Utf8Reader;
 
 /// An etcd snapshot is padded to a multiple of this many bytes, before its hash is appended.
 const SNAPSHOT_ALIGNMENT_BYTES: u64 = 512;

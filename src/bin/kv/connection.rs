@@ -5,10 +5,11 @@ use super::login::PasswordCredentials;
 use super::output;
 use super::refusals::RejectionReason;
 use clap::{ArgAction, Args};
+use paxos::TIMEOUT_MS_MAX;
 use paxos::typed::{self, MILLISECONDS, duration};
-use paxos::{TIMEOUT_MS_MAX, text_file, tls};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials};
+use paxos_runtime::tls;
 use std::path::{Path, PathBuf};
 use ureq::tls::TlsConfig;
 

@@ -2,7 +2,7 @@
 
 use super::connection::parse_endpoint_url;
 use clap::Args;
-use paxos::{text_file, tls};
+use paxos_runtime::tls;
 use std::path::PathBuf;
 use ureq::tls::TlsConfig;
 

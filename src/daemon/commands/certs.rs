@@ -3,12 +3,11 @@
 
 use crate::daemon::output::print_line;
 use crate::daemon::serve::LocalNodeId;
-use crate::text_file;
-use crate::tls::authority::{Authority, Wanted};
 use crate::typed::{DAYS, duration};
 use clap::Args;
 use paxos_runtime::options::Options;
 use paxos_runtime::options::split_host_port;
+use paxos_runtime::tls::authority::{Authority, Wanted};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -65,7 +64,7 @@ fn host_of_address(address: &str) -> String {
 /// certificate. Returns `why` unchanged if the node's TLS files are usable.
 pub fn append_certificate_hint(why: String, config: &Options, local_node: LocalNodeId, command: &str) -> String {
     let own = config.nodes.get(local_node.index());
-    if own.is_none_or(|own| crate::tls::check_tls_files(config, local_node.number(), &own.rpc).is_ok()) {
+    if own.is_none_or(|own| paxos_runtime::tls::check_tls_files(config, local_node.number(), &own.rpc).is_ok()) {
         return why;
     }
     format!(

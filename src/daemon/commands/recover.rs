@@ -15,13 +15,13 @@ use crate::daemon::directory::{
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{LastStartOptions, absolute_or_unchanged};
 use crate::join_command::{option, shell_quote};
-use crate::transport::pins::{fence_in, joined_existing_cluster, last_configured_peer_address};
 use commands::RecoveredNodeCommands;
 use paxos_model::mvcc::RevisionBumpOptions;
 use paxos_model::storage::planner::{Outcome, Refusal, Request, plan};
 use paxos_runtime::options::{Options, split_host_port};
 use paxos_runtime::storage::location::{check_no_broken_link, is_same_file};
 use paxos_runtime::storage::{BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, resolve_data_directory};
+use paxos_runtime::transport::pins::{fence_in, joined_existing_cluster, last_configured_peer_address};
 use stateright::actor::Id;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

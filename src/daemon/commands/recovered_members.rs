@@ -3,8 +3,8 @@
 
 use crate::daemon::output::print_line;
 use crate::join_command::{guess_client_address, option, shell_quote, with_installed_binary_names};
-use crate::tls::authority::{Authority, Wanted};
 use paxos_runtime::options::{Options, check_advertised_address, split_host_port};
+use paxos_runtime::tls::authority::{Authority, Wanted};
 use std::path::Path;
 use std::sync::Arc;
 

@@ -3,18 +3,18 @@
 //! A node remembers the identity of each peer's store, and refuses a peer whose store has changed.
 //! This command tells the node to expect a new store from the peer. It first queries the other
 //! nodes to check that no acknowledged write would be lost. The node does a check of its own when
-//! the peer connects with the new store; see [`crate::replacement`].
+//! the peer connects with the new store; see [`paxos_runtime::cluster::replacement`].
 
 use crate::daemon::directory::{has_store, nothing_changed, origin};
 use crate::daemon::output::print_line;
 use crate::daemon::serve::{LocalNodeId, open_store};
 use crate::daemon::started_with::LastStartOptions;
 use crate::join_command::shell_quote;
-use crate::replacement::StoppedNode;
-use crate::storage::{Store, identity_in};
-use crate::transport::pins::joined_existing_cluster;
+use paxos_runtime::cluster::replacement::StoppedNode;
 use paxos_runtime::options::{Listen, NodeConfig, Options};
 use paxos_runtime::storage::location::{check_no_broken_link, check_writable_store};
+use paxos_runtime::storage::{Store, identity_in};
+use paxos_runtime::transport::pins::joined_existing_cluster;
 use std::path::Path;
 
 /// Builds the configuration of node `index`, which was started with `node join` and has the data

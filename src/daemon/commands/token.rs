@@ -2,8 +2,8 @@
 
 use crate::daemon::output::print_line;
 use crate::first_token;
-use crate::private_files::create_directory;
 use paxos_runtime::storage::{STORE_FILE, identity_in, is_in_use, resolve_data_directory};
+use paxos_runtime::util::private_files::create_directory;
 use std::path::{Path, PathBuf};
 
 /// Returns the error message for a directory that was given together with a node number.

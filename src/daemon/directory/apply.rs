@@ -7,21 +7,21 @@ use super::permissions::{check_permissions, nothing_changed};
 use super::rollback::{Rollback, store_files_in_removal_order};
 use super::space::{check_space_for_import, check_space_for_recovery};
 use super::survivor::{OldStore, RecoveredClusterState};
-use crate::addresses::NodeSockets;
 use crate::daemon::{files, placeholders};
 use crate::service::revision_jump;
-use crate::storage::disk::DiskStore;
-use crate::storage::{CommitError, Store};
-use crate::transport::pins::Pins;
 use futures_util::future::LocalBoxFuture;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::storage::planner::{DataDirectoryPlan, Outcome, Precondition, Step};
+use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::cluster::retirement::{REPLACED_STORE_DIRECTORY_PREFIX, write_retirement_marker};
 use paxos_runtime::options::Options;
+use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::location::check_removable;
 use paxos_runtime::storage::unused_directory::UnusedDirectory;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, free_bytes_required_for_store, snapshot_page_bytes};
+use paxos_runtime::storage::{CommitError, Store};
 use paxos_runtime::transport::joining::find_running_member;
+use paxos_runtime::transport::pins::Pins;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use std::error::Error;
 use std::io;
@@ -282,7 +282,7 @@ impl PlanExecution<'_> {
                 etcd.iter().flat_map(|it| it.seed().leftovers).try_for_each(|it| files::remove(&it))?
             }
             Step::RecordMember => {
-                crate::private_files::create_directory(store)?;
+                paxos_runtime::util::private_files::create_directory(store)?;
                 placeholders::prevent_etcd_start(self.target_directory())?;
                 files::write(&store.join(BOOTSTRAP_FILE), &self.inputs.bootstrap)?;
             }

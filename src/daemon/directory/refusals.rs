@@ -5,9 +5,9 @@ use super::inspect::DataDirectoryInspection;
 use super::origin::retirement_message;
 use super::permissions::nothing_changed;
 use crate::join_command::shell_quote;
-use crate::storage::OpenError;
 use paxos_model::storage::planner::{DataDirectoryPlan, NewStoreContents, Refusal, Request, plan};
 use paxos_runtime::cluster::retirement::Successor;
+use paxos_runtime::storage::OpenError;
 use paxos_runtime::storage::{STORE_FILE, resolve_data_directory};
 use paxos_runtime::transport::pins::was_ever_started;
 

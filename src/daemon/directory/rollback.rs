@@ -5,9 +5,9 @@
 use super::inspect::StorePaths;
 use super::origin::ORIGIN_FILE;
 use crate::daemon::files;
-use crate::storage::disk::DiskStore;
 use paxos_model::mvcc::Mvcc;
 use paxos_runtime::storage::STORE_FILE;
+use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::unused_directory::UnusedDirectory;
 use std::fs;
 use std::io;

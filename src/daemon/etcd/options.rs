@@ -76,7 +76,7 @@ fn set_timeouts_and_quota(flags: &Flags, config: &mut Options) -> Result<Option<
     };
     if quota > 0 {
         let mib = EtcdQuota::new(quota).store_limit_bytes().div_ceil(1 << 20);
-        config.store_max_mib = mib.min(crate::storage::STORE_MIB_MAX as u64) as usize;
+        config.store_max_mib = mib.min(paxos_runtime::storage::STORE_MIB_MAX as u64) as usize;
     }
     Ok(Some(quota).filter(|quota| *quota > 0))
 }

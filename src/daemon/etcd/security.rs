@@ -4,10 +4,10 @@
 use super::flags::Flags;
 use crate::daemon::directory::EtcdDirectory;
 use crate::daemon::files;
-use crate::tls::authority::{Authority, Wanted};
 use paxos_runtime::options::{
     CertificateFiles, CertificateLogin, EndpointTraffic, ListenEndpoint, TlsMode, TlsOptions, TlsRules,
 };
+use paxos_runtime::tls::authority::{Authority, Wanted};
 use std::fs;
 use std::path::{Path, PathBuf};
 

@@ -1,10 +1,10 @@
 //! Captures the messages that a node sends, so that a test or a benchmark can deliver them itself.
 
 use paxos::machine::Hosted;
-use paxos::node::Peers;
 use paxos::{Machine, MessageOf};
 use paxos_model::replica::room::Report;
 use paxos_runtime::node::Links;
+use paxos_runtime::node::Peers;
 use stateright::actor::Id;
 use std::sync::{Arc, Mutex, PoisonError};
 

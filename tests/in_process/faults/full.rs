@@ -4,13 +4,13 @@
 
 use super::network::{Network, Node, TIMEOUT_MS, await_answer, get, put, version, with_fast_timers};
 use super::store::{Control, ControlledStore, Full};
-use paxos::node::ClientAnswer;
-use paxos::storage::Usage;
-use paxos::storage::disk::DiskStore;
 use paxos::{Outcome, Request};
 use paxos_harness::until;
 use paxos_model::replica::Options;
 use paxos_model::replica::message::Refusal;
+use paxos_runtime::node::ClientAnswer;
+use paxos_runtime::storage::Usage;
+use paxos_runtime::storage::disk::DiskStore;
 use std::io::Write;
 use std::ops::Range;
 use std::path::Path;

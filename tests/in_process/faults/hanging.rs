@@ -5,10 +5,10 @@ use super::network::{Network, Node, Sent, TIMEOUT_MS, await_answer, get, put, wi
 use super::order::ballot;
 use super::store::{ControlledStore, Full};
 use paxos::Outcome;
-use paxos::node::{ClientAnswer, Overloaded};
 use paxos_harness::until;
 use paxos_model::replica::Options;
 use paxos_model::replica::message::{Entry, Message, Refusal};
+use paxos_runtime::node::{ClientAnswer, Overloaded};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 

@@ -3,11 +3,11 @@
 
 use super::network::{Network, Node, get, version, with_fast_timers, write};
 use super::store::{ControlledStore, CrashPoint};
-use paxos::node::ClientAnswer;
 use paxos::{Outcome, Request};
 use paxos_harness::until;
 use paxos_model::kv::Answer;
 use paxos_model::replica::message::{Act, Done, OperationId, SessionId, Uncertainty};
+use paxos_runtime::node::ClientAnswer;
 
 const WRITES: u64 = 6;
 

@@ -3,15 +3,15 @@
 //! delivered if both nodes are up.
 
 use super::store::{Control, ControlledStore};
-use paxos::node::{self, ClientAnswer, Ended, NodeHandle, Peers, Settings};
-use paxos::storage::Store;
-use paxos::transport::codec;
 use paxos::{Command, Msg, Outcome, Request, Stored};
 use paxos_harness::until;
 use paxos_model::kv::{Answer, Put, Query, Reply, Written};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Act, Done, Refusal};
+use paxos_runtime::node::{self, ClientAnswer, Ended, NodeHandle, Peers, Settings};
+use paxos_runtime::storage::Store;
+use paxos_runtime::transport::codec;
 use stateright::actor::Id;
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;

@@ -4,7 +4,6 @@
 
 use super::network::{Network, Node, Sent, await_answer, put, version, with_fast_timers, without_timers, write};
 use super::store::ControlledStore;
-use paxos::storage::Store;
 use paxos::{Command, Machine, Msg, Stored};
 use paxos_harness::until;
 use paxos_model::kv::{self, Versioned};
@@ -15,6 +14,7 @@ use paxos_model::replica::message::{Entry, Message, Operation, OperationId, Sess
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotKey};
 use paxos_model::replica::{Replica, State};
 use paxos_model::trace::{self, Input};
+use paxos_runtime::storage::Store;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use stateright::actor::{Command as Output, Id};

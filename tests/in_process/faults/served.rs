@@ -4,7 +4,7 @@
 use super::store::ControlledStore;
 use paxos::config::{Config, NodeConfig};
 use paxos::server::{Server, Sockets};
-use paxos::transport::pins::Pins;
+use paxos_runtime::transport::pins::Pins;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;

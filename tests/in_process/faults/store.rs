@@ -2,10 +2,10 @@
 //! committed.
 
 use paxos::Stored;
-use paxos::storage::identity::Identity;
-use paxos::storage::memory::MemoryStore;
-use paxos::storage::{CommitError, OpenError, Store, Usage};
 use paxos_harness::WAIT_TIMEOUT;
+use paxos_runtime::storage::identity::Identity;
+use paxos_runtime::storage::memory::MemoryStore;
+use paxos_runtime::storage::{CommitError, OpenError, Store, Usage};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Instant;
 

@@ -1,10 +1,10 @@
 //! Tests damaged data directories. `node` and `logcat` must refuse each with a clear error, without
 //! crashing and without changing a file.
 
-use paxos::private_files::is_temporary_file_name;
-use paxos::storage::disk::DiskStore;
 use paxos_harness::programs::program;
 use paxos_harness::{Cluster, until};
+use paxos_runtime::storage::disk::DiskStore;
+use paxos_runtime::util::private_files::is_temporary_file_name;
 use std::fs::Permissions;
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::os::unix::process::ExitStatusExt;

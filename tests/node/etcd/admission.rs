@@ -1,8 +1,8 @@
 //! Tests the flags and configuration files of `paxos-etcd` that decide which clients and peers may
 //! connect.
 
-use paxos::tls::authority::Authority;
 use paxos_harness::{Cluster, program, text, until};
+use paxos_runtime::tls::authority::Authority;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, date_time_ymd};
 use serde_json::{Value, json};
 use std::fs;

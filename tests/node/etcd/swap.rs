@@ -133,7 +133,9 @@ fn a_member_starts_after_a_kill_amid_its_first_file() {
     let data = members.cluster.directory.path().join("m0.etcd/member/paxos");
     fs::create_dir_all(&data).unwrap();
     // A killed process runs no destructor.
-    std::mem::forget(paxos::private_files::NewFile::in_data_directory(&data.join("bootstrap.json")).unwrap());
+    std::mem::forget(
+        paxos_runtime::util::private_files::NewFile::in_data_directory(&data.join("bootstrap.json")).unwrap(),
+    );
     members.start(0, &members.list([0]), &[]);
     members.until_ready(0);
 }

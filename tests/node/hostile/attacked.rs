@@ -1,10 +1,10 @@
 //! Test helpers: a local cluster that receives hostile input, functions that send such input to its
 //! ports, and assertions on its metrics and logs.
 
-use paxos::storage::identity::StoreId;
-use paxos::transport::Rejection;
-use paxos::transport::codec::{self, HEADER, Hello, PROTOCOL, Seal};
 use paxos_harness::{Cluster, WAIT_TIMEOUT, raw, until};
+use paxos_runtime::storage::identity::StoreId;
+use paxos_runtime::transport::Rejection;
+use paxos_runtime::transport::codec::{self, HEADER, Hello, PROTOCOL, Seal};
 use serde_json::Value;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream, UdpSocket};

@@ -3,8 +3,8 @@
 use super::attacked::{AttackedCluster, datagram, framed, send_handshake, socket};
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::Message;
-use paxos::transport::{codec, tcp};
 use paxos_harness::until;
+use paxos_runtime::transport::{codec, tcp};
 use std::collections::VecDeque;
 use std::io::Write;
 use std::net::TcpStream;

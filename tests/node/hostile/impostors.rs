@@ -4,10 +4,10 @@
 use super::attacked::{AttackedCluster, datagram, framed, hello, is_alive, read_frame, send_handshake, socket};
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::Message;
-use paxos::storage::identity::StoreId;
-use paxos::storage::identity_in;
-use paxos::transport::Rejection;
-use paxos::transport::codec::{self, Hello, PROTOCOL, Seal};
+use paxos_runtime::storage::identity::StoreId;
+use paxos_runtime::storage::identity_in;
+use paxos_runtime::transport::Rejection;
+use paxos_runtime::transport::codec::{self, Hello, PROTOCOL, Seal};
 use serde_json::json;
 use std::io::Write;
 use std::net::{TcpListener, UdpSocket};

@@ -13,10 +13,10 @@ use paxos::model::replica::message::{
     Act, Arrived, Done, Entry, Message, Operation, OperationId, ReadId, SessionId, Vote,
 };
 use paxos::model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
-use paxos::transport::codec::{self, MESSAGE_MAX, Seal};
 use paxos::{Command, Machine, Msg};
 use paxos_harness::random::Random;
 use paxos_harness::until;
+use paxos_runtime::transport::codec::{self, MESSAGE_MAX, Seal};
 use serde_json::json;
 use stateright::actor::Id;
 use std::io::Write;

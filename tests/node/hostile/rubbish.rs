@@ -7,8 +7,8 @@ use super::mutation::{corrupt, random_bytes};
 use super::seed;
 use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::message::Message;
-use paxos::transport::codec::{self, Seal};
 use paxos_harness::random::Random;
+use paxos_runtime::transport::codec::{self, Seal};
 use serde_json::json;
 use std::time::Duration;
 

@@ -4,9 +4,9 @@
 use super::attacked::{
     AttackedCluster, connect, framed, handshake_frame, hello, is_alive, is_closed_by_node, read_frame, send_handshake,
 };
-use paxos::transport::Rejection;
-use paxos::transport::codec::{self, Hello, MESSAGE_MAX, Seal};
 use paxos_harness::until;
+use paxos_runtime::transport::Rejection;
+use paxos_runtime::transport::codec::{self, Hello, MESSAGE_MAX, Seal};
 use serde_json::json;
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};

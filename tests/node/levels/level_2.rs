@@ -5,10 +5,10 @@
 
 use super::released::send;
 use crate::levels::until_ready;
-use paxos::storage::disk;
-use paxos::storage::identity::KEY_VALUE_FORMAT;
 use paxos_harness::{Cluster, program, programs, text, until};
 use paxos_model::mvcc::Mvcc;
+use paxos_runtime::storage::disk;
+use paxos_runtime::storage::identity::KEY_VALUE_FORMAT;
 use serde_json::{Value, json};
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -7,13 +7,13 @@ pub(crate) mod level_5;
 pub(crate) mod raise;
 pub(crate) mod released;
 
-use paxos::storage::Store;
-use paxos::storage::disk::DiskStore;
 use paxos_harness::background::until_registered;
 use paxos_harness::load::Load;
 use paxos_harness::{Answer, Cluster, kv, text, until};
 use paxos_model::mvcc::{Command, Mvcc, Request};
 use paxos_model::replica::message::{Act, Entry, Operation};
+use paxos_runtime::storage::Store;
+use paxos_runtime::storage::disk::DiskStore;
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

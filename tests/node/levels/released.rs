@@ -5,9 +5,9 @@
 //! these tests would break upgrades from that release.
 
 use paxos::model::trace::line::kind;
-use paxos::transport::codec::{self, HEADER, Hello, Seal};
 use paxos_harness::programs::{program, workspace};
 use paxos_harness::{Answer, Cluster, kv, programs, raw, text, until};
+use paxos_runtime::transport::codec::{self, HEADER, Hello, Seal};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

@@ -5,8 +5,8 @@ use crate::daemon::commands::recovered_members::{self, Addresses, host};
 use crate::daemon::output::print_line;
 use crate::daemon::started_with::{LastStartOptions, absolute_or_unchanged};
 use crate::join_command::{is_loopback, join_command, option};
-use crate::tls::names;
 use paxos_runtime::options::{Listen, Options};
+use paxos_runtime::tls::names;
 
 /// The description of a recovered cluster, from which the commands that start its nodes are built.
 pub(super) struct RecoveredNodeCommands {

@@ -4,7 +4,6 @@
 //! each command is applied, and for this its commands carry a tag. Tags and counts are removed
 //! here.
 
-use paxos::node::{ReplicaDriver, Status};
 use paxos::{Command, Msg};
 use paxos_model::kv::{StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
@@ -13,6 +12,7 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
 use paxos_model::replica::{Options, Timer};
+use paxos_runtime::node::{ReplicaDriver, Status};
 use serde::Deserialize;
 use serde_json::Value;
 use stateright::actor::Id;

@@ -5,11 +5,11 @@
 use super::file::{Input, Replay, ReplayStep, ReportedState, SavedState};
 use crate::outbox::Outbox;
 use paxos::Msg;
-use paxos::node::{ClientAnswer, OutputRouter, ReplicaDriver, Settings};
-use paxos::storage::Store;
-use paxos::storage::memory::MemoryStore;
-use paxos::transport::codec;
 use paxos_model::replica::message::Message;
+use paxos_runtime::node::{ClientAnswer, OutputRouter, ReplicaDriver, Settings};
+use paxos_runtime::storage::Store;
+use paxos_runtime::storage::memory::MemoryStore;
+use paxos_runtime::transport::codec;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::sync::Arc;
