@@ -119,7 +119,8 @@ def srv_records_of_both_services(net: Network) -> None:
     """Two of three members are listed with TLS. The third must not take itself for the whole cluster."""
     names = NameServer(net)
     plain, *others = net.hosts(3, domain="shop.test")
-    names.start("_etcd-server-ssl._tcp.shop.test", others, f"--srv-host=_etcd-server._tcp.shop.test,{plain.domain},2380")
+    plain_record = f"--srv-host=_etcd-server._tcp.shop.test,{plain.domain},2380"
+    names.start("_etcd-server-ssl._tcp.shop.test", others, plain_record)
     plain.start(*arguments(plain.flags(discovery_srv="shop.test")))
     until_exit(plain, "list them all under one of the two names")
 

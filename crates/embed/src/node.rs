@@ -59,8 +59,8 @@ impl std::error::Error for StartError {}
 /// A node runs on its own threads, whatever becomes of the runtime that started it. Calls must be
 /// awaited in a tokio runtime. All constructors block their thread while the state is loaded.
 ///
-/// If a node's files are damaged, its constructor asks the peers for a repair. It returns a node that
-/// is fetching the state again, or fails if the peers have not agreed after about ten seconds.
+/// If a node's files are damaged, its constructor asks the peers for a repair. It returns a node
+/// that is fetching the state again, or fails if the peers have not agreed after about ten seconds.
 ///
 /// Child processes inherit none of a node's files, except that one which is spawned at the moment
 /// when a constructor opens the store can get `data.mdb`: LMDB cannot open it with `O_CLOEXEC`.
@@ -96,7 +96,8 @@ impl NodeStart<'_> {
         setup
     }
 
-    /// Runs `work` so that its tasks belong to `thread`, and its log lines and metrics to this node.
+    /// Runs `work` so that its tasks belong to `thread`, and its log lines and metrics to this
+    /// node.
     pub(crate) fn enter<M: Hosted, T>(&self, thread: &TaskThread, work: impl FnOnce() -> T) -> T {
         let name = Arc::<str>::from(self.config.full_cluster_name::<M>());
         let _span = tracing::error_span!(parent: None, "paxos", group = &*name, node = self.number()).entered();

@@ -49,7 +49,8 @@ impl<'a> JournalScan<'a> {
     /// An error describes the damage.
     pub fn from_file(file: &'a [u8], sectors: SectorCodec, start: Start) -> Result<JournalScan<'a>, String> {
         let length = start.sectors.saturating_mul(sectors.bytes);
-        // The file may be longer than expected, if the node stopped while it was growing the journal.
+        // The file may be longer than expected, if the node stopped while it was growing the
+        // journal.
         if file.len() < length {
             return Err(format!(
                 "the journal file has {} bytes, but the journal's recorded size is {length} bytes",

@@ -10,8 +10,8 @@
 //! | 20 to 24 | number of sectors in the record |
 //! | 24 to 28 | number of bytes of the record in this sector; the sector ends with zeros |
 //!
-//! An unused sector is *erased*: it holds an empty record of base 0. So every sector has a checksum,
-//! and a sector of zeros is damaged.
+//! An unused sector is *erased*: it holds an empty record of base 0. So every sector has a
+//! checksum, and a sector of zeros is damaged.
 
 use std::ops::Range;
 
@@ -93,8 +93,8 @@ pub fn erased_sectors(sectors: SectorCodec, indexes: Range<usize>) -> Vec<u8> {
     bytes
 }
 
-/// Whether `sector`, which may be of any journal or cut short, names no base, and so is no part of a
-/// record.
+/// Whether `sector`, which may be of any journal or cut short, names no base, and so is no part of
+/// a record.
 pub fn is_unused(sector: &[u8]) -> bool {
     sector.iter().take(12).skip(4).all(|byte| *byte == 0)
 }

@@ -10,8 +10,8 @@ use paxos_model::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The version number of the newest disk format. It records the feature level of the store's data in
-/// a record of its own. This binary also reads the earlier formats: see `migration/`.
+/// The version number of the newest disk format. It records the feature level of the store's data
+/// in a record of its own. This binary also reads the earlier formats: see `migration/`.
 pub const FORMAT: u32 = 11;
 /// The disk format of the key-value store, which release 0.6 can open too. It differs from
 /// [`FORMAT`] only in that it has no record of the feature level.
@@ -97,8 +97,8 @@ impl Identity {
         Identity { format: FORMAT, level: 0, cluster: cluster.to_owned(), node, store: StoreId::random() }
     }
 
-    /// Returns this identity for a store in which the state machine `M` keeps data up to the feature
-    /// level `level`.
+    /// Returns this identity for a store in which the state machine `M` keeps data up to the
+    /// feature level `level`.
     pub(crate) fn at_level<M: Hosted>(self, level: u32) -> Identity {
         if M::IS_BUILT_IN && (level..=M::highest_level()).contains(&KEY_VALUE_FORMAT_LEVEL) {
             Identity { format: KEY_VALUE_FORMAT, level: KEY_VALUE_FORMAT_LEVEL, ..self }

@@ -1,9 +1,9 @@
 //! Reads the journals of earlier store formats, and converts their stores to the present format.
 //!
 //! The records and their sectors have never changed. But before store format 8, a sector that was
-//! never written could be all zeros, and in the present format that is damage. A conversion replaces
-//! those zeros with erased sectors, and then records the new format in the database. It moves no
-//! record, and until its last step the release that wrote the store can still open it.
+//! never written could be all zeros, and in the present format that is damage. A conversion
+//! replaces those zeros with erased sectors, and then records the new format in the database. It
+//! moves no record, and until its last step the release that wrote the store can still open it.
 
 use crate::journal::journal_damage_fault;
 use crate::recovery::JournalScan;
@@ -23,8 +23,8 @@ pub trait OldDisk<S: StateMachine>: Disk<S> {
 /// Prepares `file`, the content of a journal whose format allows zeros, for a [`JournalScan`]:
 /// replaces the sectors that were never written with erased ones.
 ///
-/// Releases from 0.3.0 on erase all unused sectors when they open a journal of any format. So if the
-/// journal has an erased sector, its zeros are damage, and they stay.
+/// Releases from 0.3.0 on erase all unused sectors when they open a journal of any format. So if
+/// the journal has an erased sector, its zeros are damage, and they stay.
 pub fn erase_unwritten_sectors(file: &mut [u8], sectors: SectorCodec, start: Start) {
     let mut ring = file.chunks_exact(sectors.bytes).take(start.sectors).enumerate();
     if !ring.any(|(at, sector)| sectors.decode(at, sector).is_some_and(|(header, _)| header == ERASED_HEADER)) {
@@ -54,8 +54,8 @@ pub fn convert<S: StateMachine>(disk: &mut impl OldDisk<S>, sectors: SectorCodec
     let end = scan.end;
     if disk.may_have_zeros() {
         // Once one erased sector is on the disk, zeros directly after the last record count as
-        // damage. So that sector is erased before all others. The records are synced before it, since
-        // any of them may exist only in the page cache.
+        // damage. So that sector is erased before all others. The records are synced before it,
+        // since any of them may exist only in the page cache.
         let ring = ..start.sectors * sectors.bytes;
         write_and_sync(disk, 0, &found[ring])?;
         if end < start.sectors {

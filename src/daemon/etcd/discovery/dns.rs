@@ -77,8 +77,9 @@ async fn query_servers(name: &str, config: &Config) -> Result<Vec<String>, Strin
 
 /// Returns the targets of all records, or `None` if the server refuses the name.
 ///
-/// TCP comes first, because servers such as Consul's leave records out of a datagram without marking
-/// it as truncated. If the server has no TCP, EDNS tells it that a datagram may hold them all.
+/// TCP comes first, because servers such as Consul's leave records out of a datagram without
+/// marking it as truncated. If the server has no TCP, EDNS tells it that a datagram may hold them
+/// all.
 async fn query_server(
     server: SocketAddr,
     mut query: Packet<'_>,

@@ -236,9 +236,9 @@ impl<M: Hosted> LmdbStore<M> {
         self.identity.level
     }
 
-    /// The store's identity after a commit of `value`, if that raises its feature level. The level is
-    /// raised only when necessary, so that earlier versions of the state machine can open the store
-    /// for as long as possible.
+    /// The store's identity after a commit of `value`, if that raises its feature level. The level
+    /// is raised only when necessary, so that earlier versions of the state machine can open the
+    /// store for as long as possible.
     fn raised_identity(&self, before: &Durable<M>, value: &Durable<M>) -> Option<Identity> {
         if self.level() >= M::highest_level() {
             return None;

@@ -22,8 +22,8 @@ fn raise_level_entry() -> Entry<crate::Command> {
     Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())
 }
 
-/// Commits `value`, reopens the store, and checks that it loads `value`. Returns the store's feature
-/// level.
+/// Commits `value`, reopens the store, and checks that it loads `value`. Returns the store's
+/// feature level.
 fn level_after_commit(path: &Path, value: &Stored) -> u32 {
     let mut store = open(path);
     store.load().expect("the store is intact");
