@@ -302,6 +302,12 @@ impl<M: Hosted> DiskStore<M> {
     /// and in a single transaction otherwise.
     pub(super) fn set_writes_snapshots_in_parts(&mut self, is_gradual: bool) {
         self.files.snapshot_in_parts_bytes_min = if is_gradual { 0 } else { u64::MAX };
+        self.files.lacks_space_for_checkpoints = is_gradual;
+    }
+
+    /// Makes the store behave as if space were too scarce for checkpoints.
+    pub(super) fn prevent_checkpoints(&mut self) {
+        self.files.lacks_space_for_checkpoints = true;
     }
 
     /// Returns the durable state that the store holds. If the store has compacted its log, this

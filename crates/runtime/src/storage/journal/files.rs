@@ -43,6 +43,9 @@ pub(crate) struct StoreFiles<M: Hosted> {
     /// succeeds.
     #[cfg(test)]
     pub(crate) skips_journal: bool,
+    /// For tests: if true, space never counts as ample.
+    #[cfg(test)]
+    pub(crate) lacks_space_for_checkpoints: bool,
 }
 
 impl<M: Hosted> StoreFiles<M> {
@@ -57,6 +60,8 @@ impl<M: Hosted> StoreFiles<M> {
             events: None,
             #[cfg(test)]
             skips_journal: false,
+            #[cfg(test)]
+            lacks_space_for_checkpoints: false,
         })
     }
 
@@ -182,8 +187,13 @@ impl<M: Hosted> Disk<M> for StoreFiles<M> {
     fn space(&self, held: (u64, usize)) -> Space {
         let usage = self.usage(held);
         if self.lmdb.budget.must_compact_on_commit(usage) {
-            Space::NearlyFull
-        } else if usage.used < usage.limit / 4 * 3 && !self.lmdb.budget.is_low_on_space() && !self.lmdb.has_failed() {
+            return Space::NearlyFull;
+        }
+        #[cfg(test)]
+        if self.lacks_space_for_checkpoints {
+            return Space::Scarce;
+        }
+        if usage.used < usage.limit / 4 * 3 && !self.lmdb.budget.is_low_on_space() && !self.lmdb.has_failed() {
             Space::Ample
         } else {
             Space::Scarce

@@ -100,8 +100,9 @@ fn a_journal_of_another_store_or_of_a_later_commit_is_found() {
 }
 
 #[test]
-fn votes_go_to_the_journal_until_it_is_full() {
+fn without_checkpoints_votes_go_to_the_journal_until_it_is_full() {
     let mut fixture = CrashFixture::new();
+    fixture.store.as_mut().unwrap().prevent_checkpoints();
     let lmdb = read(fixture.path(), LMDB_FILE);
     let mut journal = read(fixture.path(), journal::JOURNAL_FILE);
     let mut commits = 0;
@@ -116,6 +117,7 @@ fn votes_go_to_the_journal_until_it_is_full() {
     // The journal keeps its last sectors for records without log entries, such as promises, because
     // LMDB may be too full to take them.
     let mut fixture = CrashFixture::new();
+    fixture.store.as_mut().unwrap().prevent_checkpoints();
     let lmdb = read(fixture.path(), LMDB_FILE);
     (0..commits - 1).for_each(|_| fixture.commit(vote(&fixture.committed, 60_000)));
     for _ in 0..60 {
@@ -138,6 +140,7 @@ fn a_store_above_its_limit_accepts_metadata_and_snapshots() {
     let open = |limit| {
         let mut store = DiskStore::open(fixture.directory.path(), "c", 1, limit).unwrap();
         store.load().unwrap();
+        store.prevent_checkpoints();
         store
     };
     let mut store = open(STORE_LIMIT);
