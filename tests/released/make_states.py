@@ -109,7 +109,9 @@ class Maker:
 
         for key in [*KEYS, "never"] if level >= 2 else sorted({*KEYS, "never", *read("/kvstore/")}):
             read(path_of(key))
-        read("/members")
+        # Level 1 adds the disk IDs to this answer. `/config` has the members, too.
+        if level >= 1:
+            read("/members")
         read("/users")
         if level < 2:
             return
@@ -305,12 +307,12 @@ def start_etcd(members: list[Node], starting: list[Node], *flags: str) -> None:
 
 def pack_etcd(maker: Maker, *folders: str) -> None:
     """Packs members of `paxos-etcd`, each of which must have `folders` below `member/`."""
-    maker.recorder.keep(200, maker.recorder.send("POST", "/v3/cluster/member/list", {}))
+    listed = maker.nodes[0].done("POST", "/v3/cluster/member/list", {})
     maker.kill()
     for node in maker.nodes:
         for folder in ["paxos/bootstrap.json", "snap/db", "wal", *folders]:
             assert (maker.processes.folder / node.data / "member" / folder).exists(), folder
-    maker.pack()
+    maker.pack(etcd={"cluster_id": listed["header"]["cluster_id"], "members": listed["members"]})
 
 
 def etcd_cluster(maker: Maker) -> None:

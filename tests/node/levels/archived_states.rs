@@ -62,16 +62,17 @@ impl Archive {
             for exchange in elements(&self.expected["exchanges"]) {
                 assert_answers_as_recorded(&self.cluster, node, exchange);
             }
+            if let Some(etcd) = self.expected.get("etcd") {
+                let listed = self.cluster.ask(node, "POST", "/v3/cluster/member/list", Some(json!({})));
+                let listed = listed.expect("an answer").body;
+                assert_eq!(json!({"cluster_id": listed["header"]["cluster_id"], "members": listed["members"]}), *etcd);
+            }
         }
-    }
-
-    fn finish_upgrade(&self) {
-        until("the newest level", || (self.ask(0, "POST", "/upgrade").body["level"] == NEWEST_LEVEL).then_some(()));
     }
 
     /// The content must also outlast an upgrade, and a restart from what this version has stored.
     fn assert_stays_whole(mut self) {
-        self.finish_upgrade();
+        until("the newest level", || (self.ask(0, "POST", "/upgrade").body["level"] == NEWEST_LEVEL).then_some(()));
         self.nodes().for_each(|node| self.cluster.kill(node));
         self.nodes().for_each(|node| self.start(node));
         self.assert_is_whole();
@@ -106,9 +107,8 @@ fn a_delete_that_level_2_refused_for_its_size_stays_without_effect() {
 }
 
 #[test]
-fn a_restore_that_was_begun_at_level_2_is_resumed_after_the_upgrade() {
+fn a_restore_that_was_begun_at_level_2_is_resumed() {
     let archive = Archive::open("level-2-unfinished-restore");
-    archive.finish_upgrade();
     let backup = archive.samples.path().join("backup.ndjson");
     let (status, _, output) = kv(&archive.cluster.http_addresses, &["restore", "--resume", &backup.to_string_lossy()]);
     assert_eq!(status, 0, "{output}");
