@@ -143,8 +143,8 @@ enum NodeCommand {
         #[arg(long, value_name = "LEVEL", default_value_t = NEWEST_LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(NEWEST_LEVEL)))]
         initial_feature_level: u32,
     },
-    /// Initializes a node's store for a new cluster. Run this once for every node in the
-    /// configuration file, before its first start. Never run it for a node that has lost its disk.
+    /// Declares that a node's empty data directory belongs to a new cluster. The node then bootstraps
+    /// with a majority, and also with --require-init. Never run it for a node that has lost its disk.
     Init {
         /// The configuration file; or, with --force, the data directory of a fenced node.
         config: PathBuf,
