@@ -32,7 +32,7 @@ use crate::wire::tcp_frames::HANDSHAKE_BYTES_MAX;
 use crate::wire::versions::Versions;
 use paxos_model::encoding::DigestKind;
 use paxos_model::identity::succession::Predecessors;
-use paxos_model::identity::{Abandoned, Greeting, Position, Refusal, SeenPosition, Testimony};
+use paxos_model::identity::{Abandoned, Greeting, Position, Refusal, Testimony};
 use paxos_model::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -92,7 +92,7 @@ pub(crate) struct Handshake {
     /// See [`Greeting::position`].
     pub(crate) position: Option<Position>,
     /// See [`Greeting::seen_position`].
-    pub(crate) seen_position: Option<SeenPosition>,
+    pub(crate) seen_position: Option<Position>,
     /// [`Greeting::members`], each with its address, or with an empty string if that is unknown or
     /// does not fit.
     pub(crate) members: BTreeMap<u64, String>,

@@ -113,7 +113,7 @@ impl Identity {
     pub fn meet(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
         self.handle_peer_report_on_own_disk(peer, contact, view);
         self.admit(peer, contact, view)?;
-        if self.has_own_disk_gone_back(peer, view) {
+        if Identity::has_own_disk_gone_back(peer, view) {
             self.set_fence(Some(Fence::Copy { witness: peer.node }));
             return Err(Refusal::Excluded);
         }

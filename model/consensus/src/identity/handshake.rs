@@ -1,7 +1,7 @@
 //! The messages that two nodes exchange in a handshake. Older releases must be able to decode them,
 //! so fields and variants may only be added at the end.
 
-use super::{History, Holder, Identity, Origin, Position, Runs, SeenPosition, Standing, StoreNumber, View};
+use super::{History, Holder, Identity, Origin, Position, Runs, Standing, StoreNumber, View};
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -28,7 +28,7 @@ pub struct Greeting {
     /// How far the sender's disk has got. Releases up to 0.6 do not report that.
     pub position: Option<Position>,
     /// The furthest position that the receiver has reported to the sender.
-    pub seen_position: Option<SeenPosition>,
+    pub seen_position: Option<Position>,
     /// The members in the sender's log, if that log has no disk for the receiver. The receiver may
     /// then be an initial member that starts late, and must ask all of them. Otherwise empty.
     pub members: Vec<Id>,
@@ -154,7 +154,7 @@ impl Identity {
         Greeting {
             successor: self.requested_replacement_disk_id(),
             position: Some(view.position),
-            seen_position: self.seen_position(peer),
+            seen_position: self.seen_position(peer).map(|seen| seen.position),
             members,
             ..Greeting::new(self.node, record.store, record.cluster, Some(testimony))
         }

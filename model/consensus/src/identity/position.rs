@@ -7,8 +7,8 @@
 //! Reports can overtake each other. So two positions are compared only if their order is certain:
 //!
 //! - A peer compares a handshake with the reports from an *earlier start* of the node.
-//! - The node compares its present position with a report from its *current start*, which the peer
-//!   returns in its handshake. This detects a virtual machine that was reverted with its memory.
+//! - The node compares its *present* position with the report that a peer returns in its handshake.
+//!   This detects a virtual machine that was reverted with its memory, and so did not restart.
 
 use super::{Greeting, Identity, View};
 use crate::machine::StateMachine;
@@ -92,9 +92,8 @@ impl Identity {
         peer.run() != Some(seen.run) && position.is_behind(seen.position)
     }
 
-    /// Whether this node is behind what it has reported to `peer` since it started.
-    pub(super) fn has_own_disk_gone_back(&self, peer: &Greeting, view: &View) -> bool {
-        let is_current_start = |seen: &SeenPosition| self.record.runs.latest() == Some(seen.run);
-        peer.seen_position.filter(is_current_start).is_some_and(|seen| view.position.is_behind(seen.position))
+    /// Whether a node with `view` is behind what `peer` has seen of its disk.
+    pub(super) fn has_own_disk_gone_back(peer: &Greeting, view: &View) -> bool {
+        peer.seen_position.is_some_and(|seen| view.position.is_behind(seen))
     }
 }

@@ -68,6 +68,8 @@ fn who_waits(tables: &Tables<'_>) {
     let accept = |c: &mut Case, node: usize| {
         c.record.pins.entry(node.into()).or_insert(Pin::new(Holder::Met(PEER))).runs = runs([1]);
     };
+    let recorded = [1, 2].map(|node| (node.into(), Pin::new(Holder::Met(PEER))));
+    t.case("it has recorded both peers, and accepted none", |c| c.record.pins = recorded.into(), (true, true));
     t.case("it has accepted one peer", |c| accept(c, 1), (true, true));
     let t = t.given(|c| [1, 2].into_iter().for_each(|node| accept(c, node)));
     t.is("it has accepted both peers", (false, false));

@@ -40,7 +40,8 @@ fn peers_disk(tables: &Tables<'_>) {
     let t = tables.table("the verdict on a peer, and what is seen of it afterwards", |c| {
         let mut identity = having_seen_peer(c);
         let verdict = identity.meet(&c.handshake(), c.contact, &c.view);
-        (verdict, identity.greet(1.into(), c.contact, &c.view).seen_position)
+        let returned = identity.greet(1.into(), c.contact, &c.view).seen_position;
+        (verdict, identity.seen_positions().values().copied().find(|seen| Some(seen.position) == returned))
     });
     let same_start = t.given(|c| c.peer_disk().runs = runs([1]));
     let restarted = same_start.given(|c| c.evidence.runs = runs([1, 2]));
@@ -80,12 +81,11 @@ fn own_disk(tables: &Tables<'_>) {
         let mut identity = c.identity();
         (identity.meet(&c.handshake(), c.contact, &c.view), identity.record().fence)
     });
-    let t = t.given(|c| c.peer.seen_position = Some(seen()));
+    let t = t.given(|c| c.peer.seen_position = Some(seen().position));
     t.case("it is not behind", |c| c.view.position = seen().position, (Ok(()), None));
     for (situation, own) in behind() {
         let t = t.given(|c| c.view.position = own);
         t.is(situation, (Err(Refusal::Excluded), Some(Fence::Copy { witness: 1.into() })));
-        t.case("a copy of this disk made the report", |c| c.record.runs = runs([2]), (Ok(()), None));
         t.case("the peer is of another cluster", |c| c.peer.cluster = Some(8), (Err(Refusal::OtherCluster), None));
     }
 }

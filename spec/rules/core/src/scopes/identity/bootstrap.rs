@@ -95,15 +95,17 @@ fn first_start() -> IdentityScope {
 
 fn first_start_then_losses() -> IdentityScope {
     let description = "Two nodes serve as soon as they may, lose their disks, and meet the third, which has not voted.";
+    // Both have heard node 0, which has not heard both since its restart.
+    let heard = [Listen, Call(1, 0), Restart(0), Call(2, 0)];
     IdentityScope {
         moves: vec![
-            (3, vec![Call(1, 0), Call(2, 0), Call(1, 2), Restart(0)]),
+            (1, vec![Call(1, 0), Meet(hosts_in("012"))]),
             (2, vec![Empty(1, Implicit), Empty(2, Implicit)]),
             (1, vec![Listen]),
             (2, vec![write("12"), read("120")]),
         ],
         witnesses: vec![WRITE_ANSWERED],
-        ..scope("first-start-then-losses", description, Seat::cluster(3, 3, true), &[&all_empty(), &[Listen]])
+        ..scope("first-start-then-losses", description, Seat::cluster(3, 3, true), &[&all_empty(), &heard])
     }
 }
 

@@ -34,6 +34,7 @@ impl World {
                 take(&mut world, Action::Restart(host));
             }
         }
+        take(&mut world, Action::Listen);
         let begun = world.clone();
         // Keep one host as the leader. An election would make the others save, which could hide a
         // stuck replacement.
