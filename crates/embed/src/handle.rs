@@ -95,6 +95,9 @@ impl<M: Hosted> Handle<M> {
     /// Like [`Handle::read_local`], but needs no other member, even after a restart. The answer may
     /// then come from **an older state than an answer before the restart**, or from an empty one.
     pub async fn read_local_may_go_back(&self, query: M::Query) -> Result<M::Answer, Error> {
+        if let Some(why) = self.pins.explain_bootstrap_wait() {
+            return Err(Error::NotDone(why));
+        }
         let (sender, answer) = oneshot::channel();
         self.node.inspect(move |replica, participation| {
             let is_member = participation != Participation::Excluded;

@@ -103,6 +103,8 @@ pub enum Warning {
     /// The node's files are damaged, as the string describes. Check the disk, and restart the node
     /// while the other voters run, so that they repair it.
     Damaged(String),
+    /// The node has an empty directory, and waits for the initial members that the string names.
+    AwaitsMembers(String),
 }
 
 /// Returns the error message for `failure`. Any advice in it refers to this library's API, not to
@@ -189,6 +191,7 @@ impl<M: Hosted> HealthMonitor<M> {
             snapshot_failure.filter(|failure| failure.is_log_full).map(|_| Warning::LogFull),
             health_samples.disagreement.load().map(|_| Warning::StatesDiffer),
             reading.damage.map(Warning::Damaged),
+            self.handle.pins.explain_bootstrap_wait().map(Warning::AwaitsMembers),
         ];
         let silent = health_samples
             .silent_peers

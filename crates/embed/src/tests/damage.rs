@@ -20,14 +20,14 @@ pub(super) fn zero_last_record(directory: &Path) {
     fs::write(directory.join("journal"), journal).unwrap();
 }
 
-fn with_default_settings(nodes: usize) -> TestCluster {
+pub(super) fn with_default_settings(nodes: usize) -> TestCluster {
     let mut cluster = TestCluster::new(nodes);
     cluster.config = Config::new("test", &cluster.addresses[..nodes]);
     cluster
 }
 
 /// Waits until node `number` has saved that it may ask for a repair.
-async fn until_repairable(cluster: &TestCluster, number: usize) {
+pub(super) async fn until_repairable(cluster: &TestCluster, number: usize) {
     let is_saved = || fs::read_to_string(cluster.path(number).join("identity.json")).unwrap().contains("opened_by");
     within_timeout(async {
         while !is_saved() {
@@ -49,7 +49,7 @@ async fn a_node_whose_last_record_was_zeroed_does_not_start_with_an_older_state(
     assert!(why.contains("is damaged") && why.contains("at least three voters") && !why.contains("`kv"), "{why}");
 }
 
-async fn until_has_all_writes(node: &Node<Shapes>) {
+pub(super) async fn until_has_all_writes(node: &Node<Shapes>) {
     within_timeout(async {
         while node.read(()).await != Ok(5) {
             sleep(Duration::from_millis(10)).await;

@@ -14,3 +14,4 @@ mod roles;
 mod shapes;
 mod snapshots;
 mod whole_state;
+mod wrong_disks;
