@@ -32,7 +32,8 @@ const CONTAINER_OPTIONS: &str = "--cluster --detach --for --from --from-file --f
     --timeout --values --volumes";
 const EXTERNAL_NAMES: &str = "ClientTLSInfo RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost \
     LLVM_PROFILE_FILE mem_limit OWNER/REPO ETCD_DATA_DIR member/fixtures member/paxos member/restore member/snap member/snap/db member/wal member/forced \
-    member/before-swap member/paxos.new member/abandoned-recovery member.paxos/member/before-swap member/before-recovery";
+    member/before-swap member/paxos.new member/abandoned-recovery member.paxos/member/before-swap member/before-recovery \
+    data/dev";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
 const ROOTS: &str = "dev etc opt proc tmp usr var";
 

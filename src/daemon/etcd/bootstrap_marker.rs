@@ -50,13 +50,13 @@ pub(crate) fn explain_missing_data(flags: &Flags) {
             "this member has no data, but {} shows that it has started before. So it creates no empty cluster, and can \
              only join a running one. Under Compose, the project's folder may have been renamed: set \
              COMPOSE_PROJECT_NAME to the old name, which `docker volume ls` shows. If the data of all members is gone, \
-             remove their marker files to start afresh. Under Compose, they are in the folder .compose-started",
+             move their markers aside to start afresh. Under Compose, the markers are in .compose-started",
             marker.display()
         );
     }
 }
 
-/// Lets every user create and remove files in `directory`.
+/// Makes `directory` writable for every user.
 ///
 /// Docker creates the host's folder for the marker files as root. The members, which run as another
 /// user, must write to it, and the project's owner must be able to remove it. The image has no

@@ -42,6 +42,9 @@ pub(crate) async fn prepare_data_directory(
     let old = known.clone().unwrap_or_default();
     let config = options.config();
     let founders = old.initial_members.len();
+    // The log lacks the addresses of members that had not registered when this one stopped.
+    let first_address = |list: &str| Some(urls::Url::parse("initial-cluster", list.split(',').next()?).ok()?.address);
+    let listed = Vec::from_iter(old.initial_members.iter().map_while(|(_, list)| first_address(list)));
     let uses_seed = old.snapshot_digest.is_some();
     let settings = Settings { jump: config.serving.revision_jump, config, initial_member_count: founders, uses_seed };
     let mut found = inspect_data_directory(Request::Start { force_new_cluster }, paths, &settings)?;
@@ -116,7 +119,10 @@ pub(crate) async fn prepare_data_directory(
         bootstrap: bytes,
         seed_bytes,
         solo_restore: Some(crate::daemon::directory::SingleMemberRestore { config: &config, left_out }),
-        takeover: Some(Takeover::by_node(&config, local_node.index())),
+        takeover: Some(Takeover {
+            listed: listed.iter().map(String::as_str).collect(),
+            ..Takeover::by_node(&config, local_node.index())
+        }),
         other_directories,
     };
     apply(&plan, found, inputs).await?;

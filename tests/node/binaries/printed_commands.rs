@@ -64,7 +64,7 @@ fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
 
     let output = run_until_success(&cluster, r#"paxos-node recover data0 --into "it's new" --accept-lost-writes"#);
     assert!(output.contains("`paxos-kv member add`"), "{output}");
-    let _recovered = start(&cluster, output.lines().last().unwrap());
+    let recovered = start(&cluster, output.lines().last().unwrap());
     let added = run_until_success(&cluster, &format!("{first} member add {rpc} --http {http}"));
     let added: Value = serde_json::from_str(&added).unwrap();
     let command = added["command"].as_str().unwrap().replace(" FILE", " 'the options'");
@@ -77,7 +77,11 @@ fn an_encrypted_cluster_is_recovered_and_grows_with_certificates_for_hosts() {
     run_until_success(&cluster, &format!("{first} put other v"));
 
     drop(joined);
-    let output = run_until_success(&cluster, "paxos-node recover data/node1 --into again --accept-lost-writes");
+    let recover_again = "paxos-node recover data/node1 --into again --accept-lost-writes";
+    let refused = shell(&cluster, recover_again).output().unwrap();
+    assert!(text(&refused.stderr).contains("has not lost its majority"), "{refused:?}");
+    drop(recovered);
+    let output = run_until_success(&cluster, recover_again);
     let _again = start(&cluster, output.lines().last().unwrap());
     assert_eq!(run_until_success(&cluster, &format!("{} get --raw k", kv(&http))), "secret");
 }

@@ -360,8 +360,8 @@ fn a_holder_that_has_lost_a_lock_writes_only_to_other_clusters() {
     let alias = cluster.http_addresses[0].replace("127.0.0.1", "localhost");
     let elsewhere = &other.http_addresses[0];
     let refused = format!("{WRITES} run lease revoke $PAXOS_LOCK_LEASE; run put k 6 --endpoint {alias}");
-    let allowed = format!("run put k 7 --endpoint {elsewhere}; run put note 8 --no-lock-guard");
-    std::fs::write(&script, format!("echo $OUTER; read line\n({refused}) | sort -u; ({allowed}) | grep status"))
+    let allowed = format!("kv put k 7 --endpoint {elsewhere} && kv put note 8 --no-lock-guard");
+    std::fs::write(&script, format!("echo $OUTER; read line\n({refused}) | sort -u; ({allowed}) >&2; echo status $?"))
         .unwrap();
     let nested = format!("OUTER=$PAXOS_LOCK_KEY kv lock inner --ttl=600 -- sh {}", script.display());
     let mut holder = kv_lock(&cluster, &["--ttl=600"], &nested);
@@ -369,7 +369,7 @@ fn a_holder_that_has_lost_a_lock_writes_only_to_other_clusters() {
     suspend(&holder.child);
     store.delete(&outer_key).unwrap();
     holder.send_newline();
-    assert_eq!([holder.line(), holder.line(), holder.line()], ["status 3", "status 0", "status 0"]);
+    assert_eq!([holder.line(), holder.line()], ["status 3", "status 0"]);
     assert_eq!((store.get("k").unwrap().ver, store.record("loaded")), (0, Ok(None)));
     assert_eq!(store_at(&other.http_addresses).get("k").unwrap().val, "7");
 }
