@@ -4,7 +4,6 @@
 //! Serving clients is left to the caller.
 
 use crate::addresses::Listeners;
-use crate::advice::EMBEDDED_LOST_DISK_ADVICE;
 use crate::cluster::Member;
 use crate::cluster::level;
 use crate::cluster::maintenance;
@@ -265,7 +264,7 @@ impl<M: Hosted> Running<M> {
         )?;
         pins.subscribe_to_replica_view(node.view.clone());
         pins.timeouts.set_source(node.health_samples());
-        let remedy = if M::IS_EMBEDDED { EMBEDDED_LOST_DISK_ADVICE } else { "`kv doctor` says what to do" };
+        let remedy = if M::IS_EMBEDDED { repair::EMBEDDED_DAMAGE_ADVICE } else { "`kv doctor` says what to do" };
         let scrubbing =
             scrub.map(|scrub| ScrubThread::start(scrub, node.health_samples(), number, remedy)).transpose()?;
         let members = Members::new(&file, &node);

@@ -117,8 +117,12 @@ async fn a_converted_store_keeps_the_older_machine_out_once_its_level_has_risen(
 }
 
 #[tokio::test]
-async fn members_that_are_far_behind_are_converted_and_catch_up() {
+async fn members_of_level_1_that_are_far_behind_are_converted_and_catch_up() {
     Archive::unpack("embedded-level-1-lagging").assert_opens_whole::<1>().await;
+}
+
+#[tokio::test]
+async fn members_of_level_2_that_are_far_behind_are_converted_and_catch_up() {
     Archive::unpack("embedded-level-2-lagging").assert_opens_whole::<2>().await;
 }
 

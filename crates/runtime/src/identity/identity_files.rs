@@ -89,9 +89,8 @@ pub(crate) struct IdentityContent {
     /// The old peer addresses that this node no longer dials: see
     /// [`paxos_model::identity::Calling`].
     pub(crate) abandoned: Abandoned,
-    /// The version of the binary that last ran on the store. Earlier releases refuse a file that
-    /// has this field or `awaits_store`, so both are saved only once the cluster has been upgraded
-    /// to feature level 3.
+    /// The version of the binary that last ran on the store. It is saved only if the store can be
+    /// repaired.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) opened_by: Option<String>,
     /// Whether a repair is unfinished: `record` already describes the new store that replaces a

@@ -23,8 +23,8 @@ pub trait OldDisk<S: StateMachine>: Disk<S> {
 /// Prepares `file`, the content of a journal whose format allows zeros, for a [`JournalScan`]:
 /// replaces the sectors that were never written with erased ones.
 ///
-/// Releases from 0.3.0 on erase all unused sectors when they open a journal of any format. So if
-/// the journal has an erased sector, its zeros are damage, and they stay.
+/// Releases from 0.3.0 on give every unused sector a checksum when they open a journal of any
+/// format. So if the journal has an erased sector, its zeros are damage, and they stay.
 pub fn erase_unwritten_sectors(file: &mut [u8], sectors: SectorCodec, start: Start) {
     let mut ring = file.chunks_exact(sectors.bytes).take(start.sectors).enumerate();
     if !ring.any(|(at, sector)| sectors.decode(at, sector).is_some_and(|(header, _)| header == ERASED_HEADER)) {
