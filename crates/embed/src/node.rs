@@ -175,7 +175,8 @@ impl<M: Hosted> Node<M> {
     }
 
     /// Restarts the node in `directory`, regardless of how it was first started. Fails on an empty
-    /// directory, so that a lost or unmounted disk cannot bootstrap a second cluster.
+    /// directory, which [`Node::start`] takes for a first start if no initial member has its disk,
+    /// as in a cluster that began with one node.
     pub async fn open(config: &Config, directory: impl Into<PathBuf>) -> Result<Node<M>, StartError> {
         let directory = directory.into();
         if !directory.join(STORE_FILE).exists() && !has_identity_file(&directory) {

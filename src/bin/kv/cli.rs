@@ -256,11 +256,12 @@ pub(crate) enum KvSubcommand {
         /// `-` is the standard output. If the file is a pipe, the backup is streamed into it.
         #[arg(required_unless_present = "into")]
         file: Option<PathBuf>,
-        /// Writes a new file into this directory, named after the time in UTC.
+        /// Writes a new file into this directory, named after the time in UTC and the cluster's ID.
         #[arg(long, value_name = "DIR", conflicts_with_all = ["file", "force"])]
         into: Option<PathBuf>,
         /// After the backup, deletes this cluster's oldest backups in the directory of --into, so
-        /// that N remain. Only files that --into has written are deleted.
+        /// that N remain. Only files that --into has written with this cluster's ID are deleted,
+        /// and never the last one with keys.
         #[arg(
             long,
             value_name = "N",
@@ -293,9 +294,9 @@ pub(crate) enum KvSubcommand {
     },
     /// Copies a running etcd into an empty cluster.
     ///
-    /// The keys are copied as they are at one revision, with their revisions and leases. Later
-    /// writes and old revisions are not copied. Users and roles are copied without their passwords.
-    /// Stop etcd's clients first.
+    /// The keys are copied as they are at one revision, with their revisions and leases. Old
+    /// revisions are not copied. Users and roles are copied without their passwords. If a client
+    /// changes etcd meanwhile, the import stays unfinished, and the exit status is 3.
     ///
     /// All data is read into a temporary file in TMPDIR before anything is written.
     Import(ImportArgs),

@@ -48,8 +48,8 @@ struct Cli {
     /// Refuses to start unless this binary was built from the protocol that was model checked.
     #[arg(long, global = true)]
     require_checked: bool,
-    /// Never bootstraps a cluster on an empty data directory, which may indicate a lost disk. The
-    /// node waits for `node init`, or until a peer admits it after `node replace`.
+    /// Never bootstraps a cluster on an empty data directory, even if no initial member has its
+    /// disk. The node waits for `node init`, or until a peer admits it after `node replace`.
     #[arg(long)]
     require_init: bool,
     /// Exits with status 1 if the store is damaged, instead of repairing it from peers.
@@ -143,8 +143,9 @@ enum NodeCommand {
         #[arg(long, value_name = "LEVEL", default_value_t = NEWEST_LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(NEWEST_LEVEL)))]
         initial_feature_level: u32,
     },
-    /// Declares that a node's empty data directory belongs to a new cluster. The node then bootstraps
-    /// with a majority, and also with --require-init. Never run it for a node that has lost its disk.
+    /// Declares that a node's empty data directory belongs to a new cluster. The node then
+    /// bootstraps with a majority, and also with --require-init. After a lost disk, that can form a
+    /// second cluster.
     Init {
         /// The configuration file; or, with --force, the data directory of a fenced node.
         config: PathBuf,

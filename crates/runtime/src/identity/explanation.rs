@@ -108,8 +108,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
         }
         Fence::Damaged { .. } => format!(
             "The peers repair one node at a time. They repair this node only if most voters are healthy and reach it \
-             at its registered address, and if its data directory is not an old copy. Otherwise the disk is lost. \
-             {}",
+             at its registered address. Otherwise the disk is lost. {}",
             how_to_replace()
         ),
         Fence::Succeeded { .. } => {
