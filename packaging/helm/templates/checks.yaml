@@ -23,7 +23,7 @@
 {{- end }}
 {{- end }}
 
-{{- /* Empty volumes beside those of an earlier installation could outvote its data. */ -}}
+{{- /* The volumes of an earlier installation may still hold its data. */ -}}
 {{- if include "paxos.bootstraps" . }}
 {{- $pattern := printf "^data-%s-[0-9]+$" (include "paxos.name" .) }}
 {{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items }}
