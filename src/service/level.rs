@@ -27,6 +27,7 @@ use paxos_model::mvcc::{
     Returned, Revision, UserChange,
 };
 use paxos_model::replica::ballot::Slot;
+use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::{LEVEL, Settings};
 use paxos_runtime::cluster::leases::Timers;
@@ -497,6 +498,11 @@ pub(crate) fn require_store_with_revisions(store: &Mvcc) -> Result<(), Error> {
 pub(crate) fn require_request_limits(store: &Mvcc, names: &str) -> Result<RequestLimits, Error> {
     let why = || format!("{names} need feature level {}: run `kv upgrade finish`", mvcc::FEATURE_LEVEL_3);
     store.request_limits().ok_or_else(|| RejectionReason::LevelTooLow.into_error(why()))
+}
+
+/// Returns the ID of the cluster whose applied state is `state`. Feature level 0 has none.
+pub(crate) fn cluster_id_in(state: &Executor<Mvcc>) -> Option<u64> {
+    state.settings.as_ref().map(|settings| settings.cluster_id)
 }
 
 /// Whether a backup of format 1 can represent every key and value that `store` may contain. This is

@@ -5,7 +5,7 @@ use super::etcd_snapshot::EtcdSnapshotExport;
 use super::format::{CHUNK_BYTES, Parts, check_keys_fit_format_1};
 use super::local::LocalBackups;
 use crate::service::auth::{AuditLog, Authorizer};
-use crate::service::level::{FeatureLevelRouter, fits_backup_format_1, require_store_with_revisions};
+use crate::service::level::{FeatureLevelRouter, cluster_id_in, fits_backup_format_1, require_store_with_revisions};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, RejectionReason, UnavailableReason};
 use crate::service::store::{Store, supported_store_settings};
@@ -217,7 +217,7 @@ impl BackupService {
         // Use a blocking thread, because starting a backup can be slow: format 1 first scans every
         // key, and format 2 first scans every lease.
         let begun = host::spawn_blocking(move || {
-            let cluster_id = state.settings.as_ref().map(|settings| settings.cluster_id);
+            let cluster_id = cluster_id_in(&state);
             let parts = start_backup_of_state(format, &cluster, &state, Some(&caller))?;
             Ok(Backup { cluster_id, parts, stop, _permit: permit })
         });

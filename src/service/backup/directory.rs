@@ -4,39 +4,16 @@
 //! that twice. So a running node is asked to write the backup from the state that it has in memory:
 //! see [`super::pipe`]. The files are read only if no node does that.
 
-use super::backups::{BackupFormat, start_backup_of_state};
 use super::format::Parts;
 use super::pipe;
-use crate::service::level::fits_backup_format_1;
-use paxos_model::identity::History;
+use super::stored::{DirectoryBackup, start_backup_with_votes};
 use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Options, Replica};
-use paxos_runtime::StoredOf;
 use paxos_runtime::memory::run_beside_node;
 use paxos_runtime::storage::disk::{peek_of, peek_with_optional_lock};
 use paxos_runtime::storage::location::check_no_broken_link;
 use paxos_runtime::storage::{OpenError, is_in_use, lock_for_reading};
-use serde::{Deserialize, Serialize};
 use std::io::{self, BufRead, Read};
 use std::path::Path;
-
-/// A backup that was created from a data directory.
-pub struct DirectoryBackup {
-    /// What the backup's own text does not say.
-    pub origin: BackupOrigin,
-    /// The text of the backup.
-    pub stream: Box<dyn Read + Send>,
-}
-
-/// Describes the state from which a [`DirectoryBackup`] was taken.
-#[derive(Serialize, Deserialize)]
-pub struct BackupOrigin {
-    /// The ID of the cluster. A cluster at feature level 0 has none.
-    pub cluster_id: Option<u64>,
-    /// The number of included log entries that the node does not know to be decided.
-    pub undecided_entries: usize,
-}
 
 /// Creates a backup from the data directory `data`, in the newest format that its store supports.
 /// The backup includes the log entries that the node has accepted but does not know to be decided.
@@ -70,26 +47,6 @@ fn read_files(data: &Path) -> Result<DirectoryBackup, String> {
     let (identity, stored) = read.map_err(|error| error.to_string())?;
     let (origin, parts) = start_backup_with_votes(data, &identity.cluster, identity.node, stored.unwrap_or_default())?;
     Ok(DirectoryBackup { origin, stream: Box::new(PartsReader { parts, part: io::Cursor::default() }) })
-}
-
-/// Starts a backup of `stored`, the durable state of the node with the data directory `data`.
-pub(super) fn start_backup_with_votes(
-    data: &Path,
-    cluster: &str,
-    node: u64,
-    stored: StoredOf<Mvcc>,
-) -> Result<(BackupOrigin, Parts), String> {
-    if History::of_stored(&stored) == History::Blank {
-        return Err(format!("the data directory {} has no data", data.display()));
-    }
-    let undecided_entries = stored.accepted.len();
-    let replica = Replica::new(Configuration::of_voters(0), Options::default());
-    let state = replica.state_with_votes_applied((node as usize).into(), stored);
-    state.machine.check_no_unfinished_restore().map_err(|error| error.to_string())?;
-    let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
-    let parts = start_backup_of_state(format, cluster, &state, None).map_err(|error| error.to_string())?;
-    let cluster_id = state.settings.as_ref().map(|settings| settings.cluster_id);
-    Ok((BackupOrigin { cluster_id, undecided_entries }, parts))
 }
 
 /// Adapts [`Parts`], an iterator over the byte chunks of a backup, to the [`Read`] trait.

@@ -9,8 +9,10 @@ mod local;
 mod pipe;
 mod restore;
 pub(crate) mod revision_jump;
+mod stored;
 
 pub(crate) use backups::{BackupFormat, BackupService, BackupSource};
-pub use directory::{DirectoryBackup, backup_from_data_directory};
+pub use directory::backup_from_data_directory;
 pub(crate) use pipe::serve_backup_pipes;
 pub(crate) use restore::{RestoreBatchResult, permissions_required_for_restore};
+pub use stored::DirectoryBackup;

@@ -10,7 +10,7 @@
 #![allow(clippy::disallowed_types, reason = "a named pipe is a file")]
 
 use super::backups::BackupService;
-use super::directory::{BackupOrigin, DirectoryBackup, start_backup_with_votes};
+use super::stored::{BackupOrigin, DirectoryBackup, start_backup_with_votes};
 use paxos_runtime::{host, platform};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use std::fs::{self, File, OpenOptions};

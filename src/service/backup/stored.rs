@@ -1,0 +1,49 @@
+//! Turns the durable state of one node into a backup, with the entries that it has only voted for.
+
+use super::backups::{BackupFormat, start_backup_of_state};
+use super::format::Parts;
+use crate::service::level::{cluster_id_in, fits_backup_format_1};
+use paxos_model::identity::History;
+use paxos_model::mvcc::Mvcc;
+use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::{Options, Replica};
+use paxos_runtime::StoredOf;
+use serde::{Deserialize, Serialize};
+use std::io::Read;
+use std::path::Path;
+
+/// A backup that was created from a data directory.
+pub struct DirectoryBackup {
+    /// What the backup's own text does not say.
+    pub origin: BackupOrigin,
+    /// The text of the backup.
+    pub stream: Box<dyn Read + Send>,
+}
+
+/// Describes the state from which a [`DirectoryBackup`] was taken.
+#[derive(Serialize, Deserialize)]
+pub struct BackupOrigin {
+    /// The ID of the cluster. A cluster at feature level 0 has none.
+    pub cluster_id: Option<u64>,
+    /// The number of included log entries that the node does not know to be decided.
+    pub undecided_entries: usize,
+}
+
+/// Starts a backup of `stored`, the durable state of the node with the data directory `data`.
+pub(super) fn start_backup_with_votes(
+    data: &Path,
+    cluster: &str,
+    node: u64,
+    stored: StoredOf<Mvcc>,
+) -> Result<(BackupOrigin, Parts), String> {
+    if History::of_stored(&stored) == History::Blank {
+        return Err(format!("the data directory {} has no data", data.display()));
+    }
+    let undecided_entries = stored.accepted.len();
+    let replica = Replica::new(Configuration::of_voters(0), Options::default());
+    let state = replica.state_with_votes_applied((node as usize).into(), stored);
+    state.machine.check_no_unfinished_restore().map_err(|error| error.to_string())?;
+    let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
+    let parts = start_backup_of_state(format, cluster, &state, None).map_err(|error| error.to_string())?;
+    Ok((BackupOrigin { cluster_id: cluster_id_in(&state), undecided_entries }, parts))
+}
