@@ -29,6 +29,7 @@ use crate::transport::{self, AddressBook, Network, OwnNodeProperties, PeerRoster
 use crate::wire::codec::{Hello, PROTOCOL};
 use crate::wire::versions::state_digest_kind;
 use paxos_model::identity::Opened;
+use paxos_model::identity::Position;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::settings::Settings as CommonSettings;
@@ -223,6 +224,9 @@ impl<M: Hosted> Running<M> {
         // recorded starts with the starts that they have seen.
         let stored = store.load().map_err(|error| classify_load_failure(error.into(), config))?;
         pins.record_node_start(number, store_id, cluster_id);
+        if let Some(stored) = &stored {
+            pins.end_earlier_runs(Position::of(stored));
+        }
         let book = Arc::new(AddressBook { me: hello, addresses });
         let pins = Arc::new(pins);
         let transport_kind = own.transport.unwrap_or(config.transport);

@@ -31,10 +31,12 @@ fn replace(cluster: &Cluster, arguments: &[&str]) {
 }
 
 #[test]
-fn two_of_three_nodes_start_at_the_newest_level_and_the_third_comes_later() {
+fn two_initialized_nodes_of_three_start_at_the_newest_level_and_the_third_comes_later() {
     let mut cluster = Cluster::new(3, &[("snapshot_every", json!(8)), ("tail", json!(0))]);
-    cluster.start(0);
-    cluster.start(1);
+    for node in 0..2 {
+        cluster.init(node);
+        cluster.start(node);
+    }
     assert_eq!([0, 1].map(|node| level(&cluster, node)), [5, 5]);
     let (status, output, why) = kv(&cluster.http_addresses[..2], &["upgrade", "finish"]);
     assert_eq!((status, output.trim()), (0, r#"{"level":5}"#), "{why}");
@@ -69,7 +71,7 @@ fn nodes_that_crash_before_their_first_handshake_still_start_at_the_newest_level
     }
     // Simulate an even earlier crash of node 0, right after it initialized its data directory.
     std::fs::remove_file(cluster.data(0).join("peers.json")).expect("the file is there");
-    (0..2).for_each(|node| cluster.start(node));
+    (0..3).for_each(|node| cluster.start(node));
     assert_eq!(level(&cluster, 0), 5);
 }
 
@@ -91,9 +93,11 @@ fn a_cluster_that_was_started_at_level_0_stays_there_until_it_is_raised() {
 fn new_nodes_do_not_raise_the_level_of_a_cluster_with_an_older_data_directory() {
     let mut cluster =
         Cluster::new(3, &[(INITIAL_LEVEL_OPTION, json!(0)), ("election_timeout_ms", json!([600_000, 700_000]))]);
+    cluster.init(0);
     cluster.start(0);
     cluster.kill(0);
     remove_option(&cluster);
+    (1..3).for_each(|node| cluster.init(node));
     // The election timeout of node 0 is very long, so a new node becomes the leader.
     cluster.start(0);
     edit_config(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));

@@ -31,7 +31,7 @@ fn write_and_be_seen(cluster: &Cluster, node: usize, witnesses: &[usize]) {
         until("the saved position", || {
             let saved: Value =
                 serde_json::from_slice(&fs::read(cluster.data(*witness).join("positions.json")).ok()?).ok()?;
-            (saved["peers"][node.to_string()]["position"]["filled"].as_u64() >= decided).then_some(())
+            (saved["positions"]["peers"][node.to_string()]["position"]["filled"].as_u64() >= decided).then_some(())
         });
     }
 }
@@ -56,6 +56,25 @@ fn a_reverted_disk_makes_no_majority_and_is_repaired_once_there_is_one() {
     until_repaired(&cluster, 1, &old);
     assert_healthy(&cluster, &[0, 1, 2], "paid");
     assert!(cluster.data(1).join("damaged/data.mdb").exists());
+}
+
+#[test]
+fn a_reverted_disk_that_has_caught_up_without_its_witness_is_still_refused() {
+    let mut cluster = start_three_nodes(&[]);
+    cluster.kill(2);
+    let snapshot = take_snapshot(&cluster, 1);
+    write_and_be_seen(&cluster, 1, &[0]);
+    cluster.kill(0);
+    revert(&mut cluster, 1, snapshot);
+    cluster.start_with(1, &["--no-repair"]);
+    cluster.start(2);
+    (0..20).for_each(|_| write(&cluster, 2, "later"));
+    assert!(cluster.terminate(1).success());
+    cluster.start_with(1, &["--no-repair"]);
+
+    cluster.start(0);
+    let why = until_fenced(&cluster, 1);
+    assert!(why.contains("runs on a copy"), "{why}");
 }
 
 #[test]

@@ -52,7 +52,7 @@ async fn peers_repair_a_node_whose_store_was_reverted() {
     let has_seen_writes = |node: usize| {
         let saved: serde_json::Value =
             serde_json::from_slice(&fs::read(cluster.path(node).join("positions.json")).ok()?).ok()?;
-        Some(saved["peers"]["2"]["position"]["filled"].as_u64()? >= decided)
+        Some(saved["positions"]["peers"]["2"]["position"]["filled"].as_u64()? >= decided)
     };
     within_timeout(async {
         while (0..2).any(|node| has_seen_writes(node) != Some(true)) {

@@ -16,7 +16,7 @@
 //! | whether it lacks a quorum, and how much data it has | feature level 4 |
 //! | whether it reads delegations, the kind of its digests | release 0.5.0 |
 //! | whether it reads floats exactly | release 0.6.0 |
-//! | the positions of both disks, the members for a late initial member | release 0.7.0 |
+//! | the positions of both disks, the members for a late initial member | after release 0.6.0 |
 //!
 //! An answer is either `Ok` followed by a handshake, or a [`Rejection`]. Some rejections are also
 //! followed by a handshake, from which the dialer may learn that its own data directory is wrong.
@@ -32,7 +32,7 @@ use crate::wire::tcp_frames::HANDSHAKE_BYTES_MAX;
 use crate::wire::versions::Versions;
 use paxos_model::encoding::DigestKind;
 use paxos_model::identity::succession::Predecessors;
-use paxos_model::identity::{Abandoned, Greeting, Position, Refusal, Testimony};
+use paxos_model::identity::{Abandoned, Greeting, Position, Refusal, RunEnds, Testimony};
 use paxos_model::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -91,6 +91,8 @@ pub(crate) struct Handshake {
     pub(crate) reads_exact_floats: bool,
     /// See [`Greeting::position`].
     pub(crate) position: Option<Position>,
+    /// See [`Greeting::run_ends`].
+    pub(crate) run_ends: RunEnds,
     /// See [`Greeting::seen_position`].
     pub(crate) seen_position: Option<Position>,
     /// [`Greeting::members`], each with its address, or with an empty string if that is unknown or
@@ -136,6 +138,7 @@ impl Handshake {
             digests: decode_next(rest).unwrap_or_default(),
             reads_exact_floats: decode_next(rest).unwrap_or_default(),
             position: decode_next(rest).unwrap_or_default(),
+            run_ends: decode_next(rest).unwrap_or_default(),
             seen_position: decode_next(rest).unwrap_or_default(),
             members: decode_next(rest).unwrap_or_default(),
         })
@@ -167,7 +170,7 @@ impl Handshake {
                 &(self.reads_probes, self.lacks_quorum, self.data_summary, self.reads_delegations),
             );
             let whole = append_serialized(whole, &(self.digests, self.reads_exact_floats));
-            let whole = append_serialized(whole, &(self.position, self.seen_position, &members));
+            let whole = append_serialized(whole, &(self.position, &self.run_ends, self.seen_position, &members));
             if whole.len() <= HANDSHAKE_BYTES_MAX {
                 return whole;
             }
@@ -200,6 +203,7 @@ impl Handshake {
         greeting.successor = self.successor;
         greeting.lacks_quorum = self.lacks_quorum;
         greeting.position = self.position;
+        greeting.run_ends.clone_from(&self.run_ends);
         greeting.seen_position = self.seen_position;
         greeting.members = self.members.keys().copied().map(node_id_from_number).collect();
         greeting
@@ -228,9 +232,8 @@ mod tests {
         bytes.push(9);
         assert_eq!(Handshake::decode(&bytes).as_ref(), Some(&own), "a later version may append more");
         let of_0_6 = Handshake { position: None, ..own.clone() };
-        bytes.truncate(
-            bytes.len() - append_serialized(Vec::new(), &(own.position, own.seen_position, &own.members)).len(),
-        );
+        let added = append_serialized(Vec::new(), &(own.position, &own.run_ends, own.seen_position, &own.members));
+        bytes.truncate(bytes.len() - added.len());
         assert_eq!(Handshake::decode(&bytes[..bytes.len() - 1]).as_ref(), Some(&of_0_6));
         let of_0_5 = Handshake { reads_exact_floats: false, ..of_0_6 };
         assert_eq!(Handshake::decode(&bytes[..bytes.len() - 2]).as_ref(), Some(&of_0_5));

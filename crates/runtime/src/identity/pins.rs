@@ -6,7 +6,7 @@
 
 use super::explanation;
 use super::identity_files::{IdentityContent, IdentityFiles, binary_version};
-use super::positions_file::{POSITIONS_FILE, PositionsFile};
+use super::positions_file::{POSITIONS_FILE, Positions, PositionsFile};
 use super::predecessors::PredecessorFile;
 use super::refused_stores::DiskRefusals;
 use crate::errors::Failure;
@@ -237,7 +237,7 @@ impl Pins {
         let saved =
             files.as_mut().map_or_else(|| Ok(IdentityContent::default()), |files| files.open(nodes, used, in_log))?;
         let positions_file = directory.map(PositionsFile::open);
-        let positions = positions_file.as_ref().map_or_default(|file| file.saved().clone());
+        let positions = positions_file.as_ref().map_or_default(|file| file.saved().peers.clone());
         let identity =
             Identity::start(node_id_from_number(0), saved.record.clone(), None).with_seen_positions(positions);
         Ok(Pins {
@@ -358,6 +358,13 @@ impl Pins {
         let mut view = View::default();
         view.history = state.history;
         self.publish_voting_and_peer_status(&mut state, &view);
+    }
+
+    /// Records that the earlier starts of this node ended no further than the position at which
+    /// this start has `found` the disk.
+    pub(crate) fn end_earlier_runs(&self, found: Position) {
+        let Some(file) = self.positions_file.as_ref().map(|file| file.lock()) else { return };
+        self.lock().identity.end_earlier_runs(&file.saved().run_ends, found);
     }
 
     /// Makes the identity checks read the state of the running replica from `view` from now on.
@@ -508,11 +515,14 @@ impl Pins {
         self.lock().identity.record_position(peer, position);
     }
 
-    /// Writes and syncs the peers' positions, if they have changed since the last save. A failure,
+    /// Writes and syncs the positions, if they have changed since the last save. A failure,
     /// as on a full disk, is only logged, because the node can run without that file.
     pub(crate) fn save_positions(&self) {
         let Some(mut file) = self.positions_file.as_ref().map(|file| file.lock()) else { return };
-        let positions = self.lock().identity.seen_positions().clone();
+        let state = self.lock();
+        let positions =
+            Positions { peers: state.identity.seen_positions().clone(), run_ends: state.identity.run_ends().clone() };
+        drop(state);
         if let Err(error) = file.save(positions) {
             let why = format_args!("{POSITIONS_FILE} cannot be written: {error}");
             log_throttle::warn("cannot save how far the peers' disks have got", "positions", why);

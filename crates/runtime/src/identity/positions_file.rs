@@ -1,10 +1,11 @@
-//! The file that records how far each peer's disk has got: see [`SeenPositions`].
+//! The file that records how far each peer's disk has got, and where this node's earlier starts
+//! ended.
 //!
 //! The positions change with every write. So they have a file of their own, which is saved lazily.
 
 use super::identity_files::{checksum, verify_checksum};
 use crate::util::private_files::NewFile;
-use paxos_model::identity::SeenPositions;
+use paxos_model::identity::{RunEnds, SeenPositions};
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io::{self, ErrorKind, Write};
@@ -12,10 +13,16 @@ use std::path::{Path, PathBuf};
 
 pub(crate) const POSITIONS_FILE: &str = "positions.json";
 
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Positions {
+    pub(crate) peers: SeenPositions,
+    pub(crate) run_ends: RunEnds,
+}
+
 #[derive(Serialize, Deserialize)]
 struct Content {
-    peers: SeenPositions,
-    /// A position that was altered upwards would make this node refuse an intact disk.
+    positions: Positions,
+    /// A position that was altered could get an intact disk refused.
     checksum: String,
 }
 
@@ -23,7 +30,7 @@ struct Content {
 #[derive(Debug)]
 pub(crate) struct PositionsFile {
     path: PathBuf,
-    saved: SeenPositions,
+    saved: Positions,
 }
 
 impl PositionsFile {
@@ -31,33 +38,33 @@ impl PositionsFile {
     /// report their positions again.
     pub(crate) fn open(directory: &Path) -> PositionsFile {
         let path = directory.join(POSITIONS_FILE);
-        let read = || -> io::Result<SeenPositions> {
-            let Content { peers, checksum } = serde_json::from_slice(&fs::read(&path)?)?;
-            verify_checksum(&checksum, &peers).map_err(io::Error::other)?;
-            Ok(peers)
+        let read = || -> io::Result<Positions> {
+            let Content { positions, checksum } = serde_json::from_slice(&fs::read(&path)?)?;
+            verify_checksum(&checksum, &positions).map_err(io::Error::other)?;
+            Ok(positions)
         };
         let saved = read().unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 tracing::warn!(%error, "{POSITIONS_FILE} cannot be read, so this node has forgotten how far its \
                     peers' disks had got");
             }
-            SeenPositions::new()
+            Positions::default()
         });
         PositionsFile { path, saved }
     }
 
-    pub(crate) fn saved(&self) -> &SeenPositions {
+    pub(crate) fn saved(&self) -> &Positions {
         &self.saved
     }
 
-    /// Writes and syncs the file, unless it holds `peers` already.
-    pub(crate) fn save(&mut self, peers: SeenPositions) -> io::Result<()> {
-        if peers != self.saved {
-            let content = Content { checksum: checksum(&peers), peers };
+    /// Writes and syncs the file, unless it holds `positions` already.
+    pub(crate) fn save(&mut self, positions: Positions) -> io::Result<()> {
+        if positions != self.saved {
+            let content = Content { checksum: checksum(&positions), positions };
             let mut file = NewFile::in_data_directory(&self.path)?;
             file.write_all(&serde_json::to_vec(&content)?)?;
             file.finish(true)?;
-            self.saved = content.peers;
+            self.saved = content.positions;
         }
         Ok(())
     }
@@ -73,11 +80,12 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let position = Position { decided: 1234, filled: 1235, ..Position::default() };
         let peers = SeenPositions::from([(2.into(), SeenPosition { run: u64::MAX, position })]);
-        PositionsFile::open(directory.path()).save(peers.clone()).unwrap();
-        assert_eq!(*PositionsFile::open(directory.path()).saved(), peers);
+        let positions = Positions { peers, run_ends: RunEnds::from([(u64::MAX, position)]) };
+        PositionsFile::open(directory.path()).save(positions.clone()).unwrap();
+        assert_eq!(*PositionsFile::open(directory.path()).saved(), positions);
 
         let path = directory.path().join(POSITIONS_FILE);
         fs::write(&path, fs::read_to_string(&path).unwrap().replace("1234", "9234")).unwrap();
-        assert!(PositionsFile::open(directory.path()).saved().is_empty());
+        assert_eq!(*PositionsFile::open(directory.path()).saved(), Positions::default());
     }
 }

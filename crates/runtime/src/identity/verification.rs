@@ -116,6 +116,7 @@ impl AddressBook {
             predecessors: pins.predecessors_to_advertise(),
             initial_members_digest: pins.roster.initial_members_digest(),
             position: greeting.position,
+            run_ends: greeting.run_ends,
             seen_position: greeting.seen_position,
             members: members.collect(),
         }

@@ -1,7 +1,7 @@
 //! The messages that two nodes exchange in a handshake. Older releases must be able to decode them,
 //! so fields and variants may only be added at the end.
 
-use super::{History, Holder, Identity, Origin, Position, Runs, Standing, StoreNumber, View};
+use super::{History, Holder, Identity, Origin, Position, RunEnds, Runs, Standing, StoreNumber, View};
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -27,6 +27,8 @@ pub struct Greeting {
     pub lacks_quorum: bool,
     /// How far the sender's disk has got. Releases up to 0.6 do not report that.
     pub position: Option<Position>,
+    /// Where the sender's earlier starts ended.
+    pub run_ends: RunEnds,
     /// The furthest position that the receiver has reported to the sender.
     pub seen_position: Option<Position>,
     /// The members in the sender's log, if that log has no disk for the receiver. The receiver may
@@ -45,6 +47,7 @@ impl Greeting {
             successor: None,
             lacks_quorum: false,
             position: None,
+            run_ends: RunEnds::new(),
             seen_position: None,
             members: Vec::new(),
         }
@@ -154,6 +157,7 @@ impl Identity {
         Greeting {
             successor: self.requested_replacement_disk_id(),
             position: Some(view.position),
+            run_ends: self.run_ends.clone(),
             seen_position: self.seen_position(peer).map(|seen| seen.position),
             members,
             ..Greeting::new(self.node, record.store, record.cluster, Some(testimony))

@@ -70,6 +70,7 @@
 //!    isolate the node.
 //! 6. It reports the node's synced [`Position`] on each connection from time to time, passes such
 //!    reports to [`Identity::record_position`], and saves [`Identity::seen_positions`] lazily.
+//!    Before its first handshake, it calls [`Identity::end_earlier_runs`].
 //!
 //! # What cannot be detected
 //!
@@ -112,7 +113,7 @@ pub use handshake::{Contact, Greeting, Known, Testimony};
 pub use joining::JoinAnswer;
 pub use opening::Opened;
 pub use participation::Participation;
-pub use position::{Position, SeenPosition, SeenPositions};
+pub use position::{Position, RunEnds, SeenPosition, SeenPositions};
 pub use replacement::{Step, is_pair};
 pub use runs::Runs;
 pub use view::{History, Standing, View};
@@ -253,6 +254,7 @@ pub struct Identity {
     node: Id,
     record: Record,
     seen_positions: SeenPositions,
+    run_ends: RunEnds,
     bootstrap: Bootstrap,
     /// If this node runs on a copy and asks for a repair, the ID of the disk that is to replace it.
     successor_of_copy: Option<StoreNumber>,
@@ -281,6 +283,7 @@ impl Identity {
             node,
             record,
             seen_positions: SeenPositions::new(),
+            run_ends: RunEnds::new(),
             bootstrap: Bootstrap::default(),
             successor_of_copy: None,
             has_waited_for_dials: false,

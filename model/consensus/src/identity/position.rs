@@ -6,7 +6,8 @@
 //!
 //! Reports can overtake each other. So two positions are compared only if their order is certain:
 //!
-//! - A peer compares a handshake with the reports from an *earlier start* of the node.
+//! - A peer compares the reports from an *earlier start* of the node with the position at which that
+//!   start ended. So a disk that has gone back is detected even after it has caught up elsewhere.
 //! - The node compares its *present* position with the report that a peer returns in its handshake.
 //!   This detects a virtual machine that was reverted with its memory, and so did not restart.
 
@@ -53,6 +54,10 @@ pub struct SeenPosition {
 /// The furthest position that each peer has reported.
 pub type SeenPositions = BTreeMap<Id, SeenPosition>;
 
+/// For each earlier start of a node, by its random number, the position at which a later start found
+/// the disk. An intact disk has reported nothing beyond that in the earlier start.
+pub type RunEnds = BTreeMap<u64, Position>;
+
 impl Identity {
     /// The positions that the node should save from time to time. If a crash loses the latest ones,
     /// the node detects less, but it refuses no intact disk.
@@ -63,6 +68,18 @@ impl Identity {
     /// Gives a starting node the positions that it has `saved`.
     pub fn with_seen_positions(self, saved: SeenPositions) -> Identity {
         Identity { seen_positions: saved, ..self }
+    }
+
+    /// The positions that the node should save together with [`Identity::seen_positions`].
+    pub fn run_ends(&self) -> &RunEnds {
+        &self.run_ends
+    }
+
+    /// Gives a starting node the ends of its earlier starts. Those that it has not `saved` end at
+    /// the position at which it has `found` its disk.
+    pub fn end_earlier_runs(&mut self, saved: &RunEnds, found: Position) {
+        let end = |run: u64| saved.get(&run).copied().unwrap_or(found);
+        self.run_ends = self.record.runs.earlier().map(|run| (run, end(run))).collect();
     }
 
     /// Records the `position` that a peer reports on the connection that began with the handshake
@@ -85,11 +102,13 @@ impl Identity {
         self.seen_positions.get(&peer).copied().filter(|seen| self.accepted_run(peer) == Some(seen.run))
     }
 
-    /// Whether `peer` has restarted, and is behind what it reported before the restart. The caller
+    /// Whether `peer` has restarted, and was behind what it reported before the restart. The caller
     /// has checked that the peer has the recorded disk, and remembers the accepted start.
     pub(super) fn has_peer_gone_back(&self, peer: &Greeting) -> bool {
-        let (Some(seen), Some(position)) = (self.seen_position(peer.node), peer.position) else { return false };
-        peer.run() != Some(seen.run) && position.is_behind(seen.position)
+        let Some(seen) = self.seen_position(peer.node) else { return false };
+        // A peer that has restarted too often to remember the start has only its present position.
+        let end = peer.run_ends.get(&seen.run).copied().or(peer.position);
+        peer.run() != Some(seen.run) && end.is_some_and(|end| end.is_behind(seen.position))
     }
 
     /// Whether a node with `view` is behind what `peer` has seen of its disk.

@@ -29,6 +29,11 @@ impl Runs {
         self.recent.last().copied()
     }
 
+    /// The random numbers of the remembered starts before the latest.
+    pub(super) fn earlier(&self) -> impl Iterator<Item = u64> {
+        self.recent.iter().copied().rev().skip(1)
+    }
+
     /// Whether `run` is one of the remembered starts.
     pub(super) fn contains(&self, run: u64) -> bool {
         self.recent.contains(&run)

@@ -1,6 +1,7 @@
 //! Cases of an empty disk that waits for all initial members.
 
 use super::{Case, OTHER, OWN, PEER, Tables, runs};
+use crate::scopes::fields;
 use paxos_model::identity::{
     Greeting, History, Holder, Identity, Known, Opened, Origin, Participation, Pin, Refusal, StoreNumber,
 };
@@ -37,7 +38,9 @@ fn hello(case: &Case, node: usize, store: StoreNumber, confirms: bool) -> Greeti
 fn after(case: &Case, handshakes: &[Greeting]) -> (Identity, Result<(), Refusal>) {
     let mut identity = case.identity();
     let verdicts = Vec::from_iter(handshakes.iter().map(|peer| identity.meet(peer, case.contact, &case.view)));
-    (identity, verdicts[verdicts.len() - 1])
+    let verdict = verdicts[verdicts.len() - 1];
+    fields::note("Verdict", || verdict.err());
+    (identity, verdict)
 }
 
 fn recorded_disks(identity: &Identity) -> Vec<StoreNumber> {

@@ -1,7 +1,7 @@
 //! Cases of when a disk counts as having gone back.
 
 use super::{Case, Tables, runs};
-use paxos_model::identity::{Fence, Holder, Identity, Position, Refusal, SeenPosition, SeenPositions};
+use paxos_model::identity::{Fence, Holder, Identity, Position, Refusal, RunEnds, SeenPosition, SeenPositions};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::durable::Durable;
@@ -34,6 +34,19 @@ pub(super) fn cases(tables: &Tables<'_>) {
     tables.expect(&"two votes and a hole", "the position", Position::of(&durable), seen().position);
     peers_disk(tables);
     own_disk(tables);
+    run_ends(tables);
+}
+
+fn run_ends(tables: &Tables<'_>) {
+    let t = tables.table("the ends of earlier starts that a node reports", |c| {
+        let saved = position(1, 2, 3);
+        let mut identity = c.identity();
+        identity.end_earlier_runs(&RunEnds::from([(1, saved), (9, saved)]), seen().position);
+        identity.greet(1.into(), c.contact, &c.view).run_ends
+    });
+    t.case("it has started once", |c| c.record.runs = runs([1]), RunEnds::new());
+    let ends = RunEnds::from([(1, position(1, 2, 3)), (2, seen().position)]);
+    t.case("it has saved the end of its first start", |c| c.record.runs = runs([1, 2, 3]), ends);
 }
 
 fn peers_disk(tables: &Tables<'_>) {
@@ -53,6 +66,11 @@ fn peers_disk(tables: &Tables<'_>) {
     for (situation, reported) in behind() {
         let report = |c: &mut Case| c.peer.position = Some(reported);
         restarted.case(situation, report, (Err(Refusal::Copy), Some(seen())));
+        restarted.case(
+            "it has caught up since it started behind",
+            |c| (c.peer.position, c.peer.run_ends) = (Some(position(7, 40, 40)), RunEnds::from([(1, reported)])),
+            (Err(Refusal::Copy), Some(seen())),
+        );
         same_start.case("a later report may have overtaken the handshake", report, (Ok(()), Some(seen())));
         same_start.given(report).case(
             "the operator forces it in",

@@ -1,8 +1,8 @@
 //! The property `reverted-disk-is-refused`, and the scopes in which disks go back.
 //!
 //! No node connects with a disk that lacks a promise, a vote or a decision that it held when it
-//! last reported to that node. And as long as no host has run on an image, no disk is refused as a
-//! copy, whenever the hosts crash.
+//! last reported to that node, or that has started without one. And as long as no host has run on
+//! an image, no disk is refused as a copy, whenever the hosts crash.
 
 use super::IdentityScope;
 use super::action::Action::{
@@ -28,18 +28,27 @@ pub(super) struct DiskContent {
     decided: Slot,
     /// The undecided slots in which the disk has voted.
     votes: Vec<Slot>,
+    /// A start that has found the disk without some of this. Catching up does not undo that.
+    missed_in_run: Option<u64>,
 }
 
 impl DiskContent {
     fn of(Disk { durable, history, .. }: &Disk) -> DiskContent {
         let votes = durable.accepted.keys().copied().collect();
-        DiskContent { store: history.store, promised: durable.promised, decided: durable.decided, votes }
+        DiskContent {
+            store: history.store,
+            promised: durable.promised,
+            decided: durable.decided,
+            votes,
+            missed_in_run: None,
+        }
     }
 
     fn is_missing_from(&self, Disk { durable, history, .. }: &Disk) -> bool {
         let lacks_vote = |slot: &Slot| *slot >= durable.decided && !durable.accepted.contains_key(slot);
-        history.store == self.store
-            && (durable.promised < self.promised || durable.decided < self.decided || self.votes.iter().any(lacks_vote))
+        let is_missing =
+            durable.promised < self.promised || durable.decided < self.decided || self.votes.iter().any(lacks_vote);
+        history.store == self.store && (is_missing || self.missed_in_run.is_some_and(|run| history.runs.contains(&run)))
     }
 }
 
@@ -66,6 +75,17 @@ impl World {
     pub(super) fn has_seen_further(&self, host: usize, peer: usize) -> bool {
         let seen = self.history(host).seen_disks.get(&self.node(peer));
         seen.is_some_and(|seen| seen.is_missing_from(self.hosts[peer].disk()))
+    }
+
+    /// Records at each host that has seen the disk of `peer` further that it starts in `run`.
+    pub(super) fn note_missing_content(&mut self, peer: usize, run: u64) {
+        let node = self.node(peer);
+        for host in 0..self.hosts.len() {
+            if self.hosts[host].disk.is_some() && self.has_seen_further(host, peer) {
+                let seen = self.history_mut(host).seen_disks.get_mut(&node).expect("the host has seen the disk");
+                seen.missed_in_run = Some(run);
+            }
+        }
     }
 
     /// Records that `peer` has reported its position to `host`.
@@ -104,7 +124,7 @@ impl World {
 }
 
 pub(super) fn scopes() -> Vec<IdentityScope> {
-    vec![reverted(), reverted_and_repaired(), power_cuts()]
+    vec![reverted(), reverted_and_caught_up(), reverted_and_repaired(), power_cuts()]
 }
 
 fn of_three(name: &'static str, description: &'static str, script: &[Action]) -> IdentityScope {
@@ -122,6 +142,15 @@ fn reverted() -> IdentityScope {
         ],
         witnesses: vec![COPY_FENCED, UNDETECTABLE],
         ..of_three("disk-reverted", description, &[SnapshotMachine(1)])
+    }
+}
+
+fn reverted_and_caught_up() -> IdentityScope {
+    let description = "A reverted node votes with a peer that knows no better, before it meets one that does.";
+    IdentityScope {
+        moves: vec![(3, vec![write("21"), Restart(1)]), (1, vec![Call(0, 1), Call(1, 0)])],
+        witnesses: vec![UNDETECTABLE],
+        ..of_three("reverted-and-caught-up", description, &[SnapshotMachine(1), write("01"), Restore(1, 1)])
     }
 }
 

@@ -10,8 +10,8 @@ use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
 use paxos_model::identity::{
-    Abandoned, Addresses, Calling, Contact, Greeting, History, Identity, Opened, Origin, Participation, Record,
-    SeenPositions, StoreNumber, View, is_pair,
+    Abandoned, Addresses, Calling, Contact, Greeting, History, Identity, Opened, Origin, Participation, Position,
+    Record, RunEnds, SeenPositions, StoreNumber, View, is_pair,
 };
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};
@@ -70,6 +70,7 @@ pub(super) struct Disk {
     /// change to it counts as saved at once.
     pub(super) record: Record,
     pub(super) seen_positions: SeenPositions,
+    pub(super) run_ends: RunEnds,
     /// The peer addresses at the last start.
     pub(super) addresses: Addresses,
     pub(super) abandoned: Abandoned,
@@ -135,7 +136,13 @@ impl Host {
         Some(match &self.process {
             Some(process) if process.repairs.successor.is_none() => {
                 let identity = &process.identity;
-                Disk { record: identity.record().clone(), seen_positions: identity.seen_positions().clone(), ..disk }
+                let seen_positions = identity.seen_positions().clone();
+                Disk {
+                    record: identity.record().clone(),
+                    seen_positions,
+                    run_ends: identity.run_ends().clone(),
+                    ..disk
+                }
             }
             _ => disk,
         })
@@ -295,8 +302,8 @@ impl World {
             Founding::RequireInit => record.require_init(History::Blank),
             Founding::Init => _ = record.init(false),
         }
-        let (seen_positions, addresses, abandoned) = Default::default();
-        let disk = Disk { durable: Arc::new(durable), record, seen_positions, addresses, abandoned, history };
+        let (seen_positions, run_ends, addresses, abandoned) = Default::default();
+        let disk = Disk { durable: Arc::new(durable), record, seen_positions, run_ends, addresses, abandoned, history };
         let at = &mut self.hosts[host];
         at.stop();
         if let Some(lost) = at.disk.replace(disk) {
@@ -315,12 +322,16 @@ impl World {
         self.hosts[host].starts += 1;
         let run = scrambled(1000 * host as u64 + self.hosts[host].starts);
         self.note_start(host, run);
+        self.note_missing_content(host, run);
         let state = self.replica_from_disk(host);
         let dialing = self.start_dialing(host, &state);
         let node = self.node(host);
         let at = &mut self.hosts[host];
-        let identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run))
+        let mut identity = Identity::start(node, at.disk().record.clone(), (!at.is_release).then_some(run))
             .with_seen_positions(at.disk().seen_positions.clone());
+        if self.reports_positions {
+            identity.end_earlier_runs(&at.disk().run_ends, Position::of(&at.disk().durable));
+        }
         at.process = Some(Process {
             state: Some(state),
             identity,
