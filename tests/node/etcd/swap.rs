@@ -481,7 +481,7 @@ fn a_late_initial_member_starts_with_state_existing_and_a_failed_start_saves_not
     let taken = std::net::TcpListener::bind(&members.cluster.http_addresses[2]).unwrap();
     assert_refused(members.command(2, &members.list([2]), &[]), "cannot listen");
     drop(taken);
-    (0..2).for_each(|n| members.start(n, &list, &["--initial-cluster-token=ours"]));
+    (0..2).for_each(|n| members.start(n, &list, &["--initial-cluster-token=ours", "--bootstrap-with-all=false"]));
     members.until_ready(0);
     members.put(0, "old");
     members.start(2, &list, &["--initial-cluster-state=existing"]);
@@ -576,10 +576,11 @@ fn a_fenced_node_answers_a_probe_that_offers_both_versions_of_http() {
 fn an_initial_member_that_was_down_does_not_let_a_wiped_member_rejoin() {
     let mut members = Members::new(3);
     let list = members.list(0..3);
-    (0..2).for_each(|n| members.start(n, &list, &[]));
+    let with_majority = ["--bootstrap-with-all=false"];
+    (0..2).for_each(|n| members.start(n, &list, &with_majority));
     (0..2).for_each(|n| members.until_ready(n));
     members.cluster.kill(1);
-    members.start(2, &list, &[]);
+    members.start(2, &list, &with_majority);
     until("node 0 to know the store", || members.get(0, "/members").1["members"][2]["store"].as_str().map(drop));
     [0, 2].into_iter().for_each(|n| members.cluster.kill(n));
     let directory = members.cluster.directory.path().join("m2.etcd");
