@@ -3,8 +3,8 @@
 //! If `kv` cannot renew the lock's lease in time, the command gets SIGTERM while part of the TTL is
 //! still left, and SIGKILL at the earliest time the lease can expire. So the command never runs at
 //! the same time as the next lock holder's command, unless `kv` itself is paused. For that case,
-//! the command's own calls of `kv` check the lock: see [`super::lock_guard`]. If `kv` is killed, its
-//! [guardian](super::guardian) kills the command.
+//! the command's own calls of `kv` check the lock: see [`super::lock_guard`]. If `kv` is killed,
+//! its [guardian](super::guardian) kills the command.
 
 #![allow(clippy::disallowed_methods, reason = "the validity of a lease depends on the clock")]
 
