@@ -180,6 +180,7 @@ fn a_survivor_does_not_join_a_cluster_that_wiped_nodes_have_bootstrapped() {
         for peer in ["1", "2"] {
             replace(&cluster, &["--accept-lost-writes", "0", peer]);
         }
+        (1..3).for_each(|node| cluster.init(node));
         (1..3).for_each(|node| cluster.start(node));
         (1..3).for_each(|node| until_ready(&cluster, node));
         cluster.start(0);
