@@ -275,8 +275,8 @@ impl RestoreObserver for ImportObserver<'_> {
                 3,
                 format!(
                     "the import is not finished, because etcd has changed since revision {revision} was copied: \
-                     {change}. Stop etcd's clients, and run {RESUME_COMMAND}. To give up the later changes instead, \
-                     also add `--revision {revision}`"
+                     {change}. Stop etcd's clients, and import again into a new cluster. To give up the later changes \
+                     instead, run {RESUME_COMMAND} and `--revision {revision}`"
                 ),
             )),
             Err(ErrorExit { why, .. }) => Err(ErrorExit::new(
