@@ -103,7 +103,7 @@ fn changed_context_and_rewrapped_lines_are_tolerated() {
     let patch = patch_with_hunk(
         "a.rs",
         1,
-        " fn f() {\n     z();\n-    Some(served) => Serving { again: 1 },\n+    None => {}\n     b();\n",
+        " fn f() {\n     z();\n-    Some(served) => OutgoingTransfer { again: 1 },\n+    None => {}\n     b();\n",
     );
     let expected = "fn f() {\n    a();\n    None => {}\n    b();\n}\n";
     assert_eq!(
@@ -113,7 +113,7 @@ fn changed_context_and_rewrapped_lines_are_tolerated() {
     let patch = patch_with_hunk(
         "a.rs",
         1,
-        " fn g() {\n     a();\n+    c();\n     Some(served) => Serving { again: 1 },\n     z();\n",
+        " fn g() {\n     a();\n+    c();\n     Some(served) => OutgoingTransfer { again: 1 },\n     z();\n",
     );
     let expected = text.replace("a();\n", "a();\n    c();\n");
     assert_eq!(apply_to_one_file(&[("a.rs", text)], &patch), Ok(PatchedFile { name: "a.rs".into(), text: expected }));
