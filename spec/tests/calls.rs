@@ -21,6 +21,7 @@ const CALLED_THROUGH: &[(&str, &str)] = &[
     ("changes_snapshots", "`Storage::commit`"),
     ("contender_keys", "the transactions of a lock"),
     ("end_checkpoint", "`Storage::commit`"),
+    ("erase_unwritten_sectors", "`migration::convert`"),
     ("identify", "`Users::authorize`"),
     ("include", "a conditional write"),
     ("is_granted_by", "`Users::authorize`"),

@@ -235,6 +235,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
         "benches",
         "tests/node",
         "tests/console",
+        "tests/released/states.py",
         "docs/tools/hosts",
         "compose.yaml",
         ".ci",
