@@ -729,7 +729,8 @@ mod tests {
     #[test]
     fn the_record_survives_a_restart_and_is_refused_if_it_is_altered() {
         let directory = tempfile::tempdir().unwrap();
-        let pins = Pins::open(Some(directory.path()), 3, false).unwrap();
+        let mut pins = Pins::open(Some(directory.path()), 3, false).unwrap();
+        pins.bootstraps_with_majority = true;
         pins.bind_to_store(0, StoreId(5), Opened::of(&Durable::<paxos_model::kv::Kv>::of_founder(5), false)).unwrap();
         assert!(pins.admit(1, StoreId(u128::MAX / 3)) && pins.expect_new(1).unwrap());
         let record = pins.lock().identity.record().clone();
