@@ -7,7 +7,7 @@ paxos_harness::replace_c_library!();
 const LAUNCHER: Launcher = Launcher { arguments: &["--exact", "seeds::launched_run", "--ignored"], is_verbose: false };
 
 /// Short runs, which together have most features and faults.
-const SEEDS: [u64; 6] = [2, 5, 7, 9, 12, 16];
+const SEEDS: [u64; 7] = [2, 5, 7, 9, 12, 16, 110];
 /// What those runs must count between them. Otherwise they have become less varied than intended.
 const REQUIRED_COUNTS: &[&str] = &[
     "sectors lost in a power cut",
@@ -20,6 +20,8 @@ const REQUIRED_COUNTS: &[&str] = &[
     "changes: AddLearner",
     "changes: Remove",
     "accidents: DisksNotMounted",
+    "snapshots of a running node's disk",
+    "reverted disks repaired",
     "fresh reads",
     "writes sent twice",
     "writing transactions",
