@@ -67,6 +67,7 @@ async fn peers_repair_a_node_whose_store_was_reverted() {
     fs::remove_dir_all(cluster.path(2)).and_then(|()| fs::rename(cluster.path("snapshot"), cluster.path(2))).unwrap();
     let third = cluster.open(2).await;
     assert!(cluster.path("2/damaged/journal").exists());
+    until_has_all_writes(&third).await;
     until_voters(&third.handle(), &[0, 1, 2]).await;
     first.stop().await.unwrap();
     until_has_all_writes(&third).await;
