@@ -1,5 +1,6 @@
 # The chart with its default values, written by packaging/render-chart.
-# Empty volumes form a cluster only with a further step: see docs/operate/containers/kubernetes.md.
+# It needs the Secrets paxos-root and paxos-peer-tls, and a new cluster needs a further step:
+# see "Without Helm" in docs/operate/containers/kubernetes.md.
 ---
 # Source: paxos/templates/network-policy.yaml
 apiVersion: networking.k8s.io/v1
@@ -28,9 +29,14 @@ spec:
               app.kubernetes.io/component: member
     - ports:
         - port: 2379
-    # Probes and metrics.
+      from:
+        # Every pod of this namespace.
+        - podSelector: {}
+    # Metrics. The kubelet's probes come from the pod's own host, which no policy blocks.
     - ports:
         - port: 2381
+      from:
+        - podSelector: {}
 ---
 # Source: paxos/templates/disruption-budget.yaml
 apiVersion: policy/v1
@@ -57,7 +63,7 @@ metadata:
     app.kubernetes.io/name: paxos
     app.kubernetes.io/instance: "paxos"
 data:
-  ETCD_LISTEN_PEER_URLS: http://0.0.0.0:2380
+  ETCD_LISTEN_PEER_URLS: https://0.0.0.0:2380
   ETCD_LISTEN_CLIENT_URLS: http://0.0.0.0:2379
   ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
   # A member with an empty volume can only join. The ConfigMap paxos-bootstrap overrides this.
@@ -172,6 +178,13 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: PAXOS_ENDPOINTS
               value: http://paxos-0.paxos-peers.$(POD_NAMESPACE).svc:2379,http://paxos-1.paxos-peers.$(POD_NAMESPACE).svc:2379,http://paxos-2.paxos-peers.$(POD_NAMESPACE).svc:2379
+            - name: PAXOS_USER
+              value: root
+            - name: PAXOS_PASSWORD
+              valueFrom:
+                secretKeyRef:
+                  name: "paxos-root"
+                  key: "password"
             - name: ETCD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             - name: ETCD_REQUIRE_CHECKED
@@ -181,11 +194,21 @@ spec:
             - name: ETCD_INITIAL_CLUSTER_TOKEN
               value: paxos.$(POD_NAMESPACE)
             - name: ETCD_INITIAL_CLUSTER
-              value: paxos-0=http://paxos-0.paxos-peers.$(POD_NAMESPACE).svc:2380,paxos-1=http://paxos-1.paxos-peers.$(POD_NAMESPACE).svc:2380,paxos-2=http://paxos-2.paxos-peers.$(POD_NAMESPACE).svc:2380
+              value: paxos-0=https://paxos-0.paxos-peers.$(POD_NAMESPACE).svc:2380,paxos-1=https://paxos-1.paxos-peers.$(POD_NAMESPACE).svc:2380,paxos-2=https://paxos-2.paxos-peers.$(POD_NAMESPACE).svc:2380
             - name: ETCD_INITIAL_ADVERTISE_PEER_URLS
-              value: http://$(ETCD_NAME).paxos-peers.$(POD_NAMESPACE).svc:2380
+              value: https://$(ETCD_NAME).paxos-peers.$(POD_NAMESPACE).svc:2380
             - name: ETCD_ADVERTISE_CLIENT_URLS
               value: http://$(ETCD_NAME).paxos-peers.$(POD_NAMESPACE).svc:2379
+            - name: ETCD_PEER_CERT_FILE
+              value: /etc/paxos/peer-tls/tls.crt
+            - name: ETCD_PEER_KEY_FILE
+              value: /etc/paxos/peer-tls/tls.key
+            - name: ETCD_PEER_TRUSTED_CA_FILE
+              value: /etc/paxos/peer-tls/ca.crt
+            - name: ETCD_PEER_CLIENT_CERT_AUTH
+              value: "true"
+            - name: ETCD_INITIAL_ROOT_PASSWORD_FILE
+              value: /etc/paxos/auth/password
           # A large store takes minutes to load. /livez passes without a quorum.
           startupProbe:
             httpGet: {path: /livez, port: metrics}
@@ -211,9 +234,25 @@ spec:
               mountPath: /var/lib/etcd
             - name: tmp
               mountPath: /tmp
+            - name: peer-tls
+              mountPath: /etc/paxos/peer-tls
+              readOnly: true
+            - name: auth
+              mountPath: /etc/paxos/auth
+              readOnly: true
       volumes:
         - name: tmp
           emptyDir: {}
+        - name: peer-tls
+          secret:
+            secretName: "paxos-peer-tls"
+            defaultMode: 0440
+        - name: auth
+          secret:
+            secretName: "paxos-root"
+            defaultMode: 0440
+            items:
+              - {key: "password", path: password}
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim

@@ -43,9 +43,16 @@ tls:
   secretName: ""
   # Requires clients to present a certificate from that CA.
   clientCertificates: false
+  # Whether members use TLS between them even without `secretName`. Their certificate is then in the
+  # Secret NAME-peer-tls, which Helm generates if it is missing. By default, a new release follows
+  # auth.enabled, and an upgrade keeps what the release has.
+  peers: null
 
 auth:
-  # A Secret with the password of `root`. It enables authentication.
+  # Clients must log in. With false, a new release has no password and no TLS between its members.
+  enabled: true
+  # A Secret with the password of `root`. The default is NAME-root, which `helm install` generates
+  # if it is missing. Helm never changes or deletes a generated Secret.
   secretName: ""
   secretKey: password
 
@@ -71,8 +78,12 @@ monitoring:
 
 networkPolicy:
   enabled: true
-  # Who may reach the client port, as in a NetworkPolicy's `from`. The default is everybody.
+  # Who may reach the client port, as in a NetworkPolicy's `from`. The default is every pod of the
+  # release's namespace.
   clients: []
+  # The same for the metrics port. With monitoring.serviceMonitor, the default also admits the
+  # Prometheus pods of every namespace.
+  metrics: []
 
 # `required` keeps two members off one host, so it needs as many hosts as members.
 antiAffinity: preferred

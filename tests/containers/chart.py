@@ -20,7 +20,7 @@ sys.path += [str(Path(__file__).resolve().parents[2] / it) for it in ("tests", "
 
 import cases
 import images
-from launcher import ROOT, Processes, Wrong, expect, same
+from launcher import ROOT, Processes, Wrong, expect, request, same
 from page import follow_page
 from writers import Writers, status, until_quota_is
 
@@ -28,6 +28,8 @@ CHART = ROOT / "packaging/helm"
 # The script calls itself with this variable, inside the Kubernetes cluster.
 INSIDE = "PAXOS_CHART_TEST_INSIDE"
 PREVIOUS_TAG = "previous"
+# The writers do not log in. The members use TLS between them, as they do by default.
+OPEN = "--set=auth.enabled=false,tls.peers=true"
 
 
 class Release:
@@ -65,21 +67,73 @@ class Release:
         self.kubectl("wait", "pod/paxos-2", "--for=delete", "--timeout=2m")
         self.kubectl("delete", "pvc/data-paxos-0", "pvc/data-paxos-1", "pod/paxos-0", "pod/paxos-1")
 
+    def secrets(self) -> str:
+        return self.kubectl("get", "secret/paxos-root", "secret/paxos-peer-tls", "--output=jsonpath={.items[*].data}")
+
+    def expect_closed(self) -> None:
+        for address in self.addresses:
+            same(request(address, "GET", "/backup?format=2")[0], 401, f"the answer of {address} without a login")
+
     def versions(self) -> set[str]:
         return {status(address)["version"] for address in self.addresses}
 
 
+def closed_by_default(release: Release, writers: Writers) -> None:
+    """The writers have no password, and try from before the first start."""
+    release.install("--set=bootstrap=true,backup.schedule=@yearly", "--wait")
+    secrets = release.secrets()
+    release.kv("put", "greeting", "hello")
+    release.expect_closed()
+    release.helm("test", "paxos")
+    release.kubectl("create", "job", "backup-now", "--from=cronjob/paxos-backup")
+    release.kubectl("wait", "job/backup-now", "--for=condition=complete", "--timeout=2m")
+
+    release.kv("member", "add", f"paxos-3.paxos-peers.{release.namespace}.svc:2380")
+    release.helm("upgrade", "paxos", CHART, "--set=replicas=4", "--wait")
+    same(release.kubectl("exec", "paxos-3", "--", "paxos-kv", "get", "--raw", "greeting"), "hello", "the value")
+    release.helm("upgrade", "paxos", CHART, "--set=replicas=4,networkPolicy.enabled=false", "--wait")
+    release.helm("rollback", "paxos", "2", "--wait")
+    release.helm("uninstall", "paxos", "--wait", "--cascade=foreground")
+    release.install("--set=replicas=4", "--wait")
+    same(release.kv("get", "--raw", "greeting"), "hello", "the value after the reinstallation")
+    expect(release.secrets() == secrets, "a Secret has changed")
+    release.expect_closed()
+    same(writers.written, {}, "the writes without a login")
+
+
+def open_cluster_is_closed(release: Release, writers: Writers) -> None:
+    """It gets its password by an upgrade, and TLS between its members by a reinstallation."""
+
+    def peer_scheme() -> str:
+        urls = release.kubectl("get", "configmap/paxos", "--output=jsonpath={.data.ETCD_LISTEN_PEER_URLS}")
+        return urls.partition(":")[0]
+
+    release.install("--set=bootstrap=true,auth.enabled=false", "--wait")
+    writers.check(release.addresses)
+    release.helm("upgrade", "paxos", CHART, "--reset-values", fails="create secret generic paxos-root")
+    release.kubectl("create", "secret", "generic", "paxos-root", "--from-literal=password=chosen")
+    release.helm("upgrade", "paxos", CHART, "--reset-values", "--wait")
+    release.expect_closed()
+    same(peer_scheme(), "http", "the peers' scheme after the upgrade")
+
+    release.helm("uninstall", "paxos", "--wait", "--cascade=foreground")
+    release.install("--wait")
+    same(peer_scheme(), "https", "the peers' scheme after the reinstallation")
+    lost = set(writers.written) - set(release.kv("keys").split())
+    expect(not lost, f"{len(lost)} acknowledged writes are lost")
+
+
 def no_bootstrap_by_default(release: Release, writers: Writers) -> None:
-    release.install()
+    release.install(OPEN)
     release.until_logged(0, "cannot join the cluster yet")
-    release.helm("upgrade", "paxos", CHART, "--set=bootstrap=true")
+    release.helm("upgrade", "paxos", CHART, OPEN, "--set=bootstrap=true")
     release.kubectl("delete", "pod", "--all", "--grace-period=1")
     release.until_logged(0, "cannot join the cluster yet")
     writers.expect_no_writes()
 
 
 def upgrade_and_rollback(release: Release, writers: Writers) -> None:
-    release.install("--set=bootstrap=true", f"--set=image.tag={PREVIOUS_TAG}", "--wait")
+    release.install(OPEN, "--set=bootstrap=true", f"--set=image.tag={PREVIOUS_TAG}", "--wait")
     writers.until_served(release.addresses)
     started = time.monotonic()
     previous = release.versions()
@@ -96,7 +150,7 @@ def upgrade_and_rollback(release: Release, writers: Writers) -> None:
 def two_lost_volumes(release: Release, writers: Writers) -> None:
     """The third member is down, so nobody can tell the two that they had data."""
     # Without --wait, the chart's own job must wait for the cluster.
-    release.install("--set=bootstrap=true")
+    release.install(OPEN, "--set=bootstrap=true")
     writers.check(release.addresses)
     release.lose_two_volumes_without_third_member()
     release.until_logged(0, "cannot join the cluster yet")
@@ -104,12 +158,12 @@ def two_lost_volumes(release: Release, writers: Writers) -> None:
     writers.expect_no_writes()
     release.helm("uninstall", "paxos", "--wait")
     release.kubectl("delete", "pvc/data-paxos-0", "pvc/data-paxos-1")
-    release.install("--set=bootstrap=true", fails="data-paxos-2 is left from an earlier installation")
+    release.install(OPEN, "--set=bootstrap=true", fails="data-paxos-2 is left from an earlier installation")
 
 
 def interrupted_install(release: Release, writers: Writers) -> None:
     """It leaves the permission to bootstrap behind. Then two volumes are lost, as above."""
-    release.install("--set=bootstrap=true", "--wait", "--timeout=1s", fails="INSTALLATION FAILED")
+    release.install(OPEN, "--set=bootstrap=true", "--wait", "--timeout=1s", fails="INSTALLATION FAILED")
     writers.check(release.addresses)
     release.kubectl("get", "configmap/paxos-bootstrap")
     release.lose_two_volumes_without_third_member()
@@ -122,11 +176,11 @@ def interrupted_install(release: Release, writers: Writers) -> None:
 
 
 def new_addresses(release: Release, writers: Writers) -> None:
-    release.install("--set=bootstrap=true", "--wait")
+    release.install(OPEN, "--set=bootstrap=true", "--wait")
     writers.check(release.addresses)
-    release.helm("upgrade", "paxos", CHART, "--set=tls.secretName=any", fails="cannot turn TLS on or off")
+    release.helm("upgrade", "paxos", CHART, OPEN, "--set=tls.secretName=any", fails="cannot turn TLS on or off")
     release.helm("uninstall", "paxos", "--wait")
-    release.install("--wait")
+    release.install(OPEN, "--wait")
     writers.check(release.addresses)
 
 
@@ -136,7 +190,7 @@ def evictions(release: Release, writers: Writers) -> None:
         path = f"/api/v1/namespaces/{release.namespace}/pods/{pod}/eviction"
         release.kubectl("create", "--raw", path, "--filename=-", stdin=eviction, fails=fails)
 
-    release.install("--set=bootstrap=true", "--wait")
+    release.install(OPEN, "--set=bootstrap=true", "--wait")
     release.kubectl("wait", "pdb/paxos", "--for=jsonpath={.status.disruptionsAllowed}=1", "--timeout=2m")
     evict("paxos-0")
     evict("paxos-1", fails="disruption budget")
@@ -144,7 +198,7 @@ def evictions(release: Release, writers: Writers) -> None:
 
 
 def resized_pod(release: Release, writers: Writers) -> None:
-    release.install("--set=bootstrap=true", "--wait")
+    release.install(OPEN, "--set=bootstrap=true", "--wait")
     resources = {"limits": {"memory": "2Gi"}}
     patch = json.dumps({"spec": {"containers": [{"name": "paxos", "resources": resources}]}})
     release.kubectl("patch", "pod/paxos-0", "--subresource=resize", "--patch", patch)
@@ -182,8 +236,8 @@ def run_page() -> None:
 
 
 FAULTS = [
-    no_bootstrap_by_default, upgrade_and_rollback, two_lost_volumes, interrupted_install, new_addresses, evictions,
-    resized_pod, all_options,
+    closed_by_default, open_cluster_is_closed, no_bootstrap_by_default, upgrade_and_rollback, two_lost_volumes,
+    interrupted_install, new_addresses, evictions, resized_pod, all_options,
 ]
 
 

@@ -23,8 +23,63 @@ app.kubernetes.io/component: member
 app.kubernetes.io/component: job
 {{- end -}}
 
-{{- define "paxos.scheme" -}}
+{{/*
+Not empty if Helm talks to a cluster. Under `helm template`, `lookup` returns an empty map, and not
+even an empty list.
+*/}}
+{{- define "paxos.seesCluster" -}}
+{{- $namespace := .Release.Namespace -}}
+{{- if lookup "v1" "ConfigMap" $namespace (include "paxos.name" .) -}}
+true
+{{- else if lookup "v1" "PersistentVolumeClaim" $namespace "" -}}
+true
+{{- end -}}
+{{- end -}}
+
+{{/* The name of a member's volume claim, if one exists. */}}
+{{- define "paxos.existingClaim" -}}
+{{- $pattern := printf "^data-%s-[0-9]+$" (include "paxos.name" .) -}}
+{{- $found := "" -}}
+{{- range (lookup "v1" "PersistentVolumeClaim" .Release.Namespace "").items -}}
+{{- if regexMatch $pattern .metadata.name }}{{ $found = .metadata.name }}{{ end -}}
+{{- end -}}
+{{- $found -}}
+{{- end -}}
+
+{{/*
+The Secret with the password of `root`, or nothing if the user has opted out. Only `false` opts out:
+with --reuse-values, the values of an older chart have no auth.enabled.
+*/}}
+{{- define "paxos.rootSecret" -}}
+{{- if ne (toString .Values.auth.enabled) "false" -}}
+{{ .Values.auth.secretName | default (printf "%s-root" (include "paxos.name" .)) }}
+{{- end -}}
+{{- end -}}
+
+{{- define "paxos.clientScheme" -}}
 {{ if .Values.tls.secretName }}https{{ else }}http{{ end }}
+{{- end -}}
+
+{{/* The scheme of the peer URLs of the installed release, if there is one. */}}
+{{- define "paxos.installedPeerScheme" -}}
+{{- dig "data" "ETCD_LISTEN_PEER_URLS" "" (lookup "v1" "ConfigMap" .Release.Namespace (include "paxos.name" .)) | splitList ":" | first -}}
+{{- end -}}
+
+{{- define "paxos.peerScheme" -}}
+{{- if .Values.tls.secretName -}}
+https
+{{- else if kindIs "bool" .Values.tls.peers -}}
+{{ ternary "https" "http" .Values.tls.peers }}
+{{- else -}}
+{{ include "paxos.installedPeerScheme" . | default (ternary "http" "https" (empty (include "paxos.rootSecret" .))) }}
+{{- end -}}
+{{- end -}}
+
+{{/* The Secret with the members' certificate, if it serves only for the connections between them. */}}
+{{- define "paxos.peerSecret" -}}
+{{- if and (eq (include "paxos.peerScheme" .) "https") (not .Values.tls.secretName) -}}
+{{ include "paxos.name" . }}-peer-tls
+{{- end -}}
 {{- end -}}
 
 {{/* The pods' domain. Kubernetes expands the variable, so the manifest fits any namespace. */}}
@@ -80,7 +135,7 @@ securityContext:
 {{- $endpoints := list }}
 {{- range $index := until (int .Values.replicas) }}
 {{- $host := printf "%s-%d.%s" (include "paxos.name" $) $index (include "paxos.domain" $) }}
-{{- $endpoints = append $endpoints (printf "%s://%s:2379" (include "paxos.scheme" $) $host) }}
+{{- $endpoints = append $endpoints (printf "%s://%s:2379" (include "paxos.clientScheme" $) $host) }}
 {{- end }}
 - name: PAXOS_ENDPOINTS
   value: {{ join "," $endpoints }}
@@ -94,13 +149,13 @@ securityContext:
 - name: PAXOS_CERT_KEY
   value: /etc/paxos/tls/tls.key
 {{- end }}
-{{- if .Values.auth.secretName }}
+{{- if include "paxos.rootSecret" . }}
 - name: PAXOS_USER
   value: root
 - name: PAXOS_PASSWORD
   valueFrom:
     secretKeyRef:
-      name: {{ .Values.auth.secretName | quote }}
+      name: {{ include "paxos.rootSecret" . | quote }}
       key: {{ .Values.auth.secretKey | quote }}
 {{- end }}
 {{- end -}}

@@ -1,9 +1,12 @@
 {{- $name := include "paxos.name" . }}
-{{- $scheme := include "paxos.scheme" . }}
+{{- $clientScheme := include "paxos.clientScheme" . }}
+{{- $peerScheme := include "paxos.peerScheme" . }}
+{{- $rootSecret := include "paxos.rootSecret" . }}
+{{- $peerSecret := include "paxos.peerSecret" . }}
 {{- $domain := include "paxos.domain" . }}
 {{- $members := list }}
 {{- range $index := until (int .Values.replicas) }}
-{{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name $index $scheme $name $index $domain) }}
+{{- $members = append $members (printf "%s-%d=%s://%s-%d.%s:2380" $name $index $peerScheme $name $index $domain) }}
 {{- end -}}
 apiVersion: v1
 kind: ConfigMap
@@ -12,8 +15,8 @@ metadata:
   labels:
     {{- include "paxos.labels" . | nindent 4 }}
 data:
-  ETCD_LISTEN_PEER_URLS: {{ $scheme }}://0.0.0.0:2380
-  ETCD_LISTEN_CLIENT_URLS: {{ $scheme }}://0.0.0.0:2379
+  ETCD_LISTEN_PEER_URLS: {{ $peerScheme }}://0.0.0.0:2380
+  ETCD_LISTEN_CLIENT_URLS: {{ $clientScheme }}://0.0.0.0:2379
   ETCD_LISTEN_METRICS_URLS: http://0.0.0.0:2381
   # A member with an empty volume can only join. The ConfigMap {{ $name }}-bootstrap overrides this.
   ETCD_INITIAL_CLUSTER_STATE: existing
@@ -86,20 +89,23 @@ spec:
             - name: ETCD_INITIAL_CLUSTER
               value: {{ join "," $members }}
             - name: ETCD_INITIAL_ADVERTISE_PEER_URLS
-              value: {{ $scheme }}://$(ETCD_NAME).{{ $domain }}:2380
+              value: {{ $peerScheme }}://$(ETCD_NAME).{{ $domain }}:2380
             - name: ETCD_ADVERTISE_CLIENT_URLS
-              value: {{ $scheme }}://$(ETCD_NAME).{{ $domain }}:2379
+              value: {{ $clientScheme }}://$(ETCD_NAME).{{ $domain }}:2379
             {{- if .Values.tls.secretName }}
             - name: ETCD_CERT_FILE
               value: /etc/paxos/tls/tls.crt
             - name: ETCD_KEY_FILE
               value: /etc/paxos/tls/tls.key
+            {{- end }}
+            {{- if eq $peerScheme "https" }}
+            {{- $folder := ternary "tls" "peer-tls" (empty $peerSecret) }}
             - name: ETCD_PEER_CERT_FILE
-              value: /etc/paxos/tls/tls.crt
+              value: /etc/paxos/{{ $folder }}/tls.crt
             - name: ETCD_PEER_KEY_FILE
-              value: /etc/paxos/tls/tls.key
+              value: /etc/paxos/{{ $folder }}/tls.key
             - name: ETCD_PEER_TRUSTED_CA_FILE
-              value: /etc/paxos/tls/ca.crt
+              value: /etc/paxos/{{ $folder }}/ca.crt
             - name: ETCD_PEER_CLIENT_CERT_AUTH
               value: "true"
             {{- end }}
@@ -109,7 +115,7 @@ spec:
             - name: ETCD_CLIENT_CERT_AUTH
               value: "true"
             {{- end }}
-            {{- if .Values.auth.secretName }}
+            {{- if $rootSecret }}
             - name: ETCD_INITIAL_ROOT_PASSWORD_FILE
               value: /etc/paxos/auth/password
             {{- end }}
@@ -138,17 +144,28 @@ spec:
             - name: data
               mountPath: /var/lib/etcd
             {{- include "paxos.clientMounts" . | nindent 12 }}
-            {{- if .Values.auth.secretName }}
+            {{- if $peerSecret }}
+            - name: peer-tls
+              mountPath: /etc/paxos/peer-tls
+              readOnly: true
+            {{- end }}
+            {{- if $rootSecret }}
             - name: auth
               mountPath: /etc/paxos/auth
               readOnly: true
             {{- end }}
       volumes:
         {{- include "paxos.clientVolumes" . | nindent 8 }}
-        {{- if .Values.auth.secretName }}
+        {{- if $peerSecret }}
+        - name: peer-tls
+          secret:
+            secretName: {{ $peerSecret | quote }}
+            defaultMode: 0440
+        {{- end }}
+        {{- if $rootSecret }}
         - name: auth
           secret:
-            secretName: {{ .Values.auth.secretName | quote }}
+            secretName: {{ $rootSecret | quote }}
             defaultMode: 0440
             items:
               - {key: {{ .Values.auth.secretKey | quote }}, path: password}
