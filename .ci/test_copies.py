@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -27,6 +28,22 @@ class Copies(unittest.TestCase):
         for step in "true", "git init -q; touch deleted.md; git add .; rm deleted.md":
             self.assertEqual(shell(f"{step}; bash .ci/files '*.md'"), "a b.md\0")
             self.assertRaises(subprocess.CalledProcessError, shell, "bash .ci/files '*.none' 2>&1")
+
+    def test_the_secrets_and_backups_that_the_manual_makes_are_ignored(self) -> None:
+        pages = "\n".join(page.read_text() for page in [ROOT / "README.md", *ROOT.glob("docs/**/*.md")])
+        commands = "\n".join(re.findall(r"(?s)```(?:bash|console)\n(.*?)```", pages))
+        writes = r"(?:backup|save|-keyout|tee|>|mv \S+\.part|--data-dir) +(\w[\w/.-]*\.[a-z]+)\b"
+        harmless = (".json", ".txt")
+        made = {file for file in re.findall(writes, commands) if not file.endswith(harmless)}
+        self.assertLessEqual({"store.ndjson", "ca.key", "shop.token"}, made)
+        made |= {".env", "tls/node0.key", "backups/any", "traces/any"}
+        ignored = shell(f"git init -q; git check-ignore {' '.join(made)}")
+        self.assertEqual(set(ignored.split()), made)
+
+    def test_the_manual_redirects_a_backup_only_into_a_private_file(self) -> None:
+        for page in ROOT.glob("docs/operate/**/*.md"):
+            for line in re.findall(r".*kv backup (?:.* )?- .*>.*", page.read_text()):
+                self.assertIn("umask 077", line, page)
 
     def test_lost_executable_bits_are_restored(self) -> None:
         Path(".ci/suites.toml").write_text('a = { tier = "landing", about = "", run = [".ci/files"] }')
