@@ -63,9 +63,11 @@ class Release:
         self.processes.until(f"paxos-{pod} logs {text!r}", lambda: text in self.kubectl("logs", f"paxos-{pod}"), 180)
 
     def lose_two_volumes_without_third_member(self) -> None:
+        # All stop first. Otherwise a member that still has its volume may fence an empty one.
+        self.kubectl("scale", "statefulset/paxos", "--replicas=0")
+        self.kubectl("wait", "pod/paxos-0", "pod/paxos-1", "pod/paxos-2", "--for=delete", "--timeout=2m")
+        self.kubectl("delete", "pvc/data-paxos-0", "pvc/data-paxos-1")
         self.kubectl("scale", "statefulset/paxos", "--replicas=2")
-        self.kubectl("wait", "pod/paxos-2", "--for=delete", "--timeout=2m")
-        self.kubectl("delete", "pvc/data-paxos-0", "pvc/data-paxos-1", "pod/paxos-0", "pod/paxos-1")
 
     def secrets(self) -> str:
         return self.kubectl("get", "secret/paxos-root", "secret/paxos-peer-tls", "--output=jsonpath={.items[*].data}")
@@ -167,10 +169,10 @@ def interrupted_install(release: Release, writers: Writers) -> None:
     writers.check(release.addresses)
     release.kubectl("get", "configmap/paxos-bootstrap")
     release.lose_two_volumes_without_third_member()
-    release.until_logged(0, "the bootstrap waits until every initial member answers")
+    release.until_logged(0, "has an empty data directory, and waits for")
     writers.expect_no_writes()
     release.kubectl("scale", "statefulset/paxos", "--replicas=3")
-    release.until_logged(0, "has already been bootstrapped")
+    release.until_logged(0, "ID mismatch: the member has another data directory")
     release.helm("uninstall", "paxos", "--wait")
     release.kubectl("get", "configmap/paxos-bootstrap", fails="not found")
 
