@@ -60,12 +60,13 @@ fn a_ballot_is_accepted_only_from_its_owner() {
     }
 }
 
-/// Delivers `message` to node 0. Returns whether its state is unchanged, and it has sent nothing
-/// except a `Fetch` to the sender.
+/// Delivers `message` to node 0. Returns whether it has at most sent a `Fetch` to the sender, and
+/// noted that.
 fn causes_at_most_a_fetch(cluster: &mut Cluster, src: usize, message: Msg) -> bool {
     let before = cluster.nodes[0].clone();
     let outputs = cluster.deliver(src, 0, message);
     let fetches = cluster.take_messages(|_| true).iter().all(|sent| sent.dst == src && sent.msg == fetch(0));
+    cluster.nodes[0].fetching = before.fetching;
     cluster.nodes[0] == before && outputs.saves == 0 && fetches
 }
 

@@ -82,11 +82,11 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
         String::new()
     }
 
-    /// Whether the search may remove `message` from the network when its delivery to `receiver` has
-    /// no effect. `by_kind` is the default answer, which
+    /// Whether the search may remove `message`, which `src` has sent, from the network when its
+    /// delivery to `receiver` has no effect. `by_kind` is the default answer, which
     /// [`Settings::reducible`](crate::Settings::reducible) gave by looking at the message alone.
     #[doc(hidden)]
-    fn may_remove(&self, receiver: &Local<A>, message: &A::Msg, by_kind: bool) -> bool {
+    fn may_remove(&self, src: Id, receiver: &Local<A>, message: &A::Msg, by_kind: bool) -> bool {
         by_kind
     }
 

@@ -161,7 +161,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
         let is_quiet = |step: &NodeLocalStep| {
             (step.next, step.breaks) == (step.local, 0)
                 && step.panicked.is_none()
-                && self.ghost.may_remove(self.local_state(step.local), &envelope.msg, envelope.reducible)
+                && self.ghost.may_remove(envelope.src, self.local_state(step.local), &envelope.msg, envelope.reducible)
                 && self.distinct_variants(step).is_empty()
         };
         if !is_quiet(now) {

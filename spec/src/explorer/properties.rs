@@ -38,6 +38,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
             "Each slot is decided by the members that the log names for it, and a learner votes only once it has \
              caught up."
         }
+        "unlisted-gets-nothing" => "A node that the log does not list gets no data, and has no operation accepted.",
         "no-panic" => "The code of a node never panics.",
         "dead-stays-dead" => "A message that the checker drops as useless could have had no effect later either.",
         "beginning" => "The script that sets up this scope can be played to its end.",

@@ -15,7 +15,7 @@ type Applies = fn(&Seen<'_, Mvcc>) -> bool;
 
 /// Returns the rules about single steps, each with a test for whether it applies to a step. Scopes
 /// check the same rules.
-pub(super) fn of_steps() -> [(Rule, Applies); 12] {
+pub(super) fn of_steps() -> [(Rule, Applies); 13] {
     let answers: Applies = |seen| seen.sends.iter().any(|(_, message)| matches!(message, Reply { .. }));
     [
         (Rule::PromisesKept, |seen| seen.after.durable.promised.round > 0),
@@ -28,6 +28,7 @@ pub(super) fn of_steps() -> [(Rule, Applies); 12] {
         (Rule::RefinesSpec, |_| true),
         (Rule::SameAnswerAgain, |seen| matches!(seen.delivered(), Some((_, Prepare { .. } | Accept { .. })))),
         (Rule::SentOnce, |seen| !seen.sends.is_empty()),
+        (Rule::UnlistedGetsNothing, |seen| !seen.sends.is_empty()),
         (Rule::LevelIsSupported, |seen| seen.after.executor.settings.is_some()),
         (Rule::Members, |seen| seen.after.executor.settings.iter().any(|it| it.configurations.latest().0 > 0)),
     ]

@@ -133,7 +133,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         sentence: "While members change, each slot uses those that the log defines.",
         property: "members",
         event: "a leader proposes after a change of members",
-        supporting: &["successors-have-all", "settings-as-specified", "roles-as-specified"],
+        supporting: &["unlisted-gets-nothing", "successors-have-all", "settings-as-specified", "roles-as-specified"],
     },
     Guarantee {
         topic: "upgrades",

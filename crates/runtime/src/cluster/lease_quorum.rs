@@ -126,6 +126,7 @@ impl LeaseQuorum {
 
     fn handle_message(self: &Arc<Self>, node: &NodeHandle<Mvcc>, peer: Id, message: LeaseMessage) {
         match message {
+            LeaseMessage::Question { .. } if !node.is_listed(peer) => count_dropped("unlisted"),
             LeaseMessage::Question { ticket, question } => {
                 let reverse = node.lease_channels.clone();
                 let reply = move |answer| {

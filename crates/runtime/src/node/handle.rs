@@ -333,6 +333,12 @@ impl<M: Hosted> NodeHandle<M> {
         self.common.clone()
     }
 
+    /// Whether the applied log lists `peer` as a member. The replica ignores the requests of other
+    /// nodes, and so must whatever answers a peer without it.
+    pub(crate) fn is_listed(&self, peer: Id) -> bool {
+        self.common.borrow().settings.as_ref().is_some_and(|settings| settings.configurations.lists(peer))
+    }
+
     /// Subscribes to the [`Hosted::permissions`] of the applied state. The value is `None` until
     /// the replica has started.
     ///

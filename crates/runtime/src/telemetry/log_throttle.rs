@@ -126,6 +126,7 @@ impl DisconnectReasons {
 /// The values of the label `reason` of the metric `paxos_dropped_total`, each with its meaning. A
 /// reason that is missing from this table is still counted, but is not documented.
 pub const DROP_REASONS: &[(&str, &str)] = &[
+    ("unlisted", "the sender is not a member, as far as this node has applied the log"),
     ("not_connected", "the peer was unreachable, and the messages queued for it had expired"),
     ("unreachable", "the system could not send a datagram to the peer"),
     ("queue_full", "the send queue of a slow peer is full"),

@@ -229,12 +229,13 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the flow control limits for handling the next message or timer. These are the limits
     /// that the node has supplied, if any. Otherwise they are defaults that assume that all peers
-    /// are reachable, or `None` if the mode disables flow control.
+    /// are reachable, or `None` if the mode disables flow control. The route never leads to a node
+    /// that the log does not list.
     #[doc(hidden)]
     pub fn send_limits(&self, id: Id, state: &State<S>) -> Option<SendLimits> {
-        self.measured
-            .flow
-            .or_else(|| self.mode.controls_flow.then(|| self.send_limits_for_reachable_peers(id, state, &|_| true)))
+        let defaults = || self.mode.controls_flow.then(|| self.send_limits_for_reachable_peers(id, state, &|_| true));
+        let limits = self.measured.flow.or_else(defaults)?;
+        Some(SendLimits { route: limits.route.filter(|peer| self.lists(state, *peer)), ..limits })
     }
 
     /// Returns flow control settings that let node `id` resend at once, without waiting for a retry

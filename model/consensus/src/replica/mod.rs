@@ -77,7 +77,6 @@ use configuration::{Configuration, Configurations};
 use durable::Durable;
 use executor::Executor;
 use leader::Leader;
-use membership::joining;
 use message::{Message, MessageOf};
 use proposer::Proposer;
 use serde::{Deserialize, Serialize};
@@ -360,16 +359,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Returns whether a message passes the following checks. A message that fails one is dropped.
     ///
     /// - This replica supports the feature level (protocol version) that the message needs.
-    /// - The sender may be a member, as far as this replica can tell. For pre-votes and messages of
-    ///   phases 1 and 2, the sender must also be a possible voter. From a non-member, only the
-    ///   entries and snapshot chunks that may raise this replica above feature level 0 are
-    ///   accepted.
+    /// - The log lists the sender: see `membership/unlisted.rs`. For pre-votes and messages of
+    ///   phases 1 and 2, the sender must also be a possible voter.
     /// - The ballot in a leader's or candidate's message belongs to the sender.
     /// - The round of that ballot, and the slot of a snapshot, are below [`NUMBER_MAX`].
     ///
-    /// `Request`, `HandOver` and `Forward` are accepted from any sender. The operations in a
-    /// `Forward` come from clients anyway, and each is validated when it is applied. Keeping out
-    /// nodes that do not belong to the cluster is left to the transport.
+    /// `Request` and `HandOver` come from this node's own clients, and never from another node.
     fn is_message_acceptable(&self, src: Id, message: &MessageOf<S>) -> bool {
         if self.needs_unsupported_level(message) {
             CoveragePoint::LevelUnknown.hit();
@@ -378,12 +373,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let is_in_range = |ballot: &Ballot| ballot.round < NUMBER_MAX;
         let is_owned_by_sender = |ballot: &Ballot| is_in_range(ballot) && ballot.node == src;
         match message {
-            Message::Request { .. } | Message::Forward { .. } => true,
-            Message::HandOver { .. } => true,
+            Message::Request { .. } | Message::HandOver { .. } => true,
             Message::Part { slot, .. } if *slot >= NUMBER_MAX => false,
-            _ if !self.may_be_member(src) => {
+            _ if !self.is_listed(src) => {
                 CoveragePoint::NotAMember.hit();
-                joining::may_carry_cluster_settings::<S>(message)
+                self.may_list_sender(message)
             }
             Message::PreVote { ballot, promised } => {
                 self.may_be_voter(src) && is_owned_by_sender(ballot) && is_in_range(promised)
@@ -394,9 +388,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Message::Heartbeat { ballot, .. } => is_owned_by_sender(ballot),
             Message::AskLevel { ballot } | Message::TakeOver { ballot, .. } => is_owned_by_sender(ballot),
             Message::Compare { .. } | Message::Compared { .. } => true,
+            Message::ReadSlot { read, .. } => self.is_listed(read.origin),
             Message::Reply { .. }
+            | Message::Forward { .. }
             | Message::ReadIndex { .. }
-            | Message::ReadSlot { .. }
             | Message::HeartbeatAck { .. }
             | Message::KnownLevel { .. }
             | Message::Fetch { .. }
@@ -437,6 +432,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             Message::Compare { slot, after, agreed } => self.on_compare(src, slot, after, agreed),
             Message::Compared { slot, after, digest } => self.on_compared(src, slot, after, digest),
         }
+        self.stop_following_unlisted_leader();
     }
 
     fn on_timer(&mut self, timer: &Timer) {

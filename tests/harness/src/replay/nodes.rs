@@ -154,7 +154,10 @@ impl Nodes {
                 }
                 let bytes = codec::encode(msg).ok_or("a message is too large to be sent")?;
                 let msg = codec::decode(&bytes).ok_or_else(|| format!("the codec rejects {msg:?}"))?;
-                node.driver.take_message(*src, msg, now);
+                // As in the check, a client's `Forward` counts as the node's own.
+                let is_client = usize::from(*src) >= self.settings.configuration.members.len();
+                let src = if is_client && matches!(msg, Message::Forward { .. }) { id } else { *src };
+                node.driver.take_message(src, msg, now);
             }
         }
         let saves = node.run_commits(now)?;

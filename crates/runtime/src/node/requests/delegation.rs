@@ -100,6 +100,7 @@ impl<M: Hosted> NodeHandle<M> {
     /// submit the renewal here, or the outcome of a renewal that this node has delegated.
     pub(crate) fn handle_delegation_message(&self, src: Id, delegation: DelegationMessage<M::Command, M::Reply>) {
         match delegation {
+            DelegationMessage::Request { .. } if !self.is_listed(src) => count_dropped("unlisted"),
             DelegationMessage::Request { ticket, session, command } => {
                 self.submit_delegated_request(src, ticket, Request::Write { session, act: Act::Apply(command) });
             }

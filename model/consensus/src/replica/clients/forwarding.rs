@@ -81,8 +81,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         let leads = matches!(self.state.role, Role::Leading(_));
         let mut peers = self.members();
-        // Include the leader explicitly: this replica may not have applied the entry that made the
-        // leader a member.
+        // Include the leader explicitly: a replica that joins knows no members yet.
         peers.extend(self.state.following.map(|leader| leader.node));
         peers.remove(&self.id);
         if !leads && peers.is_empty() {

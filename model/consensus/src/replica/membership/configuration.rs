@@ -119,6 +119,11 @@ impl Configurations {
         (*from, configuration)
     }
 
+    /// Whether `node` is a member, or was one before the latest change.
+    pub fn lists(&self, node: Id) -> bool {
+        self.from.values().any(|configuration| configuration.members.contains_key(&node))
+    }
+
     /// Iterates over the configurations in order, each with the slot at which it takes effect.
     pub fn iter(&self) -> impl Iterator<Item = (Slot, &Configuration)> {
         self.from.iter().map(|(from, configuration)| (*from, configuration))

@@ -10,9 +10,8 @@
 //!   settings.
 //! - A replica at level 0 may have missed that the level was raised, or may have forgotten it in a
 //!   crash. The only other voters that are left may then be nodes that its file does not list as
-//!   voters. The replica promises those nodes nothing, but asks them for the log. It accepts from
-//!   them only the entries or snapshot that bring it to level 1, and knows the members from then
-//!   on.
+//!   voters. The replica asks those nodes for the log (`unlisted.rs`). It accepts from them only
+//!   the entries or snapshot that bring it to level 1, and knows the members from then on.
 
 use super::level::raises_level_beyond_supported;
 use crate::machine::StateMachine;
@@ -57,18 +56,5 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let snapshot = &self.state.durable.snapshot;
         let has_settings = snapshot.applied > 0 && snapshot.settings.is_some();
         if !has_settings && self.joined_after_bootstrap(dst) { &self.state.executor } else { snapshot }
-    }
-
-    /// Asks `src`, a leader or candidate, for the log. Does so only if this replica has no leader,
-    /// and its configuration file does not list `src` as a voter.
-    ///
-    /// The fetch is not recorded in `fetching`, so that a node which never answers cannot block
-    /// fetches from other nodes.
-    pub(crate) fn fetch_log_from_unlisted_voter(&mut self, src: Id, message: &MessageOf<S>) {
-        let is_from_leader_or_candidate =
-            matches!(message, Message::PreVote { .. } | Message::Prepare { .. } | Message::Heartbeat { .. });
-        if is_from_leader_or_candidate && !self.may_be_voter(src) && self.state.following.is_none() {
-            self.send_fetch(src);
-        }
     }
 }

@@ -129,24 +129,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.state.durable.promised > Ballot::default() && effective_from > 0 && latest.members.contains_key(&self.id)
     }
 
-    /// Whether to accept messages from `node` as coming from a member.
-    ///
-    /// At feature level 0 the membership is fixed, so `node` must be in the configuration file. The
-    /// exception is a replica that is joining and knows no members yet: it accepts every node.
-    ///
-    /// From level 1 on the membership can change, and every node is accepted: this replica may lack
-    /// the entry that added the node, and a removed node must be able to learn of its removal.
-    pub(crate) fn may_be_member(&self, node: Id) -> bool {
-        let file = &self.replica.configurations.at(0).members;
-        self.state.executor.level() > 0 || file.is_empty() || file.contains_key(&node)
-    }
-
     /// Whether to accept that `node` votes or leads. At feature level 0, the configuration file has
-    /// to list `node` as a voter, unless the file lists no members. From level 1 on the result is
-    /// always true, because this replica may lack the entry that promoted `node`.
+    /// to list `node` as a voter, unless the file lists no members. From level 1 on every member is
+    /// accepted, because this replica may lack the entry that promoted `node`.
     pub(crate) fn may_be_voter(&self, node: Id) -> bool {
         let file = self.replica.configurations.at(0);
-        self.state.executor.level() > 0 || file.members.is_empty() || file.is_voter(node)
+        self.is_listed(node) && (self.state.executor.level() > 0 || file.members.is_empty() || file.is_voter(node))
     }
 
     /// Whether `node` was removed, and the configuration without it has taken effect.

@@ -9,3 +9,4 @@ pub mod members;
 pub mod recovery;
 pub mod registration;
 pub mod settings;
+mod unlisted;

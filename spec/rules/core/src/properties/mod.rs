@@ -37,3 +37,4 @@ pub mod specified;
 pub mod step;
 pub mod timers;
 pub mod transition;
+pub mod unlisted;

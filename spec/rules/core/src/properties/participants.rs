@@ -96,7 +96,8 @@ pub struct ItemOf<M: Specified> {
 pub enum ClientOf<M: Specified> {
     /// A client that works through a script.
     Script(Vec<ItemOf<M>>),
-    /// A client that puts these messages into the network at the start and does nothing else.
+    /// A client that puts these messages into the network at the start and does nothing else. Its
+    /// `Forward` stands for one that a member has sent.
     Source(Vec<(Id, MsgOf<M>)>),
 }
 
@@ -197,7 +198,12 @@ impl<M: Specified> ClientOf<M> {
 #[allow(clippy::large_enum_variant, reason = "a scope has a few participants, and no state holds one")]
 pub enum ParticipantOf<M: Specified> {
     /// A replica.
-    Replica(Replica<AuditOf<M>>),
+    Replica {
+        /// The actor that nodes run.
+        replica: Replica<AuditOf<M>>,
+        /// The number of the scope's first client.
+        first_client: Id,
+    },
     /// A client.
     Client(ClientOf<M>),
 }
@@ -259,7 +265,7 @@ impl<M: Specified> Actor for ParticipantOf<M> {
 
     fn on_start(&self, id: Id, storage: &Option<Stored<AuditOf<M>>>, out: &mut Out<Self>) -> ParticipantStateOf<M> {
         match self {
-            ParticipantOf::Replica(replica) => {
+            ParticipantOf::Replica { replica, .. } => {
                 let mut inner = Out::new();
                 let state = replica.on_start(id, storage, &mut inner);
                 out.append(&mut inner);
@@ -287,7 +293,10 @@ impl<M: Specified> Actor for ParticipantOf<M> {
         out: &mut Out<Self>,
     ) {
         match (self, &**state) {
-            (ParticipantOf::Replica(replica), _) => ParticipantOf::with_replica(state, |state| {
+            (ParticipantOf::Replica { replica, first_client }, _) => ParticipantOf::with_replica(state, |state| {
+                // A replica takes operations only from members, and from itself.
+                let is_from_source = src >= *first_client && matches!(message, Message::Forward { .. });
+                let src = if is_from_source { id } else { src };
                 let mut inner = Out::new();
                 replica.on_msg(id, state, src, message, &mut inner);
                 out.append(&mut inner);
@@ -306,7 +315,7 @@ impl<M: Specified> Actor for ParticipantOf<M> {
 
     fn on_timeout(&self, id: Id, state: &mut Cow<'_, ParticipantStateOf<M>>, timer: &Timer, out: &mut Out<Self>) {
         match self {
-            ParticipantOf::Replica(replica) => ParticipantOf::with_replica(state, |state| {
+            ParticipantOf::Replica { replica, .. } => ParticipantOf::with_replica(state, |state| {
                 let mut inner = Out::new();
                 replica.on_timeout(id, state, timer, &mut inner);
                 out.append(&mut inner);
@@ -319,7 +328,7 @@ impl<M: Specified> Actor for ParticipantOf<M> {
 
     fn name(&self) -> String {
         match self {
-            ParticipantOf::Replica(_) => "node".into(),
+            ParticipantOf::Replica { .. } => "node".into(),
             ParticipantOf::Client(ClientOf::Script(_)) => "client".into(),
             ParticipantOf::Client(ClientOf::Source(_)) => "source".into(),
         }

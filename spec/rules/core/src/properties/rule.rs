@@ -107,11 +107,14 @@ pub enum Rule {
     /// its ballot when it learns of a membership change. See
     /// [`logged_settings`](super::logged_settings) and [`settings`](super::settings).
     Members,
+    /// `unlisted-gets-nothing`: a node that the applied log does not list gets no entry, snapshot
+    /// or read, and has no operation accepted. See [`unlisted`](super::unlisted).
+    UnlistedGetsNothing,
 }
 
 impl Rule {
     /// All rules, in the order of their bits.
-    pub const ALL: [Rule; 21] = [
+    pub const ALL: [Rule; 22] = [
         Rule::Agreement,
         Rule::DecidedIsChosen,
         Rule::Validity,
@@ -133,6 +136,7 @@ impl Rule {
         Rule::SentOnce,
         Rule::LevelIsSupported,
         Rule::Members,
+        Rule::UnlistedGetsNothing,
     ];
 
     /// The name of the property.
@@ -159,6 +163,7 @@ impl Rule {
             Rule::SentOnce => "sent-once",
             Rule::LevelIsSupported => "level-is-supported",
             Rule::Members => "members",
+            Rule::UnlistedGetsNothing => "unlisted-gets-nothing",
         }
     }
 
@@ -195,7 +200,7 @@ impl Rule {
                     received(|message| matches!(message, Message::Prepare { .. } | Message::Accept { .. }))
                 }
                 Rule::Snapshots => has(&seen.after.durable.snapshot) || !seen.after.serving.is_empty(),
-                Rule::SentOnce => !seen.sends.is_empty(),
+                Rule::SentOnce | Rule::UnlistedGetsNothing => !seen.sends.is_empty(),
                 Rule::LevelIsSupported => {
                     seen.after.executor.level() > seen.before.executor.level()
                         || seen.before.executor.level() == 0

@@ -13,6 +13,7 @@
 use super::judged::Judged;
 use super::seen::{Extent, Seen};
 use super::transition::stored_or_empty;
+use super::unlisted::is_left_out;
 use crate::display;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
@@ -411,7 +412,8 @@ fn fetch_not_repeated<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option
 ///
 /// From feature level 1 on, the requester may be a node that joins. It is sent a snapshot in place
 /// of slot 0: the applied state, unless the latest snapshot has the settings. Which nodes must be
-/// treated so is left to `prefix`.
+/// treated so is left to `prefix`, and a node that the log does not list to
+/// `unlisted-gets-nothing`.
 fn wrong_chunk<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let passed = match seen.delivered() {
         Some((_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. })) => *from,
@@ -422,6 +424,9 @@ fn wrong_chunk<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: &S
         return Some(format!("sends a snapshot to a node that has decided {passed} slots, which is further"));
     }
     let Some((src, Message::Fetch { from, arriving })) = seen.delivered() else { return None };
+    if before.executor.settings.as_ref().is_some_and(|settings| is_left_out(&settings.configurations, src)) {
+        return None;
+    }
     let has = |executor: &Executor<S>| arriving.as_ref().is_some_and(|arrived| arrived.slot == executor.applied);
     let due = |latest: &Executor<S>, first: Slot| {
         let in_progress = before.serving.get(&src).and_then(|served| match &served.sent {

@@ -9,7 +9,7 @@ pub use super::seen::{Extent, Seen};
 
 use super::rule::Rule;
 use super::transition::{self, ReplicaStep, stored_or_empty};
-use super::{again, answers, ballots, bounds, inputs, refines, sent_once, settings, snapshots, timers};
+use super::{again, answers, ballots, bounds, inputs, refines, sent_once, settings, snapshots, timers, unlisted};
 use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::inputs::RuntimeMeasurements;
@@ -76,6 +76,7 @@ pub fn broken_anyway<S: Judged>(
         (Rule::LevelIsSupported, settings::beyond_level(replica.level, seen)),
         (Rule::Members, settings::unready_voter_with_transit(measured.slots_in_transit.unwrap_or(0), seen)),
         (Rule::Members, ballots::outlives_change(seen)),
+        (Rule::UnlistedGetsNothing, acted.then(|| unlisted::served(replica, seen)).flatten()),
         (Rule::Snapshots, snapshots::broken_within(options, measured, seen, before, after, extent)),
         // Skip the last two rules if the step changed nothing and sent nothing. Such a step
         // corresponds to no action of the abstract protocol, and repeating it would do nothing

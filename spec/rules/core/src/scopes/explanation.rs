@@ -135,7 +135,7 @@ fn linearizable_items<M: Specified>(system: &SystemOf<M>) -> impl Iterator<Item 
     let parties = system.universe().actors().iter().enumerate();
     let scripts = parties.filter_map(|(number, party)| match party {
         ParticipantOf::Client(ClientOf::Script(items)) => Some((Id::from(number), items)),
-        ParticipantOf::Client(ClientOf::Source(_)) | ParticipantOf::Replica(_) => None,
+        ParticipantOf::Client(ClientOf::Source(_)) | ParticipantOf::Replica { .. } => None,
     });
     let items =
         scripts.flat_map(|(client, items)| items.iter().enumerate().map(move |(index, item)| (client, index, item)));

@@ -76,7 +76,8 @@ impl<M: Specified> ScopeInMode<M> {
     }
 
     fn parties_of(&self, nodes: Vec<Replica<AuditOf<M>>>) -> Vec<ParticipantOf<M>> {
-        let replicas = nodes.into_iter().map(ParticipantOf::Replica);
+        let first_client = nodes.len().into();
+        let replicas = nodes.into_iter().map(|replica| ParticipantOf::Replica { replica, first_client });
         replicas.chain(self.clients.iter().cloned().map(ParticipantOf::Client)).collect()
     }
 

@@ -24,6 +24,7 @@ use crate::properties::specified::Specified;
 use crate::properties::step::Seen;
 use crate::properties::timers;
 use crate::properties::transition::stored_or_empty;
+use crate::properties::unlisted::is_unlisted;
 use crate::scopes::display;
 use dashmap::DashMap;
 use paxos_model::kv::Kv;
@@ -106,7 +107,7 @@ impl<M: Specified> Referee<M> {
             for measured in &all[1..] {
                 let mut replica = step_checker.replica_of(node.into()).clone();
                 replica.set_measurements(*measured);
-                variants[node].push(ParticipantOf::Replica(replica));
+                variants[node].push(ParticipantOf::Replica { replica, first_client: scope.replicas.into() });
             }
         }
         let schedules = Memo::of(scope.nodes());
@@ -140,7 +141,7 @@ impl<M: Specified> Referee<M> {
 
     fn broken_anyway(&self, variant: Option<usize>, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
         let replica = match variant.map(|variant| &self.variants[usize::from(seen.node)][variant]) {
-            Some(ParticipantOf::Replica(replica)) => replica,
+            Some(ParticipantOf::Replica { replica, .. }) => replica,
             _ => self.step_checker.replica_of(seen.node),
         };
         self.step_checker.broken_by(
@@ -369,9 +370,12 @@ impl<M: Specified> Ghost<ParticipantOf<M>> for Referee<M> {
         variant.map_or_else(String::new, |variant| inputs::in_words(&self.scope.measured[node][variant + 1]))
     }
 
-    fn may_remove(&self, receiver: &Local<ParticipantOf<M>>, message: &MsgOf<M>, by_kind: bool) -> bool {
-        let replica = receiver.state.replica();
-        replica.map_or(by_kind, |state| network::may_remove(&self.scope, receiver.node, state, message, by_kind))
+    fn may_remove(&self, src: Id, receiver: &Local<ParticipantOf<M>>, message: &MsgOf<M>, by_kind: bool) -> bool {
+        let Some(state) = receiver.state.replica() else { return by_kind };
+        // The receiver ignores a node that has joined until it has applied the entry that adds it.
+        let replica = self.step_checker.replica_of(receiver.node.into());
+        let may_be_listed_later = self.scope.joining.contains(&src.into()) && is_unlisted(replica, state, src);
+        !may_be_listed_later && network::may_remove(&self.scope, receiver.node, state, message, by_kind)
     }
 
     fn breaks(&self, step: &StepView<'_, ParticipantOf<M>>) -> u32 {

@@ -1,19 +1,23 @@
-//! A scope in which a sender that is not a member sends forged messages to the nodes.
+//! Scopes in which a sender that is not a member sends messages to the nodes.
 
-use super::{command, for_leader};
-use crate::properties::participants::{Client, Msg};
-use crate::scopes::Scope;
+use super::members::{Nodes, RAISED_SINCE, ScopeBuilder, level_1_scope, membership, narrow_horizon};
+use super::{CORE, command, for_leader, put};
+use crate::properties::participants::{Client, Msg, Want};
 use crate::scopes::blocks::{read_at, script, session, takeover};
+use crate::scopes::prefix::Play;
+use crate::scopes::witness::Witness;
+use crate::scopes::{Scope, Timers};
+use paxos_model::replica::Options;
 use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::message::{Entry, Message, ReadId, Vote};
+use paxos_model::replica::message::{Act, Entry, Message, ReadId, Vote};
 use stateright::actor::Id;
 
 /// The number of the client that intrudes. Three replicas and two clients come before it.
 const INTRUDER: usize = 5;
 
 /// Builds a forged message of each kind that peers exchange, with contents that would harm node 0
-/// or 1 if the node accepted them. `Forward` is left out: nodes accept it from any sender, because
-/// its operations are validated when they are applied. Many other scopes send it from clients.
+/// or 1 if the node accepted them. `Forward` is left out, because a client's `Forward` stands for
+/// a member's.
 fn forged_messages() -> Vec<(Id, Msg)> {
     let high = Ballot { round: 9, node: INTRUDER.into() };
     let first = Ballot { round: 1, node: 0.into() };
@@ -40,16 +44,62 @@ fn forged_messages() -> Vec<(Id, Msg)> {
     ]
 }
 
-/// The scope of this file.
+/// Returns what the node `stranger` sends to the nodes 0 and 1 if it joins without being added, or
+/// takes itself for a voter.
+fn requests_of(stranger: usize) -> Vec<(Id, Msg)> {
+    let ballot = Ballot { round: 9, node: stranger.into() };
+    let read = ReadId { origin: stranger.into(), incarnation: 1, number: 1 };
+    let requests = [
+        Message::Fetch { from: 0, arriving: None },
+        Message::ReadIndex { read, relayed: false },
+        Message::Prepare { ballot },
+        Message::Heartbeat { ballot, decided: 3, round: 0 },
+        Message::Compare { slot: 4, after: None, agreed: None },
+    ];
+    requests.iter().flat_map(|request| [0, 1].map(|node| (node.into(), request.clone()))).collect()
+}
+
+/// The scopes of this file.
 pub(super) fn scopes() -> Vec<Scope> {
-    vec![Scope {
-        slots: 6,
-        clients: vec![
-            script([session(0), command(1, "a", &[0])]),
-            script([read_at(1)]),
-            Client::Source(forged_messages()),
-        ],
-        ..takeover("intruders", "A sender that is no member sends every message that only members may send.")
-            .with_restart(&[0, 1])
-    }]
+    let pair = Nodes { voters: &[0, 1], learners: &[], joining: &[] };
+    let mut never_added = level_1_scope(Options { snapshot_every: 4, ..narrow_horizon() }, pair).with_forward(
+        0,
+        2,
+        vec![Act::Apply(put(1, "k", "a", None))],
+    );
+    never_added.clients.push(Client::Source(requests_of(4)));
+    let three = Nodes { voters: &[0], learners: &[1, 2], joining: &[] };
+    let without = |based_on, learners: &[usize]| Want::Members(based_on, membership(&[0], learners));
+    vec![
+        Scope {
+            slots: 6,
+            clients: vec![
+                script([session(0), command(1, "a", &[0])]),
+                script([read_at(1)]),
+                Client::Source(forged_messages()),
+            ],
+            ..takeover("intruders", "A sender that is no member sends every message that only members may send.")
+                .with_restart(&[0, 1])
+        },
+        Scope {
+            name: "node-never-added",
+            description: "A node that nobody has added asks for entries, a snapshot, a read, votes and a digest.",
+            elections: vec![1, 1],
+            slots: 4,
+            rounds: 1,
+            witnesses: vec![Witness::Truncated],
+            ..never_added
+        },
+        // The second change drops the configuration that has listed node 2.
+        Scope {
+            name: "removed-node-writes",
+            description: "A node that has missed its removal and a later change passes a write on to its old leader.",
+            timers: Timers { resend: true, ..CORE },
+            slots: 12,
+            ..level_1_scope(narrow_horizon(), three)
+                .after_request(without(RAISED_SINCE, &[1]), vec![Play::AdmitWithout(3, vec![2])])
+                .after_request(without(RAISED_SINCE + 1, &[]), vec![Play::AdmitWithout(3, vec![2])])
+                .with_client(command(1, "a", &[2]))
+        },
+    ]
 }

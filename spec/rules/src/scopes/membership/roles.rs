@@ -282,7 +282,7 @@ impl Situation<'_> {
 
     /// Checks a node without a leader. A non-voter keeps contacting the voters until it has left
     /// the cluster. A removed node gets no pre-vote, and is sent the end of the decided log
-    /// instead.
+    /// instead. A node that the log has never listed gets none either, and is asked for its log.
     fn hears_no_leader(&self, mut node: Probe<'_>) -> Result<(), Broken> {
         let is_decided_report =
             |message: &Msg| *message == Message::Decided { from: self.decided, entries: Vec::new() };
@@ -291,8 +291,12 @@ impl Situation<'_> {
             let ballot = Ballot { round: 1, node: src.into() };
             let sends = node.deliver(src, Message::PreVote { ballot, promised: Ballot::default() });
             let is_granted = receivers(&sends, |message| *message == Message::PreVoted { ballot }).contains(&src);
-            node.expect("whether it grants the pre-vote", is_granted, !self.is_removed(src))?;
-            if !is_granted {
+            let is_listed = self.old.all.contains(&src) || self.new.all.contains(&src);
+            node.expect("whether it grants the pre-vote", is_granted, is_listed && !self.is_removed(src))?;
+            if !is_listed {
+                let asks = sends.iter().all(|(_, message)| matches!(message, Message::Fetch { .. }));
+                node.expect("whether it only asks for the log", asks, true)?;
+            } else if !is_granted {
                 node.expect(
                     "the nodes to which it reports its decided slots",
                     receivers(&sends, is_decided_report),

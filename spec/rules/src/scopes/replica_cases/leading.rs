@@ -173,7 +173,9 @@ fn decisions(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
     let settings = Settings::of_file(&configuration(&[0], &[]), &cluster.listed.options);
     let mut alone = elected(cluster.start(0, applied(&settings, None, 1), "node 0 is the only member"));
-    alone.forward(&operation(1, change_members(1, &configuration(&[0], &[1]))));
+    let change = operation(1, change_members(1, &configuration(&[0], &[1])));
+    alone.deliver(0, Message::Forward { operations: [change].into(), relayed: true });
+    alone.flush();
     let sends = alone.deliver(0, Message::Accepted { ballot: alone.ballot(), slot: 1 });
     alone.expect(
         "what it sends, now that it leads in a new ballot",

@@ -1,13 +1,14 @@
 //! Cases of membership changes, and of nodes that join.
 
-use super::{COMPLETE, Case, Cluster, ballot, elected, fetches, has};
+use super::{COMPLETE, Case, Cluster, ballot, elected, fetches, has, heartbeat};
 use crate::scopes::probe::{Broken, Probe, change_members, configuration, operation, proposes, session_openings};
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Message};
+use paxos_model::replica::inputs::SendLimits;
+use paxos_model::replica::message::{Act, Entry, Message, ReadId};
 use paxos_model::replica::{Role, Timer};
 use std::sync::Arc;
 
-pub(super) const CASES: &[Case] = &[non_voters, candidates, leaders, strangers, joiners];
+pub(super) const CASES: &[Case] = &[non_voters, candidates, leaders, strangers, unlisted_leaders, joiners];
 
 fn non_voters(cluster: &Cluster<'_>) -> Result<(), Broken> {
     for (node, snapshot, has_promised, reports_promise) in [
@@ -126,6 +127,38 @@ fn strangers(cluster: &Cluster<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
+/// A replica learns the log from a leader that it does not list, and gives that leader nothing.
+fn unlisted_leaders(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    const NEWER: usize = 4;
+    let mut node = cluster.start(0, cluster.raised(1), "the log does not list node 4 yet");
+    node.expect_kinds("its answer to the first heartbeat", NEWER, heartbeat(NEWER, 9), vec![(NEWER, "Fetch")])?;
+    node.expect_kinds("its answer to the next heartbeat", NEWER, heartbeat(NEWER, 9), vec![])?;
+    let pre_vote = Message::PreVote { ballot: ballot(NEWER), promised: ballot(NEWER) };
+    node.expect_kinds("its answer to a pre-vote", NEWER, pre_vote, vec![(NEWER, "Fetch")])?;
+    let read = ReadId { origin: NEWER.into(), incarnation: 1, number: 1 };
+    node.expect_kinds("what it relays to node 4", 1, Message::ReadSlot { read, slot: 1 }, vec![])?;
+
+    let mut asked = node.clone();
+    asked.measured.flow = Some(SendLimits { route: Some(NEWER.into()), ..SendLimits::default() });
+    asked.deliver(9, super::read(1));
+    let sends = asked.fire(Timer::Resend);
+    asked.expect("what it sends by a route to node 4", sends, vec![])?;
+
+    let added = Entry::Batch([operation(1, change_members(1, &configuration(&[0, 1, 2], &[NEWER])))].into());
+    node.deliver(NEWER, Message::Decided { from: 1, entries: vec![added] });
+    node.deliver(NEWER, heartbeat(NEWER, 2));
+    node.expect("its leader", node.state.following, Some(ballot(NEWER)))?;
+
+    let mut node = cluster.start(0, cluster.changed(&[0, 1, 2], &[5], 2), "node 4 can no longer be added");
+    node.expect_kinds("its answer to a heartbeat", NEWER, heartbeat(NEWER, 9), vec![])?;
+
+    let mut node = Probe::start(cluster.tally, &cluster.joining, 5, Executor::default(), "node 5 has no file");
+    node.deliver(NEWER, heartbeat(NEWER, 9));
+    let pieces = cluster.raised(1).pieces(None).collect();
+    node.deliver(NEWER, Message::Part { slot: 1, after: None, pieces, last: true });
+    node.expect("its leader after a snapshot that does not list node 4", node.state.following, None)
+}
+
 /// A node that joins begins with a snapshot that has the settings.
 fn joiners(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let snapshot_to_send = |node: &Probe<'_>, dst| {
@@ -134,11 +167,12 @@ fn joiners(cluster: &Cluster<'_>) -> Result<(), Broken> {
     };
     let plain = cluster.with_sessions(1);
     let mut node = cluster.start(0, plain, "node 0 has a snapshot of level 0, and its file does not list node 4");
-    let raise = Entry::Batch([operation(1, Act::RaiseLevel(cluster.settings.clone().into()))].into());
+    let settings = Arc::new(cluster.settings_with_node_4());
+    let raise = Entry::Batch([operation(1, Act::RaiseLevel(settings.clone()))].into());
     node.deliver(1, Message::Decided { from: 1, entries: vec![raise] });
     node.expect("the snapshots for nodes 3 and 4", [3, 4].map(|dst| snapshot_to_send(&node, dst)), [Some(1), Some(2)])?;
 
-    let empty = Executor { settings: Some(cluster.settings.clone().into()), ..Executor::default() };
+    let empty = Executor { settings: Some(settings), ..Executor::default() };
     let node = cluster.start(0, empty, "node 0 was recovered before it had decided a slot");
     node.expect("the snapshot for node 4", snapshot_to_send(&node, 4), None)?;
 

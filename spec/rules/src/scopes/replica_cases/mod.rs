@@ -26,7 +26,7 @@ use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use paxos_model::kv::Query;
 use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Entry, Message, Request};
 use paxos_model::replica::settings::Settings;
@@ -76,6 +76,12 @@ impl Cluster<'_> {
     /// A replica of the file with other options.
     fn with(&self, options: Options) -> Replica<Audit> {
         Replica::new(self.listed.configurations.at(0).clone(), options).in_mode(self.listed.mode())
+    }
+
+    /// The settings with one more learner, which the file does not list.
+    fn settings_with_node_4(&self) -> Settings {
+        let configurations = Configurations::new(configuration(&[0, 1, 2], &[3, 4]));
+        Settings { configurations, next_number: 5, ..self.settings.clone() }
     }
 
     /// The state at level 0 after a slot that opens `count` sessions.

@@ -157,8 +157,8 @@ fn reads(cluster: &Cluster<'_>) -> Result<(), Broken> {
 }
 
 fn resends(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let mut node = cluster.start(0, cluster.raised(1), "node 0 lacks the entry that added node 4");
-    node.deliver(4, heartbeat(4, 1));
+    let mut node = cluster.start(0, cluster.raised(1), "node 0 follows node 1");
+    node.deliver(1, heartbeat(1, 1));
     let before = node.state.clone();
     let sends = node.fire(Timer::Resend);
     node.expect(
@@ -170,8 +170,15 @@ fn resends(cluster: &Cluster<'_>) -> Result<(), Broken> {
     node.deliver(CLIENT, read(2));
     node.flush();
     let sends = node.fire(Timer::Resend);
-    let asked = (1..=4).flat_map(|peer| [(peer, "ReadIndex"), (peer, "Fetch")]);
+    let asked = (1..=3).flat_map(|peer| [(peer, "ReadIndex"), (peer, "Fetch")]);
     node.expect("what it sends", receivers_and_kinds(&sends), asked.collect())?;
+
+    let mut node = cluster.empty(&cluster.joining, 0, "node 0 joins, and knows only its leader");
+    node.deliver(4, heartbeat(4, 0));
+    node.deliver(CLIENT, read(1));
+    node.flush();
+    let sends = node.fire(Timer::Resend);
+    node.expect("whether it asks its leader again", receivers_and_kinds(&sends).contains(&(4, "ReadIndex")), true)?;
 
     let options = Options { bytes_max: 64, ..cluster.options() };
     let small = cluster.with(options.clone());

@@ -217,7 +217,7 @@ fn skipped_snapshots(cluster: &Cluster<'_>) -> Result<(), Broken> {
         node.state.durable.snapshot.applied
     };
     let raise = |node: &mut Probe<'_>, snapshot_every| {
-        let act = Act::RaiseLevel(Settings { snapshot_every, ..cluster.settings.clone() }.into());
+        let act = Act::RaiseLevel(Settings { snapshot_every, ..cluster.settings_with_node_4() }.into());
         let from = node.state.durable.decided;
         node.deliver(3, Message::Decided { from, entries: vec![Entry::Batch([operation(from, act)].into())] });
     };

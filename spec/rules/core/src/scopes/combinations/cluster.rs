@@ -143,7 +143,7 @@ impl<M: Workload> Cluster<M> {
     }
 
     fn measure(&mut self, node: usize, input: &Input<MsgOf<M>, Timer>) {
-        let (ParticipantOf::Replica(replica), Some(state)) =
+        let (ParticipantOf::Replica { replica, .. }, Some(state)) =
             (&mut self.parties[node], self.now.seats[node].state.replica())
         else {
             return;
@@ -168,7 +168,7 @@ impl<M: Workload> Cluster<M> {
     }
 
     fn check_step(&mut self, seen: &Seen<'_, AuditOf<M>>) -> Vec<(Rule, String)> {
-        let ParticipantOf::Replica(replica) = &self.parties[usize::from(seen.node)] else { return Vec::new() };
+        let ParticipantOf::Replica { replica, .. } = &self.parties[usize::from(seen.node)] else { return Vec::new() };
         let mut broken = self.checker.broken_by(replica, !self.measured.is_empty(), seen);
         let effect = Effect::of(seen);
         if !effect.is_nothing() {

@@ -38,7 +38,7 @@ pub(super) fn search<M: Workload>(cluster: &mut Cluster<M>, late: &[Envelope<M>]
 fn system<M: Workload>(cluster: &mut Cluster<M>, late: &[Envelope<M>]) -> SystemOf<M> {
     let mut checker = cluster.checker.clone();
     for (node, party) in cluster.parties.iter().enumerate() {
-        if let ParticipantOf::Replica(replica) = party {
+        if let ParticipantOf::Replica { replica, .. } = party {
             checker.differing.insert(node.into(), replica.clone());
         }
     }
@@ -101,7 +101,7 @@ fn report<M: Workload>(cluster: &mut Cluster<M>, system: &SystemOf<M>, path: &[A
     };
     cluster.note("a search of all steps begins".into());
     for step in engine::replay(system, path) {
-        if let ParticipantOf::Replica(replica) = &cluster.parties[step.node]
+        if let ParticipantOf::Replica { replica, .. } = &cluster.parties[step.node]
             && !inputs::in_words(&replica.measurements()).is_empty()
         {
             cluster.measured.push((cluster.now.steps.len(), replica.measurements()));
