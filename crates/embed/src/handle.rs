@@ -11,6 +11,7 @@ use paxos_model::machine::StateMachine;
 use paxos_model::replica::message::{Act, Outcome, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::Members;
+use paxos_runtime::host::Home;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::machine::readable::check_command_is_allowed_and_decodable;
 use paxos_runtime::node::deadlines::DefaultTimeout;
@@ -36,6 +37,8 @@ pub struct Handle<M: Hosted> {
     /// A session that has been idle for this long is replaced by a new one before its next write.
     pub(crate) session_idle_max: Duration,
     pub(crate) older_members: Arc<OlderMembers>,
+    /// Whatever a call does beside waiting for the node, it does there.
+    pub(crate) home: Home,
     health: watch::Receiver<Health>,
 }
 
@@ -54,6 +57,7 @@ impl<M: Hosted> Handle<M> {
             timeout: DefaultTimeout::from_options(options),
             session_idle_max: options.limits().session_timeout.map_or(Duration::MAX, |time| time / 2),
             older_members,
+            home: Home::of_caller(),
             health,
         }
     }

@@ -102,7 +102,7 @@ impl<M: Hosted> Handle<M> {
             (Some(leader), Some(to)) if leader == to => return Ok(to),
             (None, _) => "there is no leader now".into(),
             (Some(leader), _) if leader != self.number() => format!("node {leader} leads: call `move_leader` there"),
-            _ if self.members().iter().any(is_successor) => return self.transfer_leadership(to).await,
+            _ if self.members().iter().any(is_successor) => return self.home.run(self.transfer_leadership(to)).await,
             (_, Some(to)) => format!("node {to} is not a voter"),
             (_, None) => "this node is the only voter".into(),
         };
@@ -197,7 +197,7 @@ impl<M: Hosted> Handle<M> {
         self.read(M::probe()).await?;
         let time_max = MEMBERSHIP_CHANGE_TIMEOUT_FACTOR * self.timeout.for_admin_change(self.node.timeouts());
         let mut has_begun = false;
-        let result = timeout(time_max, self.run_membership_change_steps(desired, &mut has_begun)).await;
+        let result = timeout(time_max, self.home.run(self.run_membership_change_steps(desired, &mut has_begun))).await;
         let result =
             result.unwrap_or_else(|_| Err("the membership change did not complete in time: repeat the call".into()));
         result.map_err(if has_begun { Error::Unknown } else { Error::NotDone })

@@ -69,20 +69,21 @@ impl<M: Hosted> Handle<M> {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let left_ms = u32::try_from(left.as_millis()).unwrap_or(u32::MAX);
-            let answer =
-                match node.queue_with_wait_mode(default_timeout.deadline_kind(), true, request.clone(), left_ms.max(1))
-                {
-                    Ok(answer) => default_timeout
-                        .deadline_kind()
-                        .wait(answer, deadline + RESPONSE_GRACE_PERIOD, || node.timeouts())
-                        .await
-                        .ok_or(()),
-                    Err(_) if node.has_ended() => {
-                        let why = self.node_ended_message();
-                        return Err(if may_have_executed { Error::Unknown(why) } else { Error::NotDone(why) });
-                    }
-                    Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
-                };
+            // An idle node takes the step on the caller's thread.
+            let queue =
+                || node.queue_with_wait_mode(default_timeout.deadline_kind(), true, request.clone(), left_ms.max(1));
+            let answer = match self.home.enter(queue) {
+                Ok(answer) => default_timeout
+                    .deadline_kind()
+                    .wait(answer, deadline + RESPONSE_GRACE_PERIOD, || node.timeouts())
+                    .await
+                    .ok_or(()),
+                Err(_) if node.has_ended() => {
+                    let why = self.node_ended_message();
+                    return Err(if may_have_executed { Error::Unknown(why) } else { Error::NotDone(why) });
+                }
+                Err(_) => Ok(Ok(ClientAnswer::Outcome(Outcome::Refused(Refusal::Busy)))),
+            };
             // `uncertainty` is `None` if this attempt was certainly not executed. Otherwise its
             // outcome is unknown, and the inner `Option` holds the reason, if the node gave one.
             let (why, uncertainty) = match answer {
@@ -169,7 +170,8 @@ impl<M: Hosted> Session<M> {
         let act = self.handle.prepare_command(command).await?;
         if self.needs_reopening || self.last_used.elapsed() >= self.handle.session_idle_max {
             // End the old session first, so that its last write cannot be applied after this one.
-            if submit_in_shared_session(&self.handle.node, Act::ExpireSession(self.id)).await.is_none() {
+            let expire = submit_in_shared_session(&self.handle.node, Act::ExpireSession(self.id));
+            if self.handle.home.run(expire).await.is_none() {
                 return Err(Error::NotDone(
                     "the write needs a new session, but the previous session could not be closed yet: try again".into(),
                 ));
@@ -198,7 +200,8 @@ impl<M: Hosted> Session<M> {
         let node = self.handle.node.clone();
         let id = self.id;
         if tokio::runtime::Handle::try_current().is_ok() {
-            host::spawn(async move { submit_in_shared_session(&node, Act::ExpireSession(id)).await });
+            let expire = async move { submit_in_shared_session(&node, Act::ExpireSession(id)).await };
+            self.handle.home.enter(|| drop(host::spawn(expire)));
         }
     }
 }

@@ -30,8 +30,9 @@ struct Member<M: Hosted> {
     node: Option<Node<M>>,
 }
 
+/// The addresses are on loopback, so that not even a real connection could leave the machine.
 fn address_of(node: usize) -> SocketAddr {
-    let first = Ipv4Addr::new(10, 0, 0, 1).to_bits();
+    let first = Ipv4Addr::new(127, 77, 0, 1).to_bits();
     SocketAddr::new(IpAddr::V4(Ipv4Addr::from_bits(first + node as u32)), PEER_PORT)
 }
 
@@ -44,8 +45,6 @@ impl<M: Hosted> Cluster<M> {
     /// Like [`Cluster::start`], and lets `configure` change the options of all nodes.
     pub async fn start_with(nodes: usize, configure: impl FnOnce(&mut Config)) -> Cluster<M> {
         let mut config = Config::new("simulated", (0..nodes).map(|node| address_of(node).to_string()));
-        // No real host can reach these nodes.
-        config.insecure = true;
         configure(&mut config);
         let directory = tempfile::tempdir().expect("cannot create a temporary directory for the nodes");
         let mut cluster = Cluster { config, network: Network::new(rand::random()), members: Vec::new(), directory };

@@ -9,12 +9,14 @@
 //! Files are not part of this interface: a simulated node has real files.
 
 mod datagram;
+mod home;
 mod per_process;
 mod process;
 mod stream;
 
 pub(crate) use datagram::DatagramSocket;
 pub use datagram::SimulatedUdpSocket;
+pub use home::Home;
 pub use per_process::PerProcess;
 pub use process::Process;
 pub use stream::{SimulatedListener, SimulatedStream, Stream};

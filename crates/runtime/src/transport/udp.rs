@@ -68,6 +68,9 @@ impl UdpSockets {
                 return Ok(length);
             }
         }
+        if host::is_simulated() {
+            return Err(io::ErrorKind::NetworkUnreachable.into());
+        }
         // No socket could send the datagram, perhaps because all are IPv4 and the peer is IPv6, or
         // the reverse. Try a temporary socket of the peer's IP version.
         let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

@@ -192,8 +192,9 @@ impl<T> Future for OnOneThread<T> {
     }
 }
 
+/// The addresses are on loopback, so that not even a real connection could leave the machine.
 fn address_of(machine: usize) -> IpAddr {
-    Ipv4Addr::new(10, 0, 0, machine as u8 + 1).into()
+    Ipv4Addr::new(127, 77, 0, machine as u8 + 1).into()
 }
 
 impl Cluster {
