@@ -147,6 +147,10 @@ class Day:
         browser.click("#account button", "Replace the token")
         shows(browser, "#account", "Replaced")
         assert self.user("odd")["rights"] == ["health"]
+        self.node.ask("PUT", "/users/a%E2%80%AEb", {"rights": ["health"]})
+        self.open("users")
+        shows(browser, "#users", "a\\u{202e}b")
+        self.node.ask("DELETE", "/users/a%E2%80%AEb")
 
     def prefixes(self, token):
         browser = self.browser

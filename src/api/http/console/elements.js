@@ -1,7 +1,11 @@
 // Makes elements. Data only ever becomes text nodes and values of attributes.
 
 export const $ = (id) => document.getElementById(id);
-const parts = (inside) => inside.flat(Infinity).filter((part) => part != null && part !== false);
+/** Characters that are not seen, or that change the direction of the text around them. */
+const HIDDEN = /(?![\n\t])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
+const visible = (text) => text.replace(HIDDEN, (char) => `\\u{${char.codePointAt(0).toString(16)}}`);
+const parts = (inside) => inside.flat(Infinity).filter((part) => part != null && part !== false)
+  .map((part) => (typeof part === 'string' ? visible(part) : part));
 
 function dress(made, attributes, inside) {
   for (const [name, value] of Object.entries(attributes)) {
