@@ -1005,8 +1005,8 @@ class _Access:
 
     def __init__(self, token: str | None, context: ssl.SSLContext | None) -> None:
         if token is not None:
-            # A file that has the token ends with a line feed.
-            token = token.strip()
+            # A file that has the token ends with a line feed, and may begin with a byte order mark.
+            token = token.lstrip("\ufeff").strip()
             if not token.isascii() or not token.isprintable():
                 raise ValueError("the token must be one line of ASCII text")
         self.token = token

@@ -202,12 +202,11 @@ fn every_rule_of_a_replay_has_its_row() {
 
 #[test]
 fn every_name_in_backquotes_exists() {
-    let crates =
-        "agreement client consensus digest embed faults model rules rules-core runtime spec storage store tests";
+    let crates = "agreement client consensus digest embed faults model rules rules-core runtime simulation spec storage store tests";
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["docker-compose", "paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let values = set(["abandoned-recovery", "allowed-cn", "github-pages", "new-number", "no-op", "too-late"]);
-    let of_chart = set(["paxos-0", "paxos-1", "paxos-backups", "paxos-bootstrap"]);
+    let of_chart = set(["paxos-0", "paxos-1", "paxos-backups", "paxos-bootstrap", "paxos-peer-tls", "paxos-root"]);
     let known =
         [scope_names(), mutant_names(), properties(), packages, programs, values, of_chart, set(replay::names())];
     let mut known: BTreeSet<String> = known.into_iter().flatten().collect();

@@ -100,6 +100,13 @@ impl DevCluster {
         trace: &TraceFlags,
         overrides: SafetyOverrides,
     ) -> Result<(), String> {
+        if !self.listen.host.to_canonical().is_loopback() && !self.uses_tls && !overrides.insecure {
+            return Err(format!(
+                "other hosts could read and change all data at {}. Add --tls, which requires a token, or allow this \
+                 with --insecure",
+                self.listen.host
+            ));
+        }
         let mut signals = SignalHandler::listen()?;
         // Handle signals gracefully from the start, so that the temporary directory is always
         // removed.
@@ -132,6 +139,7 @@ impl DevCluster {
             sockets.push(bound);
         }
         let mut config = with_flags(Options::of_nodes(nodes));
+        config.serving.is_insecure = overrides.insecure;
         fit_connections_to_file_limit(&mut config, self.nodes)?;
         config.limit_store(self.nodes)?;
         // Beside a node that has data, an empty directory is a lost disk, and must not bootstrap.

@@ -12,6 +12,7 @@ pub mod etcd;
 mod etcd_member;
 pub mod files;
 pub mod log;
+mod migration;
 pub mod output;
 pub mod placeholders;
 pub mod serve;
@@ -19,3 +20,5 @@ mod service_manager;
 pub mod signals;
 pub mod spare_bootstrap;
 mod started_with;
+
+pub use started_with::was_guarded;

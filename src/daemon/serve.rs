@@ -5,7 +5,7 @@ use super::directory::{self, StartPreflightFuture, origin};
 use super::output::print_line;
 use super::signals::SignalHandler;
 use super::started_with::LastStartOptions;
-use super::{etcd_member, service_manager, spare_bootstrap};
+use super::{etcd_member, migration, service_manager, spare_bootstrap};
 use crate::metrics;
 use crate::model::mvcc::Mvcc;
 use crate::server::{self, NodeStorage, Server};
@@ -55,11 +55,8 @@ pub struct TraceFlags {
 /// Flags that allow risky setups, which the node refuses by default.
 #[derive(Args, Clone, Copy)]
 pub struct SafetyOverrides {
-    /// Allows serving other hosts without TLS. Then whoever reaches the node can read and write
-    /// everything.
-    ///
-    /// This flag is not needed with a configuration file in the first release's format: such nodes
-    /// serve without TLS.
+    /// Serves other hosts without TLS, and without credentials until users are enforced. Whoever
+    /// reaches the node can then read and write everything.
     #[arg(long, global = true)]
     pub insecure: bool,
     /// Allows a data directory on a network file system, where LMDB is unreliable.
@@ -160,13 +157,18 @@ pub async fn run_node_with_signals(
 ) -> Result<(), String> {
     fit_connections_to_file_limit(&mut config, 1)?;
     config.limit_store(1)?;
+    config.serving.is_insecure = overrides.insecure;
     let index = local_node.index();
     origin::refuse_retired_directory(&config.node(index).map_err(|error| error.to_string())?.data)?;
     // Binding may wait a long time for a host name to resolve. The operator can still stop the
     // process: until the node starts serving, a stop signal ends the process immediately.
     let mut sockets = NodeSockets::of_node(&config, index).await?;
     if !sockets.are_on_loopback() {
-        refuse_start_without_tls(&config, local_node, overrides.insecure)?;
+        refuse_start_without_tls(&config)?;
+    }
+    let is_closed = !sockets.are_on_loopback() && config.is_closed_beyond_loopback();
+    if is_closed {
+        migration::refuse_to_lock_out_clients(&config.nodes[index].data)?;
     }
     let mut opened_trace = open_trace_files(trace, &config, local_node)?;
     let metrics = metrics::install()?;
@@ -193,8 +195,8 @@ pub async fn run_node_with_signals(
             // `node recover` and `node replace` need the configuration file only if the node uses
             // TLS or has joined later. For any other node, the default options are enough.
             let must_record_file = config.tls.is_some() || matches!(local_node, LocalNodeId::Joining { .. });
-            let client_cert_auth = config.serving.tls.requires_client_certificate;
-            LastStartOptions::new(file.filter(|_| must_record_file), config.details(index).listen, client_cert_auth)
+            let file = file.filter(|_| must_record_file);
+            LastStartOptions::of_start(file, config.details(index).listen, &config.serving, is_closed)
                 .save_if_changed(&config.nodes[index].data);
             spare_bootstrap::update_spare_copy(&config.nodes[index].data);
             if requires_init {
@@ -328,19 +330,15 @@ async fn retry_until_resources_released<T>(take: impl AsyncFn() -> Result<T, Str
 /// Fails if the node allows unencrypted connections from peers or clients. Call this only if other
 /// hosts can reach the node.
 ///
-/// Only logs a warning if any of these holds:
-///
-/// - `--insecure` was given (`allows_insecure`).
-/// - The node's configuration file uses only options of this program's first release.
-/// - TLS is configured but not required everywhere, as during a migration.
-fn refuse_start_without_tls(config: &Options, local_node: LocalNodeId, allows_insecure: bool) -> Result<(), String> {
+/// Only logs a warning with `--insecure`, or if TLS is configured but not required everywhere, as
+/// during a migration.
+fn refuse_start_without_tls(config: &Options) -> Result<(), String> {
     if config.requires_tls() {
         return Ok(());
     }
     let why = "other hosts reach this node, and TLS is not required on every connection: anyone on the network path can \
                read and change all data";
-    let is_legacy_config = matches!(local_node, LocalNodeId::InFile(_)) && config.is_of_first_release();
-    if allows_insecure || config.tls.is_some() || is_legacy_config {
+    if config.serving.is_insecure || config.tls.is_some() {
         tracing::warn!("INSECURE: {why}. Create certificates with `node certs`");
         return Ok(());
     }

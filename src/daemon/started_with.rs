@@ -1,7 +1,7 @@
 //! Records in a data directory which options its node was started with. `node recover` and `node
 //! replace` may be given only that directory, and must not lose the node's TLS settings.
 
-use paxos_runtime::options::{Listen, Options};
+use paxos_runtime::options::{Listen, Options, ServingOptions};
 use paxos_runtime::util::private_files::NewFile;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind, Write};
@@ -19,6 +19,17 @@ pub(crate) struct LastStartOptions {
     listen_http: Option<String>,
     #[serde(default)]
     pub(crate) client_cert_auth: bool,
+    /// Whether the node had `--insecure`. Releases up to 0.6 did not record that.
+    pub(crate) insecure: Option<bool>,
+    /// Whether the node refused clients without credentials because other hosts could reach it.
+    #[serde(default)]
+    closed: bool,
+}
+
+/// Whether the node of the directory `data` refused strangers even without users when it last ran.
+/// A record that cannot be read may have said so.
+pub fn was_guarded(data: &Path) -> bool {
+    LastStartOptions::read(data, None).map_or(true, |started| started.closed || started.client_cert_auth)
 }
 
 /// Returns `path` as an absolute path, or unchanged if that fails.
@@ -27,13 +38,22 @@ pub(crate) fn absolute_or_unchanged(path: &Path) -> PathBuf {
 }
 
 impl LastStartOptions {
-    pub(crate) fn new(config: Option<&Path>, listen: Listen, client_cert_auth: bool) -> LastStartOptions {
-        LastStartOptions {
-            config: config.map(absolute_or_unchanged),
-            listen_rpc: listen.rpc,
-            listen_http: listen.http,
-            client_cert_auth,
-        }
+    /// Returns the options of a node that starts now.
+    pub(crate) fn of_start(
+        config: Option<&Path>,
+        listen: Listen,
+        serving: &ServingOptions,
+        closed: bool,
+    ) -> LastStartOptions {
+        let client_cert_auth = serving.tls.requires_client_certificate;
+        let config = config.map(absolute_or_unchanged);
+        LastStartOptions { config, client_cert_auth, insecure: Some(serving.is_insecure), closed, ..Default::default() }
+            .listening_at(listen)
+    }
+
+    /// Returns these options with other listen addresses.
+    pub(crate) fn listening_at(self, listen: Listen) -> LastStartOptions {
+        LastStartOptions { listen_rpc: listen.rpc, listen_http: listen.http, ..self }
     }
 
     /// Reads the recorded options from the data directory `data`. If `config` is given, it replaces

@@ -96,6 +96,7 @@ impl Service {
         running.spawn(link.machine.maintenance(lease_timers.clone(), config, about.node));
         let node = Node::new(link, about, NodeEnvironment::from_running(running, config, is_exposed), stop);
         let service = Service::from_node(node, lease_timers, metrics, DefaultTimeout::from_options(config));
+        service.auth.set_has_pending_token(first_token::is_enforcement_pending(&service.node.about.data));
         running.spawn(first_token::watch_token_file(service.users.clone()));
         // A simulated node cannot wait for a pipe of the real system.
         if !host::is_simulated() {
@@ -185,6 +186,16 @@ impl Service {
         self.gate.authorize_with_check(context, consistency, check).await
     }
 
+    /// See [`Authorizer::refuses_as_stranger`].
+    pub(crate) fn refuses_as_stranger(&self, caller: &Caller) -> bool {
+        self.auth.refuses_as_stranger(caller)
+    }
+
+    /// Whether this node serves a caller without credentials now.
+    pub(crate) fn serves_strangers(&self) -> bool {
+        self.auth.serves_strangers()
+    }
+
     /// Returns the timeout of a request of `bytes` bytes whose caller sets no deadline.
     pub(crate) fn default_request_timeout(&self, bytes: usize) -> Duration {
         self.default_timeout.for_request(self.node.timeouts(), bytes)
@@ -250,6 +261,11 @@ impl Service {
     /// any host.
     pub(crate) fn allowed_http_hosts(&self) -> &[String] {
         &self.node.deployment.serving.allowed_http_hosts
+    }
+
+    /// Returns the names that the operator has given this node, besides the members' addresses.
+    pub(crate) fn host_aliases(&self) -> &[String] {
+        &self.node.deployment.serving.host_aliases
     }
 
     /// Returns the read consistency for an RPC that etcd answers from the member's local state.

@@ -105,8 +105,8 @@ impl FeatureLevelRouter {
         }
     }
 
-    /// Refuses the caller unless `check` accepts its identity. `check` may be called twice. While
-    /// permissions are not enforced, every caller is accepted.
+    /// Refuses the caller unless `check` accepts its identity. `check` may be called twice, and
+    /// is skipped while permissions are not enforced.
     pub(crate) async fn authorize_with_check<E: From<Error>>(
         &self,
         context: &Context<'_>,

@@ -73,9 +73,8 @@ pub(crate) use paxos_model::mvcc::Required;
 pub(crate) use paxos_runtime::cluster::desired::Desired;
 pub(crate) use paxos_runtime::node::Consistency;
 pub(crate) use request::{
-    Caller, Context, Credentials, Error, IdempotencyKey, Identity, Key, RejectionReason, SessionOperationId,
-    UnavailableReason, UnknownOutcomeReason, UserChangeOutcome, VersionCondition, WithRevision, WriteRequest,
-    WriteResult,
+    Caller, Context, Error, IdempotencyKey, Identity, Key, RejectionReason, SessionOperationId, UnavailableReason,
+    UnknownOutcomeReason, UserChangeOutcome, VersionCondition, WithRevision, WriteRequest, WriteResult,
 };
 #[cfg(test)]
 pub(crate) use store::KEYS_PER_PAGE;

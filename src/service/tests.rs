@@ -2,6 +2,7 @@
 //! upgrade, deadlines and local backups.
 
 use super::node::{Node, NodeEnvironment};
+use super::request::Credentials;
 use super::*;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;

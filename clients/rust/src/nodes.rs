@@ -53,6 +53,8 @@ pub struct Endpoint {
     /// The node's URL: `http://HOST:PORT` or `https://HOST:PORT`.
     pub address: String,
     agent: Agent,
+    /// Whether requests are refused, because they would leave this host unencrypted.
+    is_forbidden: bool,
     /// Whether the latest request got a response, which shows that TLS handshakes succeed.
     last_request_answered: Arc<AtomicBool>,
     allowance: Arc<Allowance>,
@@ -182,6 +184,11 @@ impl Endpoint {
         pause_max: Option<Duration>,
         token: Option<&str>,
     ) -> Result<Response<ureq::Body>, Failure> {
+        if self.is_forbidden {
+            let why = "not asked, because the credentials would leave this host unencrypted. To allow that, begin the \
+                       endpoint with http://";
+            return Err(Failure::Refused(why.into()));
+        }
         let timeout_ms = self.timeout_ms(request);
         let uri = format!("{}{}", self.address, with(path, &format!("timeout_ms={timeout_ms}")));
         let mut builder = http::Request::builder().method(request.method).uri(uri);
@@ -381,6 +388,8 @@ pub struct Client {
     direct: Agent,
     /// The HTTP client that uses the proxy named in the environment variables.
     proxied: Agent,
+    /// See [`Client::with_plain_text_only_on_loopback`].
+    is_plain_text_local: bool,
     allowance: Arc<Allowance>,
     renewal: Arc<OnceLock<TokenRenewal>>,
 }
@@ -402,6 +411,7 @@ impl Client {
             authorization,
             direct,
             proxied,
+            is_plain_text_local: false,
             allowance: Arc::default(),
             renewal: Arc::default(),
         };
@@ -415,6 +425,12 @@ impl Client {
     pub fn with_default_timeout(self) -> Client {
         self.allowance.default_timeout_ms.store(self.timeout_ms, Ordering::Relaxed);
         self
+    }
+
+    /// Makes every later [`Client::endpoint`] refuse to send to another host without TLS.
+    #[must_use]
+    pub fn with_plain_text_only_on_loopback(self) -> Client {
+        Client { is_plain_text_local: true, ..self }
     }
 
     /// Authenticates requests with the login token `token`, and calls `log_in` for a new token when
@@ -440,9 +456,11 @@ impl Client {
     /// Returns an endpoint for the node at `address`, which has the form `http://HOST:PORT`.
     pub fn endpoint(&self, address: &str) -> Endpoint {
         let uri = address.parse::<Uri>().unwrap_or_default();
-        let agent = if proxies::is_direct(uri.host().unwrap_or_default()) { &self.direct } else { &self.proxied };
+        let host = uri.host().unwrap_or_default();
+        let agent = if proxies::is_direct(host) { &self.direct } else { &self.proxied };
         Endpoint {
             address: address.to_owned(),
+            is_forbidden: self.is_plain_text_local && uri.scheme_str() == Some("http") && !proxies::is_loopback(host),
             agent: agent.clone(),
             last_request_answered: Arc::default(),
             allowance: self.allowance.clone(),

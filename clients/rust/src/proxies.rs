@@ -92,7 +92,7 @@ fn normalize_host(host: &str) -> String {
     host.trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase()
 }
 
-fn is_loopback(host: &str) -> bool {
+pub(crate) fn is_loopback(host: &str) -> bool {
     let host = normalize_host(host);
     let address = host.parse().map(|address: IpAddr| address.to_canonical());
     host == "localhost"

@@ -15,6 +15,37 @@ pub fn read(file: &Path) -> Result<String, String> {
     decode(&fs::read(file).map_err(|error| error.to_string())?)
 }
 
+/// The size limit of a secret's file, in bytes.
+const SECRET_FILE_BYTES_MAX: u64 = 64 << 10;
+
+/// Reads the password or token in a file, by the rules of [`secret`]. An error does not name the
+/// file.
+pub fn read_secret(file: &Path) -> Result<String, String> {
+    secret(&read_short(file)?).map(str::to_owned)
+}
+
+/// Like [`read`], for a file that holds a secret. An error shows none of its bytes.
+#[allow(clippy::disallowed_types, reason = "a device or a pipe may never end, so the read is bounded")]
+pub fn read_short(file: &Path) -> Result<String, String> {
+    let mut bytes = Vec::new();
+    let read = fs::File::open(file).and_then(|file| file.take(SECRET_FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| error.to_string())? as u64 > SECRET_FILE_BYTES_MAX {
+        return Err(format!("the file has more than {SECRET_FILE_BYTES_MAX} bytes, so it is no password or token"));
+    }
+    decode(&bytes).map_err(|_| "the file is not text. Save it with the encoding UTF-8".into())
+}
+
+/// Returns the secret in `text`: its only line, without the byte order mark and the line breaks
+/// that an editor adds. Spaces are part of the secret. A variable is often filled from a file, so
+/// its value goes through this function too.
+pub fn secret(text: &str) -> Result<&str, String> {
+    match text.trim_start_matches('\u{feff}').trim_end_matches(['\r', '\n']) {
+        "" => Err("it is empty".into()),
+        lines if lines.contains(['\r', '\n']) => Err("it must contain only the secret, on one line".into()),
+        line => Ok(line),
+    }
+}
+
 /// Decodes the contents of a file, in UTF-8 or UTF-16, to a string.
 pub fn decode(bytes: &[u8]) -> Result<String, String> {
     let mut text = Vec::new();
@@ -162,6 +193,25 @@ mod tests {
                 assert_eq!(write_and_read(&utf16(text, u16::to_be_bytes)).unwrap(), text);
             }
         }
+    }
+
+    #[test]
+    fn a_secret_is_the_only_line_of_its_file() {
+        let read = |bytes: &[u8]| {
+            let file = tempfile::NamedTempFile::new().unwrap();
+            fs::write(file.path(), bytes).unwrap();
+            read_secret(file.path())
+        };
+        for saved in ["pä ss ", "pä ss \n", "pä ss \r\n\r\n", "\u{feff}pä ss \r\n"] {
+            assert_eq!(read(saved.as_bytes()).unwrap(), "pä ss ", "{saved:?}");
+            assert_eq!(read(&utf16(saved, u16::to_le_bytes)).unwrap(), "pä ss ", "{saved:?}");
+            assert_eq!(secret(saved), Ok("pä ss "));
+        }
+        for (saved, why) in [(&b"\r\n"[..], "empty"), (b"one\ntwo\n", "one line"), (b"p\xe4ss", "UTF-8")] {
+            let error = read(saved).unwrap_err();
+            assert!(error.contains(why) && !error.contains("e4"), "{error}");
+        }
+        assert!(read_secret(Path::new("/dev/zero")).unwrap_err().contains("more than"));
     }
 
     #[test]

@@ -102,7 +102,7 @@ pub use listing::Listing;
 pub use login_ages::{LoginAgeEstimator, ReadBarrierTimes};
 #[doc(hidden)]
 pub use password::{LoginLifetime, PasswordHash};
-pub use permission::{Caller, Permission, Required};
+pub use permission::{Caller, ClosedAccess, ClosedFacts, Permission, Required};
 #[doc(hidden)]
 pub use quotas::{DeclaredNodeLimits, Quotas, REQUEST_OVERHEAD_BYTES_MAX, RequestLimits};
 pub use range::{Range, RangeResponse, SortOrder, SortTarget};

@@ -81,6 +81,29 @@ pub enum Required {
     Admin,
 }
 
+/// What a *closed* node lets a caller do while permissions are not enforced. Any other node lets
+/// everybody do everything then. A node is closed if other hosts can reach it and its operator has
+/// not opened it, or if it is about to enforce permissions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClosedAccess {
+    /// The caller may do everything.
+    Full,
+    /// The caller has only the permission `health`.
+    Status,
+    /// The caller is refused.
+    Refused,
+}
+
+/// The facts that decide a [`ClosedAccess`], apart from the caller and the users.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClosedFacts {
+    /// Whether the caller's connection has a verified certificate. The request may have a token
+    /// too.
+    pub has_certificate: bool,
+    /// Whether the node has applied nothing, because its store is new or damaged.
+    pub is_store_empty: bool,
+}
+
 impl Permission {
     /// Fails if the prefix is too long, because no node could decode a message or a log entry that
     /// contains it.
@@ -170,6 +193,20 @@ impl Users {
     #[doc(hidden)]
     pub fn authorize_data_hash_request(&self, caller: &Caller) -> Result<(), Error> {
         self.authorize(caller, if self.has_only_role_permissions(caller) { &Required::Admin } else { &Required::User })
+    }
+
+    /// Decides what a closed node lets `caller` do while permissions are not enforced.
+    ///
+    /// A node with an empty store cannot verify a token. It has no data either, and its operator
+    /// needs to see why, so it shows its status to whoever presents one.
+    pub fn access_at_closed_node(&self, caller: &Caller, facts: ClosedFacts) -> ClosedAccess {
+        if facts.has_certificate || *caller == Caller::InitialMember || self.user_of(caller).is_some() {
+            ClosedAccess::Full
+        } else if facts.is_store_empty && matches!(caller, Caller::Token(_)) {
+            ClosedAccess::Status
+        } else {
+            ClosedAccess::Refused
+        }
     }
 
     /// Fails if permissions are enforced and `caller` lacks the `required` one.

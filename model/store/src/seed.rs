@@ -75,15 +75,15 @@ impl Mvcc {
     }
 
     /// Refuses a client's request while a cluster that is bootstrapped from an etcd snapshot has
-    /// not begun to restore that snapshot. Requests of an initial member pass.
+    /// not finished restoring that snapshot. Requests of an initial member pass.
     ///
-    /// A node checks this before it proposes a request. Otherwise a single client write would make
-    /// the store non-empty ([`Mvcc::has_finished_initial_load`]), and the snapshot would never be
-    /// restored.
-    #[doc(hidden)]
-    pub fn check_initial_restore_begun(&self, caller: &Caller) -> Result<(), Error> {
-        let has_begun = self.head.is_restoring || self.has_finished_initial_load();
-        if has_begun || *caller == Caller::InitialMember { Ok(()) } else { Err(Error::RestoreUnfinished) }
+    /// A node checks this before it proposes a request, or backs up an unfinished restore. A
+    /// client's write before the restore would make the store non-empty, so that the snapshot would
+    /// never be restored. And the snapshot's users come last, so nothing else protects its keys
+    /// until then.
+    pub fn check_initial_load_finished(&self, caller: &Caller) -> Result<(), Error> {
+        let passes = self.has_finished_initial_load() || *caller == Caller::InitialMember;
+        passes.ok_or(Error::RestoreUnfinished)
     }
 
     /// Limits what an initial member ([`Caller::InitialMember`]) may do: it may begin a restore if

@@ -13,7 +13,7 @@ use super::status::{
 };
 use crate::api::listener::{ConnectionActivity, LongLivedMarker, wait_for_shutdown};
 use crate::api::shares::ConnectionMemoryShare;
-use crate::service::{Caller, Context, Credentials, Service};
+use crate::service::{Caller, Consistency, Context, Error, Service};
 use futures_util::future::OptionFuture;
 use hyper::http::HeaderMap;
 use metrics::{Counter, Histogram};
@@ -129,11 +129,9 @@ impl Call {
             found.map(|(_, value)| String::from_utf8_lossy(value.as_bytes()))
         };
         let token = text("token").or_else(|| text("authorization")).or_else(|| text("grpc-metadata-token"));
-        let credentials = match token.as_deref().map(str::trim).filter(|token| !token.is_empty()) {
-            // Also accept "Bearer TOKEN", the form that the native HTTP API uses.
-            Some(token) => Credentials::Token(token.rsplit(' ').next().unwrap_or(token).into()),
-            None => client.certificate.clone().map_or(Credentials::None, Credentials::Certificate),
-        };
+        let token = token.as_deref().map(str::trim).filter(|token| !token.is_empty());
+        // Also accept "Bearer TOKEN", the form that the native HTTP API uses.
+        let token = token.map(|token| token.rsplit(' ').next().unwrap_or(token).into());
         client.activity.stalls.set_uses_etcd_api(true);
         Call {
             certificate: client.certificate.clone().filter(|_| client.closes_on_invalid_certificate),
@@ -142,7 +140,7 @@ impl Call {
             share: client.share.clone(),
             over_limit: client.over_limit.clone(),
             is_encrypted: client.is_encrypted,
-            caller: Caller::new(credentials).with_remote_address(Some(client.address)),
+            caller: Caller::of_client(token, client.certificate.clone(), Some(client.address)),
             deadline: text("grpc-timeout").and_then(|text| Instant::now().checked_add(parse_timeout(&text)?)),
             deadline_inputs: Arc::default(),
             occupies_connection: false,
@@ -343,6 +341,12 @@ impl Call {
             return self.check_connection_limit();
         }
         self.deadline_inputs.is_admin.store(method.admission == AdmissionClass::Admin, Relaxed);
+        if self.service.refuses_as_stranger(&self.caller) && !method.is_public() {
+            // The node may not have applied the entry that adds the caller's user.
+            let context = self.context();
+            Box::pin(self.service.authorize_caller(&context, Consistency::Linearizable, |_| Ok::<_, Error>(())))
+                .await?;
+        }
         let _permit = match method.admission {
             AdmissionClass::Admin | AdmissionClass::Unqueued | AdmissionClass::Renewal => None,
             AdmissionClass::Write => {

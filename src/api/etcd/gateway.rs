@@ -76,7 +76,7 @@ fn resolve_method(service: &Service, request: &Request<AnyBody>) -> Result<&'sta
     if request.method() != http::Method::POST {
         return Err(Code::Unimplemented.with_static_message("Method Not Allowed"));
     }
-    let refused = refuse_cross_site_request(request.headers(), || service.monitor.member_addresses());
+    let refused = refuse_cross_site_request(request.headers(), service);
     refused.map(|()| method).map_err(|error| Code::PermissionDenied.with_message(error.message))
 }
 

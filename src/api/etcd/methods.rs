@@ -74,6 +74,11 @@ impl RpcMethod {
         }
     }
 
+    /// Whether a closed node serves this RPC without credentials: a login, or a health probe.
+    pub(super) fn is_public(&self) -> bool {
+        matches!(self.path, "/etcdserverpb.Auth/Authenticate" | "/grpc.health.v1.Health/Check")
+    }
+
     /// Returns the value of the label `grpc_type` in this RPC's metrics.
     pub(super) fn grpc_type(&self) -> &'static str {
         match self.shape {

@@ -1,32 +1,34 @@
-//! Blocks cross-site writes (CSRF). Without access control, anyone who can reach a node can write
-//! to it, including any web page open in a browser.
+//! Keeps web pages away from the data. Without access control, anyone who can reach a node can use
+//! it, including any web page that is open in a browser.
 //!
-//! Browsers send headers that say which page made a request: `Sec-Fetch-Site` in requests to HTTPS
-//! sites and to the local host, and `Origin` in every write. A write with neither header does not
-//! come from a web page, and is allowed. If `Sec-Fetch-Site` is present, `Origin` is ignored.
+//! **Writes (CSRF).** Browsers say which page made a request: in `Sec-Fetch-Site`, which they send
+//! to HTTPS sites and to the local host, and in `Origin`, which they send with every write. A write
+//! with neither header does not come from a web page. If `Sec-Fetch-Site` is present, `Origin` is
+//! ignored. Otherwise `Origin` must match the `Host` header.
 //!
-//! Otherwise `Origin` must match the `Host` header. That is not sufficient: an attacker can point
-//! their own domain at the node's address (DNS rebinding), and both headers then have that domain.
-//! So the host must also be an IP address, `localhost` or a subdomain of it, or the host name of a
-//! cluster member.
+//! **DNS rebinding.** A page's owner can point the page's domain at the node's address. The browser
+//! then takes the node for the page's own server, and a read has nothing that tells it from any
+//! other client's. So the name in `Host` must be one that no such owner controls. TLS excludes this
+//! attack, because the node has no certificate for that domain.
 
 use super::errors::{ErrorCode, HttpError};
 use super::request::header;
-use paxos_runtime::cluster::Member;
-use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, Ipv6Addr};
+use crate::service::Service;
+use std::net::IpAddr;
 use warp::http::{HeaderMap, Request};
 
+/// The top-level domains under which nobody can register a name.
+const RESERVED_DOMAINS: [&str; 4] = ["localhost", "local", "internal", "svc"];
+
 /// Refuses a write sent by a web page of another site.
-pub(in crate::api) fn refuse_cross_site_request(
-    headers: &HeaderMap,
-    members: impl FnOnce() -> BTreeMap<u64, Member>,
-) -> Result<(), HttpError> {
+pub(in crate::api) fn refuse_cross_site_request(headers: &HeaderMap, service: &Service) -> Result<(), HttpError> {
     let site = header(headers, "sec-fetch-site")?;
     let origin = header(headers, "origin")?;
     let own = match (site, origin) {
         (Some(site), _) => matches!(site, "same-origin" | "none"),
-        (None, Some(origin)) => is_own_origin(origin, header(headers, "host")?.unwrap_or(""), members),
+        (None, Some(origin)) => {
+            is_own_origin(origin, header(headers, "host")?.unwrap_or(""), || own_addresses(service))
+        }
         (None, None) => true,
     };
     if own {
@@ -37,9 +39,26 @@ pub(in crate::api) fn refuse_cross_site_request(
     Err(HttpError::new(ErrorCode::ForeignPage, message))
 }
 
+/// Refuses a read without TLS that may come from a web page of another site. Credentials in the
+/// request prove nothing, because a node that serves strangers does not check them.
+pub(super) fn refuse_rebound_read(headers: &HeaderMap, service: &Service) -> Result<(), HttpError> {
+    let host = header(headers, "host")?.unwrap_or_default();
+    if is_trusted_host(host, || own_addresses(service)) || !service.serves_strangers() {
+        return Ok(());
+    }
+    let message = "this node does not know the request's host as one of its names, so a web page of another site may \
+                   have sent the request. Use an IP address, or give the node that name with --host-alias";
+    Err(HttpError::new(ErrorCode::ForeignPage, message))
+}
+
+/// Returns the members' addresses, and the aliases of this node.
+fn own_addresses(service: &Service) -> Vec<String> {
+    let members = service.monitor.member_addresses().into_values().flat_map(|member| [member.rpc, member.store]);
+    members.chain(service.host_aliases().iter().cloned()).collect()
+}
+
 /// Refuses a request whose host is not in `allowed`, the list from `--host-whitelist`. An empty
-/// list allows every host. The list also prevents a web page from reading data through DNS
-/// rebinding.
+/// list allows every host.
 pub(super) fn refuse_unlisted_host<B>(request: &Request<B>, allowed: &[String]) -> Result<(), HttpError> {
     if allowed.is_empty() {
         return Ok(());
@@ -54,19 +73,22 @@ pub(super) fn refuse_unlisted_host<B>(request: &Request<B>, allowed: &[String]) 
 }
 
 /// Whether `origin` is the node itself, which the client reached as `host`.
-fn is_own_origin(origin: &str, host: &str, members: impl FnOnce() -> BTreeMap<u64, Member>) -> bool {
-    let same = origin.split_once("://").is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host));
+fn is_own_origin(origin: &str, host: &str, own_addresses: impl FnOnce() -> Vec<String>) -> bool {
+    let is_same = origin.split_once("://").is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host));
+    is_same && !host.is_empty() && is_trusted_host(host, own_addresses)
+}
+
+/// Whether no owner of a public web page controls `host`: it is an IP address, a name that nobody
+/// can register, or the name in one of `own_addresses`.
+fn is_trusted_host(host: &str, own_addresses: impl FnOnce() -> Vec<String>) -> bool {
     let name = host_name(host);
-    let is_address = || {
-        let unbracketed = name.trim_start_matches('[').trim_end_matches(']');
-        unbracketed.parse::<Ipv4Addr>().is_ok() || unbracketed.parse::<Ipv6Addr>().is_ok()
-    };
-    let is_local = || name.eq_ignore_ascii_case("localhost") || name.to_ascii_lowercase().ends_with(".localhost");
-    let is_configured = || {
-        let has_same_host = |address: &String| host_name(address).eq_ignore_ascii_case(name);
-        members().values().any(|member| has_same_host(&member.rpc) || has_same_host(&member.store))
-    };
-    same && !name.is_empty() && (is_address() || is_local() || is_configured())
+    if !name.contains('.') || name.trim_matches(['[', ']']).parse::<IpAddr>().is_ok() {
+        return true;
+    }
+    let name = name.trim_end_matches('.');
+    let domain = name.rsplit('.').next().unwrap_or_default();
+    let is_own = |address: &String| host_name(address).trim_end_matches('.').eq_ignore_ascii_case(name);
+    RESERVED_DOMAINS.iter().any(|reserved| reserved.eq_ignore_ascii_case(domain)) || own_addresses().iter().any(is_own)
 }
 
 /// Strips the port, if any, from `address`.
@@ -83,8 +105,7 @@ mod tests {
 
     #[test]
     fn an_origin_is_trusted_only_for_hosts_that_an_attacker_cannot_control() {
-        let member = Member { rpc: "kv1.example:3000".into(), store: "kv1.example:4000".into() };
-        let members = || BTreeMap::from([(1, member.clone())]);
+        let members = || vec!["kv1.example:4000".to_owned()];
         for (origin, host, own) in [
             ("http://127.0.0.1:4000", "127.0.0.1:4000", true),
             ("http://[::1]:4000", "[::1]:4000", true),
@@ -98,6 +119,23 @@ mod tests {
             ("http://", "", false),
         ] {
             assert_eq!(is_own_origin(origin, host, members), own, "{origin} at {host}");
+        }
+    }
+
+    #[test]
+    fn a_host_is_trusted_unless_a_stranger_can_register_it() {
+        let is_trusted = |host| is_trusted_host(host, || vec!["kv1.example:4000".into(), "Alias.Example".into()]);
+        for host in ["10.1.2.3:4000", "[::1]", "[::ffff:10.1.2.3]:1", "etcd:2379", "localhost.", "kv1.example.:80"] {
+            assert!(is_trusted(host), "{host}");
+        }
+        for host in ["a.b.svc:2379", "a.b.svc.cluster.local", "db.INTERNAL.", "alias.example:4000", ""] {
+            assert!(is_trusted(host), "{host}");
+        }
+        for host in ["page.example", "page.example.:4000", "ai.", "127.0.0.1.page.example", "localhost.page.example"] {
+            assert!(!is_trusted(host), "{host}");
+        }
+        for host in ["notlocal.example", "page.mylocal", "x.kv1.example", "kv1.example.page.example"] {
+            assert!(!is_trusted(host), "{host}");
         }
     }
 }

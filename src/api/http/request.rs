@@ -8,9 +8,7 @@ use super::errors::{ErrorCode, HttpError};
 use crate::api::etcd::gateway::ClientConnectionInfo;
 use crate::api::listener::ConnectionActivity;
 use crate::api::shares::{ConnectionMemoryShare, MemoryPools, SMALL_REQUEST_BYTES_MAX, UploadReservation};
-use crate::service::{
-    Caller, Consistency, Context, Credentials, Error, Key, Service, SessionOperationId, queue_deadline,
-};
+use crate::service::{Caller, Consistency, Context, Error, Key, Service, SessionOperationId, queue_deadline};
 use crate::typed::{MILLISECONDS, duration};
 use bytes::Buf;
 use futures_util::future::OptionFuture;
@@ -18,7 +16,6 @@ use futures_util::{Stream, StreamExt};
 use paxos_model::kv::VERSION_MAX;
 use paxos_model::mvcc::Bytes;
 use paxos_runtime::node::WaitMode;
-use paxos_runtime::tls::ClientCertificate;
 use paxos_runtime::util::strict_json::{Object, present};
 use paxos_runtime::{TIMEOUT_MS_MAX, VALUE_MAX};
 use percent_encoding::percent_decode_str;
@@ -81,6 +78,7 @@ pub(super) struct HttpRequest {
     /// that shows that a browser sent it. Most requests have none, and skip the checks in
     /// [`super::conditions`] and [`super::browsers`].
     pub(super) has_special_headers: bool,
+    pub(super) is_encrypted: bool,
     caller: Caller,
     pub(super) connection: Option<Arc<ConnectionActivity>>,
     /// The error in the header `authorization`, if any. It is reported only if the cluster has
@@ -124,6 +122,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
         .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, client_and_service| async move {
             let (client, service): (Option<ClientConnectionInfo>, Arc<Service>) = client_and_service;
             let body_max = service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_BYTES_MAX);
+            let is_encrypted = client.as_ref().is_some_and(|client| client.is_encrypted);
             let (certificate, from, share, connection) = client
                 .map(|it| (it.certificate, Some(it.address), Some(it.share), Some(it.activity)))
                 .unwrap_or_default();
@@ -158,9 +157,9 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
             let query = timeout.and(query);
             metrics::counter!("paxos_http_received_bytes_total").increment(bytes as u64);
             let has_special_headers = headers.keys().any(is_semantic_or_browser_header);
-            let (credentials, credentials_error) = match credentials(&headers, certificate) {
-                Ok(credentials) => (credentials, None),
-                Err(error) => (Credentials::None, Some(error)),
+            let (caller, credentials_error) = match bearer_token(&headers) {
+                Ok(token) => (Caller::of_client(token, certificate, from), None),
+                Err(error) => (Caller::of_client(None, None, from), Some(error)),
             };
             HttpRequest {
                 method,
@@ -170,7 +169,8 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
                 waiter: service.deadline_extension_policy(client_timeout.is_some()),
                 has_key_parameter,
                 has_special_headers,
-                caller: Caller::new(credentials).with_remote_address(from),
+                is_encrypted,
+                caller,
                 connection,
                 credentials_error,
                 query,
@@ -191,14 +191,11 @@ pub(super) fn header<'a>(headers: &'a HeaderMap, name: &str) -> Result<Option<&'
     text.map_err(|_| HttpError::new(ErrorCode::BadHeader, format!("the header {name} is not text")))
 }
 
-/// Returns the caller's credentials: the bearer token in `headers` if there is one, and otherwise
-/// the connection's client certificate.
-fn credentials(headers: &HeaderMap, certificate: Option<ClientCertificate>) -> Result<Credentials, HttpError> {
-    let Some(text) = header(headers, AUTHORIZATION.as_str())? else {
-        return Ok(certificate.map_or(Credentials::None, Credentials::Certificate));
-    };
+/// Returns the bearer token in `headers`, if there is one.
+fn bearer_token(headers: &HeaderMap) -> Result<Option<String>, HttpError> {
+    let Some(text) = header(headers, AUTHORIZATION.as_str())? else { return Ok(None) };
     match text.split_once(' ') {
-        Some((kind, token)) if kind.eq_ignore_ascii_case("bearer") => Ok(Credentials::Token(token.trim().into())),
+        Some((kind, token)) if kind.eq_ignore_ascii_case("bearer") => Ok(Some(token.trim().into())),
         _ => Err(HttpError::unauthorized("the header authorization must be: Bearer TOKEN")),
     }
 }

@@ -6,7 +6,7 @@
 //! metrics take their labels from the table, too.
 
 use super::access::{RequiredAccess, authorize};
-use super::browsers::refuse_cross_site_request;
+use super::browsers::{refuse_cross_site_request, refuse_rebound_read};
 use super::conditions::refuse_unsupported_headers;
 use super::errors::{ErrorCode, HttpError};
 use super::request::{self, HttpRequest};
@@ -203,13 +203,18 @@ fn find_route<'a>(method: &Method, path: &'a str, has_key_parameter: bool) -> Re
     })
 }
 
-/// Refuses a cross-site write, and a write with an unsupported header that would change its
-/// meaning.
+/// Refuses a request from a web page of another site, and a write with an unsupported header that
+/// would change its meaning.
 fn check_headers(service: &Service, request: &HttpRequest, route: &Route) -> Result<(), HttpError> {
-    if !request.has_special_headers || request.is_read() {
+    if request.is_read() {
+        let is_exempt =
+            request.is_encrypted || matches!(route.access, RequiredAccess::Public | RequiredAccess::Metrics);
+        return if is_exempt { Ok(()) } else { refuse_rebound_read(&request.headers, service) };
+    }
+    if !request.has_special_headers {
         return Ok(());
     }
-    refuse_cross_site_request(&request.headers, || service.monitor.member_addresses())?;
+    refuse_cross_site_request(&request.headers, service)?;
     refuse_unsupported_headers(request, route.path == KEY_PATH)
 }
 

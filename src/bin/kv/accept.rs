@@ -7,8 +7,8 @@ const ACCEPT_ENV_VAR: &str = "PAXOS_ACCEPT";
 
 /// The codes of findings that an operator may have caused on purpose, such as running without TLS.
 /// For these, `kv doctor` prints a hint about `--accept`.
-const POSSIBLY_INTENDED_FINDINGS: [&str; 7] =
-    ["admits_everybody", "even_voters", "implicit_certificate_login", "no_tls", "no_users", "slow_link", "upgrade"];
+const POSSIBLY_INTENDED_FINDINGS: [&str; 6] =
+    ["admits_everybody", "even_voters", "no_tls", "no_users", "slow_link", "upgrade"];
 /// The codes of the remaining findings that `--accept` allows. `kv doctor` prints no hint about
 /// `--accept` for these.
 const OTHER_ACCEPTABLE_FINDINGS: [&str; 30] = [

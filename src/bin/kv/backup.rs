@@ -67,7 +67,7 @@ impl BackupSource<'_> {
             BackupSource::Directory(data) => {
                 let data = paxos_runtime::storage::resolve_data_directory(data);
                 let paxos::DirectoryBackup { origin, stream } =
-                    paxos::backup_of_directory(&data).map_err(Failure::Refused)?;
+                    paxos::backup_of_directory(&data, paxos::daemon::was_guarded(&data)).map_err(Failure::Refused)?;
                 let votes = origin.undecided_entries;
                 let entries = if votes == 1 { "entry" } else { "entries" };
                 output::print_to_stderr(&format!(

@@ -291,6 +291,9 @@ pub(crate) enum KvSubcommand {
         /// Continues an interrupted restore of the same file. The cluster must have no other keys.
         #[arg(long)]
         resume: bool,
+        /// Restores protected data even into a cluster that serves clients without credentials.
+        #[arg(long)]
+        open: bool,
     },
     /// Copies a running etcd into an empty cluster.
     ///

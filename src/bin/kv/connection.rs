@@ -6,6 +6,7 @@ use super::output;
 use super::refusals::RejectionReason;
 use clap::{ArgAction, Args};
 use paxos::TIMEOUT_MS_MAX;
+use paxos::join_command::is_loopback;
 use paxos::typed::{self, MILLISECONDS, duration};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials};
@@ -30,7 +31,8 @@ const DEFAULT_TIMEOUT_MS: u32 = 5000;
 pub(crate) struct ConnectionOptions {
     /// The address of a node: HOST:PORT, http://HOST:PORT or https://HOST:PORT
     ///
-    /// Without a scheme, https is used if a CA or a certificate is given.
+    /// Without a scheme, https is used if a CA or a certificate is given, or if a
+    /// token or a password would leave this host.
     ///
     /// If you give several, with commas between them or by repeating this option,
     /// the next node is asked when one is down or hangs. The default is the list
@@ -105,15 +107,24 @@ struct CertificatePaths {
 impl ConnectionOptions {
     /// Creates a client for the endpoints, and logs in if the environment names a user.
     pub(crate) fn create_client(&self, availability: RequiredAvailability) -> Result<Client, Failure> {
-        let endpoints = self.endpoints().map_err(Failure::Usage)?;
         let uses_environment = self.token_file.is_none() && availability != RequiredAvailability::Nothing;
         let login =
             if uses_environment { PasswordCredentials::from_environment().map_err(Failure::Usage)? } else { None };
         let token = if login.is_none() { self.token().map_err(Failure::Usage)? } else { None };
+        let typed = self.typed_endpoints().map_err(Failure::Usage)?;
+        let has_certificates = self.ca_path().is_some() || self.certificate_paths().map_err(Failure::Usage)?.is_some();
+        let has_secret = token.is_some() || login.is_some();
+        let mut endpoints = Vec::from_iter(typed.iter().map(|it| with_scheme(it, has_certificates, has_secret)));
+        if endpoints.is_empty() {
+            endpoints.push(DEFAULT_ENDPOINT.into());
+        }
         let credentials = Credentials { token, tls: self.tls_config(&endpoints).map_err(Failure::Usage)? };
-        let new_client = || match self.timeout_ms {
-            Some(timeout_ms) => Client::new(&endpoints, timeout_ms, credentials.clone()),
-            None => Client::new(&endpoints, DEFAULT_TIMEOUT_MS, credentials.clone()).with_default_timeout(),
+        // Some commands go on to ask the members that a node names.
+        let needs_encryption = has_secret && !typed.iter().any(|endpoint| endpoint.starts_with("http://"));
+        let new_client = || {
+            let client = Client::new(&endpoints, self.timeout_ms.unwrap_or(DEFAULT_TIMEOUT_MS), credentials.clone());
+            let client = if self.timeout_ms.is_none() { client.with_default_timeout() } else { client };
+            if needs_encryption { client.with_plain_text_only_on_loopback() } else { client }
         };
         let Some(login) = login else { return Ok(new_client()) };
         let anonymous = new_client();
@@ -178,21 +189,25 @@ impl ConnectionOptions {
         tls::agent::of_files(self.ca_path().as_deref(), client_certificate)
     }
 
-    /// Returns the endpoints from the command line, or else from the environment, or else the
-    /// default.
-    fn endpoints(&self) -> Result<Vec<String>, String> {
-        let mut found = self.endpoints.concat();
-        if found.is_empty() {
-            let listed = std::env::var_os(ENDPOINTS_ENV_VAR).unwrap_or_default();
-            found =
-                parse_endpoints(&listed.to_string_lossy()).map_err(|why| format!("{ENDPOINTS_ENV_VAR} has {why}"))?;
+    /// Returns the endpoints from the command line, or else from the environment.
+    fn typed_endpoints(&self) -> Result<Vec<String>, String> {
+        if !self.endpoints.is_empty() {
+            return Ok(self.endpoints.concat());
         }
-        if found.is_empty() {
-            return Ok(vec![DEFAULT_ENDPOINT.into()]);
-        }
-        let scheme = if self.ca_path().is_some() || self.certificate_paths()?.is_some() { "https" } else { "http" };
-        let with_scheme = |found: String| if found.contains("://") { found } else { format!("{scheme}://{found}") };
-        Ok(found.into_iter().map(with_scheme).collect())
+        let listed = std::env::var_os(ENDPOINTS_ENV_VAR).unwrap_or_default();
+        parse_endpoints(&listed.to_string_lossy()).map_err(|why| format!("{ENDPOINTS_ENV_VAR} has {why}"))
+    }
+}
+
+/// Completes an `endpoint` that has no scheme. A secret leaves this host unencrypted only if the
+/// user has written `http://`.
+pub(super) fn with_scheme(endpoint: &str, has_certificates: bool, has_secret: bool) -> String {
+    if endpoint.contains("://") {
+        endpoint.to_owned()
+    } else if has_certificates || has_secret && !is_loopback(endpoint) {
+        format!("https://{endpoint}")
+    } else {
+        format!("http://{endpoint}")
     }
 }
 
@@ -203,7 +218,7 @@ fn path_from_env_var(variable: &str) -> Option<PathBuf> {
 
 /// Reads a token file. An empty file is not an error, since a cluster without users needs no token.
 fn read_token_file(file: &Path) -> Result<String, String> {
-    let text = text_file::read(file).map_err(|why| format!("{}: {why}", file.display()))?;
+    let text = text_file::read_short(file).map_err(|why| format!("{}: {why}", file.display()))?;
     if text.trim().is_empty() {
         output::print_to_stderr(&format!("the token file {} is empty, so no token is sent", file.display()));
     }
@@ -213,6 +228,7 @@ fn read_token_file(file: &Path) -> Result<String, String> {
 /// Extracts the token from `text`, which may also be the JSON output of `kv user set`, or the value
 /// of an `Authorization` header.
 fn extract_token(text: &str) -> String {
+    let text = text.trim_start_matches('\u{feff}');
     let printed: serde_json::Value = serde_json::from_str(text).unwrap_or_default();
     printed["token"].as_str().unwrap_or(text).trim().trim_start_matches("Bearer ").to_owned()
 }
@@ -306,6 +322,21 @@ mod tests {
         ] {
             assert!(parse_endpoint_url(text).is_err(), "{text:?}: {:?}", parse_endpoint_url(text));
         }
+    }
+
+    #[test]
+    fn a_secret_leaves_the_host_unencrypted_only_for_a_typed_scheme() {
+        for (typed, has_secret, expected) in [
+            ("db0:4000", true, "https://db0:4000"),
+            ("db0:4000", false, "http://db0:4000"),
+            ("localhost.example:4000", true, "https://localhost.example:4000"),
+            ("localhost:4000", true, "http://localhost:4000"),
+            ("[::1]:4000", true, "http://[::1]:4000"),
+            ("http://db0:4000", true, "http://db0:4000"),
+        ] {
+            assert_eq!(with_scheme(typed, false, has_secret), expected);
+        }
+        assert_eq!(with_scheme("localhost:4000", true, false), "https://localhost:4000");
     }
 
     #[test]

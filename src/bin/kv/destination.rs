@@ -7,7 +7,7 @@ use super::output;
 use paxos_client::answer::Failure;
 use serde_json::Value;
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::os::unix::fs::{MetadataExt, fchown};
 use std::path::{Path, PathBuf};
 use tempfile::{Builder, NamedTempFile};
@@ -26,16 +26,47 @@ impl OutputDestination {
     /// name.
     pub(crate) fn open(file: &Path, force: bool, command: &str) -> Result<OutputDestination, Failure> {
         if is_standard_output(file) {
-            return Ok(OutputDestination::Stream(Box::new(io::stdout())));
+            return Ok(OutputDestination::stream(io::stdout()));
         }
         if is_pipe_or_device(file) {
             // Append, to preserve what another program has written to the same open file.
             let output = File::options().append(true).open(file);
-            return Ok(OutputDestination::Stream(Box::new(
-                output.map_err(|error| file_operation_failure("cannot write to", file, &error))?,
-            )));
+            let output = output.map_err(|error| file_operation_failure("cannot write to", file, &error))?;
+            return Ok(OutputDestination::stream(output));
         }
         StagedFile::new(file, force, command).map(OutputDestination::File)
+    }
+
+    fn stream(output: impl Write + IsTerminal + 'static) -> OutputDestination {
+        if output.is_terminal() {
+            OutputDestination::Stream(Box::new(TerminalWriter { output, line: Vec::new() }))
+        } else {
+            OutputDestination::Stream(Box::new(output))
+        }
+    }
+}
+
+/// Writes whole lines, and escapes in them what would change a terminal's display.
+struct TerminalWriter<W> {
+    output: W,
+    /// The part of a line that has arrived. It may end inside a character.
+    line: Vec<u8>,
+}
+
+impl<W: Write> Write for TerminalWriter<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            self.line.extend_from_slice(part);
+            if let Some(line) = self.line.strip_suffix(b"\n") {
+                writeln!(self.output, "{}", output::escape_for_terminal(&String::from_utf8_lossy(line)))?;
+                self.line.clear();
+            }
+        }
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.output.flush()
     }
 }
 
@@ -120,4 +151,16 @@ fn is_pipe_or_device(file: &Path) -> bool {
 
 pub(crate) fn file_operation_failure(what: &str, file: &Path, error: &io::Error) -> Failure {
     Failure::Refused(format!("{what} {}: {error}", file.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_terminal_gets_escapes_even_for_a_character_that_arrives_in_pieces() {
+        let mut writer = TerminalWriter { output: Vec::new(), line: Vec::new() };
+        "a\u{202e}ü\n\u{9b}\n".bytes().for_each(|byte| writer.write_all(&[byte]).unwrap());
+        assert_eq!(String::from_utf8(writer.output).unwrap(), "a\\u202eü\n\\u009b\n");
+    }
 }

@@ -75,7 +75,8 @@ impl EtcdClient {
         let client = Client::new(std::slice::from_ref(&address), timeout_ms, Credentials { token: None, tls });
         let mut etcd = EtcdClient { client, login, token: None, page_key_limit: 16 };
         let hint = if address.starts_with("https:") {
-            "The options for etcd's TLS are --etcd-cacert, --etcd-cert and --etcd-key"
+            "The options for etcd's TLS are --etcd-cacert, --etcd-cert and --etcd-key. Without TLS, begin the address \
+             with http://"
         } else {
             "If etcd has TLS, give --etcd-cacert, and perhaps --etcd-cert and --etcd-key"
         };
@@ -99,6 +100,11 @@ impl EtcdClient {
         }
         etcd.log_in().map_err(|error| etcd.exit_for_request_error(error))?;
         Ok(etcd)
+    }
+
+    /// Whether etcd has asked for the given user's password.
+    pub(super) fn needs_login(&self) -> bool {
+        self.login.is_some()
     }
 
     /// Counts all keys in etcd at `revision`. Revision 0 means the current revision.

@@ -13,6 +13,7 @@ use super::etcd::{EtcdClient, EtcdPage, KeyCount};
 use super::etcd_cursor::RangeCursor;
 use super::import_options::ImportArgs;
 use super::output::{self, ErrorExit};
+use super::protection::Protection;
 use super::restore::{self, RestoreObserver};
 use super::resume::RestoreSource;
 use paxos::backup::format2::{BackupPreamble, Writer};
@@ -45,6 +46,10 @@ pub(crate) fn run(client: &Client, task: &ImportArgs) -> Result<(), ErrorExit> {
     if !task.resume {
         restore::require_empty_cluster(client)?;
     }
+    let is_protected = etcd.needs_login() || task.etcd_cert.is_some();
+    if is_protected && !task.open {
+        Protection::Lost.check_target(client)?;
+    }
     let roles = importable_roles(client, &mut etcd);
     let copied = roles.as_ref().map(|roles| roles.holders.len() + roles.roles.len()).map_err(Clone::clone);
     let (file, summary) = read_into_backup(&mut etcd, task.revision, roles.clone().unwrap_or_default())
@@ -58,19 +63,25 @@ pub(crate) fn run(client: &Client, task: &ImportArgs) -> Result<(), ErrorExit> {
     };
     let bad_copy = |why| Failure::Refused(format!("nothing was written, since the copy of etcd {why}"));
     let resume = task.resume.then_some(RestoreSource::Etcd);
-    let restored =
-        restore::restore_from_input(client, BackupInput::from(file), bad_copy, resume, RESUME_COMMAND, &mut observer)?;
+    let restored = restore::restore_from_input(
+        client,
+        BackupInput::from(file),
+        bad_copy,
+        resume,
+        RESUME_COMMAND,
+        task.open,
+        &mut observer,
+    )?;
     match &copied {
         Ok(0) => {}
         Ok(_) => output::print_to_stderr(
-            "warning: the cluster is open to everybody, because authentication is off. etcd's users and roles are \
-             copied without passwords, since etcd's API does not reveal them; only a snapshot has them. Set the \
-             passwords with `etcdctl user passwd`, and run `etcdctl auth enable`. For these commands, `node` must \
-             run with --etcd-auth",
+            "warning: authentication is off. etcd's users and roles are copied without passwords, since etcd's API \
+             does not reveal them; only a snapshot has them. Set the passwords with `etcdctl user passwd`, and run \
+             `etcdctl auth enable`. For these commands, `node` must run with --etcd-auth",
         ),
         Err(why) => output::print_to_stderr(&format!("etcd's users and roles are not copied: {why}")),
     }
-    if (task.etcd_user.is_some() || task.etcd_cert.is_some()) && !copied.is_ok_and(|count| count > 0) {
+    if is_protected {
         restore::warn_if_access_control_is_off(client, "you gave credentials for etcd");
     }
     output::print_write_result(&json!({

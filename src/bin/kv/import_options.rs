@@ -1,6 +1,6 @@
 //! The options of `kv import`: where etcd is, and how to log in there.
 
-use super::connection::parse_endpoint_url;
+use super::connection::{parse_endpoint_url, with_scheme};
 use clap::Args;
 use paxos_runtime::tls;
 use std::path::PathBuf;
@@ -13,7 +13,8 @@ const ETCD_PASSWORD_ENV_VAR: &str = "ETCDCTL_PASSWORD";
 pub(crate) struct ImportArgs {
     /// The client address of one etcd member: HOST:PORT, optionally after http:// or https://
     ///
-    /// Without a scheme, TLS is used if a certificate is given.
+    /// Without a scheme, TLS is used if a certificate is given, or if a password would leave this
+    /// host.
     #[arg(long, value_name = "ENDPOINT")]
     from_etcd: String,
     /// The CA certificates (PEM) that are trusted for etcd. The default is those of this system.
@@ -41,6 +42,9 @@ pub(crate) struct ImportArgs {
     /// Resumes an interrupted import. Any keys already in the cluster must match those in etcd.
     #[arg(long)]
     pub(crate) resume: bool,
+    /// Imports protected data even into a cluster that serves clients without credentials.
+    #[arg(long)]
+    pub(crate) open: bool,
 }
 
 /// Where and how to connect to etcd.
@@ -60,13 +64,8 @@ impl ImportArgs {
     /// Returns etcd's address with its scheme, and the TLS configuration for it.
     pub(crate) fn etcd_endpoint(&self) -> Result<EtcdEndpoint, String> {
         let has_certificates = self.etcd_cacert.is_some() || self.etcd_cert.is_some();
-        let scheme = match (self.from_etcd.contains("://"), has_certificates) {
-            (true, _) => "",
-            (false, true) => "https://",
-            (false, false) => "http://",
-        };
-        let address =
-            parse_endpoint_url(&format!("{scheme}{}", self.from_etcd)).ok().filter(|found| !found.contains([',', '@']));
+        let address = parse_endpoint_url(&with_scheme(&self.from_etcd, has_certificates, self.etcd_user.is_some()));
+        let address = address.ok().filter(|found| !found.contains([',', '@']));
         let address =
             address.ok_or("--from-etcd takes one address: HOST:PORT, http://HOST:PORT or https://HOST:PORT")?;
         if address.starts_with("https:") {
@@ -86,18 +85,17 @@ impl ImportArgs {
         let Some(user) = &self.etcd_user else { return Ok(None) };
         let (name, password) = match (&self.etcd_password_file, user.split_once(':')) {
             (Some(file), _) => {
-                let text = text_file::read(file).map_err(|why| format!("{}: {why}", file.display()))?;
-                if text.trim().is_empty() {
-                    super::output::print_to_stderr(&format!("the password file {} is empty", file.display()));
-                }
-                (user.as_str(), text.trim_end_matches(['\r', '\n']).to_owned())
+                let password = text_file::read_secret(file).map_err(|why| format!("{}: {why}", file.display()))?;
+                (user.as_str(), password)
             }
             (None, Some((name, password))) => (name, password.to_owned()),
             (None, None) => {
                 let lacking = |_| {
                     format!("--etcd-user needs a password: give --etcd-password-file, or set {ETCD_PASSWORD_ENV_VAR}")
                 };
-                (user.as_str(), std::env::var(ETCD_PASSWORD_ENV_VAR).map_err(lacking)?)
+                let text = std::env::var(ETCD_PASSWORD_ENV_VAR).map_err(lacking)?;
+                let password = text_file::secret(&text).map_err(|why| format!("{ETCD_PASSWORD_ENV_VAR}: {why}"))?;
+                (user.as_str(), password.to_owned())
             }
         };
         Ok(Some(EtcdCredentials { name: name.to_owned(), password }))

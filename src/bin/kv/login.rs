@@ -38,10 +38,9 @@ impl PasswordCredentials {
     pub(crate) fn from_environment() -> Result<Option<PasswordCredentials>, String> {
         let user = read_environment_variable(USER_VARIABLE)?.filter(|user| !user.is_empty());
         match (user, read_environment_variable(PASSWORD_VARIABLE)?) {
-            // Strip a final line break, which the password has if it was copied from a file. The
-            // nodes strip it from their own copy, too.
-            (Some(user), Some(password)) => {
-                Ok(Some(PasswordCredentials { user, password: password.trim_end_matches(['\r', '\n']).into() }))
+            (Some(user), Some(text)) => {
+                let password = text_file::secret(&text).map_err(|why| format!("{PASSWORD_VARIABLE}: {why}"))?;
+                Ok(Some(PasswordCredentials { user, password: password.into() }))
             }
             (Some(_), None) => Err(format!("{USER_VARIABLE} is set, but {PASSWORD_VARIABLE} is not")),
             (None, Some(password)) if !password.is_empty() => {

@@ -28,6 +28,7 @@ mod member;
 mod output;
 mod pages;
 mod process;
+mod protection;
 mod ranges;
 mod records;
 mod refusals;
@@ -171,9 +172,9 @@ fn run(store: &Store, command: KvSubcommand, guards_writes: bool) -> Result<(), 
                 None => backup::run(source, &file.unwrap_or_default(), force),
             }
         }
-        KvSubcommand::Restore { file, resume } => {
+        KvSubcommand::Restore { file, resume, open } => {
             let file = rotation::file_to_restore(&file)?;
-            output::print_write_result(&restore::restore(client, &file, resume)?);
+            output::print_write_result(&restore::restore(client, &file, resume, open)?);
             Ok(())
         }
         KvSubcommand::Import(task) => return import::run(client, &task),

@@ -2,6 +2,7 @@
 
 use super::backup_input::BackupInput;
 use super::output::ErrorExit;
+use super::protection::Protection;
 use super::refusals::RejectionReason;
 use super::requirements::RestoreRequirements;
 use super::restore_order::{RestoreOrder, RestoreStage, request_bodies};
@@ -44,8 +45,9 @@ impl BackupContents {
     }
 }
 
-/// Restores the backup in `path`, and returns a summary.
-pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Value, ErrorExit> {
+/// Restores the backup in `path`, and returns a summary. `may_open` accepts that protected data
+/// becomes readable for everybody.
+pub(crate) fn restore(client: &Client, path: &Path, resume: bool, may_open: bool) -> Result<Value, ErrorExit> {
     let bad_file = |why: String| Failure::Refused(format!("nothing was written, since {} {why}", path.display()));
     // Build the command that resumes this restore: the same arguments, with `--resume`. They are
     // safe to print, since no option contains a secret.
@@ -60,6 +62,7 @@ pub(crate) fn restore(client: &Client, path: &Path, resume: bool) -> Result<Valu
         bad_file,
         resume.then_some(RestoreSource::File),
         &resume_command,
+        may_open,
         &mut (),
     )
 }
@@ -91,6 +94,7 @@ pub(super) fn restore_from_input(
     bad_file: impl Fn(String) -> Failure,
     resume: Option<RestoreSource>,
     resume_command: &str,
+    may_open: bool,
     observer: &mut dyn RestoreObserver,
 ) -> Result<Value, ErrorExit> {
     let mut users = Vec::new();
@@ -116,6 +120,10 @@ pub(super) fn restore_from_input(
     let with_hint = |failure| with_access_control_hint(client, &contents, failure);
     let summary = match earlier.map_err(with_hint)? {
         EarlierRestoreState::Resumable => {
+            if !may_open {
+                Protection::of_backup(&contents.head, contents.state.as_ref().map(|state| state.users))
+                    .check_target(client)?;
+            }
             requirements.check_against_cluster(client, is_enforced, resume.is_some()).map_err(with_hint)?;
             write_to_cluster(client, &input, &contents, order, resume_command, observer)?
         }
@@ -222,14 +230,10 @@ fn warn_if_users_lost(client: &Client, users: Option<Users>) {
 
 /// Warns if the cluster requires no authentication. `cause` says why no users were restored.
 pub(super) fn warn_if_access_control_is_off(client: &Client, cause: &str) {
-    let remedy = "`node token` makes the first user";
-    match fetch_users(client) {
-        Ok(users) if users["needs_rights"] == true => {}
-        Err(Failure::Usage(_)) => {}
-        Ok(_) => output::print_to_stderr(&format!("warning: {cause}, and the cluster is open to everybody. {remedy}")),
-        Err(_) => {
-            output::print_to_stderr(&format!("warning: {cause}, so the cluster may be open to everybody. {remedy}"));
-        }
+    if Protection::Lost.check_target(client).is_err() {
+        output::print_to_stderr(&format!(
+            "warning: {cause}, and the cluster may be open to everybody. `node token` makes the first user"
+        ));
     }
 }
 

@@ -2,13 +2,13 @@
 
 use super::destination::{self, OutputDestination};
 use super::json_lines::{self, LineFormatter};
-use super::output::{self, ErrorExit};
+use super::output::ErrorExit;
 use super::pages::{PageReader, RangeQuery};
 use clap::Args;
 use paxos_client::HistoryError;
 use paxos_client::nodes::Client;
 use serde_json::{Value, json};
-use std::io::{self, IsTerminal, Write};
+use std::io::Write;
 use std::path::PathBuf;
 
 #[derive(Args)]
@@ -42,16 +42,11 @@ pub(crate) fn run(client: &Client, task: &SaveArgs) -> Result<(), ErrorExit> {
 /// Fetches the keys page by page, writes each page to `file`, and returns a summary of the save.
 fn write_keys(client: &Client, task: &SaveArgs, file: &mut dyn Write) -> Result<Value, ErrorExit> {
     let is_standard_output = destination::is_standard_output(&task.file);
-    let is_terminal = is_standard_output && io::stdout().is_terminal();
     let name = if is_standard_output { "the standard output".into() } else { task.file.display().to_string() };
     let mut pages =
         PageReader::new(client, RangeQuery { revision: task.revision, ..RangeQuery::for_prefix(&task.prefix) });
     let mut write_lines = |lines: Vec<String>| {
-        let mut text = String::new();
-        for line in &lines {
-            text += &if is_terminal { output::escape_for_terminal(line) } else { line.into() };
-            text.push('\n');
-        }
+        let text: String = lines.iter().flat_map(|line| [line, "\n"]).collect();
         let written = file.write_all(text.as_bytes()).and_then(|()| file.flush());
         written.map_err(|error| ErrorExit::new(1, format!("the save is incomplete: cannot write to {name}: {error}")))
     };

@@ -93,6 +93,12 @@ impl NodeStatus {
         NodeStatus { number: expected.or(found), endpoint: endpoint.clone(), status }
     }
 
+    /// Fetches the node's health samples, which also say whom it serves.
+    pub(crate) fn fetch_vitals(&self, client: &Client) -> Result<Value, String> {
+        let status = get_from_node(client, &self.endpoint, "/status?vitals=true", answer::is_status, Duration::ZERO);
+        status.map(|mut status| status["vitals"].take())
+    }
+
     /// Checks whether the node is ready. The error says why it is not.
     fn check_ready(&self, client: &Client) -> Result<(), String> {
         let extra_timeout = reported_extra_timeout(self.status.as_ref().map_err(String::clone)?);

@@ -94,9 +94,9 @@ fn print_users(client: &Client) -> Result<(), Failure> {
     let answer = client.read(client.request("GET", "/users", is_users_response))?;
     if answer["needs_rights"] == false {
         output::print_to_stderr(if answer["users"] == json!([]) {
-            "there are no users, so authentication is off: whoever reaches a node may do everything"
+            "there are no users, so authentication is off: every client that a node lets in may do everything"
         } else {
-            "permissions are not enforced: whoever reaches a node may read and write. Run `kv user enforce` to enforce them"
+            "permissions are not enforced: every client that a node lets in may read and write. Run `kv user enforce` to enforce them"
         });
     }
     let mut rows = vec![["user", "token", "rights"].map(str::to_owned).to_vec()];

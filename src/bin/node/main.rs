@@ -59,6 +59,10 @@ struct Cli {
     /// users.
     #[arg(long, global = true)]
     client_cert_auth: bool,
+    /// Another name of this node, such as a DNS alias. Without TLS and users, a node answers HTTP
+    /// requests only under names that no web page can control. Repeat the option for each name.
+    #[arg(long, global = true, value_name = "NAME", value_delimiter = ',')]
+    host_alias: Vec<String>,
     /// Lets anyone create users and roles through etcd's API until `auth enable`, as etcd does.
     #[arg(long, global = true)]
     etcd_auth: bool,
@@ -132,8 +136,8 @@ enum NodeCommand {
         /// Where the nodes listen for clients: an IP address, optionally with a port for node 0.
         ///
         /// Without a port, node 0 takes 4000, which `kv` assumes, or a free port if that one is in
-        /// use. The other nodes take free ports. In a container, use 0.0.0.0. Without --tls, anyone
-        /// who reaches the address can read and write all data.
+        /// use. The other nodes take free ports. In a container, use 0.0.0.0. Beyond loopback, the
+        /// nodes need --tls or --insecure.
         #[arg(long, value_name = "IP[:PORT]", default_value = "127.0.0.1")]
         listen: ListenAddress,
         /// Uses TLS for all connections, and requires a token from every client.
@@ -338,6 +342,7 @@ fn run(cli: Cli) -> Result<(), String> {
         let tls = TlsRules { requires_client_certificate: cli.client_cert_auth, ..TlsRules::default() };
         let serving = ServingOptions {
             tls,
+            host_aliases: cli.host_alias.clone(),
             is_auth_open: cli.etcd_auth,
             has_etcd_snapshots: cli.etcd_snapshots,
             revision_jump,

@@ -85,8 +85,8 @@ impl RecoverArguments {
             Some(index) => {
                 let config = crate::daemon::config_file::read(&self.from).map_err(|error| error.to_string())?;
                 let data = config.node(index).map_err(|error| error.to_string())?.data.clone();
-                let client_cert_auth = LastStartOptions::read(&data, Some(&self.from))?.client_cert_auth;
-                let started = LastStartOptions::new(Some(&self.from), config.details(index).listen, client_cert_auth);
+                let started =
+                    LastStartOptions::read(&data, Some(&self.from))?.listening_at(config.details(index).listen);
                 Ok(SurvivingNode { config, data, started })
             }
         }

@@ -247,6 +247,9 @@ impl<'a> ConfigFromFlags<'a> {
         serving.revision_jump = parse_revision_floor(flags)?;
         serving.peer_source = feature_gates::peer_source_ip(flags, &peer_urls);
         serving.allowed_http_hosts = urls::allowed_http_hosts(flags);
+        serving.host_aliases = flags.comma_separated_values("host-alias");
+        serving.host_aliases.extend(serving.allowed_http_hosts.iter().cloned());
+        serving.host_aliases.extend(client_urls.iter().map(|url| url.address.clone()));
         if flags.explicit_value("wal-dir").is_some() {
             tracing::warn!(
                 "--wal-dir has no effect on where this server writes: its log and all its other files are in --data-dir"

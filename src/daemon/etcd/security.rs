@@ -127,22 +127,6 @@ fn allowed_certificate_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<Str
     names
 }
 
-fn certificate_login_mode(flags: &Flags, has_ca: bool) -> CertificateLogin {
-    let TlsFlagNames { client_cert_auth, ca, .. } = CLIENT_TLS_FLAGS;
-    if flags.is_true(client_cert_auth) && has_ca {
-        CertificateLogin::On
-    } else if flags.explicit_value(client_cert_auth).is_some() || flags.explicit_value(ca).is_none() || !has_ca {
-        CertificateLogin::Off
-    } else {
-        tracing::warn!(
-            "--{client_cert_auth} is absent, but a client with a certificate is still logged in as the user in the \
-             certificate's common name, unlike in etcd. Set --{client_cert_auth}=false to require passwords, \
-             or --{client_cert_auth}=true to keep logins with certificates"
-        );
-        CertificateLogin::Implicit
-    }
-}
-
 /// Returns the system's file of trusted CAs, for use when the CA flag `flag` is absent.
 pub(crate) fn system_ca_bundle_path(flag: &str) -> Result<PathBuf, String> {
     // Go's TLS library reads `SSL_CERT_FILE`, so operators of etcd may rely on that variable.
@@ -239,7 +223,8 @@ pub(crate) fn client_tls_settings(
         // The CA of a self-signed certificate must not be used to verify clients.
         let client_ca = options.ca.clone().filter(|_| !rules.skips_verification);
         let requires_client_certificate = client_ca.is_some();
-        let login = certificate_login_mode(flags, requires_client_certificate);
+        let logs_in = requires_client_certificate && flags.is_true(CLIENT_TLS_FLAGS.client_cert_auth);
+        let login = if logs_in { CertificateLogin::On } else { CertificateLogin::Off };
         let rules = TlsRules { requires_client_certificate, login, tls12_suites, disables_tls13, ..rules };
         (TlsOptions { client_ca, clients: TlsMode::Required, ..options }, rules)
     }))

@@ -89,7 +89,7 @@ pub(crate) const FLAG_GROUPS: &[FlagGroup] = &[
     ),
     flag_group(
         Honoured,
-        "memory-max-mib=0 allow-network-disk=false revision-floor=0",
+        "memory-max-mib=0 allow-network-disk=false revision-floor=0 host-alias=",
         "not etcd flags; each works like the flag of the same name in the `node` binary",
     ),
     security_flag_group(

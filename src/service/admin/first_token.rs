@@ -4,10 +4,11 @@
 //! hash in a file. The node commits the hash to the log and deletes the file. The user for whom the
 //! token was made becomes an administrator, and that user's previous token is revoked.
 //!
-//! Access control is enforced from then on. Nodes of the first release would not enforce it, so
-//! they must be kept out of the cluster. The node therefore first raises the cluster's feature
-//! level, the protocol version that all members must support. A token that is created with
-//! [`prepare`] does not turn access control on, and needs feature level 2.
+//! Access control is enforced from then on. A node that starts with such a file serves no stranger
+//! before that either. Nodes of the first release would not enforce it, so they must be kept out of
+//! the cluster. The node therefore first raises the cluster's feature level, the protocol version
+//! that all members must support. A token that is created with [`prepare`] does not turn access
+//! control on, and needs feature level 2.
 
 use super::users::UserAdmin;
 use paxos_model::mvcc::FirstToken;
@@ -85,6 +86,12 @@ fn read_token_file(file: &Path) -> io::Result<TokenFileContents> {
     Ok(content)
 }
 
+/// Whether `data` has a token that will turn access control on. A file that cannot be read may be
+/// such a token.
+pub fn is_enforcement_pending(data: &Path) -> bool {
+    read_token_file(&data.join(FILE)).map_or_else(|error| error.kind() != io::ErrorKind::NotFound, |new| !new.prepare)
+}
+
 /// Watches the data directory for a token hash that `node token` has left, and commits it to the
 /// log. Runs until the task is aborted.
 pub(crate) async fn watch_token_file(users: Arc<UserAdmin>) {
@@ -94,7 +101,10 @@ pub(crate) async fn watch_token_file(users: Arc<UserAdmin>) {
         let path = file.clone();
         if let Some(new) = host::spawn_blocking(move || read_token_file_if_present(&path)).await.unwrap_or_default() {
             match commit_token(&users, &new).await {
-                Ok(true) => delete_token_file(file.clone(), new).await,
+                Ok(true) => {
+                    users.auth.set_has_pending_token(false);
+                    delete_token_file(file.clone(), new).await;
+                }
                 Ok(false) => {}
                 Err(why) => log_throttle::warn(
                     "the token made by `node token` is not valid yet, because it has not been committed to the log",

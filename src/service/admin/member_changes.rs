@@ -547,9 +547,11 @@ impl ClusterAdmin {
         let rpc = &registration.rpc;
         let http = &registration.http;
         let cluster = (&*self.node.about.cluster, settings.cluster_id);
+        let serving = &self.node.deployment.serving;
         let option = match &self.node.deployment.tls {
             // The TLS options can only be given in a configuration file.
             Some(_) if self.node.deployment.demands_certificates => " --client-cert-auth --config FILE",
+            Some(_) if serving.is_insecure && !serving.is_like_etcd => " --insecure --config FILE",
             Some(_) => " --config FILE",
             None if is_loopback(rpc) && is_loopback(http) => "",
             None => " --insecure",

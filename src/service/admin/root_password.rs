@@ -28,14 +28,9 @@ const FAILURE_LOGGING_DELAY: Duration = Duration::from_secs(10);
 /// the connection is closed.
 const AUTH_ENABLED_WAIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Hashes the password in `file`, which must consist of one line. `cost` overrides the default
-/// bcrypt cost.
+/// Hashes the password in `file`. `cost` overrides the default bcrypt cost.
 pub fn hash_password_in_file(file: &Path, cost: Option<u32>) -> Result<PasswordHash, String> {
-    let text = text_file::read(file)?;
-    let password = text.trim_end_matches(['\r', '\n']);
-    if password.is_empty() || password.contains('\n') {
-        return Err("the root password file must contain only the password, on one line".into());
-    }
+    let password = &text_file::read_secret(file)?;
     hash_new_password(password, cost).map_err(|error| error.to_string())
 }
 
@@ -67,30 +62,26 @@ impl AuthenticationStartupGate {
         let mut permissions = users.node.permissions().clone();
         let enabled = permissions
             .wait_for(|it| it.as_ref().is_some_and(|it| users.auth.user_table_from_record(it).are_enforced()));
-        let is_enabled = tokio::select! {
-            biased;
-            enabled = enabled => enabled.is_ok(),
-            () = enable_authentication_with_retries(&users, password) => false,
+        let open = async { self.is_open.send_replace(enabled.await.is_ok()) };
+        // An attempt runs to its end even if its effect shows first, so that the audit trail gets
+        // its outcome.
+        let enable = async {
+            let started = Instant::now();
+            while !*self.is_open.borrow() {
+                if let Err(why) = enable_authentication(&users, password).await
+                    && started.elapsed() > FAILURE_LOGGING_DELAY
+                    && !*self.is_open.borrow()
+                {
+                    log_throttle::warn(
+                        "clients are refused until authentication is enabled with the given root password, which has failed so far",
+                        "root password",
+                        why,
+                    );
+                }
+                sleep(ENABLE_AUTH_RETRY_PAUSE).await;
+            }
         };
-        self.is_open.send_replace(is_enabled);
-    }
-}
-
-/// Calls [`enable_authentication`] repeatedly. Never returns: the caller cancels this future once
-/// authentication is enabled.
-async fn enable_authentication_with_retries(users: &UserAdmin, password: &PasswordHash) {
-    let started = Instant::now();
-    loop {
-        if let Err(why) = enable_authentication(users, password).await
-            && started.elapsed() > FAILURE_LOGGING_DELAY
-        {
-            log_throttle::warn(
-                "clients are refused until authentication is enabled with the given root password, which has failed so far",
-                "root password",
-                why,
-            );
-        }
-        sleep(ENABLE_AUTH_RETRY_PAUSE).await;
+        tokio::join!(biased; open, enable);
     }
 }
 

@@ -44,7 +44,7 @@ async fn applied_state_with_timeout(node: &Node) -> Option<AppliedState> {
 
 /// Waits until the node should accept clients: the restore of the initial snapshot has finished, or
 /// has run for [`CLIENT_WAIT_FOR_RESTORE_MAX`]. Requests that arrived earlier would only be
-/// refused: see [`Mvcc::check_initial_restore_begun`].
+/// refused: see [`Mvcc::check_initial_load_finished`].
 pub(crate) async fn wait_until_ready_for_clients(node: &Node) {
     let mut status = node.status().clone();
     let mut restoring_since = None;

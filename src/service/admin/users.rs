@@ -167,8 +167,8 @@ impl UserAdmin {
         self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await
     }
 
-    /// Logs a warning if permissions are not enforced. Call this if other hosts can reach the node,
-    /// since anyone there could then read and write.
+    /// Logs a warning if permissions are not enforced. Call this if other hosts can reach the node:
+    /// it then serves either everybody, or nearly nobody.
     pub(crate) async fn warn_if_access_control_is_off(self: Arc<Self>) {
         let state = loop {
             let deadline = self.node.deadline_after(INTERNAL_OPERATION_TIMEOUT);
@@ -177,7 +177,13 @@ impl UserAdmin {
             }
             sleep(USERS_READ_RETRY_PAUSE).await;
         };
-        if !self.auth.user_table_from_record(&state.machine.permissions()).are_enforced() {
+        let users = self.auth.user_table_from_record(&state.machine.permissions());
+        if self.node.deployment.is_closed && users.all().is_empty() {
+            tracing::warn!(
+                "the cluster has no users, so this node refuses every client without a certificate. Run `node token` \
+                 to create the first token"
+            );
+        } else if !self.auth.is_closed() && !users.are_enforced() {
             tracing::warn!(
                 "INSECURE: other hosts reach this node, and anyone who connects can read and change all data. \
                  Run `node token` to create the first token; after that, every client must authenticate"

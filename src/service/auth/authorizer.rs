@@ -10,15 +10,19 @@
 //! writes out of the log. This node may lag, so it runs a read barrier before it refuses a caller.
 //! Local reads and the node's status must work without a quorum, so they do not require that
 //! barrier to succeed.
+//!
+//! While permissions are not enforced, the state machine allows everything. A *closed* node then
+//! admits only the callers that [`Users::access_at_closed_node`] lets in.
 
 use super::logins::{LoginTokenVerifier, is_login_token};
 use super::users_cache::UsersCache;
 use crate::service::node::{AppliedState, Node};
-use crate::service::request::{self, Context, Error, Identity};
-use paxos_model::mvcc::{Caller, Required, Returned, Users};
+use crate::service::request::{self, Context, Error, Identity, RejectionReason, UnavailableReason};
+use paxos_model::mvcc::{Caller, ClosedAccess, ClosedFacts, Required, Returned, Users};
 use paxos_runtime::machine::PermissionsRecord;
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::timeout_at;
 
@@ -33,12 +37,54 @@ pub(crate) struct Authorizer {
     /// The cache of the parsed user table. `None` if this service does not check permissions.
     cache: Option<UsersCache>,
     logins: LoginTokenVerifier,
+    /// Whether the node has started with a token of `node token`, which will enforce permissions,
+    /// and has not committed it yet.
+    has_pending_token: AtomicBool,
 }
 
 impl Authorizer {
     pub(crate) fn new(node: Arc<Node>) -> Authorizer {
         let logins = LoginTokenVerifier::new(&node.deployment.serving);
-        Authorizer { cache: node.deployment.authorizes.then(UsersCache::default), node, logins }
+        let cache = node.deployment.authorizes.then(UsersCache::default);
+        Authorizer { cache, node, logins, has_pending_token: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn set_has_pending_token(&self, is_pending: bool) {
+        self.has_pending_token.store(is_pending, Relaxed);
+    }
+
+    /// Whether this node refuses strangers even while permissions are not enforced.
+    pub(crate) fn is_closed(&self) -> bool {
+        // A removed node never commits its token.
+        self.node.deployment.is_closed || self.has_pending_token.load(Relaxed) && !self.node.is_removed()
+    }
+
+    /// Whether this node serves a caller without credentials, by its newest users.
+    pub(crate) fn serves_strangers(&self) -> bool {
+        let is_enforced = |record| self.newest_user_table(record).are_enforced();
+        !self.is_closed() && !self.node.permissions().borrow().as_ref().is_some_and(is_enforced)
+    }
+
+    /// Whether this node is closed, and does not know `caller` by its newest users. A wrong token
+    /// is left to the operation while permissions are enforced, because etcd's clients depend on
+    /// where that error appears.
+    pub(crate) fn refuses_as_stranger(&self, caller: &request::Caller) -> bool {
+        if !self.is_closed() {
+            return false;
+        }
+        let record = self.node.permissions().borrow().clone();
+        let Some(users) = record.map(|record| self.newest_user_table(&record)) else { return true };
+        !caller.has_credentials() || self.access_without_enforcement(caller, &users) != ClosedAccess::Full
+    }
+
+    /// Returns what `caller` may do, apart from the checks of enforced permissions.
+    fn access_without_enforcement(&self, caller: &request::Caller, users: &Users) -> ClosedAccess {
+        if users.are_enforced() || !self.is_closed() {
+            return ClosedAccess::Full;
+        }
+        let is_store_empty = self.node.status().borrow().applied == 0;
+        let facts = ClosedFacts { has_certificate: caller.has_valid_certificate(), is_store_empty };
+        users.access_at_closed_node(&caller.to_store_caller(), facts)
     }
 
     /// Periodically runs a linearizable read barrier and records its time, from which the ages of
@@ -54,11 +100,26 @@ impl Authorizer {
         }
     }
 
-    /// Determines which of `users` the caller's credentials belong to. Returns `None` if
-    /// permissions are not enforced.
-    fn identify_caller(&self, context: &Context<'_>, users: &Arc<Users>) -> Result<Option<Arc<Identity>>, Error> {
-        self.logins.identify_by_login_token(&self.node, context.caller, users);
-        context.caller.identify(users)
+    /// Determines which of `users` the caller's credentials belong to, and runs `check` on that
+    /// identity. `check` is skipped while permissions are not enforced.
+    fn check_against<E: From<Error>>(
+        &self,
+        context: &Context<'_>,
+        users: &Arc<Users>,
+        check: impl Fn(&Identity) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let caller = context.caller;
+        self.logins.identify_by_login_token(&self.node, caller, users);
+        match self.access_without_enforcement(caller, users) {
+            ClosedAccess::Full => caller.identify(users)?.as_deref().map_or(Ok(()), check),
+            ClosedAccess::Status => check(&Identity::of_status_reader(users.clone())).map_err(|_| {
+                UnavailableReason::NotReady.into_error("this node has no data yet, so it cannot verify a token").into()
+            }),
+            ClosedAccess::Refused if caller.has_token() => {
+                Err(RejectionReason::UnknownCaller.into_error("no user has this token; `node token` makes one").into())
+            }
+            ClosedAccess::Refused => Err(Error::from(paxos_model::mvcc::Error::NoCredentials).into()),
+        }
     }
 
     /// Returns the caller in the form that the state machine authorizes. First verifies the
@@ -89,14 +150,14 @@ impl Authorizer {
     }
 
     /// Authenticates the caller against the newest user table that this node has, and runs `check`
-    /// on the caller's identity. Always succeeds if permissions are not enforced.
+    /// on the caller's identity.
     pub(crate) fn check_caller<E: From<Error>>(
         &self,
         context: &Context<'_>,
         record: &PermissionsRecord,
         check: impl Fn(&Identity) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.identify_caller(context, &self.newest_user_table(record))?.as_deref().map_or(Ok(()), check)
+        self.check_against(context, &self.newest_user_table(record), check)
     }
 
     /// Like [`Authorizer::check_caller`], but catches up with the log and checks again before it
@@ -110,7 +171,8 @@ impl Authorizer {
     ) -> Result<(), E> {
         let is_local = consistency == Consistency::Local;
         match self.check_caller(context, record, &check) {
-            Err(_) if !is_local || context.caller.has_credentials() => {}
+            // No entry of the log lets a closed node serve a caller without credentials.
+            Err(_) if context.caller.has_credentials() || !is_local && !self.is_closed() => {}
             // The check has passed, but the caller's login token could not be verified. This node
             // may not have applied the entries that create the user and enable authentication.
             // Catch up first, or the store would refuse the token.
@@ -140,7 +202,7 @@ impl Authorizer {
         record: &PermissionsRecord,
     ) -> Result<(), Error> {
         if self.node.is_removed() && !context.caller.has_credentials() {
-            self.identify_caller(context, &self.newest_user_table(record))?;
+            self.check_against(context, &self.newest_user_table(record), |_| Ok::<_, Error>(()))?;
         }
         Ok(())
     }
@@ -170,10 +232,9 @@ impl Authorizer {
         let Some(cache) = &self.cache else { return Ok(Arc::default()) };
         let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
         let users = cache.newest_user_table(&state.machine.permissions());
-        if let Some(identity) = self.identify_caller(context, &users)? {
-            identity.check_permission(required)?;
-            context.check_session_owner(&identity)?;
-        }
+        self.check_against(context, &users, |identity| {
+            identity.check_permission(required).and_then(|()| context.check_session_owner(identity))
+        })?;
         Ok(users)
     }
 
@@ -197,8 +258,7 @@ impl Authorizer {
         record: &PermissionsRecord,
     ) -> Result<(), Error> {
         let Some(cache) = &self.cache else { return Ok(()) };
-        self.identify_caller(context, &cache.users_in_record(record))?
-            .map_or(Ok(()), |identity| identity.check_permission(required))
+        self.check_against(context, &cache.users_in_record(record), |identity| identity.check_permission(required))
     }
 
     /// Calls `read`, which inspects the node's published state, and returns the result if the

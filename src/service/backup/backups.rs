@@ -2,7 +2,7 @@
 //! snapshots.
 
 use super::etcd_snapshot::EtcdSnapshotExport;
-use super::format::{CHUNK_BYTES, Parts, check_keys_fit_format_1};
+use super::format::{CHUNK_BYTES, Parts, check_store_fits_format_1};
 use super::local::LocalBackups;
 use crate::service::auth::{AuditLog, Authorizer};
 use crate::service::level::{FeatureLevelRouter, cluster_id_in, fits_backup_format_1, require_store_with_revisions};
@@ -182,7 +182,7 @@ impl BackupService {
     /// time to read the backup.
     ///
     /// Fails with an invalid argument error if `format` is [`BackupFormat::Keys`] and that format
-    /// cannot represent some key, its value or its lease.
+    /// cannot represent some key, its value or its lease, or if users protect the keys.
     pub(crate) async fn start_backup(
         &self,
         context: &Context<'_>,
@@ -210,15 +210,19 @@ impl BackupService {
         if !source.may_be_unfinished {
             state.machine.check_no_unfinished_restore()?;
         }
-        let cluster = self.node.about.cluster.clone();
         let caller = context.caller.to_store_caller();
+        if self.node.deployment.serving.seed.is_some() {
+            state.machine.check_initial_load_finished(&caller)?;
+        }
+        let cluster = self.node.about.cluster.clone();
         let stop = self.node.stop.clone();
         let slot = state.applied;
+        let is_guarded = self.node.deployment.is_guarded();
         // Use a blocking thread, because starting a backup can be slow: format 1 first scans every
         // key, and format 2 first scans every lease.
         let begun = host::spawn_blocking(move || {
             let cluster_id = cluster_id_in(&state);
-            let parts = start_backup_of_state(format, &cluster, &state, Some(&caller))?;
+            let parts = start_backup_of_state(format, &cluster, &state, Some(&caller), is_guarded)?;
             Ok(Backup { cluster_id, parts, stop, _permit: permit })
         });
         match timeout_at(context.deadline, begun).await {
@@ -244,24 +248,29 @@ fn node_has_no_data(state: &Executor<Mvcc>) -> bool {
 }
 
 /// Starts a backup of `state`. `caller` is `None` if the backup is read directly from a data
-/// directory; no permission is then needed to include the users.
+/// directory; no permission is then needed to include the users. `is_guarded` says that the node
+/// refuses strangers even while permissions are not enforced.
 pub(super) fn start_backup_of_state(
     format: BackupFormat,
     cluster: &str,
     state: &Executor<Mvcc>,
     caller: Option<&mvcc::Caller>,
+    is_guarded: bool,
 ) -> Result<Parts, Error> {
     let store = state.machine.clone();
+    let (version, record) = store.permissions();
+    let has_users = mvcc::Users::parse(version, &record).are_enforced();
     match format {
         BackupFormat::Keys => {
             if !fits_backup_format_1(&store) {
-                check_keys_fit_format_1(&store).map_err(Error::invalid_argument)?;
+                check_store_fits_format_1(&store).map_err(Error::invalid_argument)?;
             }
-            Ok(Parts::start_format_1(cluster, state.applied, store))
+            Ok(Parts::start_format_1(cluster, state.applied, store, is_guarded || has_users))
         }
         BackupFormat::Full => {
             require_store_with_revisions(&store)?;
-            Ok(Parts::start_format_2(cluster, state.applied, store, runtime_changeable_settings(state), caller))
+            let settings = runtime_changeable_settings(state);
+            Ok(Parts::start_format_2(cluster, state.applied, store, settings, caller, is_guarded && !has_users))
         }
     }
 }

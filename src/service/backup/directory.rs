@@ -17,16 +17,17 @@ use std::path::Path;
 
 /// Creates a backup from the data directory `data`, in the newest format that its store supports.
 /// The backup includes the log entries that the node has accepted but does not know to be decided.
-pub fn backup_from_data_directory(data: &Path) -> Result<DirectoryBackup, String> {
+/// `was_guarded` says that the node refused strangers even without users when it last ran.
+pub fn backup_from_data_directory(data: &Path, was_guarded: bool) -> Result<DirectoryBackup, String> {
     check_no_broken_link(data)?;
     if !is_in_use(data) {
-        return read_files(data);
+        return read_files(data, was_guarded);
     }
     if let Some(backup) = pipe::request_backup(data) {
         return Ok(backup);
     }
     let path = data.to_owned();
-    run_beside_node(move || read_files(&path)).map_err(|why| {
+    run_beside_node(move || read_files(&path, was_guarded)).map_err(|why| {
         format!(
             "the node that runs on {} does not write the backup itself, and {why}. Stop the node and run this \
              command again, or use `kv backup --local`",
@@ -35,7 +36,7 @@ pub fn backup_from_data_directory(data: &Path) -> Result<DirectoryBackup, String
     })?
 }
 
-fn read_files(data: &Path) -> Result<DirectoryBackup, String> {
+fn read_files(data: &Path, was_guarded: bool) -> Result<DirectoryBackup, String> {
     let read = peek_of::<Mvcc>(data).or_else(|error| match error {
         // A read beside a running node writes to LMDB's reader table, which needs permission and
         // space. A stopped node can be locked out instead.
@@ -45,7 +46,8 @@ fn read_files(data: &Path) -> Result<DirectoryBackup, String> {
         _ => Err(error),
     });
     let (identity, stored) = read.map_err(|error| error.to_string())?;
-    let (origin, parts) = start_backup_with_votes(data, &identity.cluster, identity.node, stored.unwrap_or_default())?;
+    let (origin, parts) =
+        start_backup_with_votes(data, &identity.cluster, identity.node, stored.unwrap_or_default(), was_guarded)?;
     Ok(DirectoryBackup { origin, stream: Box::new(PartsReader { parts, part: io::Cursor::default() }) })
 }
 

@@ -45,6 +45,11 @@ pub struct Head {
     pub slot: Slot,
     /// The version floor: the version that is reported for a key that does not exist.
     pub floor: u64,
+    /// Whether strangers were kept from the data by something that the backup does not describe:
+    /// client certificates, a closed node, or users in format 1. Earlier releases refuse this
+    /// field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub protected: bool,
 }
 
 /// The last line of a backup.
@@ -76,8 +81,12 @@ fn to_format_1_entry(record: &Record) -> Result<Entry, &'static str> {
     Ok(Entry { key: key.into(), val: val.into(), ver: record.ver })
 }
 
-/// Fails if format 1 cannot represent a key of `store`, and names that key. Scans every key.
-pub(super) fn check_keys_fit_format_1(store: &Mvcc) -> Result<(), String> {
+/// Fails if format 1 would lose the protection of `store`, or cannot represent one of its keys.
+/// Scans every key.
+pub(super) fn check_store_fits_format_1(store: &Mvcc) -> Result<(), String> {
+    if store.users().are_enforced() {
+        return Err("users protect its keys".into());
+    }
     for record in store.records(&KeyRange::all()) {
         to_format_1_entry(&record).map_err(|why| format!("the key {:.80} {why}", format!("{:?}", record.key)))?;
     }
@@ -100,18 +109,19 @@ pub struct Parts {
 impl Parts {
     /// Starts a backup of `machine`, to which all slots below `slot` are applied.
     pub fn new(cluster: &str, slot: Slot, machine: Kv) -> Parts {
-        Parts::start_with_format(FORMAT, cluster, slot, machine.into())
+        Parts::start_format_1(cluster, slot, machine.into(), false)
     }
 
     /// Starts a backup of `store` in format 1. The caller must first have verified with
-    /// [`check_keys_fit_format_1`] that this format can represent all keys.
-    pub(super) fn start_format_1(cluster: &str, slot: Slot, store: Mvcc) -> Parts {
-        Parts::start_with_format(FORMAT, cluster, slot, store)
+    /// [`check_store_fits_format_1`] that this format can represent it. For `protected`, see
+    /// [`Head`].
+    pub(super) fn start_format_1(cluster: &str, slot: Slot, store: Mvcc, protected: bool) -> Parts {
+        Parts::start_with_format(FORMAT, cluster, slot, store, protected)
     }
 
-    fn start_with_format(format: u64, cluster: &str, slot: Slot, store: Mvcc) -> Parts {
+    fn start_with_format(format: u64, cluster: &str, slot: Slot, store: Mvcc, protected: bool) -> Parts {
         let mut preamble = Vec::new();
-        push_line(&mut preamble, &Head { format, cluster: cluster.into(), slot, floor: store.floor() });
+        push_line(&mut preamble, &Head { format, cluster: cluster.into(), slot, floor: store.floor(), protected });
         // Below feature level 2, the users are stored under the empty key. `KeyRange::all()`
         // excludes that key, so the users do not appear among the backup's keys.
         Parts { store, format, preamble, rest: Some(KeyRange::all()), entries: 0, hasher: Hasher::new() }
@@ -325,7 +335,7 @@ mod tests {
         let parts: Vec<Vec<u8>> = Parts::new("c", 9, machine.clone()).collect();
         assert!(parts.len() > 2 && parts.iter().all(|part| part.len() <= CHUNK_BYTES + LINE_BYTES_MAX));
         let (head, entries) = read(&parts.concat()).unwrap();
-        assert_eq!(head, Head { format: FORMAT, cluster: "c".into(), slot: 9, floor: 5 });
+        assert_eq!(head, Head { format: FORMAT, cluster: "c".into(), slot: 9, floor: 5, protected: false });
         let mut again = Kv::default();
         let puts = entries.into_iter().map(|Entry { key, val, ver }| Put { key, val, ver: Some(ver) }).collect();
         again.apply(&Command::Write { puts, atomic: false });

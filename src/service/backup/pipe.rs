@@ -126,7 +126,9 @@ async fn write_backup(backups: &BackupService, pipe: File) -> io::Result<()> {
     let mut pipe = Sender::from_file(pipe)?;
     let node = backups.node.clone();
     let stored = node.durable_state().await.ok_or_else(|| io::Error::other("the node is stopping or overloaded"))?;
-    let start = move || start_backup_with_votes(&node.about.data, &node.about.cluster, node.about.node, stored);
+    let is_guarded = node.deployment.is_guarded();
+    let start =
+        move || start_backup_with_votes(&node.about.data, &node.about.cluster, node.about.node, stored, is_guarded);
     let (origin, parts): (BackupOrigin, _) = host::spawn_blocking(start).await?.map_err(io::Error::other)?;
     backups.audit.begin_record(None, "take backup", "the data directory, by `kv backup --data`").log_as_done();
     let first_line = serde_json::to_string(&origin)? + "\n";

@@ -30,11 +30,13 @@ pub struct BackupOrigin {
 }
 
 /// Starts a backup of `stored`, the durable state of the node with the data directory `data`.
+/// For `is_guarded`, see [`start_backup_of_state`].
 pub(super) fn start_backup_with_votes(
     data: &Path,
     cluster: &str,
     node: u64,
     stored: StoredOf<Mvcc>,
+    is_guarded: bool,
 ) -> Result<(BackupOrigin, Parts), String> {
     if History::of_stored(&stored) == History::Blank {
         return Err(format!("the data directory {} has no data", data.display()));
@@ -44,6 +46,6 @@ pub(super) fn start_backup_with_votes(
     let state = replica.state_with_votes_applied((node as usize).into(), stored);
     state.machine.check_no_unfinished_restore().map_err(|error| error.to_string())?;
     let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
-    let parts = start_backup_of_state(format, cluster, &state, None).map_err(|error| error.to_string())?;
+    let parts = start_backup_of_state(format, cluster, &state, None, is_guarded).map_err(|error| error.to_string())?;
     Ok((BackupOrigin { cluster_id: cluster_id_in(&state), undecided_entries }, parts))
 }

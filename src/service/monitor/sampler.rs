@@ -6,7 +6,6 @@ use crate::service::node::Node;
 use paxos_model::replica::registration::Promotion;
 use paxos_runtime::host;
 use paxos_runtime::node::shared_limits::LimitUse;
-use paxos_runtime::options::CertificateLogin;
 use std::collections::BTreeSet;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -115,7 +114,7 @@ impl HealthSampler {
             tls: deployment.requires_tls,
             takes_certificates: deployment.takes_certificates || serving.tls.requires_client_certificate,
             client_at_peer_port: self.node.deployment.refused_stores.has_refused_client_on_peer_port(),
-            implicit_certificate_login: serving.tls.login == CertificateLogin::Implicit,
+            closed: deployment.is_closed,
             gateway_certificate_login: serving.has_gateway_certificate_login(),
             demands_certificates: deployment.demands_certificates,
             users: self.auth.local_users().is_some_and(|users| users.are_enforced()),

@@ -179,8 +179,8 @@ impl Monitor {
     /// ID differs from the one that the peer knows. That peer ignores this node's votes, so the
     /// cluster may tolerate fewer failures than it appears to.
     ///
-    /// A readiness probe needs no token. But once permissions are enforced, only authenticated
-    /// users learn why the node is not ready.
+    /// A readiness probe needs no token. But only a caller whom the node would serve learns why it
+    /// is not ready.
     pub(crate) async fn check_readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         if context.caller.has_token() {
             self.gate.authorize(context, &Required::User, Consistency::Local).await?;
@@ -192,7 +192,11 @@ impl Monitor {
         let may_know = self.auth.local_users().is_some_and(|users| {
             !users.are_enforced() || context.caller.has_credentials() && context.caller.identify(&users).is_ok()
         });
-        Err(if may_know { error } else { UnavailableReason::NotReady.into_error("not ready") })
+        Err(if may_know && !self.auth.refuses_as_stranger(context.caller) {
+            error
+        } else {
+            UnavailableReason::NotReady.into_error("not ready")
+        })
     }
 
     async fn evaluate_readiness(&self, context: &Context<'_>) -> Result<(), Error> {

@@ -15,7 +15,7 @@ use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::node::health_samples::HealthSamples;
 use paxos_runtime::node::{Common, Status, Timeouts};
 use paxos_runtime::options::{
-    CertificateLogin, ListenEndpoint, Options, RequestLimitOverrides, ServingOptions, TlsMode, WATCH_PROGRESS,
+    CertificateLogin, Options, RequestLimitOverrides, ServingOptions, TlsMode, WATCH_PROGRESS,
 };
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
@@ -77,6 +77,8 @@ pub(crate) struct NodeEnvironment {
     pub(crate) takes_certificates: bool,
     /// Whether other hosts can reach any of this node's ports.
     pub(crate) is_exposed: bool,
+    /// Whether the node refuses strangers even while permissions are not enforced.
+    pub(crate) is_closed: bool,
     /// The interval between progress notifications, for watches that request them.
     pub(crate) progress_interval: Duration,
     /// The limits on the size of a request that this node's own flags set. They override the
@@ -101,6 +103,7 @@ impl Default for NodeEnvironment {
             authorizes: false,
             takes_certificates: false,
             is_exposed: false,
+            is_closed: false,
             progress_interval: WATCH_PROGRESS,
             own_limits: RequestLimitOverrides::default(),
         }
@@ -108,12 +111,18 @@ impl Default for NodeEnvironment {
 }
 
 impl NodeEnvironment {
+    /// Whether the node or its TLS refuses strangers, even while permissions are not enforced.
+    pub(crate) fn is_guarded(&self) -> bool {
+        self.is_closed || self.demands_certificates
+    }
+
     /// Returns the deployment of a node that was started with `config`.
     pub(crate) fn from_running<M: Hosted>(running: &Running<M>, config: &Options, is_exposed: bool) -> NodeEnvironment {
         let tls = config.tls.as_ref();
         let serving = config.serving.clone();
         let takes_certificates = serving.tls.login != CertificateLogin::Off
             && tls.is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
+        let is_closed = is_exposed && config.is_closed_beyond_loopback();
         NodeEnvironment {
             refused_stores: running.pins.refused.clone(),
             versions: running.pins.versions.clone(),
@@ -121,14 +130,14 @@ impl NodeEnvironment {
             tls: running.tls.clone(),
             peer_tls: running.peer_tls.clone(),
             requires_tls: config.requires_tls(),
-            demands_certificates: serving.tls.requires_client_certificate
-                && !serving.ports.iter().any(ListenEndpoint::serves_keys_without_tls),
-            allows_anonymous_metrics: serving.is_like_etcd || serving.tls.requires_client_certificate,
+            demands_certificates: config.demands_certificates(),
+            allows_anonymous_metrics: serving.is_like_etcd || config.demands_certificates(),
             serving,
             file: running.settings.clone(),
             authorizes: true,
             takes_certificates,
             is_exposed,
+            is_closed,
             progress_interval: config.watch_progress,
             own_limits: config.own_limits,
         }

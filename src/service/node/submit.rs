@@ -173,7 +173,7 @@ impl Node {
     pub(crate) async fn replicate_command(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         if self.awaits_initial_snapshot.load(Relaxed) {
             let state = Box::pin(self.applied_state(context.deadline, 0)).await?;
-            state.machine.check_initial_restore_begun(&context.caller.to_store_caller())?;
+            state.machine.check_initial_load_finished(&context.caller.to_store_caller())?;
             self.awaits_initial_snapshot.fetch_and(!state.machine.has_finished_initial_load(), Relaxed);
         }
         let reply = if is_safe_to_submit_twice(&command) {

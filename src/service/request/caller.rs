@@ -26,6 +26,8 @@ pub(crate) struct Caller {
     credentials: Credentials,
     /// The client's address. It identifies the connection, and is recorded in the audit trail.
     pub(crate) address: Option<SocketAddr>,
+    /// The certificate of the connection, if the request identifies its user by a token instead.
+    unused_certificate: Option<ClientCertificate>,
     /// The hash of the caller's token, computed on first use.
     token_hash: OnceLock<Arc<str>>,
     /// The logged-in user. Set once the token has been verified as a login token.
@@ -48,14 +50,36 @@ impl Caller {
         Caller {
             credentials,
             address: None,
+            unused_certificate: None,
             token_hash: OnceLock::new(),
             login: OnceLock::new(),
             cached_identity: OnceLock::new(),
         }
     }
 
-    pub(crate) fn with_remote_address(self, address: Option<SocketAddr>) -> Caller {
-        Caller { address, ..self }
+    /// Returns the client that has sent `token` on a connection with `certificate`. The token takes
+    /// precedence.
+    pub(crate) fn of_client(
+        token: Option<String>,
+        certificate: Option<ClientCertificate>,
+        address: Option<SocketAddr>,
+    ) -> Caller {
+        match (token, certificate) {
+            (Some(token), unused_certificate) => {
+                Caller { address, unused_certificate, ..Caller::new(Credentials::Token(token)) }
+            }
+            (None, Some(certificate)) => Caller { address, ..Caller::new(Credentials::Certificate(certificate)) },
+            (None, None) => Caller { address, ..Caller::new(Credentials::None) },
+        }
+    }
+
+    /// Whether the caller's connection has a certificate that is still valid.
+    pub(crate) fn has_valid_certificate(&self) -> bool {
+        let certificate = match &self.credentials {
+            Credentials::Certificate(certificate) => Some(certificate),
+            _ => self.unused_certificate.as_ref(),
+        };
+        certificate.is_some_and(|certificate| certificate.holder().is_some())
     }
 
     /// Returns the caller's token, unless it has already been verified as a login token.
@@ -188,6 +212,11 @@ impl fmt::Debug for Caller {
 }
 
 impl Identity {
+    /// Returns a caller who may only see the status of nodes.
+    pub(crate) fn of_status_reader(users: Arc<Users>) -> Identity {
+        Identity { caller: mvcc::Caller::Node, name: "a node".into(), permissions: vec![Permission::Health], users }
+    }
+
     /// Returns an error unless this user has the `required` permission. A permission on a lease
     /// passes this check only for administrators: see [`Required::is_granted_by`].
     pub(crate) fn check_permission(&self, required: &Required) -> Result<(), Error> {

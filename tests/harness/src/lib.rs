@@ -18,6 +18,7 @@ pub mod client;
 pub mod cluster;
 pub mod launcher;
 pub mod load;
+pub mod namespace;
 pub mod outbox;
 pub mod programs;
 pub mod random;

@@ -37,7 +37,7 @@ fn the_audit_trail_records_administrative_actions_without_secrets() {
         ann.expect_ok("PUT", "/config", r#"{"window": 16}"#);
         ann.expect_ok("POST", "/members?dry_run=true", &learner);
         ann.expect_ok("POST", "/members", &learner);
-        admin.expect_ok("GET", "/backup", "");
+        admin.expect_ok("GET", if level == 1 { "/backup" } else { "/backup?format=2" }, "");
         assert_eq!(admin.ask("DELETE", &format!("/users/{}", ann.token), "").status, 404);
         ann.expect_ok("DELETE", "/users/ann", "");
         let trail = audit_trail(&cluster, "remove ann");

@@ -4,4 +4,5 @@ pub(crate) mod audit;
 pub(crate) mod authorization;
 pub(crate) mod certificates;
 pub(crate) mod security;
+mod strangers;
 pub(crate) mod users;

@@ -285,8 +285,7 @@ fn each_route_requires_its_permission() {
     assert_eq!(ask(&format!("{url}/kvstore/b"), "GET", &other, "").status, 401);
     assert_eq!(ask(&format!("{url}/kvstore/b"), "GET", renewed["token"].as_str().unwrap(), "").status, 200);
 
-    // `node token` replaces a lost token. Permissions survive a restart, and this backup omits
-    // them.
+    // `node token` replaces a lost token. Permissions survive a restart.
     let later = node(&cluster, &["token", "config.json", "0"]);
     until("the old token to be void", || (ask(&format!("{url}/users"), "GET", &admin, "").status == 401).then_some(()));
     assert!(cluster.terminate(0).success());
@@ -296,8 +295,6 @@ fn each_route_requires_its_permission() {
     });
     assert_eq!(users.body["users"].as_array().map(Vec::len), Some(5), "{users:?}");
     assert!(!users.body.to_string().contains("pxs_"));
-    let backup = ask(&format!("{url}/backup"), "GET", &later, "").body;
-    assert!(backup.to_string().contains("a/2") && !backup.to_string().contains("read:a/"), "{backup}");
     assert_eq!(ask(&format!("{url}/users"), "DELETE", &later, "").status, 200);
     assert_eq!(ask(&format!("{url}/kvstore/a/1"), "GET", "", "").status, 200, "nobody needs rights any more");
 }
@@ -313,11 +310,13 @@ fn serving_other_hosts_without_tls_requires_an_explicit_choice() {
         text(&output.stderr)
     };
     let node = |http: &str| json!({"nodes": [{"data": "config.json", "rpc": "0.0.0.0:0", http: "0.0.0.0:0"}]});
-    let refused = run(node("http"), &[]);
-    assert!(refused.contains("--insecure") && !refused.contains("INSECURE"), "{refused}");
+    for spelling in ["http", "store"] {
+        let refused = run(node(spelling), &[]);
+        assert!(refused.contains("--insecure") && !refused.contains("INSECURE"), "{refused}");
+    }
     let mut migrating_to_tls = node("http");
     migrating_to_tls["tls"] = tls("optional", "optional");
-    for (config, arguments) in [(node("http"), &["--insecure"][..]), (node("store"), &[]), (migrating_to_tls, &[])] {
+    for (config, arguments) in [(node("http"), &["--insecure"][..]), (migrating_to_tls, &[])] {
         let warning = run(config, arguments);
         assert!(warning.contains("INSECURE") && warning.contains("config.json"), "{warning}");
     }

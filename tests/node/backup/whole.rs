@@ -142,7 +142,7 @@ fn format_1_is_refused_while_a_key_has_a_lease() {
 }
 
 #[test]
-fn a_backup_without_its_users_warns_twice() {
+fn a_backup_without_its_users_is_restored_into_an_open_cluster_only_on_request() {
     let from = start_at_level(2);
     let to = start_at_level(2);
     let reader = Caller::new(&from, &create_first_admin(&from, &[])).add_user("reader", "read:");
@@ -151,8 +151,10 @@ fn a_backup_without_its_users_warns_twice() {
     assert!(output.contains("users are not in this backup"), "{output}");
     let found = lines(file.as_ref());
     assert!(found.len() == 3 && found[1]["users"] == "left_out", "{found:?}");
-    let output = Caller::new(&to, "").kv(&["restore", &file], 0);
-    assert!(output.contains("left out") && output.contains("is open to everybody"), "{output}");
+    let output = Caller::new(&to, "").kv(&["restore", &file], 1);
+    assert!(output.contains("nothing was written") && output.contains("--open"), "{output}");
+    let output = Caller::new(&to, "").kv(&["restore", "--open", &file], 0);
+    assert!(output.contains("left out") && output.contains("may be open to everybody"), "{output}");
     // The restore has ended, so nobody can bring users and lock the owner out.
     let users = json!([{"user": "late", "rights": ["admin"], "token_hashes": ["hash"]}]);
     let late = Caller::new(&to, "").ask("POST", "/restore", json!({"end": {"users": users, "enforced": true}}));
@@ -230,7 +232,7 @@ fn format_1_is_restored_at_both_levels_and_format_2_only_at_level_2() {
     assert_eq!(Caller::new(&new, "").ask("GET", "/backup?format=3", Value::Null).status, 400);
 
     let output = Caller::new(&new, "").kv(&["restore", &backup_path(&old)], 0);
-    assert!(output.contains("is open to everybody"), "{output}");
+    assert!(output.contains("may be open to everybody"), "{output}");
     let after = Caller::new(&new, "").backup();
     assert!(after[2]["ver"] == 7 && after[2]["create_revision"].as_i64() > Some(1 << 30), "{after:?}");
     let legacy_backup = Caller::new(&new, "").expect_ok("GET", "/backup", Value::Null);

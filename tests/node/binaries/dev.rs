@@ -79,9 +79,19 @@ fn the_first_dev_cluster_uses_the_default_port_and_a_second_reports_that_it_is_t
 #[test]
 #[cfg(target_os = "linux")]
 fn a_cluster_that_listens_everywhere_warns_and_suggests_an_address_that_a_browser_opens() {
-    let Some(dev) = start_in_network_namespace(&["--listen=0.0.0.0"]) else { return };
+    let Some(dev) = start_in_network_namespace(&["--listen=0.0.0.0", "--insecure"]) else { return };
     assert_eq!(dev.wait_for_text_after("Open the console:"), "http://127.0.0.1:4000/");
     assert!(dev.wait_for_text_after("INSECURE:").contains("anyone who reaches 0.0.0.0:4000 can read and write"));
+}
+
+#[test]
+fn a_cluster_that_listens_everywhere_needs_tls_or_an_explicit_choice() {
+    if !paxos_harness::namespace::has_own_network() {
+        return;
+    }
+    let output = Command::new(program("node")).args(["dev", "--temporary", "--listen=0.0.0.0"]).output().unwrap();
+    let printed = super::text(&output.stderr);
+    assert!(!output.status.success() && printed.contains("--tls") && printed.contains("--insecure"), "{printed}");
 }
 
 #[test]

@@ -145,20 +145,19 @@ impl Member {
 }
 
 #[test]
-fn the_last_common_name_logs_in_unless_the_flag_is_false() {
+fn the_last_common_name_logs_in_only_with_the_flag() {
     let mut member = Member::new("https", "http");
     ["users-root", "root-ann"].iter().for_each(|name| member.certify(&member.ca, name, "127.0.0.1"));
     member.serve(TLS);
     member.enable_auth();
-    member.until_logged("--client-cert-auth is absent");
-    for (flag, finding) in [("", "implicit_certificate_login"), ("--client-cert-auth", "gateway_certificate_login")] {
+    member.serve(&format!("{TLS} --client-cert-auth"));
+    assert_eq!(["users-root", "root-ann"].map(|who| member.served_apis(who, &member.url)), [ALL_APIS, NO_API]);
+    assert!(member.get("users-root", "/diagnosis").contains(r#""code":"gateway_certificate_login""#));
+    for flag in ["", "--client-cert-auth=false"] {
         member.serve(&format!("{TLS} {flag}"));
-        assert_eq!(["users-root", "root-ann"].map(|who| member.served_apis(who, &member.url)), [ALL_APIS, NO_API]);
-        assert!(member.get("users-root", "/diagnosis").contains(&format!(r#""code":"{finding}""#)));
+        assert_eq!(member.served_apis("users-root", &member.url), NO_API);
+        assert!(member.post("users-root", "auth/authenticate", ROOT).contains("token"));
     }
-    member.serve(&format!("{TLS} --client-cert-auth=false"));
-    assert_eq!(member.served_apis("users-root", &member.url), NO_API);
-    assert!(member.post("users-root", "auth/authenticate", ROOT).contains("token"));
     let section = "{cert-file: own.pem, key-file: own.pem, trusted-ca-file: ca.pem, client-cert-auth: no}";
     member.serve_file(&format!("client-transport-security: {section}\nclient-cert-auth: true"));
     assert_eq!(member.served_apis("users-root", &member.url), NO_API);

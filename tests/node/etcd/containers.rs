@@ -121,7 +121,7 @@ fn a_cluster_with_a_root_password_is_never_open() {
     let flag = "--initial-root-password-file=password";
     assert_refused(members.command(0, &list, &[flag]), "--initial-root-password-file password: ");
     assert_refused(members.command(0, &list, &["--initial-root-password-file="]), "the path of a file");
-    for (content, why) in [("\n".into(), "one line"), ("a\nb".into(), "one line"), ("x".repeat(73), "72 bytes")] {
+    for (content, why) in [("\n".into(), "it is empty"), ("a\nb".into(), "one line"), ("x".repeat(73), "72 bytes")] {
         fs::write(&file, content).unwrap();
         assert_refused(members.command(0, &list, &[flag]), why);
     }
@@ -137,6 +137,10 @@ fn a_cluster_with_a_root_password_is_never_open() {
         assert_eq!(first_answer, 401);
         assert!(members.can_log_in(n, "first secret"));
     }
+    until("the audit record that authentication was enabled", || {
+        let logs: String = (0..3).map(|n| members.log(n)).collect();
+        logs.lines().any(|line| line.contains("enforce") && line.contains("done")).then_some(())
+    });
 
     fs::write(&file, "second secret").unwrap();
     (0..3).for_each(|n| members.cluster.kill(n));

@@ -214,7 +214,10 @@ fn a_node_that_was_down_asks_its_peers_before_it_gives_a_local_backup() {
         let backup = |cluster: &Cluster| {
             let mut curl = Command::new("curl");
             curl.args(["-s", "--noproxy", "*", "-H", &format!("authorization: Bearer {eve}")]);
-            curl.arg(format!("http://{}/backup?consistency=local&timeout_ms=60000", cluster.http_addresses[2]));
+            curl.arg(format!(
+                "http://{}/backup?format=2&consistency=local&timeout_ms=60000",
+                cluster.http_addresses[2]
+            ));
             text(&curl.output().unwrap().stdout)
         };
         let at = format!("--endpoint=http://{}", cluster.http_addresses[0]);

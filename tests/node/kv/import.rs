@@ -103,6 +103,16 @@ fn backup(cluster: &Cluster) -> String {
 }
 
 #[test]
+fn an_import_does_not_open_data_that_a_password_protected() {
+    let cluster = start_cluster();
+    let etcd = gateway(&cluster, keys(), |request| {
+        request.contains("password").then(|| answer(200, &json!({"token": "t"}).to_string()))
+    });
+    assert_refused(import(&cluster, &etcd, &["--etcd-user=root:secret"]), 1, "--open");
+    assert!(!backup(&cluster).contains("key 10"));
+}
+
+#[test]
 fn an_import_copies_keys_with_their_revisions_and_leases() {
     let cluster = start_cluster();
     // The first token expires, and one request fails.
@@ -119,10 +129,10 @@ fn an_import_copies_keys_with_their_revisions_and_leases() {
             None
         }
     });
-    let (status, out, err) = import(&cluster, &troubled, &["--etcd-user=root:a:b"]);
+    let (status, out, err) = import(&cluster, &troubled, &["--etcd-user=root:a:b", "--open"]);
     let summary = json!({"revision": 90, "imported": 43, "present": 0, "expired": 1, "leases": 2});
     assert_eq!((status, out), (0, format!("{summary}\n")), "{err}");
-    for output in ["read 44 of 44 keys", "wrote 43 of 43 keys", "roles are not", "is open"] {
+    for output in ["read 44 of 44 keys", "wrote 43 of 43 keys", "roles are not", "may be open"] {
         assert!(err.contains(output), "{err}: not {output:?}");
     }
     let lines: Vec<Value> = backup(&cluster).lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();

@@ -22,7 +22,7 @@ fn samples() -> TempDir {
     samples_of("06fb914")
 }
 
-pub(super) fn samples_of(release: &str) -> TempDir {
+pub(crate) fn samples_of(release: &str) -> TempDir {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let archive = workspace().join(format!("tests/data/released/{release}.tar.xz"));
     let unpacked = Command::new("python3").args(["-m", "tarfile", "-e"]).arg(archive).arg(directory.path()).output();

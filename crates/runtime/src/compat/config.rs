@@ -214,12 +214,6 @@ impl Config {
         Options::from(self).validate()
     }
 
-    /// Returns whether this configuration uses only options that the project's first release
-    /// supports.
-    pub fn is_of_first_release(&self) -> bool {
-        Options::from(self).is_of_first_release()
-    }
-
     /// Returns the options of node `index`.
     pub fn node(&self, index: usize) -> Result<&NodeConfig, ConfigError> {
         Options::from(self).node(index).map(|_| &self.nodes[index])

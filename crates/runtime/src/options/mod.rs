@@ -390,15 +390,6 @@ impl Options {
         Ok(())
     }
 
-    /// Whether this configuration uses only options that already existed in the first release.
-    pub fn is_of_first_release(&self) -> bool {
-        let Options { tls, raise_level_after_ms, details, initial_feature_level, .. } = self;
-        tls.is_none()
-            && initial_feature_level.is_none()
-            && *raise_level_after_ms == 0
-            && details.iter().all(NodeOptions::uses_only_first_release_options)
-    }
-
     /// Returns a configuration with these nodes. All other options have their defaults.
     pub fn of_nodes(nodes: Vec<NodeConfig>) -> Options {
         Options { nodes, ..Options::default() }

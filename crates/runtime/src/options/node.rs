@@ -42,12 +42,6 @@ pub struct NodeOptions {
 }
 
 impl NodeOptions {
-    /// Whether the file uses, for this node, only option names that already existed in the first
-    /// release.
-    pub(super) fn uses_only_first_release_options(&self) -> bool {
-        self.listen == Listen::default() && !self.spelling.http
-    }
-
     /// Returns default options with the given listen addresses.
     pub(super) fn with_listen_addresses(listen: Listen) -> NodeOptions {
         NodeOptions { listen, spelling: UsedOptionAliases { badger: false, http: true }, ..NodeOptions::default() }

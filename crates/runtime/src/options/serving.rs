@@ -26,6 +26,9 @@ pub struct ServingOptions {
     /// - A member's address may be changed before the member is reachable at the new address.
     /// - Reading the metrics needs no login.
     pub is_like_etcd: bool,
+    /// Whether the node serves callers without credentials while permissions are not enforced, even
+    /// if other hosts can reach it. `--insecure` sets this, and etcd's flags always do.
+    pub is_insecure: bool,
     /// Whether anybody may create etcd's users and roles while permissions are not enforced.
     pub is_auth_open: bool,
     /// How long the token that a user gets by logging in stays valid.
@@ -50,6 +53,8 @@ pub struct ServingOptions {
     pub peer_source: Option<IpAddr>,
     /// The hosts that an HTTP request without TLS may name in its `Host` header. Empty allows all.
     pub allowed_http_hosts: Vec<String>,
+    /// Further names of this node, under which a web page is trusted.
+    pub host_aliases: Vec<String>,
     /// Additional requirements for the connections that use the certificates of [`Options::tls`].
     pub tls: TlsRules,
     /// The certificates for peers, if they are not those of [`Options::tls`].
@@ -115,9 +120,6 @@ pub enum CertificateLogin {
     /// The certificate logs the client in.
     #[default]
     On,
-    /// The certificate logs the client in although `--client-cert-auth` is absent. etcd would not
-    /// do so, but release 0.3.0 did.
-    Implicit,
     /// The certificate permits the connection, but does not log the client in.
     Off,
 }
@@ -277,6 +279,18 @@ impl Options {
             Some(nodes) => ConnectionLimit::bounded_by_memory(self.connections_max, self.memory, nodes),
             None => ConnectionLimit::fixed(self.connections_max),
         }
+    }
+
+    /// Whether no client can connect without a verified certificate.
+    pub fn demands_certificates(&self) -> bool {
+        self.serving.tls.requires_client_certificate
+            && self.tls.as_ref().is_some_and(|tls| tls.clients == TlsMode::Required)
+            && !self.serving.ports.iter().any(ListenEndpoint::serves_keys_without_tls)
+    }
+
+    /// Whether the node itself must refuse callers without credentials if other hosts can reach it.
+    pub fn is_closed_beyond_loopback(&self) -> bool {
+        !self.serving.is_insecure && !self.demands_certificates()
     }
 
     /// Whether TLS is required on all connections, from both peers and clients.

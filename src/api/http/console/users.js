@@ -104,7 +104,7 @@ export async function showUsers(parameters, signal, message) {
         : soft('Choose a user or a role, or type a name to create one.');
     if (signal.aborted) return;
     const open = users.length ? ['Permissions are not enforced. ', make('code', {}, 'kv user enforce'), ' or ', make('code', {}, 'etcdctl auth enable'), ' begins that.']
-      : ['Whoever reaches a node may do everything. ', make('code', {}, 'node token'), ' or ', make('code', {}, 'etcdctl user add root'), ' makes the first user.'];
+      : ['Every client that a node lets in may do everything. ', make('code', {}, 'node token'), ' or ', make('code', {}, 'etcdctl user add root'), ' makes the first user.'];
     fill($('user-list'), make('h2', {}, counted(users.length, 'user')), !needs_rights && make('p', {class: 'caution'}, open),
       users.length > 0 && table(['', 'permissions', 'roles', 'signs in with'], users.map(userRow), 'cards'));
     fill($('role-list'), make('h2', {}, counted(roles.length, 'role')), list(roles.map(roleLink)));

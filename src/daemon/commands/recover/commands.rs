@@ -93,8 +93,7 @@ impl RecoveredNodeCommands {
              serves at once, and the others vote as soon as they have caught up:"
         ));
         print_line(format_args!("{command}"));
-        let others_started_with =
-            LastStartOptions::new(started.config.as_deref(), Listen::default(), started.client_cert_auth);
+        let others_started_with = started.clone().listening_at(Listen::default());
         for (number, addresses) in others {
             print_line(format_args!(
                 "{}",
@@ -110,7 +109,8 @@ impl RecoveredNodeCommands {
 fn join_flags_for_old_settings(config: &Options, started: &LastStartOptions, addresses: &Addresses) -> String {
     let Listen { rpc, http } = started.listen_addresses();
     let listens = [rpc.as_deref().unwrap_or(&addresses.rpc), http.as_deref().unwrap_or(&addresses.http)];
-    let is_insecure = config.tls.is_none() && !listens.iter().all(|address| is_loopback(address));
+    let is_exposed = !listens.iter().all(|address| is_loopback(address));
+    let is_insecure = is_exposed && (config.tls.is_none() || started.insecure == Some(true));
     let options = [("listen-rpc", rpc), ("listen-http", http), ("config", config_path_for_command(started))];
     let options: String = options.into_iter().filter_map(|(name, value)| Some(option(name, &value?))).collect();
     let flags =

@@ -10,6 +10,7 @@ use super::messages::{
 };
 use super::tls::DiscoveryTlsConnector;
 use crate::daemon::etcd::flags::Flags;
+use crate::join_command::is_loopback;
 use crate::typed::parse_go_duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -101,7 +102,12 @@ impl Endpoint {
             Some(("http", address)) => (false, address),
             Some(("https", address)) => (true, address),
             Some(_) => return Err(invalid_value()),
-            None => (DiscoveryTlsConnector::has_any_tls_flag(flags), text),
+            None => {
+                let has_password = flags.explicit_value("discovery-user").is_some();
+                let allows_plain_text = flags.explicit_value("discovery-insecure-transport").is_some();
+                let protects_password = has_password && !allows_plain_text && !is_loopback(text);
+                (protects_password || DiscoveryTlsConnector::has_any_tls_flag(flags), text)
+            }
         };
         check_address(address).map_err(|_| invalid_value())?;
         if !uses_tls && DiscoveryTlsConnector::has_any_tls_flag(flags) {

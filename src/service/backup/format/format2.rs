@@ -327,6 +327,7 @@ impl Parts {
         store: Mvcc,
         settings: BTreeMap<String, u64>,
         caller: Option<&Caller>,
+        protected: bool,
     ) -> Parts {
         let table = store.users().clone();
         let is_admin = |caller| table.require_permission(caller, &Required::Admin).is_ok();
@@ -338,8 +339,8 @@ impl Parts {
             (true, true) => Users::Enforced,
         };
         let roles = (includes_users && **table.roles() != Roles::default()).then(|| RolesLine::from(&**table.roles()));
-        let mut parts =
-            Parts::start_with_format(if roles.is_some() { FORMAT_WITH_ROLES } else { FORMAT }, cluster, slot, store);
+        let format = if roles.is_some() { FORMAT_WITH_ROLES } else { FORMAT };
+        let mut parts = Parts::start_with_format(format, cluster, slot, store, protected);
         push_line(&mut parts.preamble, &State { revision: parts.store.revision(), settings, users });
         for user in table.all().iter().filter(|_| includes_users) {
             push_line(&mut parts.preamble, &User::from(user.account.clone()));
@@ -377,7 +378,7 @@ impl<W: Write> Writer<W> {
         };
         let mut writer = Writer { output, entries: 0, hasher: Hasher::new() };
         let format = if roles.is_some() { FORMAT_WITH_ROLES } else { FORMAT };
-        writer.write_line(&Head { format, cluster: cluster.into(), slot: 0, floor })?;
+        writer.write_line(&Head { format, cluster: cluster.into(), slot: 0, floor, protected: false })?;
         writer.write_line(&State { revision, settings, users })?;
         accounts.into_iter().try_for_each(|account| writer.write_line(&User::from(account)))?;
         roles.iter().try_for_each(|roles| writer.write_line(roles)).map(|()| writer)

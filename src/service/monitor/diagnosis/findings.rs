@@ -216,12 +216,6 @@ const CLIENT_AT_PEER_PORT: FindingKind = (
     "Give that client a client URL instead of the peer URL. If it was trying to set a password, see whether \
      authentication is on with `etcdctl auth status`. A restart of the node clears this finding.",
 );
-const IMPLICIT_CERTIFICATE_LOGIN: FindingKind = (
-    Warning,
-    "implicit_certificate_login",
-    "Start the member with `--client-cert-auth=false` to require passwords, or with `--client-cert-auth=true` to \
-     confirm that certificates may log in.",
-);
 const GATEWAY_CERTIFICATE_LOGIN: FindingKind = (
     Note,
     "gateway_certificate_login",
@@ -871,9 +865,10 @@ impl FindingCollector<'_> {
             LOGIN_NOT_REQUIRED,
             "clients need not log in at",
             "other hosts can read and change everything in the store without logging in",
-            exposed_without(|it| it.users || it.takes_certificates),
+            exposed_without(|it| it.users || it.takes_certificates || it.closed),
         );
-        let is_open = |it: &ReportedHealth| it.takes_certificates && !it.demands_certificates && !it.users;
+        let is_open =
+            |it: &ReportedHealth| it.takes_certificates && !it.demands_certificates && !it.users && !it.closed;
         self.add_for_matching_nodes(
             CLIENT_CERTIFICATE_NOT_REQUIRED,
             "clients need no certificate at",
@@ -886,17 +881,6 @@ impl FindingCollector<'_> {
             "etcd 3.5 also serves clients on its peer port, but this node has refused the request",
             |it| it.health_samples.as_ref().is_some_and(|it| it.client_at_peer_port),
         );
-        // A node may accept a client certificate as a login although `--client-cert-auth` was not
-        // given. That is a warning if clients must log in. Otherwise it is only a note, since a
-        // login then grants nothing.
-        for (severity, users) in [(IMPLICIT_CERTIFICATE_LOGIN.0, true), (Note, false)] {
-            self.add_for_matching_nodes(
-                (severity, IMPLICIT_CERTIFICATE_LOGIN.1, IMPLICIT_CERTIFICATE_LOGIN.2),
-                "client certificates count as logins without --client-cert-auth at",
-                "a client certificate logs in the user named in its common name, whereas etcd would require a password",
-                |it| it.health_samples.as_ref().is_some_and(|it| it.implicit_certificate_login && it.users == users),
-            );
-        }
         self.add_for_matching_nodes(
             GATEWAY_CERTIFICATE_LOGIN,
             "client certificates count as logins over HTTP at",

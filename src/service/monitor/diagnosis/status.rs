@@ -101,7 +101,8 @@ pub(crate) struct ReportedHealth {
     pub(crate) tls: bool,
     pub(crate) takes_certificates: bool,
     pub(crate) demands_certificates: bool,
-    pub(crate) implicit_certificate_login: bool,
+    /// Whether the node refuses strangers even while permissions are not enforced.
+    pub(crate) closed: bool,
     /// Whether a client has connected to the node's peer port since the node started.
     #[serde(default)]
     pub(crate) client_at_peer_port: bool,

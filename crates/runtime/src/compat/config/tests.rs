@@ -54,7 +54,6 @@ fn a_new_cluster_starts_at_the_newest_feature_level_or_at_a_lower_one() {
     let plain = Config::parse(GO_PROGRAM_CONFIG).unwrap();
     let lower = Config::parse(&with("0")).unwrap();
     assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (5, 0));
-    assert!(plain.is_of_first_release() && !lower.is_of_first_release());
     assert_eq!(Config::parse(&serde_json::to_string(&lower).unwrap()).unwrap(), lower);
     assert!(
         !serde_json::to_string(&plain).unwrap().contains("initial_feature_level"),

@@ -1,7 +1,7 @@
 //! Tests writing, reading and restoring backups in format 2.
 
 use super::*;
-use crate::service::backup::format::{Entries, LINE_BYTES_MAX, check_keys_fit_format_1};
+use crate::service::backup::format::{Entries, LINE_BYTES_MAX, check_store_fits_format_1};
 use paxos_model::kv::{self, Kv};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::REQUEST_BYTES_MAX;
@@ -54,7 +54,7 @@ fn sample_store() -> Mvcc {
 }
 
 fn backup(store: &Mvcc, caller: &Caller) -> Vec<u8> {
-    Parts::start_format_2("c", 9, store.clone(), [("window".into(), 8)].into(), Some(caller)).flatten().collect()
+    Parts::start_format_2("c", 9, store.clone(), [("window".into(), 8)].into(), Some(caller), false).flatten().collect()
 }
 
 fn read(bytes: &[u8]) -> Result<(Option<State>, Vec<Line>), String> {
@@ -157,7 +157,8 @@ fn a_deleted_key_that_was_collected_is_in_no_backup() {
 #[test]
 fn format_1_refuses_keys_that_it_cannot_represent() {
     let format_1 = |store: &Mvcc| {
-        check_keys_fit_format_1(store).map(|()| Parts::start_format_1("c", 9, store.clone()).flatten().collect())
+        check_store_fits_format_1(store)
+            .map(|()| Parts::start_format_1("c", 9, store.clone(), false).flatten().collect())
     };
     let long_key = [b'k'; 512];
     let long_value = vec![b'v'; (1 << 20) + 1];

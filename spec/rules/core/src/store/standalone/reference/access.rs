@@ -3,7 +3,7 @@
 use super::super::Check;
 use super::super::requests::{HASH, keys};
 use super::Reference;
-use paxos_model::mvcc::{Caller, Mvcc, Required, Users};
+use paxos_model::mvcc::{Caller, ClosedAccess, ClosedFacts, Mvcc, Required, Users};
 
 impl Reference {
     /// Compares the permissions of each user, and of each login that a node could ever have signed.
@@ -31,7 +31,8 @@ impl Reference {
             let tokens =
                 self.users.accounts.values().flat_map(|(user, _)| user.tokens.iter().cloned().map(Caller::Token));
             let others = logins.map(|(name, serial)| Caller::Login(name, serial)).chain(tokens);
-            for caller in others.chain([Caller::Anonymous, Caller::Node]).chain(names.clone()) {
+            let strangers = [Caller::Anonymous, Caller::Node, Caller::InitialMember, Caller::Token("made up".into())];
+            for caller in others.chain(strangers).chain(names.clone()) {
                 self.compare_visibility(&users, &caller)?;
             }
         }
@@ -60,6 +61,17 @@ impl Reference {
                 wanted,
                 "whether {caller:?} sees the hashes"
             );
+        }
+        for (has_certificate, is_store_empty) in [(false, false), (false, true), (true, false), (true, true)] {
+            let wanted = match caller {
+                _ if has_certificate || name.is_some() => ClosedAccess::Full,
+                Caller::InitialMember => ClosedAccess::Full,
+                Caller::Token(_) if is_store_empty => ClosedAccess::Status,
+                _ => ClosedAccess::Refused,
+            };
+            let facts = ClosedFacts { has_certificate, is_store_empty };
+            let found = users.access_at_closed_node(caller, facts);
+            same!(format!("{found:?}"), format!("{wanted:?}"), "what a closed node lets {caller:?} do");
         }
         for other in ["root", "u", "r", "s"] {
             let roles =

@@ -142,11 +142,10 @@ fn concurrent_restores() -> Check {
         let mut next = [0, 0];
         for turn in (0..8).map(|bit| (turns >> bit & 1) as usize) {
             let has_ended = next.contains(&4);
-            let is_open = machine.check_initial_restore_begun(&Caller::Anonymous).is_ok();
-            ensure!(is_open || !has_ended, "clients are kept from the restored store");
-            ensure!(is_open || next == [0, 0], "an initial member holds back what the store itself can check");
+            let is_open = machine.check_initial_load_finished(&Caller::Anonymous).is_ok();
+            same!(is_open, has_ended, "whether clients reach the store after the parts {next:?}");
             ensure!(
-                machine.check_initial_restore_begun(&Caller::InitialMember).is_ok(),
+                machine.check_initial_load_finished(&Caller::InitialMember).is_ok(),
                 "an initial member is kept from the store"
             );
             if is_open {
