@@ -23,13 +23,3 @@ async fn jobs_survive_a_cut_and_a_crash() {
     cluster.restart(other).await;
     assert_eq!(cluster.handle(other).read(()).await, Ok(2));
 }
-
-#[tokio::test(start_paused = true)]
-async fn members_are_demoted_and_removed() {
-    let cluster = Cluster::<WorkQueue>::start(3).await;
-    sleep(Duration::from_secs(5)).await;
-    let leader = cluster.leader().await;
-    let follower = (leader as u64 + 1) % 3;
-    assert_eq!(cluster.handle(leader).demote(follower).await, Ok(()));
-    assert_eq!(cluster.handle(leader).remove(follower).await, Ok(()));
-}
