@@ -1041,8 +1041,6 @@ class _Request:
     ) -> None:
         self.method = method
         self.path = path
-        # The path at a node of the first release, if it differs.
-        self.released_path: str | None = None
         self.expects = expects  # Whether an answer is one that a node sends with status 200.
         self.body = None if body is None else json.dumps(body).encode()
         self.headers: dict[str, str] = {}  # The operation of a session that a write is.
@@ -1063,14 +1061,12 @@ class _Request:
         quoted = urllib.parse.quote(key, safe="")
         request = cls(method, f"/kvstore/{quoted}", _is_entry, body, again)
         if {"", ".", ".."} & set(key.split("/")):
-            request.path, request.released_path = f"/kvstore/?key={quoted}", request.path
+            request.path = f"/kvstore/?key={quoted}"
         return request
 
     def add_parameter(self, parameter: str) -> None:
         """Adds `NAME=VALUE` to the path."""
         self.path = _with(self.path, parameter)
-        if self.released_path is not None:
-            self.released_path = _with(self.released_path, parameter)
 
     def may_have_written(self, entry: dict[str, Any]) -> bool:
         """Returns whether this write may have been applied, given the key's current entry.
@@ -1090,12 +1086,7 @@ class _Request:
                 _Request("GET", "/healthz", bool).send(address, access, share)
             except (OSError, http.client.HTTPException) as error:
                 raise _NotSent(str(error)) from error
-        status, body = self._exchange(address, access, self.path, until)
-        if self.released_path is not None and status in (400, 405):
-            why = _own_error(_parse(body)) or ""
-            if (status == 405 and why) or 'no parameter "key"' in why:
-                return self._exchange(address, access, self.released_path, until)
-        return status, body
+        return self._exchange(address, access, self.path, until)
 
     def _exchange(self, address: str, access: _Access, path: str, until: float) -> tuple[int, bytes]:
         share = max(0.001, until - time.monotonic())

@@ -9,21 +9,18 @@
 //! compiled again in each binary that awaits it.
 
 use crate::api::http;
-use crate::service::{About, LifecyclePhase, NodeLoopLink, Service};
+use crate::service::{About, LifecyclePhase, Service};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
 use paxos_model::mvcc::Mvcc;
 use paxos_runtime::addresses::NodeSockets;
 pub use paxos_runtime::addresses::sockets::Sockets;
 use paxos_runtime::cluster::Member;
-use paxos_runtime::config::Config;
 use paxos_runtime::errors::Failure;
 use paxos_runtime::host;
-use paxos_runtime::machine::Hosted;
-use paxos_runtime::node::{Ended, NodeHandle, Status, Timeouts};
+use paxos_runtime::node::Status;
 use paxos_runtime::options::{EndpointTraffic, NodeConfig, Options, TlsMode};
 use paxos_runtime::running::{NodeIdentity, PeerSockets, Running};
-pub use paxos_runtime::running::{limit_store, open_store};
 use paxos_runtime::storage::Store;
 use paxos_runtime::telemetry::trace::Trace;
 use paxos_runtime::transport::pins::Pins;
@@ -50,7 +47,7 @@ pub struct Server {
     pub address: SocketAddr,
     /// `address` as a base URL, or the URL of the node's Unix socket if it has no TCP port.
     url: String,
-    running: Box<dyn RunningNode>,
+    running: Running<Mvcc>,
     /// What the node knows about its own disk and those of its peers.
     pub(crate) pins: Arc<Pins>,
     /// Tells the HTTP interface to stop.
@@ -61,40 +58,15 @@ pub struct Server {
 }
 
 /// The contents of a node's open data directory.
-pub(crate) struct NodeStorage<M: Hosted> {
-    pub(crate) store: Box<dyn Store<M>>,
+pub struct NodeStorage {
+    /// The replica's durable state.
+    pub store: Box<dyn Store<Mvcc>>,
     /// The disk IDs that the node knows for its peers.
-    pub(crate) pins: Pins,
-}
-
-/// A running node, independent of the type of its state machine.
-trait RunningNode: Send + Sync {
-    fn timeouts(&self) -> Timeouts;
-    fn status(&self) -> watch::Receiver<Status>;
-    fn failure(&mut self) -> BoxFuture<'_, Failure>;
-    fn stop(&mut self) -> BoxFuture<'_, Ended>;
-}
-
-impl<M: Hosted> RunningNode for Running<M> {
-    fn timeouts(&self) -> Timeouts {
-        self.node.timeouts()
-    }
-
-    fn status(&self) -> watch::Receiver<Status> {
-        self.node.status()
-    }
-
-    fn failure(&mut self) -> BoxFuture<'_, Failure> {
-        Box::pin(Running::failure(self))
-    }
-
-    fn stop(&mut self) -> BoxFuture<'_, Ended> {
-        Box::pin(Running::stop(self))
-    }
+    pub pins: Pins,
 }
 
 /// Returns the identity of the node at `index` among the `nodes` of a configuration file.
-pub(crate) fn node_identity_from_config(nodes: &[NodeConfig], index: usize) -> NodeIdentity {
+pub fn node_identity_from_config(nodes: &[NodeConfig], index: usize) -> NodeIdentity {
     let member = |node: &NodeConfig| Member { rpc: node.rpc.clone(), store: node.store.clone() };
     NodeIdentity { number: index as u64, file: nodes.iter().map(member).collect(), cluster_id: 0 }
 }
@@ -105,113 +77,16 @@ pub(crate) fn identity_of_joining_node(number: u64, cluster_id: u64) -> NodeIden
 }
 
 impl Server {
-    /// Starts node `index` of `config` with the state in `store`. If there is a `trace`, the node
-    /// writes its steps there.
-    pub fn start_mvcc(
-        config: &Config,
-        index: usize,
-        store: Box<dyn Store<Mvcc>>,
-        pins: Pins,
-        sockets: NodeSockets,
-        metrics: PrometheusHandle,
-        trace: Option<Trace<Mvcc>>,
-    ) -> Result<Server, String> {
-        Ok(Server::start_with_identity(
-            &config.into(),
-            index,
-            node_identity_from_config(&config.nodes, index),
-            NodeStorage { store, pins },
-            sockets,
-            metrics,
-            trace,
-        )?)
-    }
-
-    /// Starts a node that joins a cluster. `joins` holds the node's number and the cluster ID,
-    /// which is 0 if unknown. `config` lists only this node.
-    pub fn join_mvcc(
-        config: &Config,
-        joins: (u64, u64),
-        store: Box<dyn Store<Mvcc>>,
-        pins: Pins,
-        sockets: NodeSockets,
-        metrics: PrometheusHandle,
-        trace: Option<Trace<Mvcc>>,
-    ) -> Result<Server, String> {
-        let (number, cluster_id) = joins;
-        Ok(Server::start_with_identity(
-            &config.into(),
-            0,
-            identity_of_joining_node(number, cluster_id),
-            NodeStorage { store, pins },
-            sockets,
-            metrics,
-            trace,
-        )?)
-    }
-
-    /// Like [`Server::start_mvcc`], but runs the legacy key-value state machine, which has no
-    /// revisions (feature levels 0 and 1).
-    pub fn start<S: Store>(
-        config: &Config,
-        index: usize,
-        store: S,
-        pins: Pins,
-        sockets: impl Into<NodeSockets>,
-        metrics: PrometheusHandle,
-        trace: Option<Trace>,
-    ) -> Result<Server, String> {
-        Ok(Server::start_with_identity(
-            &config.into(),
-            index,
-            node_identity_from_config(&config.nodes, index),
-            NodeStorage { store: Box::new(store), pins },
-            sockets.into(),
-            metrics,
-            trace,
-        )?)
-    }
-
-    /// Like [`Server::join_mvcc`], but runs the legacy key-value state machine, which has no
-    /// revisions (feature levels 0 and 1).
-    pub fn join<S: Store>(
-        config: &Config,
-        joins: (u64, u64),
-        store: S,
-        pins: Pins,
-        sockets: impl Into<NodeSockets>,
-        metrics: PrometheusHandle,
-        trace: Option<Trace>,
-    ) -> Result<Server, String> {
-        let (number, cluster_id) = joins;
-        Ok(Server::start_with_identity(
-            &config.into(),
-            0,
-            identity_of_joining_node(number, cluster_id),
-            NodeStorage { store: Box::new(store), pins },
-            sockets.into(),
-            metrics,
-            trace,
-        )?)
-    }
-
     /// Starts the node with this `identity`, whose options are those of `config.nodes[index]`.
-    ///
-    /// Only the generic [`Server::start`] and [`Server::join`] instantiate this function with the
-    /// legacy state machine. So a binary that calls neither of them does not compile a second copy
-    /// of the runtime.
-    pub(crate) fn start_with_identity<M: Hosted>(
+    pub fn start(
         config: &Options,
         index: usize,
         identity: NodeIdentity,
-        storage: NodeStorage<M>,
+        storage: NodeStorage,
         sockets: NodeSockets,
         metrics: PrometheusHandle,
-        trace: Option<Trace<M>>,
-    ) -> Result<Server, Failure>
-    where
-        NodeLoopLink: From<NodeHandle<M>>,
-    {
+        trace: Option<Trace<Mvcc>>,
+    ) -> Result<Server, Failure> {
         let NodeStorage { store, pins } = storage;
         let about = About {
             node: identity.number,
@@ -248,8 +123,8 @@ impl Server {
             running.spawn(service.clone().publish_lifecycle_phases(sender));
             phase
         });
-        let http = host::spawn(http::serve_with_connection_limit(service, clients, config.connection_limit()));
-        Ok(Server { address, url, pins: running.pins.clone(), running: Box::new(running), stop, http, phase })
+        let http = host::spawn(http::serve(service, clients, config.connection_limit()));
+        Ok(Server { address, url, pins: running.pins.clone(), running, stop, http, phase })
     }
 
     /// Returns the base URL at which clients reach the node.
@@ -259,24 +134,20 @@ impl Server {
 
     /// Returns a receiver of the status that the node reports about itself.
     pub fn status(&self) -> watch::Receiver<Status> {
-        self.running.status()
+        self.running.node.status()
     }
 
     /// Waits until the node stops with a fatal error, and returns the reason.
-    pub fn failed(&mut self) -> BoxFuture<'_, String> {
-        Box::pin(async { self.wait_for_failure().await.into() })
-    }
-
-    pub(crate) fn wait_for_failure(&mut self) -> BoxFuture<'_, Failure> {
-        self.running.failure()
+    pub fn wait_for_failure(&mut self) -> BoxFuture<'_, Failure> {
+        Box::pin(self.running.failure())
     }
 
     /// Stops the node gracefully: it stops accepting clients, answers the open requests, hands over
     /// the leadership if it leads, and closes the store.
-    pub fn stop(mut self) -> BoxFuture<'static, Ended> {
+    pub fn stop(mut self) -> BoxFuture<'static, Result<(), Failure>> {
         Box::pin(async move {
             let _ = self.stop.send(true);
-            let time = self.running.timeouts().add_request_latency(SHUTDOWN_DRAIN_TIMEOUT);
+            let time = self.running.node.timeouts().add_request_latency(SHUTDOWN_DRAIN_TIMEOUT);
             let finished = timeout(time, &mut self.http).await.is_ok();
             let ended = self.running.stop().await;
             if !finished {

@@ -26,15 +26,14 @@ async fn create_etcd_placeholder_files(data: &Path) {
 }
 
 /// Notifies the service manager once the member serves clients, or waits for a minority of the
-/// initial members. Once the cluster's feature level has reached
-/// [`placeholders::FIRST_LEVEL_WITH_PLACEHOLDERS`], also creates stand-ins for
+/// initial members. Once the member has applied the level at which it serves, also creates stand-ins for
 /// `member/snap/db` and `member/wal`, which etcd's tools look for. Never returns.
 async fn announce_readiness(
     mut phase: watch::Receiver<LifecyclePhase>,
     mut status: watch::Receiver<Status>,
     data: &Path,
 ) {
-    let has_level = |status: &Status| status.level >= placeholders::FIRST_LEVEL_WITH_PLACEHOLDERS;
+    let has_level = |status: &Status| status.level >= paxos_model::mvcc::LEVEL_MIN;
     // A deployment tool may start the last initial members only once the first ones are ready.
     let has_started =
         |phase: &LifecyclePhase| matches!(phase, LifecyclePhase::Serving | LifecyclePhase::AwaitingMembers);

@@ -2,9 +2,8 @@
 //! times, either the file `snap` or the file `snap/db` is a placeholder that makes etcd fail to
 //! start. Otherwise etcd would start on this directory with an empty store.
 //!
-//! Deployment tools recognise an etcd member by the paths `snap/db` and `wal`. But release 0.3.0
-//! refuses to start on a directory that has these paths. So they are created only once the member
-//! can no longer be downgraded to that release. Until then, `snap` is a plain file.
+//! Deployment tools recognise an etcd member by the paths `snap/db` and `wal`. They are created once the
+//! member has joined its cluster. Until then, `snap` is a plain file.
 
 use super::files;
 use crate::etcd_snapshot::wal_files;
@@ -12,10 +11,6 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use std::fs;
 use std::io;
 use std::path::Path;
-
-/// The cluster feature level from which the placeholders `snap/db` and `wal` are created. Release
-/// 0.3.0 refuses to start if these paths exist, but it cannot run at this level anyway.
-pub(super) const FIRST_LEVEL_WITH_PLACEHOLDERS: u32 = 4;
 
 /// The name of the first segment of a WAL.
 const FIRST_WAL_SEGMENT: &str = "0000000000000000-0000000000000000.wal";

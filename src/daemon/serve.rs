@@ -244,7 +244,7 @@ pub async fn run_node_with_signals(
             let config = Options { stays_out: true, ..config.clone() };
             tracing::error!("this node stays out of its cluster: {INSUFFICIENT_MEMORY_MESSAGE}");
             let empty_store = MemoryStore::of_machine(&config.cluster, local_node.number());
-            let pins = Pins::open(None, 0, false)?;
+            let pins = Pins::load_from_directory(None, 0, false, false)?;
             let mut idle = vec![(
                 local_node.number(),
                 start_server(
@@ -401,8 +401,8 @@ pub(super) fn start_server(
         LocalNodeId::InFile(index) => server::node_identity_from_config(&config.nodes, index),
         LocalNodeId::Joining { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
     };
-    let storage = NodeStorage::<Mvcc> { store: Box::new(store), pins };
-    Server::start_with_identity(config, local_node.index(), identity, storage, sockets.into(), metrics, trace)
+    let storage = NodeStorage { store: Box::new(store), pins };
+    Server::start(config, local_node.index(), identity, storage, sockets.into(), metrics, trace)
 }
 
 /// Opens a node's store, and the file beside it that records the disk IDs of the peers.
@@ -477,5 +477,5 @@ pub(super) async fn run_until_stopped<T>(
         }
     };
     let ended = futures_util::future::join_all(servers.drain(..).map(|(_, server)| server.stop())).await;
-    ended.into_iter().collect::<Result<(), _>>().map(|()| event).map_err(Failure::Other)
+    ended.into_iter().collect::<Result<(), _>>().map(|()| event)
 }

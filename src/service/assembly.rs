@@ -4,18 +4,17 @@ use super::admin::root_password::AuthenticationStartupGate;
 use super::admin::{ClusterAdmin, UserAdmin, first_token, seed};
 use super::auth::{AuditLog, Authorizer};
 use super::backup::{BackupService, serve_backup_pipes};
-use super::level::FeatureLevelRouter;
+use super::migration;
 use super::monitor::{LeaderTracker, Monitor};
-use super::node::{About, INTERNAL_OPERATION_TIMEOUT, Node, NodeEnvironment, NodeLoopLink};
+use super::node::{About, INTERNAL_OPERATION_TIMEOUT, Node, NodeEnvironment};
 use super::request::{Caller, Context, Error, Identity};
 use super::store::Store;
 use super::watch::Watches;
 use metrics_exporter_prometheus::PrometheusHandle;
-use paxos_model::kv::Kv;
-use paxos_model::mvcc::{RequestLimits, Revision};
-use paxos_runtime::cluster::leases::Timers;
+use paxos_model::mvcc::{Mvcc, RequestLimits, Revision};
+use paxos_runtime::cluster::leases::{self, Timers};
+use paxos_runtime::cluster::{history, labels, quotas};
 use paxos_runtime::host;
-use paxos_runtime::machine::Hosted;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{Consistency, NodeHandle};
@@ -42,7 +41,7 @@ pub struct Service {
     pub(crate) client_gate: AuthenticationStartupGate,
     auth: Arc<Authorizer>,
     default_timeout: DefaultTimeout,
-    pub(super) gate: Arc<FeatureLevelRouter>,
+    etcd_timeout: DefaultTimeout,
     pub(super) node: Arc<Node>,
 }
 
@@ -58,44 +57,51 @@ pub(crate) struct StoreSummary {
     pub(crate) key_bytes: u64,
 }
 
+/// Returns the task that expires leases, compacts the history, and declares the limits and labels
+/// of node `number`.
+fn maintain_store(
+    node: NodeHandle<Mvcc>,
+    timers: Timers,
+    config: &Options,
+    number: u64,
+) -> impl Future<Output = ()> + use<> {
+    let limits = config.limits();
+    let own_limits = config.own_limits;
+    let labels = config.serving.labels.clone();
+    let store_bytes_max = (config.store_max_mib as u64) << 20;
+    let policy = history::CompactionPolicy::new(Some(number), config.serving.history_retention, store_bytes_max);
+    async move {
+        tokio::join!(
+            leases::run_lease_expiry(&node, &timers),
+            history::run(&node, policy, limits),
+            quotas::run(&node, number, own_limits),
+            labels::run(node.clone(), number, labels)
+        );
+    }
+}
+
 impl Service {
-    /// Creates the service of `node`. `timeout_ms` is the timeout of requests that set no timeout
-    /// themselves. Once `stop` becomes true, watches and long polls end with an error. A service
-    /// created this way supports only feature levels 0 and 1.
-    pub fn new(
-        node: NodeHandle<Kv>,
-        about: About,
-        metrics: PrometheusHandle,
-        timeout_ms: u32,
-        stop: watch::Receiver<bool>,
-    ) -> Service {
-        let node = Node::new(node.into(), about, NodeEnvironment::default(), stop);
-        Service::from_node(
-            node,
-            Timers::default(),
-            metrics,
-            DefaultTimeout::Fixed(Duration::from_millis(timeout_ms.into())),
-        )
+    /// Returns the same service with the default timeout of etcd's API.
+    pub(crate) fn with_etcd_timeout(self) -> Service {
+        Service { default_timeout: self.etcd_timeout, ..self }
     }
 
     /// Creates the service of a running node, and adds the store's background tasks to `running`.
     /// `is_exposed` says whether other hosts can reach one of the node's ports.
-    pub(crate) fn start<M: Hosted>(
-        running: &mut Running<M>,
+    pub(crate) fn start(
+        running: &mut Running<Mvcc>,
         config: &Options,
         is_exposed: bool,
         about: About,
         metrics: PrometheusHandle,
         stop: watch::Receiver<bool>,
-    ) -> Service
-    where
-        NodeLoopLink: From<NodeHandle<M>>,
-    {
-        let link = NodeLoopLink::from(running.node.clone());
+    ) -> Service {
         let lease_timers = Timers::default();
-        running.spawn(link.machine.maintenance(lease_timers.clone(), config, about.node));
-        let node = Node::new(link, about, NodeEnvironment::from_running(running, config, is_exposed), stop);
-        let service = Service::from_node(node, lease_timers, metrics, DefaultTimeout::from_options(config));
+        running.spawn(maintain_store(running.node.clone(), lease_timers.clone(), config, about.node));
+        let environment = NodeEnvironment::from_running(running, config, is_exposed);
+        let node = Node::new(running.node.clone(), about, environment, stop);
+        let service = Service::from_node(node, lease_timers, metrics, config);
+        running.spawn(migration::log_effects_of_raise(service.node.clone()));
         service.auth.set_has_pending_token(first_token::is_enforcement_pending(&service.node.about.data));
         running.spawn(first_token::watch_token_file(service.users.clone()));
         // A simulated node cannot wait for a pipe of the real system.
@@ -111,50 +117,25 @@ impl Service {
     }
 
     /// Builds all components around `node`. Starts no tasks.
-    pub(super) fn from_node(
-        node: Node,
-        lease_timers: Timers,
-        metrics: PrometheusHandle,
-        default_timeout: DefaultTimeout,
-    ) -> Service {
+    pub(crate) fn from_node(node: Node, lease_timers: Timers, metrics: PrometheusHandle, config: &Options) -> Service {
         let node = Arc::new(node);
         let auth = Arc::new(Authorizer::new(node.clone()));
         let audit = Arc::new(AuditLog::new(node.clone(), auth.clone()));
-        let gate = Arc::new(FeatureLevelRouter::new(node.clone(), auth.clone()));
-        let store = Arc::new(Store::new(node.clone(), auth.clone(), gate.clone(), lease_timers));
-        let watches = Watches::new(node.clone(), auth.clone(), gate.clone(), store.clone());
+        let store = Arc::new(Store::new(node.clone(), auth.clone(), lease_timers));
+        let watches = Watches::new(node.clone(), auth.clone(), store.clone());
         Service {
-            backups: Arc::new(BackupService::new(
-                node.clone(),
-                auth.clone(),
-                gate.clone(),
-                audit.clone(),
-                store.clone(),
-            )),
-            cluster: Arc::new(ClusterAdmin::new(
-                node.clone(),
-                auth.clone(),
-                gate.clone(),
-                audit.clone(),
-                store.clone(),
-            )),
-            users: Arc::new(UserAdmin::new(node.clone(), auth.clone(), gate.clone(), audit.clone())),
-            monitor: Arc::new(Monitor::new(
-                node.clone(),
-                auth.clone(),
-                gate.clone(),
-                store.clone(),
-                watches.clone(),
-                metrics,
-            )),
+            backups: Arc::new(BackupService::new(node.clone(), auth.clone(), audit.clone(), store.clone())),
+            cluster: Arc::new(ClusterAdmin::new(node.clone(), auth.clone(), audit.clone(), store.clone())),
+            users: Arc::new(UserAdmin::new(node.clone(), auth.clone(), store.clone(), audit.clone())),
+            monitor: Arc::new(Monitor::new(node.clone(), auth.clone(), store.clone(), watches.clone(), metrics)),
             leader: Arc::new(LeaderTracker::new(node.status().clone(), node.health_samples().clone())),
             client_gate: AuthenticationStartupGate::new(&node.deployment.serving),
-            default_timeout,
+            default_timeout: DefaultTimeout::from_options(config),
+            etcd_timeout: DefaultTimeout::for_etcd_api(config),
             store,
             watches,
             audit,
             auth,
-            gate,
             node,
         }
     }
@@ -183,7 +164,7 @@ impl Service {
         consistency: Consistency,
         check: impl Fn(&Identity) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.gate.authorize_with_check(context, consistency, check).await
+        self.auth.authorize_with_check(context, consistency, check).await
     }
 
     /// See [`Authorizer::refuses_as_stranger`].
@@ -246,9 +227,8 @@ impl Service {
         self.node.timeouts().writes_in_flight_max()
     }
 
-    /// Returns this node's limits on the size of a request. `None` means the fixed limits of
-    /// feature level 2.
-    pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
+    /// Returns this node's limits on the size of a request.
+    pub(crate) fn request_limits(&self) -> RequestLimits {
         self.node.request_limits()
     }
 
@@ -268,26 +248,16 @@ impl Service {
         &self.node.deployment.serving.host_aliases
     }
 
-    /// Returns the read consistency for an RPC that etcd answers from the member's local state.
-    /// This is normally linearizable. But a node started with etcd's flags falls back to a local
-    /// read if no quorum responds, so that it still answers, as etcd would.
+    /// Returns the read consistency for an RPC that etcd answers from the member's local state. It
+    /// is linearizable, unless no quorum responds.
     pub(crate) async fn consistency_for_etcd_local_rpc(&self, context: &Context<'_>) -> Consistency {
-        if self.uses_etcd_flags() {
-            self.node.strongest_available_consistency(context).await
-        } else {
-            Consistency::Linearizable
-        }
+        self.node.strongest_available_consistency(context).await
     }
 
     /// Waits until the node should accept clients. A node that is bootstrapped from an etcd
     /// snapshot waits, for a limited time, until that snapshot is restored.
     pub(crate) async fn wait_until_ready_for_clients(&self) {
         seed::wait_until_ready_for_clients(&self.node).await;
-    }
-
-    /// Whether etcd's `Snapshot` RPC streams backups in etcd's file format.
-    pub(crate) fn uses_etcd_snapshot_format(&self) -> bool {
-        self.node.deployment.serving.has_etcd_snapshots
     }
 
     /// Returns whether peer connections use TLS. Returns `None` unless the node was started with

@@ -74,7 +74,7 @@ impl Service {
     fn is_displaced_by_other_cluster(&self) -> bool {
         let displaced = self.node.deployment.refused_stores.peers_with_other_cluster_at_address();
         let settings = self.node.cluster_settings().borrow().settings.clone();
-        let membership = self.gate.membership_settings(settings);
+        let membership = self.node.settings_or_initial(settings);
         let remaining_voters =
             membership.latest().voters().filter(|voter| !displaced.contains(&(usize::from(*voter) as u64)));
         !displaced.is_empty() && !membership.latest().is_quorum(&remaining_voters.collect())

@@ -14,8 +14,7 @@
 //! | [`request`] | callers, arguments, results and errors |
 //! | [`node`] | submits writes to the node loop, performs read barriers, gets applied states |
 //! | [`auth`] | authorizes callers, and writes the audit trail |
-//! | [`legacy`] | feature levels 0 and 1 |
-//! | [`level`] | routes every request, and is the only caller of `legacy` |
+//! | [`migration`] | reads what clusters stored below the feature level that serves |
 //! | [`store`] | keys, ranges, transactions, leases and sessions |
 //! | [`watch`] | watches, and reads that wait for a change |
 //! | [`backup`] | backups and restores |
@@ -30,16 +29,15 @@
 //! - Data is returned only if the caller may read it in the same applied state that it comes from.
 //! - An operation has one of three outcomes: executed, refused (it will never be executed), or
 //!   unknown. The variant of the `Error` distinguishes the last two.
-//! - The code is written for the newest feature level. Only `level` and `legacy` deal with older
-//!   levels.
+//! - Keys are read and written only once the node has applied the lowest level that serves:
+//!   `node/gate.rs` holds requests back until then. Only `migration` knows lower levels.
 
 mod admin;
 mod assembly;
 mod auth;
 mod backup;
-mod legacy;
-mod level;
 mod lifecycle;
+mod migration;
 mod monitor;
 mod node;
 mod request;
@@ -68,7 +66,9 @@ pub(crate) use lifecycle::LifecyclePhase;
 pub(crate) use monitor::{ApiLimits, EtcdMetrics, NodeStatus};
 pub use monitor::{checked_build, diagnosis};
 pub use node::About;
-pub(crate) use node::{NodeLoopLink, queue_deadline};
+pub(crate) use node::queue_deadline;
+#[cfg(test)]
+pub(crate) use node::{Node, NodeEnvironment};
 pub(crate) use paxos_model::mvcc::Required;
 pub(crate) use paxos_runtime::cluster::desired::Desired;
 pub(crate) use paxos_runtime::node::Consistency;

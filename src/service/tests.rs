@@ -1,5 +1,5 @@
-//! Tests of the service without an API in front of it: authorization, requests that race with an
-//! upgrade, deadlines and local backups.
+//! Tests of the service without an API in front of it: authorization, the gate, deadlines
+//! and local backups.
 
 use super::node::{Node, NodeEnvironment};
 use super::request::Credentials;
@@ -11,14 +11,16 @@ use paxos_model::kv::Entry;
 use paxos_model::mvcc::{self, FirstToken, KeyRange, Mvcc, Range, Request, WithLease};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Role};
+use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Act;
 use paxos_runtime::MessageOf;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::leases::Timers;
-use paxos_runtime::machine::users::hash;
+use paxos_runtime::machine::tokens::hash;
 use paxos_runtime::node::WaitMode;
 use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
+use paxos_runtime::storage::Store as _;
 use paxos_runtime::storage::memory::MemoryStore;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -33,32 +35,41 @@ impl Peers<Mvcc> for NoPeers {
     fn send(&self, _: Id, _: MessageOf<Mvcc>) {}
 }
 
-/// Starts a single-node cluster at feature level 0.
+/// Starts a single-node cluster.
 fn start() -> NodeHandle<Mvcc> {
-    start_with_voters(1)
+    start_at_level(1, mvcc::LEVEL_MIN)
 }
 
 /// Starts node 0 of a cluster with `voters` voters. The node is not connected to any peer.
-fn start_with_voters(voters: usize) -> NodeHandle<Mvcc> {
+fn start_at_level(voters: usize, level: u32) -> NodeHandle<Mvcc> {
     let configuration = Configuration::of_voters(voters);
     let options = Options::default();
     let settings = Settings { id: Id::from(0), configuration, options, inputs_max: 64 };
-    node::start(settings, MemoryStore::of_machine("c", 0), Arc::new(NoPeers), None).expect("it starts").0
+    let mut store = MemoryStore::of_machine("c", 0);
+    store.commit(&Arc::new(Durable::of_founder_at(1, level))).expect("it has space");
+    node::fake::start_loop(settings, store, Arc::new(NoPeers), None).expect("it starts").0
 }
 
 /// Returns a service for the node behind `link`, and the sender that stops it.
-fn service_of(link: NodeLoopLink) -> (Service, watch::Sender<bool>) {
+fn service_of(link: NodeHandle<Mvcc>) -> (Service, watch::Sender<bool>) {
     service_with_members(0, link)
 }
 
-fn service_with_members(voters: usize, link: NodeLoopLink) -> (Service, watch::Sender<bool>) {
+fn service_with_members(voters: usize, link: NodeHandle<Mvcc>) -> (Service, watch::Sender<bool>) {
     let members = vec![Member::default(); voters];
     let started = Instant::now().into_std();
     let about = About { node: 0, cluster: "c".into(), store: "s".into(), members, data: "/".into(), started };
     let (stop, stopped) = watch::channel(false);
-    let node = Node::new(link, about, NodeEnvironment { authorizes: true, ..NodeEnvironment::default() }, stopped);
-    let timeout = DefaultTimeout::Fixed(Duration::from_secs(1));
-    (Service::from_node(node, Timers::default(), PrometheusBuilder::new().build_recorder().handle(), timeout), stop)
+    let node = Node::new(link, about, NodeEnvironment::default(), stopped);
+    (
+        Service::from_node(
+            node,
+            Timers::default(),
+            PrometheusBuilder::new().build_recorder().handle(),
+            &Default::default(),
+        ),
+        stop,
+    )
 }
 
 fn context(caller: &Caller) -> Context<'_> {
@@ -148,36 +159,29 @@ async fn errors_of_all_operations(service: &Service, context: &Context<'_>) -> V
 #[tokio::test]
 async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
     let node = start();
-    let (service, _stop) = service_of(node.clone().into());
+    let (service, _stop) = service_of(node.clone());
     let refusals = async {
         let number = "1".into();
         let name = "admin".into();
         let secret = "s".into();
         let first = FirstToken { node: 0, number, name, hash: hash("secret").into(), secret, enforce: true };
-        while service.gate.add_first_token(first.clone()).await.is_err() {}
+        while first_token::add_first_token(&service.node, first.clone()).await.is_err() {}
         let admin = Caller::new(Credentials::Token("secret".into()));
         let guest =
             service.users.set_user(&context(&admin), "guest", Some(vec![]), TokenAction::New).await.expect("a user");
-        for level in 1..=mvcc::LEVEL {
-            raise_level(&service, level).await;
-            assert_eq!(service.gate.require_feature_level_2(&context(&admin)).await.is_ok(), level == mvcc::LEVEL);
-            for (credentials, expected) in [
-                (Credentials::None, RejectionReason::NoCredentials),
-                (Credentials::Token("wrong".into()), RejectionReason::UnknownCaller),
-                (Credentials::Token(guest.token.clone().expect("a token")), RejectionReason::Denied),
-            ] {
-                let caller = Caller::new(credentials);
-                for (name, error) in errors_of_all_operations(&service, &context(&caller)).await {
-                    assert!(
-                        matches!(error, Some(Error::Rejected(why, _)) if why == expected),
-                        "{level} {name}: {error:?}"
-                    );
-                }
-                assert_eq!(
-                    service.monitor.check_readiness(&context(&caller)).await.is_ok(),
-                    expected != RejectionReason::UnknownCaller
-                );
+        for (credentials, expected) in [
+            (Credentials::None, RejectionReason::NoCredentials),
+            (Credentials::Token("wrong".into()), RejectionReason::UnknownCaller),
+            (Credentials::Token(guest.token.clone().expect("a token")), RejectionReason::Denied),
+        ] {
+            let caller = Caller::new(credentials);
+            for (name, error) in errors_of_all_operations(&service, &context(&caller)).await {
+                assert!(matches!(error, Some(Error::Rejected(why, _)) if why == expected), "{name}: {error:?}");
             }
+            assert_eq!(
+                service.monitor.check_readiness(&context(&caller)).await.is_ok(),
+                expected != RejectionReason::UnknownCaller
+            );
         }
     };
     tokio::select! {
@@ -187,49 +191,43 @@ async fn every_operation_refuses_a_caller_without_credentials_or_permission() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_not_seen_the_upgrade_resubmits_in_the_new_form() {
-    let node = start();
-    let (service, _stop) = service_of(node.clone().into());
-    let mut link = NodeLoopLink::from(node.clone());
-    link.status = watch::channel(node::Status::default()).1;
-    let (lagging, _stop_lagging) = service_of(link);
+async fn a_request_waits_at_the_gate_until_the_cluster_is_raised() {
+    let node = start_at_level(1, 1);
+    let (service, _stop) = service_of(node.clone());
     let caller = Caller::new(Credentials::None);
     let key = Key::new("k").expect("a key");
-    let write = |text: Option<&'static str>, condition| {
-        let idempotency_key = text.map(|text| IdempotencyKey { text, condition: Vec::new() });
-        WriteRequest {
-            key: key.clone(),
-            val: "v".into(),
-            ver: None,
-            lease: WithLease::None,
-            condition,
-            idempotency_key,
-        }
+    let write = || WriteRequest {
+        key: key.clone(),
+        val: "v".into(),
+        ver: None,
+        lease: WithLease::None,
+        condition: None,
+        idempotency_key: None,
     };
-    let ver = |answered: Result<WriteResult, Error>| answered.expect("it is written").record.ver;
-    let writes = async {
-        let plain = context(&caller);
-        raise_level(&service, 1).await;
-        assert_eq!(ver(service.store.write(&plain, write(Some("before"), None)).await), 1);
-        raise_level(&service, 2).await;
-        assert_eq!(ver(lagging.store.write(&plain, write(Some("before"), None)).await), 1);
-        assert_eq!(ver(lagging.store.write(&plain, write(None, None)).await), 2);
-        let condition = VersionCondition { one_of: Some(mvcc::Versions::Listed(vec![2])), none_of: None };
-        assert_eq!(ver(lagging.store.write(&plain, write(None, Some(condition))).await), 3);
-        let name = service.store.open_session(&plain).await.expect("a session");
-        let in_session = Context { session: Some(SessionOperationId { name, sequence: 1 }), ..context(&caller) };
-        for node in [&lagging, &service, &lagging] {
-            assert_eq!(ver(node.store.write(&in_session, write(None, None)).await), 4);
+    let requests = async {
+        service.node.run_read_barrier(context(&caller).deadline, Consistency::Linearizable).await.expect("a leader");
+        for level in 2..=mvcc::LEVEL_MIN {
+            let soon = || Context { deadline: Instant::now() + Duration::from_millis(300), ..context(&caller) };
+            let errors = [
+                service.store.write(&soon(), write()).await.err(),
+                service.store.get(&soon(), &key, Consistency::Local).await.err(),
+                service.monitor.check_readiness(&soon()).await.err(),
+            ];
+            for error in errors {
+                assert!(matches!(&error, Some(Error::Unavailable(_, why)) if why.contains("migrating")), "{error:?}");
+            }
+            assert_eq!(service.monitor.status(&soon(), false).await.expect("a status").replica.level, level - 1);
+            if level < mvcc::LEVEL_MIN {
+                raise_level(&service, level).await;
+            }
         }
-        for node in [&lagging, &service, &lagging] {
-            assert_eq!(ver(node.store.write(&plain, write(Some("after"), None)).await), 5);
-        }
-        let found = lagging.store.get(&plain, &key, Consistency::Local).await.expect("it is read");
-        assert_eq!((found.record.ver, found.revision), (5, Some(5)));
+        let patient = context(&caller);
+        let (written, ()) =
+            tokio::join!(service.store.write(&patient, write()), raise_level(&service, mvcc::LEVEL_MIN));
+        assert_eq!(written.expect("it is written").record.ver, 1, "the refused writes were never done");
     };
     tokio::select! {
-        () = writes => node.stop(),
-        () = lagging.run_background_tasks() => unreachable!("it never returns"),
+        () = requests => node.stop(),
         () = service.run_background_tasks() => unreachable!("it never returns"),
     }
 }
@@ -237,11 +235,8 @@ async fn a_node_that_has_not_seen_the_upgrade_resubmits_in_the_new_form() {
 #[tokio::test]
 async fn a_lease_grant_picks_another_id_if_the_first_is_in_use() {
     let node = start();
-    let (service, _stop) = service_of(node.clone().into());
+    let (service, _stop) = service_of(node.clone());
     let grants = async {
-        for level in 1..=mvcc::LEVEL {
-            raise_level(&service, level).await;
-        }
         let caller = Caller::new(Credentials::None);
         let plain = context(&caller);
         let name = service.store.open_session(&plain).await.expect("a session");
@@ -251,8 +246,11 @@ async fn a_lease_grant_picks_another_id_if_the_first_is_in_use() {
             [(&plain, None, 1), (&plain, Some(&key), 2), (&plain, Some(&key), 2), (&in_session, None, 3)]
         {
             let mut ids = 1..;
-            let returned =
-                service.gate.grant_lease(context, 60, key, || ids.next().expect("an ID")).await.expect("a lease");
+            let returned = service
+                .store
+                .grant_lease_with_unused_id(context, 60, key, || ids.next().expect("an ID"))
+                .await
+                .expect("a lease");
             assert_eq!(returned.result, Ok(mvcc::Response::Granted { id, ttl: 60 }));
         }
     };
@@ -281,7 +279,7 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
     // In the second case the service is told that the cluster has only one member. The service then
     // considers a quorum to be connected, and waits longer for a leader.
     for (voters, wait) in [(3, Duration::from_secs(4)), (1, Duration::from_secs(30))] {
-        let (service, _stop) = service_with_members(voters, NodeLoopLink::from(start_with_voters(3)));
+        let (service, _stop) = service_with_members(voters, start_at_level(3, mvcc::LEVEL_MIN));
         let ask = async |uptime| {
             let deadline = Instant::now() + Duration::from_millis(100);
             service
@@ -299,7 +297,18 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
 
 #[tokio::test]
 async fn a_node_that_has_caught_up_allows_a_local_backup_at_once() {
-    let (service, _stop) = service_of(NodeLoopLink::from(start()));
+    let (service, _stop) = service_of(start());
     let deadline = Instant::now() + Duration::from_secs(60);
     service.backups.local.wait_until_allowed_using_clock(&|| Duration::ZERO, deadline).await.unwrap();
+}
+
+#[test]
+fn the_default_timeout_of_etcds_api_is_etcds() {
+    let timeout = |options| DefaultTimeout::for_etcd_api(&options);
+    let defaults = paxos_runtime::options::Options::default;
+    assert_eq!(timeout(defaults()), DefaultTimeout::AtLeast(Duration::from_secs(7)));
+    let slow = paxos_runtime::options::Options { election_timeout_ms: [3000, 6000], ..defaults() };
+    assert_eq!(timeout(slow), DefaultTimeout::AtLeast(Duration::from_secs(11)));
+    let chosen = paxos_runtime::options::Options { request_timeout_ms: 400, ..defaults() };
+    assert_eq!(timeout(chosen), DefaultTimeout::Fixed(Duration::from_millis(400)));
 }

@@ -10,10 +10,10 @@ mod figures;
 mod layers;
 mod shape;
 
-use paxos::config::Config;
 use paxos::http::ROUTES;
 use paxos_harness::programs::workspace;
 use paxos_harness::{program, text};
+use paxos_runtime::options::Options;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -439,7 +439,7 @@ fn every_example_configuration_in_a_page_is_valid() {
         for example in page.blocks(&["json"]) {
             let is_whole = example.contains("\"nodes\"");
             let file = if is_whole { example.to_owned() } else { format!("[{example}]") };
-            if let Err(why) = Config::parse(&file) {
+            if let Err(why) = Options::parse(&file) {
                 panic!("{}: {why}: {example}", page.file);
             }
         }

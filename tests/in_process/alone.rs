@@ -5,7 +5,7 @@ use paxos::model::kv::{Command, Put};
 use paxos::model::replica::Options;
 use paxos::model::replica::configuration::Configuration;
 use paxos::model::replica::message::{Act, Outcome, Request};
-use paxos_runtime::node::{ClientAnswer, Peers, Settings, start};
+use paxos_runtime::node::{ClientAnswer, Peers, Settings, fake::start_loop};
 use paxos_runtime::storage::memory::MemoryStore;
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -20,7 +20,7 @@ impl Peers for Nobody {
 fn a_node_that_never_takes_a_snapshot_answers() {
     let options = Options { snapshot_every: 0, ..Options::default() };
     let settings = Settings { id: Id::from(0), configuration: Configuration::of_voters(1), options, inputs_max: 100 };
-    let (node, thread) = start(settings, MemoryStore::new("alone", 0), Arc::new(Nobody), None).unwrap();
+    let (node, thread) = start_loop(settings, MemoryStore::new("alone", 0), Arc::new(Nobody), None).unwrap();
     // Which thread handles a commit depends on timing, so there are many.
     for _ in 0..300 {
         let puts = vec![Put { key: "k".into(), val: "v".into(), ver: None }];

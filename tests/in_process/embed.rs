@@ -26,21 +26,6 @@ fn a_node_that_is_dropped_ends_and_can_be_started_again() {
     assert_eq!(runtime.block_on(again.stop()), Ok(()));
 }
 
-#[test]
-fn an_embedded_cluster_starts_at_its_initial_feature_level() {
-    let runtime = Runtime::new().unwrap();
-    let mut newest = Config::new("new", ["127.0.0.1:0"]);
-    newest.options.raise_level_after_ms = 0;
-    let lower = Config { options: newest.options.clone().with_initial_feature_level(0), ..newest.clone() };
-    for (config, level) in [(newest, 1), (lower, 0)] {
-        let data = tempfile::tempdir().unwrap();
-        let node = runtime.block_on(Node::<Kv>::start(&config, 0, data.path())).unwrap();
-        until("a session", || runtime.block_on(node.session()).ok());
-        assert_eq!(node.status().borrow().level, level);
-        assert_eq!(runtime.block_on(node.stop()), Ok(()));
-    }
-}
-
 #[tokio::test]
 async fn a_start_error_has_the_kind_of_its_cause() {
     let data = tempfile::tempdir().unwrap();

@@ -9,7 +9,7 @@ use paxos::model::replica::ballot::Ballot;
 use paxos::model::replica::configuration::Configuration;
 use paxos::model::replica::message::{Entry, Message};
 use paxos::{Command, Msg};
-use paxos_harness::{Cluster, WAIT_TIMEOUT, until};
+use paxos_harness::{Cluster, WAIT_TIMEOUT, peer, until};
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::identity::StoreId;
@@ -80,7 +80,7 @@ fn book(me: Hello, addresses: BTreeMap<u64, String>) -> Arc<AddressBook> {
 
 impl Listener {
     fn new() -> Listener {
-        Listener::with_peer_disk_ids(Pins::open(None, 3, false).unwrap())
+        Listener::with_peer_disk_ids(Pins::load_from_directory(None, 3, false, false).unwrap())
     }
 
     fn with_peer_disk_ids(pins: impl Into<Arc<Pins>>) -> Listener {
@@ -92,7 +92,7 @@ impl Listener {
         let hour = Duration::from_secs(3600);
         let options = Options { election: hour..2 * hour, ..Options::default() };
         let settings = Settings { id: 0.into(), configuration: Configuration::of_voters(3), options, inputs_max: 1024 };
-        let (node, _) = node::start(settings, store, Arc::new(sent.clone()), None).unwrap();
+        let (node, _) = node::fake::start_loop(settings, store, Arc::new(sent.clone()), None).unwrap();
         let runtime = runtime();
         let addresses = BTreeMap::from([(1, "127.0.0.1:1".to_owned()), (2, "127.0.0.1:1".to_owned())]);
         let book = book(Hello { store: number, ..hello(0, 0, 0) }, addresses);
@@ -112,7 +112,7 @@ impl Listener {
     /// Opens a connection and introduces itself by `hello`. Also returns the node's answer.
     fn handshake(&self, hello: &Hello) -> (TcpStream, Result<Hello, Rejection>) {
         let mut stream = connect(self.address);
-        stream.write_all(&framed(Seal::NONE, &postcard::to_vec(hello).unwrap())).unwrap();
+        stream.write_all(&framed(Seal::NONE, &peer::handshake(hello))).unwrap();
         let answer = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).expect("an answer")).unwrap();
         (stream, answer)
     }
@@ -211,6 +211,20 @@ fn a_rejected_handshake_reports_the_reason() {
     }
 }
 
+#[test]
+fn a_release_before_0_6_is_refused_with_the_remedy() {
+    let listener = Listener::new();
+    let whole = peer::handshake(&hello(1, 0, 1));
+    for older in [postcard::to_vec(&hello(1, 0, 1)).unwrap(), whole[..whole.len() - 12].to_vec()] {
+        let mut stream = connect(listener.address);
+        stream.write_all(&framed(Seal::NONE, &older)).unwrap();
+        let answer: Result<(), Rejection> =
+            postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).unwrap()).unwrap();
+        assert!(answer.unwrap_err().to_string().contains("stop all nodes"));
+        assert!(is_closed(&mut stream));
+    }
+}
+
 /// A node saves the disk ID of the first peer that it accepts under a node number.
 #[test]
 fn a_rejected_handshake_saves_no_disk_id() {
@@ -245,15 +259,15 @@ fn a_handshake_with_a_wrong_disk_id_does_not_disturb_the_real_peer() {
 #[test]
 fn a_different_disk_id_is_refused_until_the_node_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
-    let pins = || Pins::open(Some(directory.path()), 3, false).unwrap();
+    let pins = || Pins::load_from_directory(Some(directory.path()), 3, false, false).unwrap();
     let listener = Listener::with_peer_disk_ids(pins());
     listener.peer(1);
     drop(listener);
     let listener = Listener::with_peer_disk_ids(pins());
     assert_eq!(listener.handshake(&hello(1, 0, 2)).1, Err(Rejection::Store(1)), "the node remembers the first store");
     drop(listener);
-    let other = Pins::open(Some(directory.path()), 5, true).unwrap_err();
-    assert!(other.contains("a cluster of 3 nodes, and the configuration has 5"), "{other}");
+    let other = Pins::load_from_directory(Some(directory.path()), 5, true, false).unwrap_err();
+    assert!(other.to_string().contains("a cluster of 3 nodes, and the configuration has 5"), "{other}");
     assert!(pins().forget(1).unwrap());
     let listener = Listener::with_peer_disk_ids(pins());
     assert!(listener.handshake(&hello(1, 0, 2)).1.is_ok());
@@ -338,6 +352,8 @@ fn datagrams_are_validated_like_connections() {
     let send = |bytes: &[u8]| {
         socket.send_to(bytes, listener.address).unwrap();
     };
+    assert_dropped("store", || send(&datagram(&hello(1, 0, 1), &prepare(1, 1))));
+    let _handshakes = [listener.peer(1), listener.peer(2)];
     send(&datagram(&hello(1, 0, 1), &prepare(1, 1)));
     listener.promises(ballot(1, 1));
     let mut altered = datagram(&hello(1, 0, 1), &prepare(2, 1));
@@ -350,7 +366,7 @@ fn datagrams_are_validated_like_connections() {
         ("protocol", datagram(&Hello { protocol: 0, ..hello(1, 0, 1) }, &prepare(2, 1))),
         ("cluster", datagram(&Hello { cluster: "d".into(), ..hello(1, 0, 1) }, &prepare(2, 1))),
         ("recipient", datagram(&hello(1, 1, 1), &prepare(2, 1))),
-        ("sender", datagram(&hello(3, 0, 3), &prepare(2, 3))),
+        ("store", datagram(&hello(3, 0, 3), &prepare(2, 3))),
         ("store", datagram(&hello(1, 0, 9), &prepare(2, 1))),
         ("undecodable", datagram(&hello(1, 0, 1), &[0xff; 30])),
     ] {
@@ -374,10 +390,14 @@ impl Sender {
         let runtime = runtime();
         let addresses = peers.iter().map(|(node, address)| (*node, address.to_string())).collect();
         let book = book(hello(0, 0, 0), addresses);
-        let pins = Arc::new(Pins::open(None, 3, false).unwrap());
+        let pins = Arc::new(Pins::load_from_directory(None, 3, false, false).unwrap());
         let network = runtime.block_on(async {
             let datagrams = Arc::new(tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap());
-            Network::new(kind, tcp::connect(&book, &pins), udp::connect(&book, &datagrams))
+            Network::new(
+                kind,
+                tcp::start_peer_queues(&book, &pins, Default::default()),
+                udp::start_peer_queues(&book, (&datagrams).into(), Default::default()),
+            )
         });
         Sender { runtime, network, pins }
     }
@@ -411,8 +431,7 @@ fn accept_as(listener: &TcpListener, me: &Hello) -> (TcpStream, Seal) {
     let (mut stream, _) = listener.accept().unwrap();
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let theirs: Hello = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).unwrap()).unwrap();
-    let answer: Result<Hello, Rejection> = Ok(me.clone());
-    stream.write_all(&framed(Seal::NONE, &postcard::to_vec(&answer).unwrap())).unwrap();
+    stream.write_all(&framed(Seal::NONE, &peer::acceptance(me))).unwrap();
     (stream, Seal::of(&theirs))
 }
 
@@ -545,6 +564,9 @@ fn datagrams_carry_what_fits_and_tcp_the_rest() {
     socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
     let sender = Sender::new(Kind::Udp, &[(1, address)]);
     let (mut stream, seal) = accept(&listener, 1);
+    // Datagrams are sent only once the sender has seen the end of the handshake.
+    sender.send(1, &large(1200, 0));
+    assert_eq!(next(&mut stream, seal), large(1200, 0));
     let mut buffer = vec![0; 1 << 16];
     for message in [heartbeat(1), large(1000, 0)] {
         sender.send(1, &message);

@@ -118,9 +118,6 @@ pub struct Request {
     pub method: &'static str,
     /// The URL's path, including the query string.
     pub path: String,
-    /// The legacy path to fall back to if the node runs the first release. `None` if that release
-    /// accepts `path`.
-    pub released_path: Option<String>,
     /// The HTTP headers, as pairs of a name and a value.
     pub headers: Vec<(&'static str, String)>,
     /// The request body.
@@ -136,7 +133,6 @@ impl Request {
     /// Adds a query parameter, given as `NAME=VALUE`, to the path.
     pub fn add_parameter(&mut self, parameter: &str) {
         self.path = with(&self.path, parameter);
-        self.released_path = self.released_path.as_ref().map(|path| with(path, parameter));
     }
 }
 
@@ -293,11 +289,6 @@ impl Endpoint {
         if may_repeat && !had_allowance && self.timeout_ms(request) > request.timeout_ms {
             received = self.exchange(request, &request.path)?;
         }
-        if let Some(path) = &request.released_path
-            && is_from_first_release(received.status, &received.body)
-        {
-            received = self.exchange(request, path)?;
-        }
         if has_code(&received.body, codes) {
             return Ok(Answer { body: received.body, cluster: received.cluster });
         }
@@ -318,16 +309,9 @@ impl Endpoint {
         let path = "/healthz".to_owned();
         let headers = Vec::new();
         let body = String::new();
-        let read = Request { method: "GET", path, released_path: None, headers, body, ..*write };
+        let read = Request { method: "GET", path, headers, body, ..*write };
         self.exchange(&read, &read.path).map(|_| ()).map_err(Failure::without_effect)
     }
-}
-
-/// Returns whether this response comes from a node of the first release, which accepts a key only
-/// in the URL's path.
-fn is_from_first_release(status: u16, body: &Value) -> bool {
-    let why = answer::own_error(body);
-    status == 405 && why.is_some() || status == 400 && why.is_some_and(|why| why.contains("no parameter \"key\""))
 }
 
 /// Returns whether `body` is a node's error response whose code is in `codes`.
@@ -473,7 +457,6 @@ impl Client {
         Request {
             method,
             path: path.to_owned(),
-            released_path: None,
             headers: self.authorization.iter().map(|value| ("authorization", value.clone())).collect(),
             body: String::new(),
             timeout_ms: self.timeout_ms,
@@ -489,7 +472,6 @@ impl Client {
         let mut request = self.request(method, &path, answer::is_entry);
         if key.split('/').any(|segment| matches!(segment, "" | "." | "..")) {
             request.path = format!("/kvstore/?key={}", encode(key));
-            request.released_path = Some(path);
         }
         request
     }

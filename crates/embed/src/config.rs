@@ -2,14 +2,11 @@
 
 use crate::Ticket;
 use paxos_model::identity::lineage::{have_common_ancestor_cluster, recovered_cluster_name};
-use paxos_runtime::config;
 use paxos_runtime::machine::Hosted;
-use paxos_runtime::options::{CLUSTER_NAME_BYTES_MAX, NodeConfig, Options};
+use paxos_runtime::options::{CLUSTER_NAME_BYTES_MAX, NodeConfig, Options, TlsMode, TlsOptions};
 use std::path::{Path, PathBuf};
 
-/// How long the leader waits before it raises the cluster's feature level (protocol version), in
-/// milliseconds. The delay can be short, because no embedded node runs the project's first release,
-/// which supports only level 0.
+/// How long all members must support the next feature level before the leader raises it.
 const RAISE_FEATURE_LEVEL_AFTER_MS: u64 = 1000;
 
 /// The configuration that all nodes of a cluster are started with.
@@ -20,7 +17,7 @@ pub struct Config {
     pub addresses: Vec<String>,
     /// The options of the cluster, as `docs/reference/configuration.md` describes them. The `nodes`
     /// option is ignored.
-    pub options: config::Config,
+    pub options: Options,
     /// Allows unencrypted connections from other hosts. [`Config::with_tls`] encrypts them instead.
     pub insecure: bool,
 }
@@ -28,10 +25,10 @@ pub struct Config {
 impl Config {
     /// Creates the configuration of a cluster with this name and these initial members.
     pub fn new(cluster: &str, addresses: impl IntoIterator<Item = impl Into<String>>) -> Config {
-        let options = config::Config {
+        let options = Options {
             cluster: cluster.into(),
             raise_level_after_ms: RAISE_FEATURE_LEVEL_AFTER_MS,
-            ..config::Config::default()
+            ..Options::default()
         };
         Config { addresses: addresses.into_iter().map(Into::into).collect(), options, insecure: false }
     }
@@ -49,16 +46,9 @@ impl Config {
         let certificate = certificate.into();
         let key = key.into();
         let ca = Some(ca.into());
-        let mode = config::TlsMode::Required;
-        self.options.tls = Some(config::TlsOptions {
-            certificate,
-            key,
-            ca,
-            client_ca: None,
-            revoked: None,
-            peers: mode,
-            clients: mode,
-        });
+        let mode = TlsMode::Required;
+        self.options.tls =
+            Some(TlsOptions { certificate, key, ca, client_ca: None, revoked: None, peers: mode, clients: mode });
         self
     }
 
@@ -66,21 +56,22 @@ impl Config {
     /// a member's host from the log. It needs this setting only if the member was added while the
     /// node was down, and all members that the node knows are down now.
     #[must_use]
-    pub fn with_peer_host(self, number: u64, host: &str) -> Config {
-        Config { options: self.options.with_peer_host(number, host.into()), ..self }
+    pub fn with_peer_host(mut self, number: u64, host: &str) -> Config {
+        self.options.peer_hosts.insert(number, host.into());
+        self
     }
 
     /// Returns the cluster's name combined with the state machine's name, such as
     /// `visits/counters`. A cluster that was restored or recovered has a suffix after this name.
     pub(crate) fn full_cluster_name<M: Hosted>(&self) -> String {
-        Options::from(&self.options).cluster_of::<M>()
+        self.options.cluster_of::<M>()
     }
 
     /// Returns the options of a node that joins a running cluster. `ticket` is what the cluster
     /// returned when the node was added. The options list no other node.
     pub(crate) fn joining_options<M: Hosted>(&self, ticket: &Ticket, directory: &Path) -> Result<Options, String> {
         let full_name = self.full_cluster_name::<M>();
-        let options = Options::from(&self.options);
+        let options = self.options.clone();
         check_name_length(&full_name)?;
         // Recovering a cluster after the loss of its majority appends a suffix to its name, and
         // truncates a long name to make the suffix fit. So also compare the cluster name in the
@@ -114,7 +105,7 @@ impl Config {
             node_config(address, if index == number { directory.into() } else { format!("of node {index}").into() })
         };
         let nodes = self.addresses.iter().enumerate().map(node).collect();
-        let mut config = Options { nodes, ..Options::from(&self.options) };
+        let mut config = Options { nodes, ..self.options.clone() };
         config.validate().map_err(|error| error.to_string())?;
         config.node(number).map_err(|error| error.to_string())?;
         config.limit_store(1)?;

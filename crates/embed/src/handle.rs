@@ -2,7 +2,6 @@
 //! node. `members.rs` and `backup.rs` have the handle's other methods.
 
 use crate::json::FloatFindings;
-use crate::older_members::{OlderMembers, check_is_readable_by};
 use crate::session::reply_from_write_outcome;
 use crate::shared::{Answer, ProcessLocal, Query, SharedMachine, SizedCommand};
 use crate::{Error, Health, NodeState, Session};
@@ -36,19 +35,13 @@ pub struct Handle<M: Hosted> {
     pub(crate) timeout: DefaultTimeout,
     /// A session that has been idle for this long is replaced by a new one before its next write.
     pub(crate) session_idle_max: Duration,
-    pub(crate) older_members: Arc<OlderMembers>,
     /// Whatever a call does beside waiting for the node, it does there.
     pub(crate) home: Home,
     health: watch::Receiver<Health>,
 }
 
 impl<M: Hosted> Handle<M> {
-    pub(crate) fn new(
-        running: &Running<SharedMachine<M>>,
-        options: &Options,
-        older_members: Arc<OlderMembers>,
-        health: watch::Receiver<Health>,
-    ) -> Self {
+    pub(crate) fn new(running: &Running<SharedMachine<M>>, options: &Options, health: watch::Receiver<Health>) -> Self {
         Handle {
             node: running.node.clone(),
             members: running.members.clone(),
@@ -56,7 +49,6 @@ impl<M: Hosted> Handle<M> {
             pins: running.pins.clone(),
             timeout: DefaultTimeout::from_options(options),
             session_idle_max: options.limits().session_timeout.map_or(Duration::MAX, |time| time / 2),
-            older_members,
             home: Home::of_caller(),
             health,
         }
@@ -160,25 +152,12 @@ impl<M: Hosted> Handle<M> {
         self.node.common().borrow().settings.as_ref().map_or(0, |settings| settings.level)
     }
 
-    /// Takes note of the latest handshakes, and returns a member that may run release 0.5.
-    pub(crate) fn find_older_member(&self) -> Option<u64> {
-        let settings = self.node.common().borrow().settings.clone();
-        let members = match &settings {
-            Some(settings) => Vec::from_iter(settings.latest().members.keys().map(|id| usize::from(*id) as u64)),
-            None => Vec::from_iter(self.members.of(None).into_keys()),
-        };
-        let cluster_id = settings.map(|settings| settings.cluster_id);
-        self.older_members.update(members.iter().copied(), &self.pins.versions, cluster_id);
-        self.older_members.find(members.into_iter())
-    }
-
     /// Validates `command`, and wraps it for submission. Refuses the command if other nodes could
     /// not decode it, if it adds values while the log is full, or if the cluster does not reach the
     /// feature level that it needs in time.
     pub(crate) async fn prepare_command(&self, command: M::Command) -> Result<Act<SizedCommand<M::Command>>, Error> {
         check_command_is_allowed_and_decodable::<M>(&command)
             .map_err(|why| FloatFindings::explain("the command", &command, why))
-            .and_then(|()| check_is_readable_by(self.find_older_member(), || "the command".into(), &command))
             .map_err(Error::NotDone)?;
         let snapshot_failure = self.node.health_samples().snapshot_failure.borrow().clone();
         if let Some(failure) = snapshot_failure.filter(|failure| failure.is_log_full && M::brings_values(&command)) {

@@ -175,8 +175,6 @@ impl<M: Hosted> HealthMonitor<M> {
                 (None, leader) => leader.map_or(NodeState::NoLeader, |id| NodeState::Following(usize::from(id) as u64)),
             };
             self.publish_health(Health { state, warnings: self.warnings(status.full) });
-            self.handle.find_older_member();
-            self.handle.older_members.save();
             let _ = timeout(HEALTH_REFRESH_INTERVAL, node.health_samples().leader_changed.notified()).await;
         }
     }
@@ -227,7 +225,7 @@ impl<M: Hosted> HealthMonitor<M> {
     async fn stop_and_publish_final_state(&self, state: NodeState) {
         let mut slot = self.running.lock().await;
         let Some(running) = slot.as_mut() else { return };
-        let ended = running.shut_down().await;
+        let ended = running.stop().await;
         if let Some(running) = slot.take() {
             running.close().await;
         }

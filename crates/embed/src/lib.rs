@@ -71,7 +71,6 @@ mod json;
 mod members;
 mod new_cluster;
 mod node;
-mod older_members;
 mod repair;
 mod session;
 mod shared;
@@ -90,11 +89,11 @@ pub use node::{Node, StartError};
 #[doc(inline)]
 pub use paxos_model::machine::{StateMachine, Value};
 #[doc(inline)]
-pub use paxos_runtime::config::{Config as Options, TlsOptions};
-#[doc(inline)]
 pub use paxos_runtime::machine::{COMMAND_MAX, Hosted, ITEM_MAX, broken_law};
 #[doc(inline)]
 pub use paxos_runtime::node::Status;
+#[doc(inline)]
+pub use paxos_runtime::options::{Options, TlsOptions};
 pub use session::{Error, Session};
 pub use ticket::Ticket;
 pub use whole_state::WholeState;

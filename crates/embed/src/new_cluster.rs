@@ -23,7 +23,6 @@ use paxos_model::storage::planner::{DataDirectoryState, Refusal, Request, plan};
 use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
 use paxos_runtime::cluster::retirement::write_retirement_marker;
 use paxos_runtime::machine::Hosted;
-use paxos_runtime::options::Options;
 use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::location::{
     check_can_create_store, check_no_broken_link, check_writable_directory, is_read_only,
@@ -50,8 +49,7 @@ impl<M: Hosted> Node<M> {
         address: &str,
         directory: impl Into<PathBuf>,
     ) -> Result<Node<M>, StartError> {
-        let initial =
-            Settings::of_file(&Configuration::of_voters(1), &Options::from(&config.options).replica_options());
+        let initial = Settings::of_file(&Configuration::of_voters(1), &config.options.clone().replica_options());
         // Treat the restored state as the result of applying slot 0. No log has an entry for that
         // slot, so every member that joins later must fetch the state as a snapshot.
         let settings = Some(Arc::new(Settings { level: backup.level.max(initial.level), since: 1, ..initial }));
@@ -95,7 +93,7 @@ impl<M: Hosted> Node<M> {
         // lacks the writes of the newer cluster.
         refuse_retired_directory(survivor)?;
         let initial_members = if joined_existing_cluster(survivor) == Ok(true) { 0 } else { config.addresses.len() };
-        let read = || OldStore::<SharedMachine<M>>::read(survivor, initial_members, &Options::from(&config.options));
+        let read = || OldStore::<SharedMachine<M>>::read(survivor, initial_members, &config.options.clone());
         let old = (!is_in_use).then(read).transpose().map_err(start_error_from_inspection_error)?;
         let facts = DataDirectoryState {
             is_in_use,
@@ -113,7 +111,7 @@ impl<M: Hosted> Node<M> {
             }
         };
         let listed = Vec::from_iter(config.addresses.iter().take(initial_members).map(String::as_str));
-        old.refuse_if_cluster_runs(&[address], &listed, &Options::from(&config.options))
+        old.refuse_if_cluster_runs(&[address], &listed, &config.options.clone())
             .await
             .map_err(|why| StartError::Config(format!("nothing was changed: {why}")))?;
         let id = Id::from(old.identity.node as usize);
@@ -188,14 +186,10 @@ impl<M: Hosted> Node<M> {
         let mut marker = None;
         let build = || -> Result<(), Box<dyn std::error::Error>> {
             let bytes_max = options.store_max_mib << 20;
-            let store = building.insert(DiskStore::<SharedMachine<M>>::of_machine(
-                directory,
-                &ticket.cluster,
-                number,
-                bytes_max,
-            )?);
+            let store =
+                building.insert(DiskStore::<SharedMachine<M>>::open(directory, &ticket.cluster, number, bytes_max)?);
             store.load()?;
-            Pins::open(Some(directory), 0, false)?;
+            Pins::load_from_directory(Some(directory), 0, false, false)?;
             old.iter().try_for_each(|old| PredecessorFile::write(directory, &old.predecessors()))?;
             store.commit(&Arc::new(state))?;
             if let Some(data) = to_retire {

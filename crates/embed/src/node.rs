@@ -1,7 +1,6 @@
 //! Starts and stops a node.
 
 use crate::health::{HealthMonitor, describe_failure};
-use crate::older_members::OlderMembers;
 use crate::repair::StartingNode;
 use crate::shared::SharedMachine;
 use crate::{Config, Error, Handle, Session, Ticket, repair};
@@ -127,7 +126,6 @@ impl NodeStart<'_> {
 /// A node that runs, but has no [`Handle`] yet.
 struct SpawnedNode<M: Hosted> {
     node: StartingNode<M>,
-    older_members: Arc<OlderMembers>,
     span: Span,
     thread: TaskThread,
 }
@@ -251,28 +249,25 @@ impl<M: Hosted> Node<M> {
     ) -> Result<SpawnedNode<M>, SpawnError> {
         let NodeStart { ref options, index, ticket, .. } = *start;
         let directory = &options.nodes[index].data;
-        let older_members = OlderMembers::load(directory, start.number());
         let (running, span) = start.enter::<M, _>(&thread, || {
             let (store, pins) =
                 open_data_directory::<SharedMachine<M>>(options, index, start.number(), ticket.is_some(), false)
                     .map_err(|failure| SpawnError::new(failure, StartError::Storage))?;
             let saved = ticket.map_or(Ok(()), |ticket| ticket.save(directory));
             saved.map_err(|why| SpawnError::Other(StartError::Storage(why)))?;
-            older_members.save();
             let running = start.run(Box::new(store), pins, sockets);
             Ok((running.map_err(|failure| SpawnError::new(failure, StartError::Launch))?, Span::current()))
         })?;
-        Ok(SpawnedNode { node: StartingNode::new(running), older_members, span, thread })
+        Ok(SpawnedNode { node: StartingNode::new(running), span, thread })
     }
 
     /// Starts the background task that monitors the health of a node.
     fn monitor(NodeStart { config, options, .. }: &NodeStart<'_>, spawned: SpawnedNode<M>) -> Node<M> {
-        let SpawnedNode { node, older_members, span, thread } = spawned;
+        let SpawnedNode { node, span, thread } = spawned;
         let running = node.into_running();
         let _span = span.enter();
         let health = watch::Sender::default();
-        let handle = Handle::new(&running, options, older_members, health.subscribe());
-        handle.find_older_member();
+        let handle = Handle::new(&running, options, health.subscribe());
         let monitor =
             Arc::new(HealthMonitor::new(running, handle.clone(), health, config.full_cluster_name::<M>().into()));
         thread.spawn(monitor.clone().run().in_current_span());

@@ -32,7 +32,7 @@ impl<M: Hosted> StartingNode<M> {
     /// Stops a node whose store is about to be replaced, so that a failure does not matter.
     async fn stop(&mut self) {
         if let Some(running) = &mut self.0 {
-            let _ = running.shut_down().await;
+            let _ = running.stop().await;
         }
         if let Some(running) = self.0.take() {
             running.close().await;

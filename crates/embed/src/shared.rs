@@ -6,7 +6,6 @@
 
 use crate::copy_on_write::CopyOnWrite;
 use crate::json::FloatFindings;
-use crate::older_members::{OlderMembers, check_is_readable_by};
 use paxos_model::encoding::{EncodingFormat, ITEM_MAX, encoded_bytes};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::executor::Executor;
@@ -117,16 +116,15 @@ impl<M: Hosted> SharedMachine<M> {
         })
     }
 
-    fn check_item(place: &M::Place, item: &M::Item, older_member: Option<u64>) -> Result<(), String> {
+    fn check_item(place: &M::Place, item: &M::Item) -> Result<(), String> {
         let what = || format!("the item at {:.100}", format!("{place:?}"));
         check_item_is_decodable::<M>(place, item)
             .map_err(|why| FloatFindings::explain(&what(), &(place, item), why))
             .map_err(|why| {
-            let is_whole_state = size_of::<M::Place>() == 0 && encoded_bytes(item) > ITEM_MAX;
-            let remedy = ". This item is the whole state: shrink it, or implement `items` and `put`";
-            if is_whole_state { why + remedy } else { why }
-        })?;
-        check_is_readable_by(older_member, what, &(place, item))
+                let is_whole_state = size_of::<M::Place>() == 0 && encoded_bytes(item) > ITEM_MAX;
+                let remedy = ". This item is the whole state: shrink it, or implement `items` and `put`";
+                if is_whole_state { why + remedy } else { why }
+            })
     }
 
     /// Returns `state` with the machine unwrapped from this adapter, for the [`Hosted`] methods
@@ -196,7 +194,6 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         if M::IS_BUILT_IN {
             return Ok(());
         }
-        let older_member = state.settings.as_deref().and_then(OlderMembers::find_in_cluster);
         for done in state
             .sessions
             .values()
@@ -205,14 +202,13 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         {
             if let Done::Applied(reply) = done {
                 check_reply_is_decodable::<M>(reply).map_err(|why| FloatFindings::explain("a reply", reply, why))?;
-                check_is_readable_by(older_member, || "a reply".into(), reply)?;
             }
         }
         let initial = BTreeSet::from_iter(M::default().items(None).map(|(place, _)| place));
         let mut deleted = BTreeSet::new();
         for (place, item) in state.machine.changes(&before.machine) {
             match item {
-                Some(item) => Self::check_item(&place, &item, older_member)?,
+                Some(item) => Self::check_item(&place, &item)?,
                 None if initial.contains(&place) => _ = deleted.insert(place),
                 None => {}
             }
@@ -242,7 +238,7 @@ impl<M: Hosted> StateMachine for SharedMachine<M> {
         fn reply_size(reply: &M::Reply) -> usize = Self::max_of_estimate_and_encoded_size(M::reply_size(reply), reply);
         fn item_size(at: &M::Place, item: &M::Item) -> usize = Self::max_of_estimate_and_encoded_size(M::item_size(at, item), &(at, item));
         fn highest_level() -> u32 = M::highest_level();
-        fn draft() -> u32 = M::draft();
+        fn lowest_level() -> u32 = M::lowest_level();
         fn command_level(sized: &Self::Command) -> u32 = M::command_level(&sized.command);
         fn level(&self) -> u32 = self.0.peek(M::level);
         fn permissions_version(&self) -> u64 = self.0.peek(M::permissions_version);

@@ -248,12 +248,9 @@ impl NodeSetup {
 
     /// Returns the advice, in whole sentences, for a node whose data directory can no longer be
     /// used.
-    pub fn lost_disk_advice(&self, may_be_level_0: bool) -> String {
+    pub fn lost_disk_advice(&self) -> String {
         let alternative = match self.nodes_in_file {
             2 => format!(" If there are only two voters, {}.", self.replace_disk_instructions()),
-            3.. if may_be_level_0 => {
-                format!(" If the cluster has feature level 0, instead {}.", self.replace_disk_instructions())
-            }
             _ => String::new(),
         };
         format!(

@@ -58,3 +58,9 @@ impl From<String> for Failure {
         Failure::Other(why)
     }
 }
+
+impl From<Failure> for String {
+    fn from(failure: Failure) -> String {
+        failure.to_string()
+    }
+}

@@ -4,14 +4,12 @@
 //! stops all parts of a node. [`node`] ensures that no output of a replica step is sent before the
 //! state saved by that step is synced to disk.
 //!
-//! Programs use this crate through the crate `paxos`, which re-exports the items that stay stable
-//! between releases.
+//! This crate is internal. Programs use it through `paxos-embed`.
 
 pub mod addresses;
 #[doc(hidden)]
 pub mod advice;
 pub mod cluster;
-mod compat;
 #[doc(hidden)]
 pub mod errors;
 #[doc(hidden)]
@@ -37,7 +35,6 @@ pub mod typed;
 pub mod util;
 mod wire;
 
-pub use compat::config;
 use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
 pub use paxos_model::replica::message::{MessageOf, OutcomeOf};

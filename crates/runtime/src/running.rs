@@ -10,7 +10,6 @@ use crate::cluster::maintenance;
 use crate::cluster::replacement;
 use crate::cluster::scrubbing::ScrubThread;
 use crate::cluster::{Members, promote, register, removal, repair, slow_disk};
-pub use crate::compat::start::{cluster_of, limit_store, open_store};
 use crate::errors::Failure;
 use crate::host::{self, DatagramSocket};
 use crate::identity::pins::Pins;
@@ -19,7 +18,7 @@ use crate::node::health::differing_state;
 use crate::node::health_samples::HealthMeasurements;
 use crate::node::task_thread::TaskThread;
 use crate::node::thread::Thread;
-use crate::node::{self, Ended, NodeHandle, ParticipationStatus, Peers, Settings, Status};
+use crate::node::{self, NodeHandle, ParticipationStatus, Peers, Settings, Status};
 use crate::options::{Options, TlsMode};
 use crate::storage::disk::DiskStore;
 use crate::storage::{Store, refuse_network};
@@ -83,8 +82,7 @@ pub fn open_data_directory<M: Hosted>(
             DiskStore::open_with_options(data, &config.cluster_of::<M>(), number, bytes_max, config.storage_options());
         let mut store = store?;
         let is_store_used = store.is_used()?;
-        let is_first_start =
-            !joins && level::mark_store_if_first_start(&mut store, data, config.effective_initial_feature_level())?;
+        let is_first_start = !joins && level::mark_store_if_first_start(&mut store, data)?;
         let nodes = config.nodes.len();
         let (pins, is_edited) = match joins {
             true => (Pins::load_from_directory(Some(data), 0, is_store_used, true)?, false),
@@ -110,17 +108,10 @@ pub fn open_data_directory<M: Hosted>(
             )
             .into());
         }
-        Ok((store, pins))
+        Ok::<_, Failure>((store, pins))
     };
     let context = if M::IS_EMBEDDED { format!("node {number}") } else { config.field(index, "data") };
-    open().map_err(|failure| classify_load_failure(failure, config).context(context))
-}
-
-/// Turns a failure to load the store into [`Failure::OutOfMemory`] if loading was stopped for lack
-/// of memory. The store cannot report that itself, because its public error type has no such
-/// variant and must not change.
-fn classify_load_failure(failure: Failure, config: &Options) -> Failure {
-    if config.memory.load_failed_for_lack_of_memory() { Failure::OutOfMemory(failure.into()) } else { failure }
+    open().map_err(|failure| failure.context(context))
 }
 
 /// The sockets on which a node receives messages from its peers.
@@ -218,11 +209,11 @@ impl<M: Hosted> Running<M> {
         pins.versions
             .update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_interval_slots_max()));
         pins.versions.update_capabilities(number, |it| it.digests = state_digest_kind::<M>());
-        pins.versions.set_supported_feature_level(M::highest_level(), M::draft());
+        pins.versions.set_supported_feature_level(M::highest_level());
         // Load the store before `record_node_start` records this start of the node. A start on a
         // damaged store must not be recorded, because peers verify a store by comparing its
         // recorded starts with the starts that they have seen.
-        let stored = store.load().map_err(|error| classify_load_failure(error.into(), config))?;
+        let stored = store.load()?;
         pins.record_node_start(number, store_id, cluster_id);
         if let Some(stored) = &stored {
             pins.end_earlier_runs(Position::of(stored));
@@ -232,7 +223,7 @@ impl<M: Hosted> Running<M> {
         let transport_kind = own.transport.unwrap_or(config.transport);
         let peer_thread = TaskThread::start("peers")?;
         let datagrams = match host::simulated() {
-            // `NodeSockets` is released, and can hold only real UDP sockets.
+            // `NodeSockets` holds only real UDP sockets.
             Some(host) => {
                 listeners.local_addr().and_then(|at| Ok(vec![DatagramSocket::Simulated(host.bind_udp(at.port())?)]))
             }
@@ -246,7 +237,7 @@ impl<M: Hosted> Running<M> {
             ]
         });
         let [tcp_queues, udp_queues] = queues.clone();
-        let network = Network::of_machine(transport_kind, tcp_queues, udp_queues).with_handshake_results(&pins);
+        let network = Network::new(transport_kind, tcp_queues, udp_queues);
         let peers: Arc<dyn Peers<M>> = Arc::new(network);
         let configuration = Configuration::of_voters(file.len());
         let configured = config.replica_options();
@@ -302,6 +293,8 @@ impl<M: Hosted> Running<M> {
             spawn_in_current_span(maintenance::run(node.clone(), config.limits())),
         ];
         if !stays_out {
+            let raise = level::raise_to_lowest_level(node.clone(), pins.versions.clone(), file_settings.clone());
+            background.push(spawn_in_current_span(raise));
             let follow_cluster_settings = transport::follow_cluster_settings(
                 book.clone(),
                 pins.clone(),
@@ -391,7 +384,7 @@ impl<M: Hosted> Running<M> {
     async fn hand_over_leadership(&self) {
         let mut status = self.node.status();
         let is_leader = |status: &Status| status.role == "leader";
-        let can_hand_over = self.members.all().len() > 1 && status.borrow().level > 0;
+        let can_hand_over = self.members.all().len() > 1;
         if can_hand_over && is_leader(&status.borrow()) {
             self.node.hand_over(None);
             // Keep running until another node leads, because the next leader may need entries that
@@ -433,14 +426,8 @@ impl<M: Hosted> Running<M> {
     }
 
     /// Hands over the leadership if the node leads, ends the node loop, and closes the store.
-    pub async fn stop(&mut self) -> Ended {
-        Ok(self.shut_down().await?)
-    }
-
-    /// Hands over the leadership if the node leads, ends the node loop, and closes the store.
-    /// Unlike [`Running::stop`], reports an error as a [`Failure`].
     #[doc(hidden)]
-    pub async fn shut_down(&mut self) -> Result<(), Failure> {
+    pub async fn stop(&mut self) -> Result<(), Failure> {
         self.hand_over_leadership().await;
         let close_timeout = self.node.timeouts().add_request_latency(STORE_CLOSE_TIMEOUT);
         let pins = self.pins.clone();

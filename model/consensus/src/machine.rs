@@ -108,12 +108,10 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
         crate::replica::settings::LEVEL
     }
 
-    /// Returns the draft number of the newest feature level while that level is still in
-    /// development, and 0 once it is final. Drafts may be incompatible, so a node refuses peers and
-    /// data directories that have a different draft number.
-    #[doc(hidden)]
-    fn draft() -> u32 {
-        0
+    /// The lowest feature level at which nodes of this machine serve. A node admits no peer that
+    /// lacks this level, so a quorum raises an older cluster to it without asking the other members.
+    fn lowest_level() -> u32 {
+        crate::replica::settings::LEVEL
     }
 
     /// Returns the feature level (the cluster's replicated version number) that introduced

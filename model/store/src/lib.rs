@@ -112,7 +112,7 @@ pub use restore::Restore;
 #[doc(hidden)]
 pub use restore::{RestoreBeginFields, RevisionBumpOptions};
 #[doc(hidden)]
-pub use retention::{HistoryTrimScheduler, RETAIN_BY_AGE};
+pub use retention::{HistoryTrimScheduler, OLD_HISTORY_BYTES, RETAIN_BY_AGE};
 #[doc(hidden)]
 pub use role_change::{RoleChange, RoleError};
 #[doc(hidden)]
@@ -154,11 +154,8 @@ pub const FEATURE_LEVEL_5: u32 = 5;
 /// The highest feature level.
 #[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = FEATURE_LEVEL_5;
-/// A version number for the unreleased feature level, returned by [`StateMachine::draft`]. It tells
-/// apart development builds that implement that level differently. While [`NEWEST_LEVEL`] is
-/// unreleased, increment this number whenever the level's behaviour or stored data changes.
-#[doc(hidden)]
-pub const FEATURE_LEVEL_DRAFT_VERSION: u32 = 0;
+/// The lowest feature level at which the store serves clients. A quorum raises an older cluster.
+pub const LEVEL_MIN: u32 = FEATURE_LEVEL_5;
 /// Whether integer overflow panics in this crate. See `paxos_model::OVERFLOW_CHECKS`.
 #[doc(hidden)]
 pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
@@ -660,8 +657,8 @@ impl StateMachine for Mvcc {
         self.released().map_or(self.users.version(), Kv::permissions_version)
     }
 
-    fn draft() -> u32 {
-        FEATURE_LEVEL_DRAFT_VERSION
+    fn lowest_level() -> u32 {
+        LEVEL_MIN
     }
 
     fn command_level(command: &Command) -> u32 {

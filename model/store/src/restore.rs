@@ -22,6 +22,7 @@ use paxos_consensus::kv::{Entry, VERSION_MAX};
 use paxos_consensus::replica::Replica;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::settings::Settings;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -300,7 +301,10 @@ impl Mvcc {
         jump: RevisionBumpOptions,
         clock: i64,
     ) -> Durable<Mvcc> {
-        let mut recovered = replica.recover(id.into(), replica.treat_votes_as_decided(id.into(), stored));
+        let mut decided = replica.treat_votes_as_decided(id.into(), stored);
+        let file = Settings::of_file(replica.configurations.at(0), &replica.options);
+        decided.snapshot = decided.snapshot.raised_to_lowest_level(&file);
+        let mut recovered = replica.recover(id.into(), decided);
         Mvcc::prepare_new_cluster(&mut recovered, cluster_id, added, jump, clock);
         recovered
     }

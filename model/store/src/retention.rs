@@ -3,13 +3,12 @@
 //! The store has no clock. Each node therefore samples the revision over time, and proposes a
 //! [`Maintenance::Trim`]. The oldest revisions are dropped first, for one of two reasons:
 //!
-//! - **Age.** They are older than five minutes, and at least [`HISTORY_BYTES`] of history remain
+//! - **Age.** They are older than five minutes, and at least [`OLD_HISTORY_BYTES`] of history remain
 //!   without them. In etcd's place, that much is [`OLD_HISTORY_BYTES_LIKE_ETCD`].
 //! - **Size.** The history exceeds its configured limit or, if there is none, its share of the
 //!   memory quota. Watchers first get a second to read the revisions, or less if the node is short
 //!   of memory.
 
-use super::limits::HISTORY_BYTES;
 use super::record::Revision;
 use super::{Maintenance, MemoryFootprint, Mvcc};
 use std::collections::VecDeque;
@@ -18,9 +17,9 @@ use std::collections::VecDeque;
 pub const RETAIN_BY_AGE: u64 = u64::MAX;
 /// The age at which a revision may be trimmed, in milliseconds.
 const REVISION_AGE_BEFORE_TRIM_MS: u64 = 300_000;
-/// How much history a node in etcd's place keeps however old it is, in bytes. etcd keeps all
-/// history until a client compacts it, and this is its default quota.
-const OLD_HISTORY_BYTES_LIKE_ETCD: u64 = 2 << 30;
+/// How much history a node keeps however old it is, in bytes. etcd keeps all history until a client
+/// compacts it, and this is its default quota.
+pub const OLD_HISTORY_BYTES: u64 = 2 << 30;
 /// The minimum age of a revision that is trimmed because the history is too large, in milliseconds.
 /// It gives watchers time to read the revision's events.
 const TRIM_GRACE_FOR_WATCHERS_MS: u64 = 1000;
@@ -37,12 +36,12 @@ pub(super) struct RevisionSample {
 }
 
 /// Decides when one node proposes to trim the history.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HistoryTrimScheduler {
     /// When the node first saw each revision, oldest first.
     samples: VecDeque<RevisionSample>,
     is_by_size_only: bool,
-    is_like_etcd: bool,
+    old_history_bytes: u64,
 }
 
 impl HistoryTrimScheduler {
@@ -50,18 +49,13 @@ impl HistoryTrimScheduler {
     /// because it is old. Use it on a node where an [`AutoCompaction`](super::AutoCompaction)
     /// decides how long revisions are kept.
     pub fn by_size_only() -> HistoryTrimScheduler {
-        HistoryTrimScheduler { is_by_size_only: true, ..HistoryTrimScheduler::default() }
+        HistoryTrimScheduler { is_by_size_only: true, ..HistoryTrimScheduler::keeping(0) }
     }
 
-    /// Creates a `HistoryTrimScheduler` for a node in etcd's place, whose clients expect to compact
-    /// old revisions themselves.
-    pub fn like_etcd() -> HistoryTrimScheduler {
-        HistoryTrimScheduler { is_like_etcd: true, ..HistoryTrimScheduler::default() }
-    }
-
-    /// Returns the size in bytes up to which the history is not trimmed because of its age.
-    pub fn old_history_bytes(&self) -> u64 {
-        if self.is_like_etcd { OLD_HISTORY_BYTES_LIKE_ETCD } else { HISTORY_BYTES }
+    /// Creates a `HistoryTrimScheduler` that keeps `old_history_bytes` of history however old it
+    /// is. A node passes [`OLD_HISTORY_BYTES`].
+    pub fn keeping(old_history_bytes: u64) -> HistoryTrimScheduler {
+        HistoryTrimScheduler { samples: VecDeque::new(), is_by_size_only: false, old_history_bytes }
     }
 
     /// Records that the store had reached `revision` by the time `now_ms`. The caller must read the
@@ -117,7 +111,7 @@ impl HistoryTrimScheduler {
             .newest_revision_at_time(now_ms.checked_sub(REVISION_AGE_BEFORE_TRIM_MS))
             .filter(|_| limit == RETAIN_BY_AGE)
             .filter(|_| !self.is_by_size_only);
-        let by_age = revision_to_trim(self.old_history_bytes(), oldest_kept).map(|revision| revision - 1);
+        let by_age = revision_to_trim(self.old_history_bytes, oldest_kept).map(|revision| revision - 1);
         by_size.max(by_age).filter(|revision| *revision >= store.compacted()).map(Maintenance::Trim)
     }
 }

@@ -85,7 +85,7 @@ fn every_field_of_requests_and_of_stored_items_is_varied() {
 fn every_constant_has_a_mutant() {
     let exempt = [
         ("RETAIN_BY_AGE", "a marker"),
-        ("FEATURE_LEVEL_DRAFT_VERSION", "a name"),
+        ("LEVEL_MIN", "a name"),
         ("LINKED_RECORDS_MAX", "only decides how a watch of few keys finds its events"),
         ("NEWEST_LEVEL", "a name"),
         ("FEATURE_LEVEL_5", "a name; `memory-renewals-raise` tells the levels apart"),

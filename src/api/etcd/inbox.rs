@@ -141,7 +141,7 @@ impl RequestReceiver {
         service: Arc<Service>,
         activity: Arc<ConnectionActivity>,
     ) -> RequestReceiver {
-        let limits = service.request_limits().unwrap_or_default();
+        let limits = service.request_limits();
         RequestReceiver {
             source,
             limits,

@@ -160,15 +160,12 @@ impl KeepAliveStream<'_> {
         inbox: &mut RequestReceiver,
         to_log: mpsc::Sender<Renewals>,
     ) -> Result<Result<(), Status>, Status> {
-        let store = &self.call.service().store;
         let mut rounds = FuturesOrdered::new();
         let mut backlog = Backlog::default();
         let mut ended = None;
         let mut is_denied = false;
         loop {
-            // Reading past waiting renewals is of use only if later ones can be renewed in memory.
-            let is_held_up = backlog.is_full() || backlog.renewals > 0 && !store.renews_in_memory();
-            let may_read = ended.is_none() && rounds.len() < ROUNDS_IN_FLIGHT_MAX && !is_held_up;
+            let may_read = ended.is_none() && rounds.len() < ROUNDS_IN_FLIGHT_MAX && !backlog.is_full();
             tokio::select! {
                 biased;
                 Some(Round { answers, rest }) = rounds.next(), if !rounds.is_empty() => {
@@ -208,7 +205,7 @@ impl KeepAliveStream<'_> {
     /// lease do, or they would go on renewing it long after its holder has died.
     fn should_share_entry(&self, backlog: &Backlog, id: i64) -> bool {
         let store = &self.call.service().store;
-        store.renews_in_memory() && (backlog.is_short_of_space() || store.is_short_lease(id) == Some(true))
+        backlog.is_short_of_space() || store.is_short_lease(id) == Some(true)
     }
 
     /// Returns the IDs of `first` and of the requests that have arrived after it. A client sends

@@ -182,7 +182,7 @@ pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<KvResponse, 
     let txn = to_store_txn(request, &mut empty_placeholder)?;
     if empty_placeholder.is_some() {
         let other = mvcc::Request::Txn(txn)
-            .validate_with_limits(call.service().request_limits())
+            .validate_with_limits(Some(call.service().request_limits()))
             .err()
             .filter(|error| *error != mvcc::Error::KeyTooLong);
         return Err(other.map_or(KEY_NOT_FOUND, Status::from));

@@ -12,7 +12,7 @@ use super::outbox::ResponseSender;
 use super::slow_reader::{CLIENT_READ_STALL_TIMEOUT, wait_for_large_compaction};
 use super::status::{Code, SERVER_STOPPED, Status};
 use super::{ETCD_CLUSTER_VERSION, VERSION};
-use crate::service::{BackupFormat, Consistency, MemberState};
+use crate::service::{Consistency, MemberState};
 use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
@@ -25,9 +25,6 @@ const ALARM_KINDS: [EtcdAlarm; 2] = [
     EtcdAlarm { kind: AlarmKind::Corrupt, number: 2, name: "CORRUPT" },
 ];
 const HEALTH_STATUS_SERVING: i32 = 1;
-/// etcdctl accepts a snapshot only if its length is a multiple of this many bytes, plus a trailing
-/// SHA-256 checksum.
-const SNAPSHOT_ALIGNMENT_BYTES: usize = 512;
 /// Maximum number of snapshot bytes in one message.
 const SNAPSHOT_MESSAGE_BYTES_MAX: usize = 32 << 10;
 
@@ -93,10 +90,7 @@ pub(super) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmRes
     } else {
         let named = kind.map(|kind| Alarm { member: request.member_id, kind });
         let is_raised = request.action == ALARM_ACTION_ACTIVATE;
-        // Alarms exist only from feature level 3 on, which is also when `request_limits()` starts
-        // to return `Some`. Below that level no alarm can be active, so skip a request to clear
-        // one.
-        if let Some(alarm) = named.filter(|_| is_raised || call.service().request_limits().is_some()) {
+        if let Some(alarm) = named {
             call.service().monitor.set_alarm(&call.context(), alarm, is_raised).await?;
         }
         // The `NOSPACE` alarm of a full node cannot be cleared until the node has free space.
@@ -177,7 +171,9 @@ async fn send_snapshot_part(
     sent.unwrap_or_else(|| Err(outbox.abort()))
 }
 
-async fn send_etcd_snapshot(call: &Call, outbox: &ResponseSender) -> Result<(), Status> {
+/// Streams a snapshot in etcd's format, followed by its SHA-256.
+pub(super) async fn snapshot(call: &Call, inbox: &mut RequestReceiver, outbox: &ResponseSender) -> Result<(), Status> {
+    let Empty {} = inbox.receive_single_request().await?;
     let snapshot = call.service().backups.stream_etcd_snapshot(&call.context()).await?;
     let mut remaining_bytes = snapshot.length;
     let mut parts = snapshot.parts;
@@ -191,32 +187,4 @@ async fn send_etcd_snapshot(call: &Call, outbox: &ResponseSender) -> Result<(), 
         }
     }
     outbox.send(snapshot_stream_message(sum.finalize().to_vec(), remaining_bytes)).await
-}
-
-/// Streams a snapshot, in etcd's format if the node is configured for that. Otherwise it sends a
-/// native backup, padded with empty lines to a whole block, followed by the SHA-256 of the padded
-/// backup.
-pub(super) async fn snapshot(call: &Call, inbox: &mut RequestReceiver, outbox: &ResponseSender) -> Result<(), Status> {
-    let Empty {} = inbox.receive_single_request().await?;
-    if call.service().uses_etcd_snapshot_format() {
-        return send_etcd_snapshot(call, outbox).await;
-    }
-    let mut length = 0;
-    let mut sum = Sha256::new();
-    // The backup's size is not known in advance. Some clients stop reading when `remaining_bytes`
-    // is 0, so send 1 in every message but the last.
-    let send = |blob: &[u8], remaining_bytes| send_snapshot_part(call, outbox, blob.to_vec(), remaining_bytes);
-    for part in call.service().backups.start_backup(&call.context(), BackupFormat::Full, Default::default()).await? {
-        let part = part?;
-        length += part.len();
-        sum.update(&part);
-        for blob in part.chunks(SNAPSHOT_MESSAGE_BYTES_MAX) {
-            send(blob, 1).await?;
-        }
-        tokio::task::yield_now().await;
-    }
-    let mut last = vec![b'\n'; length.next_multiple_of(SNAPSHOT_ALIGNMENT_BYTES) - length];
-    sum.update(&last);
-    last.extend(sum.finalize());
-    send(&last, 0).await
 }

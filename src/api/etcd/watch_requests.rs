@@ -103,11 +103,10 @@ impl<'a> RequestQueue<'a> {
         }
     }
 
-    /// Runs `work` to its end. Under `paxos-etcd`, queues the requests that arrive meanwhile.
+    /// Runs `work` to its end. Queues the requests that arrive meanwhile.
     pub(super) async fn read_during<T>(&mut self, mut work: Pin<&mut impl Future<Output = T>>) -> T {
-        let reads_ahead = self.call.service().uses_etcd_flags();
         loop {
-            let reads = reads_ahead && self.end.is_none() && self.waiting.len() < QUEUED_REQUESTS_WHILE_SENDING_MAX;
+            let reads = self.end.is_none() && self.waiting.len() < QUEUED_REQUESTS_WHILE_SENDING_MAX;
             tokio::select! {
                 biased;
                 done = &mut work => return done,

@@ -274,7 +274,7 @@ impl From<Error> for HttpError {
                 }
                 RejectionReason::IdempotencyKeyReused => return header_error("idempotency-key", ErrorCode::KeyReused),
                 RejectionReason::NoSuchUser => ErrorCode::NotFound,
-                RejectionReason::NoSuchNode | RejectionReason::TooLittleTime => ErrorCode::BadParameter,
+                RejectionReason::NoSuchNode => ErrorCode::BadParameter,
             },
             Error::Store(error) => {
                 let oldest = if let mvcc::Error::Compacted(oldest) = error { Some(oldest) } else { None };

@@ -9,7 +9,7 @@ use super::response::{self, HandlerResult, HttpResponse};
 use crate::api::body::ResponseBody;
 use crate::service::{Error, IdempotencyKey, Key, KeyReadResult, Service, WriteRequest, WriteResult};
 use crate::typed::{SECONDS, duration, parse_lease_id};
-use paxos_model::mvcc::{Bytes, Record, Revision, WithLease};
+use paxos_model::mvcc::{Bytes, Record, WithLease};
 use warp::http::HeaderValue;
 
 /// A key with its value and version, to be written as the JSON body of a `/kvstore/` response.
@@ -38,10 +38,6 @@ impl JsonEntry<'_> {
     }
 }
 
-fn with_optional_revision(revision: Option<Revision>, response: HttpResponse) -> HttpResponse {
-    revision.into_iter().fold(response, response::with_revision)
-}
-
 /// `GET /kvstore/`: lists the keys in order.
 pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> HandlerResult {
     request.reject_unknown_parameters(&["prefix", "start", "limit", "consistency", "encoding"])?;
@@ -53,7 +49,7 @@ pub(super) async fn list(service: &Service, request: &HttpRequest, _: &str) -> H
         service.store.list(&request.context(), &prefix, &start, limit, request.consistency()?).await?;
     let mut body = ResponseBody::default();
     write_keys_as_json_array(encoding, keys, &mut body).await?;
-    Ok(with_optional_revision(revision, response::streamed_json_response(200, body)))
+    Ok(response::with_revision(response::streamed_json_response(200, body), revision))
 }
 
 /// `GET /kvstore/{key}`: returns the entry of a key. With `wait_ver_gt=N`, it waits until the key's
@@ -74,11 +70,11 @@ pub(super) async fn get(service: &Service, request: &HttpRequest, rest: &str) ->
     if condition.one_of.is_some_and(|versions| !versions.include(&record)) {
         Err(Error::condition_failed(&record).into())
     } else if condition.none_of.is_some_and(|versions| versions.include(&record)) {
-        Ok(with_optional_revision(revision, response::not_modified_response(record.ver)))
+        Ok(response::with_revision(response::not_modified_response(record.ver), revision))
     } else {
         check_data_is_encodable(encoding, [&record.key, &record.value])?;
         let response = JsonEntry { record: &record, encoding, shows_lease: false }.to_response(200);
-        Ok(with_optional_revision(revision, response::with_cluster_id(response, service.monitor.cluster_id())))
+        Ok(response::with_revision(response::with_cluster_id(response, service.monitor.cluster_id()), revision))
     }
 }
 
@@ -141,7 +137,7 @@ async fn execute_write(
     if repeated {
         response.headers_mut().insert("idempotent-replayed", HeaderValue::from_static("true"));
     }
-    Ok(with_optional_revision(revision, response))
+    Ok(response::with_revision(response, revision))
 }
 
 /// Returns the idempotency key in the request's headers, if there is one.

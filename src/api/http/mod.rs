@@ -67,12 +67,6 @@ use paxos_runtime::addresses::Listeners;
 use paxos_runtime::memory::connections::ConnectionLimit;
 use std::sync::Arc;
 
-/// Serves clients until the node is asked to stop. It then accepts no more connections, and returns
-/// once the requests in progress are answered.
-pub async fn serve(service: Service, listeners: impl Into<Listeners>, connections_max: usize) {
-    serve_with_connection_limit(service, listeners.into(), ConnectionLimit::fixed(connections_max)).await;
-}
-
 fn report_limits_to_monitor(service: &Service, connections: ClientConnections) {
     let watches = service.watches.clone();
     let pools = MemoryPools::shared_for_memory_gauge(service.memory_gauge());
@@ -83,13 +77,14 @@ fn report_limits_to_monitor(service: &Service, connections: ClientConnections) {
     });
 }
 
-/// Like [`serve`], but with a connection `limit` that may depend on the memory quota.
-pub(crate) async fn serve_with_connection_limit(mut service: Service, listeners: Listeners, limit: ConnectionLimit) {
+/// Serves clients until the node is asked to stop. It then accepts no more connections, and returns
+/// once the requests in progress are answered.
+pub(crate) async fn serve(mut service: Service, listeners: Listeners, limit: ConnectionLimit) {
     service.watches.limit_long_lived_requests(limit);
     let connections = ClientConnections::new(limit);
     report_limits_to_monitor(&service, connections.clone());
     let routes = routes::routes(service.clone());
-    let etcd = Arc::new(service.clone());
+    let etcd = Arc::new(service.clone().with_etcd_timeout());
     let api = move |connection| connection::serve_connection(routes.clone(), etcd.clone(), connection);
     let listen = async {
         service.wait_until_ready_for_clients().await;

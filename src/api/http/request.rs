@@ -121,7 +121,7 @@ pub(super) fn read_request(service: Arc<Service>) -> impl Filter<Extract = (Http
         .and(warp::ext::optional().map(move |client| (client, service.clone())))
         .then(move |method, path: FullPath, query: String, headers: HeaderMap, body, client_and_service| async move {
             let (client, service): (Option<ClientConnectionInfo>, Arc<Service>) = client_and_service;
-            let body_max = service.request_limits().map_or(0, |limits| 4 * limits.bytes + 4096).max(BODY_BYTES_MAX);
+            let body_max = (4 * service.request_limits().bytes + 4096).max(BODY_BYTES_MAX);
             let is_encrypted = client.as_ref().is_some_and(|client| client.is_encrypted);
             let (certificate, from, share, connection) = client
                 .map(|it| (it.certificate, Some(it.address), Some(it.share), Some(it.activity)))

@@ -2,17 +2,21 @@
 //! test fakes the node loop.
 
 use super::routes::routes;
-use crate::service::{About, Service};
+use crate::service::{About, Node, NodeEnvironment, Service};
 use hyper::body::Body;
 use hyper::service::Service as _;
 use hyper_util::service::TowerToHyperService;
 use metrics_exporter_prometheus::PrometheusBuilder;
-use paxos_model::kv::{Answer, Command, Kv, Put, Query, Reply, Written};
+use paxos_model::kv::{Answer, Command, Kv, Put, Query};
 use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::{self, Mvcc};
+use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Done, Uncertainty};
-use paxos_runtime::node::{ClientAnswer, fake::FakeLoop};
-use paxos_runtime::{Outcome, Request};
+use paxos_model::replica::message::{Outcome, Request, Uncertainty};
+use paxos_model::replica::settings::Settings;
+use paxos_runtime::RequestOf;
+use paxos_runtime::node::ClientAnswer;
+use paxos_runtime::options::Options;
 use serde_json::{Value, json};
 use std::future::poll_fn;
 use std::pin::pin;
@@ -21,6 +25,8 @@ use std::thread::{self, JoinHandle};
 use std::time::Instant;
 use tokio::sync::watch;
 use warp::http::request::Builder;
+
+type FakeLoop = paxos_runtime::node::fake::FakeLoop<Mvcc>;
 
 /// Sends a request to the HTTP API of a node whose event loop is the fake `node`. Returns the
 /// status and the body of the response.
@@ -40,7 +46,12 @@ async fn send_with_headers(node: &FakeLoop, head: Builder, body: &str) -> (u16, 
     };
     let (_stop, stopped) = watch::channel(false);
     let metrics = PrometheusBuilder::new().build_recorder().handle();
-    let service = Service::new(node.handle.clone(), about, metrics, 60_000, stopped);
+    let service = Service::from_node(
+        Node::new(node.handle.clone(), about, NodeEnvironment::default(), stopped),
+        Default::default(),
+        metrics,
+        &Options { request_timeout_ms: 60_000, ..Options::default() },
+    );
     let service = TowerToHyperService::new(warp::service(routes(service)));
     let request = head.body(body.to_owned()).expect("a request");
     let response = service.call(request).await.expect("a response");
@@ -56,12 +67,13 @@ async fn send_with_headers(node: &FakeLoop, head: Builder, body: &str) -> (u16, 
 /// Spawns a thread that plays the node loop for one read. The thread publishes `executor` as the
 /// applied state, and answers that all slots below `applied` are applied. The thread's result is
 /// the read request that it received.
-fn fake_one_read(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Kv>) -> JoinHandle<Request> {
+fn fake_one_read(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Mvcc>) -> JoinHandle<RequestOf<Mvcc>> {
     let node = node.clone();
     thread::spawn(move || {
         let (number, operation) = node.asked.recv().expect("a request");
-        let answer = Answer::Entry(executor.machine.get(&"".into()));
-        node.publish_applied_state(executor);
+        let answer = mvcc::Answer::Outdated;
+        let settings = Settings::of_file(&Configuration::of_voters(1), &Default::default());
+        node.publish_applied_state(executor.raised_to_lowest_level(&settings));
         node.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied, answer }));
         operation
     })
@@ -112,41 +124,6 @@ async fn a_read_never_shows_an_older_state_than_an_earlier_read() {
     }
 }
 
-/// To restore a backup, a node finds the entries that the cluster lacks, and then writes them.
-/// Between these steps the cluster may collect tombstones, which raises the version of all absent
-/// keys. If the backup has a tombstone for a key, writing that tombstone then fails with a version
-/// conflict, and the session caches the conflict. The restore must still succeed, because the key
-/// is deleted both in the cluster and in the backup.
-#[tokio::test]
-async fn tombstone_collection_during_a_restore_does_not_stop_it() {
-    let node = Arc::new(FakeLoop::default());
-    let fake_loop = node.clone();
-    let loop_thread = thread::spawn(move || {
-        let mut executor = Executor::<Kv>::default();
-        let answer_read = |executor: &Executor<Kv>| {
-            let (number, read) = fake_loop.asked.recv().expect("a request");
-            assert!(matches!(read, Request::Read(_)), "a quorum confirms the state first: {read:?}");
-            let answer = Answer::Entry(executor.machine.get(&"".into()));
-            fake_loop.publish_applied_state(executor.clone());
-            fake_loop.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied: 0, answer }));
-        };
-        let answer = |written| {
-            let (number, _) = fake_loop.asked.recv().expect("a write");
-            fake_loop.answer(number, ClientAnswer::Outcome(Outcome::Done(Done::Applied(Reply::Written(written)))));
-        };
-        answer_read(&executor);
-        executor.machine.apply(&Command::RaiseFloor { to: 9 });
-        answer(vec![Written::Conflict(executor.machine.get(&"k".into()))]);
-        answer_read(&executor);
-        answer(Vec::new());
-    });
-    let head = warp::http::Request::builder().method("POST").uri("/restore");
-    let head = head.header("paxos-session", "1.0").header("paxos-sequence", "1");
-    let restored = send_with_headers(&node, head, r#"{"entries": [{"key": "k", "val": "", "ver": 5}]}"#).await;
-    assert_eq!(restored, (200, json!({"restored": 0, "present": 1})));
-    loop_thread.join().expect("the loop was asked");
-}
-
 /// Key listings must be built outside the node's event loop. Listing a million keys there would
 /// delay the node's heartbeats until the other nodes time out.
 #[tokio::test]
@@ -159,12 +136,12 @@ async fn a_long_listing_is_built_outside_the_node_loop_and_matches_the_state_mac
     for (start, limit) in [("", u64::MAX), ("k1", PAGE), ("k", PAGE + 1), ("k", 2 * PAGE), ("k2", PAGE - 1), ("k", 0)] {
         let node = Arc::new(FakeLoop::default());
         let loop_thread =
-            fake_one_read(&node, 5, Executor { applied: 5, machine: machine.clone(), ..Executor::default() });
+            fake_one_read(&node, 5, Executor { applied: 5, machine: machine.clone().into(), ..Executor::default() });
         let (status, body) = send(&node, "GET", &format!("/kvstore/?prefix=k&start={start}&limit={limit}"), "").await;
         let query = Query::Keys { prefix: "k".into(), start: start.into(), limit };
         let Answer::Keys(expected) = machine.query(&query) else { panic!("{query:?} is answered with keys") };
         assert_eq!((status, body), (200, json!(expected)), "from {start:?} on, up to {limit}");
         let asked = loop_thread.join().expect("the loop was asked");
-        assert!(matches!(asked, Request::Read(Query::Get(_))), "{asked:?}");
+        assert!(matches!(asked, Request::Read(_)), "{asked:?}");
     }
 }

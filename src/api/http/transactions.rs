@@ -238,7 +238,7 @@ pub(super) async fn transact(service: &Service, request: &HttpRequest, _: &str) 
     request.reject_unknown_parameters(&["consistency", "encoding"])?;
     let encoding = KeyValueEncoding::from_request(request)?;
     let consistency = request.consistency()?;
-    let txn = parse_transaction(request, encoding, service.request_limits().unwrap_or_default())?;
+    let txn = parse_transaction(request, encoding, service.request_limits())?;
     let is_read = txn.is_read_only();
     if consistency == Consistency::Local && !is_read {
         return Err(HttpError::new(

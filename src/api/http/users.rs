@@ -122,7 +122,6 @@ pub(super) async fn add_or_update(service: &Service, request: &HttpRequest, name
     let Some(token) = token else { return Ok(json_response(200, &answer)) };
     match progress {
         UserChangeOutcome::Done => {}
-        UserChangeOutcome::Pending => answer["pending"] = true.into(),
         UserChangeOutcome::Unknown(error) => {
             let code = ErrorCode::OutcomeUnknown;
             let why = format!("{error}. If the change to the user takes effect after all, the token is {token}");

@@ -89,23 +89,10 @@ impl BackupSource<'_> {
     }
 }
 
-/// Starts a backup in the newest format that the cluster supports. `parameter` is an extra query
-/// parameter, or empty.
+/// Starts a backup. `parameter` is an extra query parameter, or empty.
 pub(super) fn request_backup_stream(client: &Client, parameter: &str) -> Result<ResponseStream, Failure> {
-    let path = |path: &str| if parameter.is_empty() { path.to_owned() } else { with(path, parameter) };
-    match client.stream(&path("/backup?format=2")) {
-        // Fall back to format 1 only if the feature level is too low, or if the node does not know
-        // the parameter `format`. All releases use the same words for these two errors. Any other
-        // error may be temporary, and falling back would needlessly lose the users and leases,
-        // which format 1 lacks.
-        Err(Failure::Usage(why))
-            if RejectionReason::LevelTooLow.matches_error_message(&why)
-                || RejectionReason::UnknownParameter.matches_error_message(&why) =>
-        {
-            client.stream(&path("/backup"))
-        }
-        begun => begun,
-    }
+    let path = "/backup?format=2";
+    client.stream(&if parameter.is_empty() { path.to_owned() } else { with(path, parameter) })
 }
 
 /// Runs `kv backup FILE`.

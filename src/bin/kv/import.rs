@@ -19,9 +19,7 @@ use super::resume::RestoreSource;
 use paxos::backup::format2::{BackupPreamble, Writer};
 use paxos::etcd_snapshot::check_users_are_restorable;
 use paxos::model::mvcc::limits::{KEY_BYTES_MAX, TTL_MAX};
-use paxos::model::mvcc::{
-    Account, FEATURE_LEVEL_3, LeaseId, Record, RequestLimits, Revision, Roles, UserRolesAndPassword,
-};
+use paxos::model::mvcc::{Account, LeaseId, Record, RequestLimits, Revision, Roles, UserRolesAndPassword};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use serde_json::json;
@@ -38,11 +36,6 @@ const RESUME_COMMAND: &str = "the same `kv import` command plus `--resume`";
 /// Runs the import, and prints a summary.
 pub(crate) fn run(client: &Client, task: &ImportArgs) -> Result<(), ErrorExit> {
     let mut etcd = EtcdClient::connect(task, client.timeout_ms).map_err(add_nothing_written_note)?;
-    // Check the feature level now. The restore checks it too, but only after all of etcd was read.
-    if restore::is_below_feature_level_2(client) {
-        let why = "an import needs feature level 2. Upgrade all nodes, and run `kv upgrade finish`";
-        return Err(add_nothing_written_note(ErrorExit::new(1, why)));
-    }
     if !task.resume {
         restore::require_empty_cluster(client)?;
     }
@@ -100,9 +93,6 @@ fn importable_roles(client: &Client, etcd: &mut EtcdClient) -> Result<Roles, Str
     let roles = etcd.roles().map_err(|exit| exit.why.unwrap_or_default())?;
     if roles == Roles::default() {
         return Ok(roles);
-    }
-    if restore::is_below_feature_level(client, FEATURE_LEVEL_3) {
-        return Err(format!("importing users and roles needs feature level {FEATURE_LEVEL_3}"));
     }
     // In a cluster that has users, the copied users would take effect at once, and any certificate
     // with the name `root` would log in as that user.

@@ -1,7 +1,6 @@
 //! `kv get --prefix`, `kv get --revision` and `kv delete --prefix`.
 
 use super::json_lines::{self, LineFormatter};
-use super::keys::server_lacks_range_route;
 use super::lock_guard::LockGuards;
 use super::output::{self, ErrorExit};
 use super::pages::{KeyValueEntry, PageReader, RangeQuery};
@@ -39,8 +38,6 @@ pub(crate) fn add_lease_or_absence(
             Ok(Some(found)) => return Ok(entry_to_json(&found)),
             Ok(None) if entry["val"] != "" => continue,
             Ok(None) => {}
-            // Such a cluster has neither leases nor empty values.
-            Err(Error::Wrong(why) | Error::NotDone(why)) if server_lacks_range_route(&why) => {}
             Err(Error::Wrong(why)) => return Err(Failure::Usage(why)),
             Err(error) => return Err(Failure::Refused(error.to_string())),
         }

@@ -1,8 +1,6 @@
 //! Recognises a node's refusals by their text.
 //!
-//! The error codes are too coarse for most of these refusals, and the client's public `Failure`
-//! type keeps no code. `kv` must work with every release, so later releases must keep these phrases
-//! in their messages.
+//! The error codes are too coarse for most of these refusals.
 
 /// A reason for which a node rejects a request, and which `kv` handles specially.
 #[derive(Clone, Copy)]
@@ -12,10 +10,6 @@ pub(crate) enum RejectionReason {
     NotText,
     Compacted,
     TooLarge,
-    LevelTooLow,
-    UnknownParameter,
-    UnknownRoute,
-    PermissionsMissing,
 }
 
 impl RejectionReason {
@@ -27,12 +21,6 @@ impl RejectionReason {
             RejectionReason::NotText => "?encoding=base64",
             RejectionReason::Compacted => "the revision is compacted",
             RejectionReason::TooLarge => "max_request_bytes",
-            RejectionReason::LevelTooLow => "needs feature level",
-            RejectionReason::UnknownParameter => "there is no parameter",
-            // This phrase comes from the client library, which adds it to the node's error for an
-            // unknown route.
-            RejectionReason::UnknownRoute => "this node runs another version",
-            RejectionReason::PermissionsMissing => "missing field `rights`",
         })
     }
 }

@@ -2,11 +2,10 @@
 //! users that the backup needs.
 
 use super::output;
-use super::restore::{fetch_users, is_below_feature_level};
+use super::restore::fetch_users;
 use super::status::query_every_node;
 use paxos::backup::format2::Line;
-use paxos::model::mvcc::limits::LEASES_MAX;
-use paxos::model::mvcc::{Account, FEATURE_LEVEL_3, FEATURE_LEVEL_5, Record, Required, Roles};
+use paxos::model::mvcc::{Account, Record, Required, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use paxos_runtime::storage::{RestoreLimit, RestoreLimits, RestoreNeed, RestoreSize, RestoreSizeCounter};
@@ -65,14 +64,6 @@ impl RestoreRequirements {
         let mut problems: Vec<String> =
             statuses.iter().filter_map(|status| node_shortage_message(size, status)).collect();
         problems.extend(shared_disk_shortage_message(size.page_bytes, &statuses).filter(|_| problems.is_empty()));
-        if self.roles != Roles::default() && is_below_feature_level(client, FEATURE_LEVEL_3) {
-            problems.push(format!("roles and passwords need feature level {FEATURE_LEVEL_3}: run `kv upgrade finish`"));
-        }
-        if self.leases > LEASES_MAX && is_below_feature_level(client, FEATURE_LEVEL_5) {
-            problems.push(format!(
-                "more than {LEASES_MAX} leases need feature level {FEATURE_LEVEL_5}: run `kv upgrade finish`"
-            ));
-        }
         if !self.accounts.is_empty() {
             // Earlier releases do not report `takes_certificates`. Assume that such nodes accept
             // client certificates.

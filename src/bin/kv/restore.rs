@@ -12,9 +12,8 @@ use paxos::RESTORE_MAX;
 use paxos::backup::Head;
 use paxos::backup::format2::{Line, Reader, State, Users};
 use paxos::join_command::shell_quote;
-use paxos::model::mvcc;
+use paxos::model::mvcc::RequestLimits;
 use paxos::model::mvcc::limits::{HISTORY_BYTES, LEASE_BATCH_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX};
-use paxos::model::mvcc::{FEATURE_LEVEL_3, RequestLimits};
 use paxos_client::answer::{self, Failure};
 use paxos_client::nodes::Client;
 use serde_json::{Value, json};
@@ -171,16 +170,6 @@ fn summary_json(contents: &BackupContents, restored: u64, present: u64, floor: u
     json!({"cluster": contents.head.cluster, "restored": restored, "present": present, "floor": floor})
 }
 
-pub(super) fn is_below_feature_level_2(client: &Client) -> bool {
-    is_below_feature_level(client, mvcc::LEVEL)
-}
-
-pub(super) fn is_below_feature_level(client: &Client, level: u32) -> bool {
-    let status = client.read(client.request("GET", "/status", answer::is_status));
-    // The first release has no feature levels.
-    status.is_ok_and(|status| status["level"]["present"].as_u64().unwrap_or(0) < level.into())
-}
-
 /// Returns the answer to `GET /users`. [`Failure::Usage`] means that the caller is not an
 /// administrator.
 pub(super) fn fetch_users(client: &Client) -> Result<Value, Failure> {
@@ -310,13 +299,6 @@ impl RestoreSession<'_> {
         let entries_were = if restored == 1 { "entry was" } else { "entries were" };
         let failure = match failure {
             Failure::Conflict(entry) => Failure::Conflict(entry),
-            Failure::Usage(_) if !has_written && contents.state.is_some() && is_below_feature_level_2(client) => {
-                Failure::Refused(
-                    "nothing was written: a backup of format 2 needs feature level 2. Upgrade all nodes, and run \
-                     `kv upgrade finish`"
-                        .into(),
-                )
-            }
             Failure::Usage(why) => Failure::Usage(format!(
                 "{restored} {entries_were} restored; the cluster permanently refuses the next entries: {why}. This \
                  restore cannot be resumed: stop the nodes, move their data directories aside (`logcat DIR` shows \
@@ -348,10 +330,9 @@ impl RestoreSession<'_> {
             Err(Failure::Usage(_)) if state.is_none() => false,
             Err(failure) => return Err(failure),
         };
-        // From feature level 3 on, no lease expires during a restore into an empty cluster.
+        // No lease expires during a restore into an empty cluster.
         let status = self.client.read(self.client.request("GET", "/status", answer::is_status)).unwrap_or_default();
-        let level = status["level"]["present"].as_u64().unwrap_or(0);
-        let do_leases_wait = level >= FEATURE_LEVEL_3.into() && status["restoring"] == true;
+        let do_leases_wait = status["restoring"] == true;
         for (stage, lines) in order.stages(do_leases_wait) {
             let (name, count_max) = match (stage, state) {
                 (RestoreStage::Leases, _) => ("leases", LEASE_BATCH_MAX),

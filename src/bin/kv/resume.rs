@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
 use std::sync::Arc;
 
-/// From feature level 2 on, a restore begins by raising the cluster's revision to at least the
+/// A restore begins by raising the cluster's revision to at least the
 /// backup's revision plus this amount.
 pub(super) const RESTORE_REVISION_JUMP_MIN: Revision = 1 << 30;
 
@@ -95,12 +95,7 @@ pub(super) fn check_earlier_restore(
 ) -> Result<EarlierRestoreState, Failure> {
     let mut input = BackupKeyReader::new(input, bad_input)?;
     let bad_backup = |why| Failure::Refused(format!("nothing was written: the backup of the cluster {why}"));
-    // `unfinished=true` allows a backup during an unfinished restore. Earlier releases reject this
-    // parameter, but allow such a backup anyway, so retry without it.
-    let stream = match backup::request_backup_stream(client, "unfinished=true") {
-        Err(Failure::Usage(_)) => backup::request_backup_stream(client, ""),
-        begun => begun,
-    };
+    let stream = backup::request_backup_stream(client, "unfinished=true");
     let stream = stream.map_err(|failure| match failure {
         Failure::Refused(why) => Failure::Refused(format!("nothing was written: {why}")),
         other => other,

@@ -2,7 +2,6 @@
 
 use super::cli::UserSubcommand;
 use super::output;
-use super::refusals::RejectionReason;
 use paxos::model::mvcc::Permission;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, encode};
@@ -67,18 +66,13 @@ fn validate_permission(permission: &str) -> Result<(), Failure> {
 }
 
 /// Replaces a user's token. The request omits the user's permissions, so that it cannot undo a
-/// concurrent change to them. Only if the node requires the permissions, as those before 0.3.0 do,
-/// is the request repeated with them.
+/// concurrent change to them.
 fn replace_token(client: &Client, name: &str) -> Result<Value, Failure> {
     let users = client.read(client.request("GET", "/users", is_users_response))?;
-    let user = users["users"].as_array().into_iter().flatten().find(|user| user["user"] == name);
-    let user = user.ok_or_else(|| Failure::Usage(format!("there is no user {name:?}")))?;
-    match put_user(client, name, &json!({"token": "new"})) {
-        Err(Failure::Usage(why)) if RejectionReason::PermissionsMissing.matches_error_message(&why) => {
-            put_user(client, name, &json!({"rights": user["rights"], "token": "new"}))
-        }
-        done => done,
+    if !users["users"].as_array().into_iter().flatten().any(|user| user["user"] == name) {
+        return Err(Failure::Usage(format!("there is no user {name:?}")));
     }
+    put_user(client, name, &json!({"token": "new"}))
 }
 
 fn put_user(client: &Client, name: &str, body: &Value) -> Result<Value, Failure> {

@@ -12,8 +12,8 @@ use paxos::daemon::dev::{DevCluster, ListenAddress};
 use paxos::daemon::serve::{self, LocalNodeId, SafetyOverrides, TraceFlags};
 use paxos::daemon::{config_file, log, output};
 use paxos::join_command::certs_command;
+use paxos::model::mvcc::RequestLimits;
 use paxos::model::mvcc::RevisionBumpOptions;
-use paxos::model::mvcc::{NEWEST_LEVEL, RequestLimits};
 use paxos::typed::{MILLISECONDS, duration};
 use paxos_runtime::memory;
 use paxos_runtime::options::{Listen, NodeConfig, Options, WATCH_PROGRESS};
@@ -66,7 +66,7 @@ struct Cli {
     /// Lets anyone create users and roles through etcd's API until `auth enable`, as etcd does.
     #[arg(long, global = true)]
     etcd_auth: bool,
-    /// Makes `etcdctl snapshot save` produce etcd's snapshot format instead of a native backup.
+    /// Lets `etcdctl snapshot save` take this node's own state if no quorum answers, as etcd does.
     #[arg(long, global = true)]
     etcd_snapshots: bool,
     /// Keeps revisions within 14 digits after a restore or a recovery, as Lua clients require.
@@ -143,9 +143,6 @@ enum NodeCommand {
         /// Uses TLS for all connections, and requires a token from every client.
         #[arg(long)]
         tls: bool,
-        /// The feature level at which a new cluster starts.
-        #[arg(long, value_name = "LEVEL", default_value_t = NEWEST_LEVEL, value_parser = clap::value_parser!(u32).range(..=i64::from(NEWEST_LEVEL)))]
-        initial_feature_level: u32,
     },
     /// Declares that a node's empty data directory belongs to a new cluster. The node then
     /// bootstraps with a majority, and also with --require-init. After a lost disk, that can form a
@@ -191,10 +188,6 @@ enum NodeCommand {
         index: usize,
         /// The peer that has a new store, counted from 0.
         peer: usize,
-        /// Replaces the peer even if acknowledged writes may be permanently lost. Only works below
-        /// feature level 2; from that level on, use `node recover` after losing a majority.
-        #[arg(long)]
-        accept_lost_writes: bool,
         /// With a data directory: the file with the node's options, if it is not where it was at
         /// the node's last start.
         #[arg(long, value_name = "FILE")]
@@ -344,7 +337,7 @@ fn run(cli: Cli) -> Result<(), String> {
             tls,
             host_aliases: cli.host_alias.clone(),
             is_auth_open: cli.etcd_auth,
-            has_etcd_snapshots: cli.etcd_snapshots,
+            snapshots_without_quorum: cli.etcd_snapshots,
             revision_jump,
             ..ServingOptions::default()
         };
@@ -356,8 +349,8 @@ fn run(cli: Cli) -> Result<(), String> {
             init::init(&config, index, force, cli.overrides)
         }
         Some(NodeCommand::Init { config, index: None, .. }) => init::unfence(&config),
-        Some(NodeCommand::Replace { from, index, peer, accept_lost_writes, config }) => {
-            replace::replace(&from, config.as_deref(), index, peer, accept_lost_writes)
+        Some(NodeCommand::Replace { from, index, peer, config }) => {
+            replace::replace(&from, config.as_deref(), index, peer)
         }
         Some(NodeCommand::Recover { from, index, into, config, accept_lost_writes, allow_retired, add }) => {
             recover::RecoverArguments { from, index, into, config, accept_lost_writes, allow_retired, add }
@@ -398,12 +391,10 @@ fn run(cli: Cli) -> Result<(), String> {
             serve::block_on_with_memory_monitor(memory, serving)
                 .map_err(|why| certs::append_certificate_hint(why, &config, local_node, &certs))
         }
-        Some(NodeCommand::Dev { nodes, data, temporary, listen, tls, initial_feature_level }) => {
+        Some(NodeCommand::Dev { nodes, data, temporary, listen, tls }) => {
             let data = (!temporary).then_some(data);
-            let options =
-                |config: Options| with_flags(Options { initial_feature_level: Some(initial_feature_level), ..config });
             let cluster = DevCluster { nodes, data, listen, uses_tls: tls, logs_json: cli.log.log_json };
-            serve::block_on_with_memory_monitor(memory, cluster.run(options, &cli.trace, cli.overrides))
+            serve::block_on_with_memory_monitor(memory, cluster.run(with_flags, &cli.trace, cli.overrides))
         }
         Some(NodeCommand::Certs(certs)) => certs.run(),
         Some(NodeCommand::Token { from, index, user, prepare }) => token::token(&from, index, &user, prepare),

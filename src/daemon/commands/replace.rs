@@ -42,16 +42,8 @@ fn config_of_joined_node(data: &Path, index: usize, options: Option<&Path>) -> R
 /// Makes node `index` expect a new store from `peer`.
 ///
 /// `from` is the configuration file, or the data directory of a node that joined later. With a data
-/// directory, `options` may name the node's configuration file. If `accept_lost_writes` is true,
-/// the node accepts the new store even if acknowledged writes may be lost. That flag has no effect
-/// from feature level 2 on, where the cluster would reuse revisions.
-pub fn replace(
-    from: &Path,
-    options: Option<&Path>,
-    index: usize,
-    peer: usize,
-    accept_lost_writes: bool,
-) -> Result<(), String> {
+/// directory, `options` may name the node's configuration file.
+pub fn replace(from: &Path, options: Option<&Path>, index: usize, peer: usize) -> Result<(), String> {
     let has_joined = from.is_dir();
     let (config, local_node) = if has_joined {
         (config_of_joined_node(from, index, options)?, LocalNodeId::Joining { number: index as u64, cluster_id: 0 })
@@ -93,22 +85,18 @@ pub fn replace(
     let (mut store, pins) = open_store(&config, local_node, true)?;
     let stored = store.load().map_err(|error| format!("{field}: {error}"))?;
     let node = StoppedNode::new(&config, index, has_joined, stored.as_ref());
-    let may_lose_writes = node.may_accept_lost_writes();
-    let accept_lost_writes = accept_lost_writes && may_lose_writes;
     // A peer that joined later is listed only in the log, not in the configuration file.
     if peer_in_file.is_err() && !node.is_member(peer as u64) {
         return peer_in_file;
     }
-    if !accept_lost_writes && !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
+    if !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
         return Err(format!(
             "node {peer} is not replaced, because acknowledged writes could be lost: node {index} is fenced \
              (barred from voting), or is itself on a new data directory that has not caught up. \
              Run the command at another node. If no other node is left, run `node recover`"
         ));
     }
-    if let Some(known) = pins.known(peer as u64)
-        && !accept_lost_writes
-    {
+    if let Some(known) = pins.known(peer as u64) {
         // The operator may run this command at each node in turn. By then, this node may already
         // have learned of the peer's new store from the replicated log, and there is nothing left
         // to do.
@@ -126,20 +114,15 @@ pub fn replace(
             None => node.check(peer, known),
         };
         checked.map_err(|why| {
-            let remedy = match may_lose_writes {
-                true => "As a last resort, add --accept-lost-writes to replace the node despite that risk".into(),
-                false => format!(
-                    "If a majority is lost for good, run `node recover {}{} --into DIRECTORY`. At the cluster's feature level, \
-                     --accept-lost-writes has no effect here: the cluster would reuse revisions and fencing tokens",
-                    shell_quote(&from.display().to_string()),
-                    if has_joined { String::new() } else { format!(" {index}") }
-                ),
-            };
+            let remedy = format!(
+                "If a majority is lost for good, run `node recover {}{} --into DIRECTORY`",
+                shell_quote(&from.display().to_string()),
+                if has_joined { String::new() } else { format!(" {index}") }
+            );
             format!("node {peer} is not replaced, because acknowledged writes could be lost: {why}. {remedy}")
         })?;
     }
-    let is_safe = node.is_pair(peer);
-    let known = if accept_lost_writes || is_safe { pins.forget(peer as u64) } else { pins.expect_new(peer as u64) };
+    let known = if node.is_pair(peer) { pins.forget(peer as u64) } else { pins.expect_new(peer as u64) };
     match known {
         Ok(true) => {
             print_line(format_args!("node {index} will accept the next data directory with which node {peer} connects"))

@@ -19,7 +19,7 @@ use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::location::check_removable;
 use paxos_runtime::storage::unused_directory::UnusedDirectory;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, free_bytes_required_for_store, snapshot_page_bytes};
-use paxos_runtime::storage::{CommitError, Store};
+use paxos_runtime::storage::{SaveError, Store};
 use paxos_runtime::transport::joining::find_running_member;
 use paxos_runtime::transport::pins::Pins;
 use paxos_runtime::transport::predecessors::PredecessorFile;
@@ -231,8 +231,8 @@ impl PlanExecution<'_> {
                     .zip(self.building.as_mut())
                     .expect("the new store should be open, because `CreateNewStore` precedes `FillNewStore`");
                 building.commit(&cluster.state).map_err(|error| match error {
-                    CommitError::Full(_) => format!("{error}. Free some space there, or raise the store's size limit"),
-                    CommitError::Failed(_) => error.to_string(),
+                    SaveError::Full(_) => format!("{error}. Free some space there, or raise the store's size limit"),
+                    SaveError::Fatal(_) => error.to_string(),
                 })?;
                 let usage = building.usage();
                 if usage.is_nearly_full() && usage.limit < (cluster.config.store_max_mib as u64) << 20 {
@@ -319,10 +319,10 @@ impl PlanExecution<'_> {
             .expect("the caller should supply the recovered state, because only a recovery creates a new store");
         new.config.limit_store(1)?;
         self.rollback.created_in = Some(UnusedDirectory::record(data));
-        let store = DiskStore::of_machine(data, &new.name, new.node, new.config.store_max_mib << 20)?;
+        let store = DiskStore::open(data, &new.name, new.node, new.config.store_max_mib << 20)?;
         self.building.insert(store).load()?;
         new.origin.write_to_directory(data)?;
-        Pins::open(Some(data), 0, false)?;
+        Pins::load_from_directory(Some(data), 0, false, false)?;
         new.started.save_if_changed(data);
         Ok(PredecessorFile::write(data, &new.predecessors)?)
     }

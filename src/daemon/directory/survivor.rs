@@ -8,13 +8,12 @@ use crate::daemon::started_with::{LastStartOptions, absolute_or_unchanged};
 use crate::service::revision_jump;
 use paxos_model::identity::lineage;
 use paxos_model::identity::succession::Predecessors;
-use paxos_model::kv::Versioned;
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Item, ItemKey, Mvcc, RevisionBumpOptions, TableItem};
-use paxos_runtime::machine::users::{USERS_KEY, random_hex};
+use paxos_runtime::machine::tokens::random_hex;
 use paxos_runtime::options::Options;
 use paxos_runtime::storage::identity::Identity;
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -86,17 +85,9 @@ impl Settings {
 /// signs the session names that are given to users. The new cluster may reuse the IDs of sessions
 /// that the recovery lost, so the names that the old cluster signed must become invalid.
 fn replace_session_secret(store: &mut Mvcc) {
-    let with_new_secret = |mut users: Value| {
-        users["secret"] = random_hex().into();
-        users
-    };
-    let (ver, record) = store.permissions();
-    if store.released().is_none() {
-        let users = serde_json::from_value(with_new_secret(json!(store.users())))
-            .expect("the user table should deserialize, because only its secret was replaced");
-        store.put(ItemKey::Users, Item::Table(TableItem::Users(users)));
-    } else if let Ok(users @ Value::Object(_)) = serde_json::from_str(&record) {
-        let val = with_new_secret(users).to_string().into();
-        store.put(ItemKey::Key(USERS_KEY.into()), Item::Released(Versioned { val, ver }));
-    }
+    let mut users = json!(store.users());
+    users["secret"] = random_hex().into();
+    let users =
+        serde_json::from_value(users).expect("the user table should deserialize, because only its secret was replaced");
+    store.put(ItemKey::Users, Item::Table(TableItem::Users(users)));
 }

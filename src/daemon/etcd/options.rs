@@ -81,10 +81,6 @@ fn set_timeouts_and_quota(flags: &Flags, config: &mut Options) -> Result<Option<
     Ok(Some(quota).filter(|quota| *quota > 0))
 }
 
-/// etcd's default interval between the progress notifications of a watch. A shorter interval would
-/// disturb the many etcd clients that treat every watch response as a change.
-const ETCD_WATCH_PROGRESS_INTERVAL: Duration = Duration::from_secs(600);
-
 fn parse_watch_progress_interval(flags: &Flags) -> Result<Option<Duration>, String> {
     let names = ["watch-progress-notify-interval", "experimental-watch-progress-notify-interval"];
     let Some(name) = names.into_iter().find(|name| flags.explicit_value(name).is_some()) else { return Ok(None) };
@@ -231,13 +227,14 @@ impl<'a> ConfigFromFlags<'a> {
             operations: parse_request_limit_flag(flags, "max-txn-ops", RequestLimits::HARD_LIMITS.operations)?,
             bytes: parse_request_limit_flag(flags, "max-request-bytes", RequestLimits::HARD_LIMITS.bytes)?,
         };
-        config.watch_progress =
-            parse_watch_progress_interval(flags)?.unwrap_or(ETCD_WATCH_PROGRESS_INTERVAL).max(Duration::from_millis(1));
+        config.watch_progress = parse_watch_progress_interval(flags)?
+            .unwrap_or(paxos_runtime::options::WATCH_PROGRESS)
+            .max(Duration::from_millis(1));
         let peer_urls = urls::parse_url_list_flag(flags, "initial-advertise-peer-urls")?;
         let mut serving =
             ServingOptions { is_like_etcd: true, ports, history_retention, quota_bytes, ..ServingOptions::default() };
         serving.is_auth_open = true;
-        serving.has_etcd_snapshots = true;
+        serving.snapshots_without_quorum = true;
         serving.login_lifetime = parse_login_lifetime(flags)?;
         // Like etcd, use the default if the cost is outside bcrypt's range.
         serving.bcrypt_cost =

@@ -1,10 +1,9 @@
 //! Reads and changes the cluster's settings, raises its feature level, and moves its leadership.
 
 use crate::service::auth::{AuditLog, Authorizer};
-use crate::service::level::{FeatureLevelRouter, require_replicated_settings};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, RejectionReason, UnavailableReason, UnknownOutcomeReason};
-use crate::service::store::{Store, supported_store_settings};
+use crate::service::store::{Store, store_settings};
 use paxos_model::mvcc::{Mvcc, Required};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
@@ -18,8 +17,7 @@ use std::sync::Arc;
 pub(crate) struct ClusterSettings {
     pub(crate) node: u64,
     pub(crate) level: u32,
-    /// The settings that are in effect. They come from the replicated log or, at feature level 0,
-    /// from the configuration file.
+    /// The settings that are in effect, from the replicated log.
     pub(crate) in_force: Arc<Settings>,
     /// The settings that the key-value store keeps in its own state.
     pub(crate) store_settings: BTreeMap<&'static str, u64>,
@@ -32,38 +30,31 @@ pub(crate) struct ClusterSettings {
 pub(crate) struct ClusterAdmin {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<FeatureLevelRouter>,
     pub(super) audit: Arc<AuditLog>,
     pub(super) store: Arc<Store>,
 }
 
 impl ClusterAdmin {
-    pub(crate) fn new(
-        node: Arc<Node>,
-        auth: Arc<Authorizer>,
-        gate: Arc<FeatureLevelRouter>,
-        audit: Arc<AuditLog>,
-        store: Arc<Store>,
-    ) -> ClusterAdmin {
-        ClusterAdmin { node, auth, gate, audit, store }
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, audit: Arc<AuditLog>, store: Arc<Store>) -> ClusterAdmin {
+        ClusterAdmin { node, auth, audit, store }
     }
 
     /// Returns the current settings, after a linearizable read.
     pub(crate) async fn settings(&self, context: &Context<'_>) -> Result<ClusterSettings, Error> {
-        self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
+        self.auth.authorize(context, &Required::Health, Consistency::Local).await?;
         let state = self.auth.read_state_if_authorized(context, &Required::Health, Consistency::Linearizable).await?;
         Ok(self.collect_settings(state.settings.clone(), &state.machine))
     }
 
     /// Combines the settings from the log, the key-value store and this node's configuration file.
     fn collect_settings(&self, in_log: Option<Arc<Settings>>, store: &Mvcc) -> ClusterSettings {
-        let in_force = self.gate.effective_settings(in_log);
+        let in_force = self.node.settings_or_initial(in_log);
         let file = self.node.deployment.file.clone();
         ClusterSettings {
             node: self.node.about.node,
             level: in_force.level,
             in_force,
-            store_settings: supported_store_settings(store),
+            store_settings: store_settings(store),
             file,
         }
     }
@@ -75,7 +66,7 @@ impl ClusterAdmin {
         context: &Context<'_>,
         wanted: &BTreeMap<String, u64>,
     ) -> Result<ClusterSettings, Error> {
-        self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        self.auth.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         let state = self.auth.read_state_if_authorized(context, &Required::Admin, Consistency::Linearizable).await?;
         let begin_audit = || {
             let assignments: Vec<String> = wanted.iter().map(|(name, value)| format!("{name}={value}")).collect();
@@ -87,7 +78,7 @@ impl ClusterAdmin {
             settings.store_settings.iter_mut().for_each(|(name, value)| *value = *wanted.get(*name).unwrap_or(value));
             return Ok(settings);
         }
-        let current = require_replicated_settings(state.settings.clone(), "settings can be changed")?;
+        let current = self.node.settings_or_initial(state.settings.clone());
         let snapshot_every_max =
             self.node.deployment.versions.snapshot_interval_slots_max(self.node.members.all().into_keys());
         let changes = cluster_settings::parse(wanted, &current, snapshot_every_max).map_err(|why| {
@@ -95,14 +86,14 @@ impl ClusterAdmin {
             // names. Add the key-value store's settings to that list.
             let known = cluster_settings::fields(&current);
             let lists_settings = wanted.is_empty() || wanted.keys().any(|name| !known.contains_key(name));
-            let store_settings = Vec::from_iter(supported_store_settings(&state.machine).into_keys()).join(", ");
-            Error::invalid_argument(if lists_settings && !store_settings.is_empty() {
+            let store_settings = Vec::from_iter(store_settings(&state.machine).into_keys()).join(", ");
+            Error::invalid_argument(if lists_settings {
                 format!("{why}; the key-value store also has these settings: {store_settings}")
             } else {
                 why
             })
         })?;
-        self.gate.check_session_issued_by_cluster(context).await?;
+        self.store.check_session_issued_by_cluster(context).await?;
         let audited = begin_audit();
         let done = self
             .node
@@ -124,7 +115,7 @@ impl ClusterAdmin {
         let mut common = self.node.cluster_settings().borrow().clone();
         let mut has_raised = false;
         loop {
-            let level = self.gate.effective_settings(common.settings.clone()).level;
+            let level = self.node.settings_or_initial(common.settings.clone()).level;
             let settings = match level::next(
                 &common,
                 &self.node.deployment.versions,
@@ -196,7 +187,6 @@ impl ClusterAdmin {
                 return Ok(to);
             }
         }
-        require_replicated_settings(self.node.cluster_settings().borrow().settings.clone(), "a leader can hand over")?;
         if leader != Some(self.node.about.node) {
             let who = leader.map_or("there is currently no leader".into(), |leader| {
                 format!("node {leader} leads: send the request to that node")

@@ -11,9 +11,13 @@
 //! control on, and needs feature level 2.
 
 use super::users::UserAdmin;
-use paxos_model::mvcc::FirstToken;
+use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
+use crate::service::request::Error;
+use crate::service::store::fail_if_reply_is_error;
+use paxos_model::mvcc::{FirstToken, Maintenance, Reply};
+use paxos_model::replica::message::{Act, Done};
 use paxos_runtime::host;
-use paxos_runtime::machine::users::{check_user_name, hash, new_token, random_hex};
+use paxos_runtime::machine::tokens::{check_user_name, hash, new_token, random_hex};
 use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::transport::pins::fence_in;
 use paxos_runtime::util::private_files::NewFile;
@@ -101,11 +105,10 @@ pub(crate) async fn watch_token_file(users: Arc<UserAdmin>) {
         let path = file.clone();
         if let Some(new) = host::spawn_blocking(move || read_token_file_if_present(&path)).await.unwrap_or_default() {
             match commit_token(&users, &new).await {
-                Ok(true) => {
+                Ok(()) => {
                     users.auth.set_has_pending_token(false);
                     delete_token_file(file.clone(), new).await;
                 }
-                Ok(false) => {}
                 Err(why) => log_throttle::warn(
                     "the token made by `node token` is not valid yet, because it has not been committed to the log",
                     "new token",
@@ -117,19 +120,25 @@ pub(crate) async fn watch_token_file(users: Arc<UserAdmin>) {
     }
 }
 
-/// Tries to commit the `new` token to the log. Returns `false` if the feature level had to be
-/// raised first, in which case the caller tries again.
-async fn commit_token(users: &UserAdmin, new: &TokenFileContents) -> Result<bool, String> {
-    if !users.gate.ensure_level_supports_users().await.map_err(|error| error.to_string())? {
-        return Ok(false);
+/// Adds the user of `token` as an administrator, unless the cluster has applied this token before.
+pub(in crate::service) async fn add_first_token(node: &Arc<Node>, token: FirstToken) -> Result<(), Error> {
+    let deadline = node.deadline_after(INTERNAL_OPERATION_TIMEOUT);
+    node.wait_at_gate(deadline).await?;
+    match node.submit_action(deadline, None, Act::Apply(Maintenance::FirstToken(token).into())).await? {
+        Done::Applied(Reply::Returned(returned)) => fail_if_reply_is_error(returned).map(drop),
+        other => Err(Error::unexpected_reply(&other)),
     }
-    let added = users.gate.add_first_token(new.to_first_token(users.node.about.node)).await;
+}
+
+/// Tries to commit the `new` token to the log.
+async fn commit_token(users: &UserAdmin, new: &TokenFileContents) -> Result<(), String> {
+    let added = add_first_token(&users.node, new.to_first_token(users.node.about.node)).await;
     added.map_err(|error| format!("the token could not be committed to the log, and the node will retry: {error}"))?;
     users
         .audit
         .begin_record(None, "change users", format!("make {} an administrator by `node token`", new.user))
         .log_as_done();
-    Ok(true)
+    Ok(())
 }
 
 /// Deletes the token `file` after the `new` token was committed.

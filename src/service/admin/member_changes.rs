@@ -8,8 +8,7 @@ use super::join_command::{ExistingNodeAddresses, guess_client_address, is_loopba
 use super::members::{ListedMember, MemberState, member_state, to_node_id};
 use super::unfinished::PendingMembershipChange;
 use crate::service::auth::AuditRecord;
-use crate::service::level::require_replicated_settings;
-use crate::service::node::{AppliedState, cast_operation_command_type};
+use crate::service::node::AppliedState;
 use crate::service::request::{Context, Error, UnavailableReason};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{Command, Mvcc, Required};
@@ -19,6 +18,7 @@ use paxos_model::replica::message::Act;
 use paxos_model::replica::registration::Promotion;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::addresses::resolve_and_connect;
+use paxos_runtime::cluster::desired::cast_operation_command_type;
 use paxos_runtime::cluster::desired::{Desired, Step, voters_after_operation};
 use paxos_runtime::node::{Common, Consistency, WaitMode};
 use paxos_runtime::options::{check_advertised_address, split_host_port};
@@ -158,7 +158,7 @@ impl ClusterAdmin {
         new: NewMember,
         options: MembershipChangeOptions,
     ) -> Result<PreparedMembershipChange, Error> {
-        self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        self.auth.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if !self.node.deployment.serving.listens_for_peers() {
             return Err(Error::invalid_argument(
                 "this member's peer URL is a Unix socket, which no other member can reach. Restart this member with \
@@ -180,7 +180,7 @@ impl ClusterAdmin {
         let desired = Desired::Add { rpc: new.rpc, http, is_told: has_explicit_http, promotion };
         let prepared = self.prepare_change(context, desired, options).await?;
         let role =
-            prepared.desired.role_of_added_member(&self.gate.membership_settings(prepared.common.settings.clone()));
+            prepared.desired.role_of_added_member(&self.node.settings_or_initial(prepared.common.settings.clone()));
         if new.role.is_some() && new.role != role {
             return Err(Error::invalid_argument(
                 "role: a node that replaces another one gets that node's role. Leave out `role`, and change it afterwards",
@@ -264,14 +264,14 @@ impl ClusterAdmin {
         desired: Desired,
         options: MembershipChangeOptions,
     ) -> Result<PreparedMembershipChange, Error> {
-        self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        self.auth.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         if let Desired::At { rpc, http, .. } = &desired {
             for (field, address) in [("rpc", rpc), ("http", http)] {
                 address.as_deref().map(|address| validate_address(field, address)).transpose()?;
             }
         }
         let local_settings = self.node.cluster_settings().borrow().settings.clone();
-        let local_settings = self.gate.membership_settings(local_settings);
+        let local_settings = self.node.settings_or_initial(local_settings);
         let voters = match desired.next_step(&local_settings, true) {
             Step::Act(act) if !options.force => voters_after_operation(&local_settings, &act),
             _ => None,
@@ -285,7 +285,7 @@ impl ClusterAdmin {
         let (authorized_at_slot, quorum_check) = tokio::try_join!(authorizing, async { Ok(checking.await) })?;
         let state = self.wait_for_state_and_check_admin(context, authorized_at_slot).await?;
         if let Desired::Votes(node) = desired
-            && let MemberState::Learner(_) = member_state(&self.gate.membership_settings(state.settings.clone()), node)
+            && let MemberState::Learner(_) = member_state(&self.node.settings_or_initial(state.settings.clone()), node)
             && Mvcc::is_node_short_of_memory(&state, usize::from(node) as u64)
         {
             return Err(Error::invalid_argument(
@@ -327,12 +327,7 @@ impl ClusterAdmin {
             mut quorum_check,
             ..
         } = prepared;
-        // The members of a cluster at feature level 0 cannot be changed, and the error for that
-        // recommends an upgrade. But an upgrade needs every node, so it is impossible after a node
-        // has lost its disk. `advice` is the part of the error that covers this case.
-        let advice = "if a node has lost its disk, start that node on a new directory, and run the `node replace` \
-             commands that the node prints. If all nodes are running, members can be changed";
-        let before = require_replicated_settings(common.settings.clone(), advice)?;
+        let before = self.node.settings_or_initial(common.settings.clone());
         let mut unfinished = PendingMembershipChange::new(self.clone(), desired.clone(), peer_urls, options.force);
         // The audit record is created at the first step that changes something.
         let mut audited: Option<AuditRecord> = None;

@@ -72,7 +72,7 @@ impl ClusterAdmin {
     /// Lists the members. With `until_settled`, first waits until the membership [is
     /// settled](Membership::is_settled) or the deadline passes.
     pub(crate) async fn members(&self, context: &Context<'_>, until_settled: bool) -> Result<Membership, Error> {
-        self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
+        self.auth.authorize(context, &Required::Health, Consistency::Local).await?;
         let mut common = Common::from_state(
             &*self.auth.read_state_if_authorized(context, &Required::Health, Consistency::Linearizable).await?,
         );
@@ -84,7 +84,7 @@ impl ClusterAdmin {
                 self.auth.authorize_with_permissions(context, &Required::Health, &state.machine.permissions())?;
                 common = Common::from_state(&state);
             }
-            self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
+            self.auth.authorize(context, &Required::Health, Consistency::Local).await?;
         }
         let members = self.listed_members(&common);
         Ok(Membership { members, is_complete: common.is_complete, is_settled: self.is_membership_settled(&common) })
@@ -96,7 +96,7 @@ impl ClusterAdmin {
         context: &Context<'_>,
         consistency: Consistency,
     ) -> Result<Vec<ListedMember>, Error> {
-        self.gate.authorize(context, &Required::User, consistency).await?;
+        self.auth.authorize(context, &Required::User, consistency).await?;
         let state = self.auth.read_state_if_authorized(context, &Required::User, consistency).await?;
         let mut members = self.listed_members(&Common::from_state(&state));
         for ListedMember { node, labels, .. } in &mut members {
@@ -116,7 +116,7 @@ impl ClusterAdmin {
     }
 
     pub(super) fn listed_members(&self, common: &Common) -> Vec<ListedMember> {
-        let settings = self.gate.membership_settings(common.settings.clone());
+        let settings = self.node.settings_or_initial(common.settings.clone());
         let listed = |(node, addresses)| {
             let store = settings
                 .registration(to_node_id(node))
@@ -135,7 +135,7 @@ impl ClusterAdmin {
 
     /// Returns whether no change is in progress, and no learner is waiting for its promotion.
     fn is_membership_settled(&self, common: &Common) -> bool {
-        let settings = self.gate.membership_settings(common.settings.clone());
+        let settings = self.node.settings_or_initial(common.settings.clone());
         let has_final_role = |node: &Id| {
             matches!(member_state(&settings, *node), MemberState::Voter | MemberState::Learner(Promotion::Never))
         };

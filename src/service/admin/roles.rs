@@ -3,12 +3,11 @@
 
 use super::users::UserAdmin;
 use crate::service::auth::issue_login_token;
-use crate::service::level::require_request_limits;
 use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
 use crate::service::request::{Context, Error, WithRevision};
 use futures_util::future::OptionFuture;
 use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT_NAME, Request, Required, Revision, RoleChange, Users};
-use paxos_runtime::machine::users::{hash, random_hex};
+use paxos_runtime::machine::tokens::{hash, random_hex};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::options::PasswordLogin;
 
@@ -45,7 +44,6 @@ impl UserAdmin {
     pub(crate) async fn change_roles(&self, context: &Context<'_>, change: RoleChange) -> Result<Revision, Error> {
         self.check_administrator(context).await?;
         let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
-        require_request_limits(&state.machine, "roles and passwords")?;
         let root_has_password = state.machine.users().roles().holder(ROOT_NAME).is_some_and(|it| it.password.is_some());
         let root_needs_certificate = change == RoleChange::Enforce(true) && !root_has_password;
         drop(state);
@@ -58,7 +56,7 @@ impl UserAdmin {
         let is_open = deployment.serving.is_auth_open;
         let takes_certificates = deployment.takes_certificates || is_open;
         let request = Request::Roles { change, takes_certificates, is_open, secret: random_hex().into() };
-        let returned = audited.finish_with_result(self.gate.submit(context, request, None).await)?;
+        let returned = audited.finish_with_result(self.store.submit(context, request, None).await)?;
         if root_needs_certificate && !deployment.takes_certificates {
             tracing::warn!(
                 "authentication is enabled, root has no password, and this member does not accept client \
@@ -82,7 +80,7 @@ impl UserAdmin {
         context: &Context<'_>,
         inspect: impl FnOnce(&Users, &Caller) -> Result<T, mvcc::Error>,
     ) -> Result<(Revision, T), Error> {
-        self.gate.authorize(context, &Required::User, Consistency::Linearizable).await?;
+        self.auth.authorize(context, &Required::User, Consistency::Linearizable).await?;
         let store =
             &self.auth.read_state_if_authorized(context, &Required::User, Consistency::Linearizable).await?.machine;
         Ok((

@@ -70,7 +70,7 @@ pub(crate) async fn restore_bootstrap_snapshot(cluster: Arc<ClusterAdmin>, backu
     let Some(BootstrapSnapshot { file, leftovers }) = &node.deployment.serving.seed else { return };
     let mut status = node.status().clone();
     while !applied_state_with_timeout(node).await.is_some_and(|state| state.machine.has_finished_initial_load()) {
-        if status.borrow().role != "leader" || node.request_limits().is_none() {
+        if status.borrow().role != "leader" || !node.has_passed_gate() {
             if status.changed().await.is_err() {
                 return;
             }
@@ -167,8 +167,7 @@ async fn restore_snapshot(
         result => result.as_ref().map(drop).map_err(ToString::to_string),
     };
     backups.begin_restore(&context(), preamble.revision).await.map_err(|error| error.to_string())?;
-    let bytes_max =
-        node.request_limits().map_or(RESTORE_REQUEST_BYTES_MAX, |limits| limits.bytes.min(RESTORE_REQUEST_BYTES_MAX));
+    let bytes_max = node.request_limits().bytes.min(RESTORE_REQUEST_BYTES_MAX);
     for leases in leases.chunks(LEASE_BATCH_MAX) {
         write(Restore::Leases(leases.to_vec())).await?;
     }

@@ -7,11 +7,12 @@
 //! cluster's settings.
 
 use super::cluster::ClusterAdmin;
-use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, cast_operation_command_type};
+use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
 use crate::service::request::{Context, Error, UnavailableReason};
 use paxos_model::mvcc::{Command, Maintenance, MemberLabel, MemberLabelKind};
 use paxos_model::replica::message::{Act, Done};
 use paxos_model::replica::settings::Settings;
+use paxos_runtime::cluster::desired::cast_operation_command_type;
 use paxos_runtime::cluster::desired::{Desired, Step, voters_after_operation};
 use paxos_runtime::host;
 use paxos_runtime::node::Common;
@@ -147,7 +148,7 @@ impl MembershipChangeProgress {
     async fn store_peer_urls(&mut self, member: Id) {
         let local_node = &self.cluster.node;
         let node = usize::from(member) as u64;
-        let Some(urls) = self.peer_urls.take().filter(|_| local_node.request_limits().is_some()) else { return };
+        let Some(urls) = self.peer_urls.take() else { return };
         let label = Maintenance::Label(vec![MemberLabel { node, kind: MemberLabelKind::PeerUrls, text: urls.into() }]);
         // If the write fails, only log a warning: returning an error would wrongly tell the caller
         // that the membership change has failed. Without the stored URLs, the member list shows

@@ -3,11 +3,11 @@
 //! Each change is a request to the state machine, and applies to every later request in the log.
 
 use crate::service::auth::{AuditLog, Authorizer, PasswordHasher};
-use crate::service::level::FeatureLevelRouter;
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::{Context, Error, RejectionReason, UserChangeOutcome, UserChangeResult};
+use crate::service::store::Store;
 use paxos_model::mvcc::{Account, Permission, Required, TokenChange, UserChange, Users};
-use paxos_runtime::machine::users::{check_user_name, hash, new_token};
+use paxos_runtime::machine::tokens::{check_user_name, hash, new_token};
 use paxos_runtime::node::Consistency;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -72,33 +72,25 @@ pub(crate) struct UserAdmin {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
     pub(super) passwords: PasswordHasher,
-    pub(super) gate: Arc<FeatureLevelRouter>,
+    pub(super) store: Arc<Store>,
     pub(super) audit: Arc<AuditLog>,
 }
 
 impl UserAdmin {
-    pub(crate) fn new(
-        node: Arc<Node>,
-        auth: Arc<Authorizer>,
-        gate: Arc<FeatureLevelRouter>,
-        audit: Arc<AuditLog>,
-    ) -> UserAdmin {
-        UserAdmin { passwords: PasswordHasher::new(node.deployment.serving.bcrypt_cost), node, auth, gate, audit }
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, store: Arc<Store>, audit: Arc<AuditLog>) -> UserAdmin {
+        UserAdmin { passwords: PasswordHasher::new(node.deployment.serving.bcrypt_cost), node, auth, store, audit }
     }
 
     /// Returns all users, and whether their permissions are enforced.
     pub(crate) async fn users(&self, context: &Context<'_>) -> Result<Arc<Users>, Error> {
-        self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
+        self.auth.authorize(context, &Required::Admin, Consistency::Linearizable).await?;
         self.auth.authorize_by_quorum(context, &Required::Admin).await
     }
 
     /// Returns the users in this node's applied state, if the caller has the `required` permission
     /// there. Works even if there is no quorum, or the node's event loop hangs.
     pub(crate) async fn local_users(&self, context: &Context<'_>, required: &Required) -> Result<Arc<Users>, Error> {
-        self.gate.authorize(context, required, Consistency::Local).await?;
-        if !self.auth.is_enabled() {
-            return Ok(Arc::default());
-        }
+        self.auth.authorize(context, required, Consistency::Local).await?;
         let record = self.auth.published_permissions(context).await?;
         self.auth.authorize_with_permissions(context, required, &record)?;
         Ok(self.auth.user_table_from_record(&record))
@@ -155,7 +147,9 @@ impl UserAdmin {
             UserChange::Set { name, .. } | UserChange::Remove(name) => name.clone(),
             _ => Arc::default(),
         };
-        match self.gate.change_users(context, change).await {
+        let request =
+            paxos_model::mvcc::Request::Users { change, takes_certificates: self.node.deployment.takes_certificates };
+        match UserChangeResult::from_reply(self.store.submit(context, request, None).await) {
             unknown @ Ok(UserChangeResult { progress: UserChangeOutcome::Unknown(_), .. }) => unknown,
             Err(Error::Rejected(RejectionReason::NoSuchUser, _)) => audited
                 .finish_with_result(Err(RejectionReason::NoSuchUser.into_error(format!("there is no user {name:?}")))),
@@ -164,7 +158,7 @@ impl UserAdmin {
     }
 
     pub(crate) async fn check_administrator(&self, context: &Context<'_>) -> Result<(), Error> {
-        self.gate.authorize(context, &Required::Admin, Consistency::Linearizable).await
+        self.auth.authorize(context, &Required::Admin, Consistency::Linearizable).await
     }
 
     /// Logs a warning if permissions are not enforced. Call this if other hosts can reach the node:

@@ -18,7 +18,7 @@ use super::logins::{LoginTokenVerifier, is_login_token};
 use super::users_cache::UsersCache;
 use crate::service::node::{AppliedState, Node};
 use crate::service::request::{self, Context, Error, Identity, RejectionReason, UnavailableReason};
-use paxos_model::mvcc::{Caller, ClosedAccess, ClosedFacts, Required, Returned, Users};
+use paxos_model::mvcc::{Caller, ClosedAccess, ClosedFacts, Request, Required, Returned, Users};
 use paxos_runtime::machine::PermissionsRecord;
 use paxos_runtime::node::Consistency;
 use std::sync::Arc;
@@ -34,8 +34,7 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(250);
 /// Checks a caller's permissions against the users in an applied state.
 pub(crate) struct Authorizer {
     node: Arc<Node>,
-    /// The cache of the parsed user table. `None` if this service does not check permissions.
-    cache: Option<UsersCache>,
+    cache: UsersCache,
     logins: LoginTokenVerifier,
     /// Whether the node has started with a token of `node token`, which will enforce permissions,
     /// and has not committed it yet.
@@ -45,8 +44,7 @@ pub(crate) struct Authorizer {
 impl Authorizer {
     pub(crate) fn new(node: Arc<Node>) -> Authorizer {
         let logins = LoginTokenVerifier::new(&node.deployment.serving);
-        let cache = node.deployment.authorizes.then(UsersCache::default);
-        Authorizer { cache, node, logins, has_pending_token: AtomicBool::new(false) }
+        Authorizer { cache: UsersCache::default(), node, logins, has_pending_token: AtomicBool::new(false) }
     }
 
     pub(crate) fn set_has_pending_token(&self, is_pending: bool) {
@@ -138,20 +136,15 @@ impl Authorizer {
         }
     }
 
-    /// Returns whether this service checks permissions at all.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.cache.is_some()
-    }
-
     /// Returns the user table that is serialized in `record`, or a newer table if this node has
     /// already seen one.
     pub(crate) fn newest_user_table(&self, record: &PermissionsRecord) -> Arc<Users> {
-        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.newest_user_table(record))
+        self.cache.newest_user_table(record)
     }
 
     /// Authenticates the caller against the newest user table that this node has, and runs `check`
     /// on the caller's identity.
-    pub(crate) fn check_caller<E: From<Error>>(
+    fn check_caller<E: From<Error>>(
         &self,
         context: &Context<'_>,
         record: &PermissionsRecord,
@@ -160,9 +153,82 @@ impl Authorizer {
         self.check_against(context, &self.newest_user_table(record), check)
     }
 
+    /// Refuses the caller unless `check` accepts its identity. `check` may be called twice, and
+    /// is skipped while permissions are not enforced.
+    pub(crate) async fn authorize_with_check<E: From<Error>>(
+        &self,
+        context: &Context<'_>,
+        consistency: Consistency,
+        check: impl Fn(&Identity) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let record = self.published_permissions(context).await?;
+        self.check_caller_or_catch_up(context, &record, consistency, check).await
+    }
+
+    /// Refuses the caller if it lacks the `required` permission, or uses another user's session.
+    pub(crate) async fn authorize(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+        consistency: Consistency,
+    ) -> Result<(), Error> {
+        let check = |identity: &Identity| {
+            identity.check_permission(required).and_then(|()| context.check_session_owner(identity))
+        };
+        self.authorize_with_check(context, consistency, check).await
+    }
+
+    /// Checks the caller's permissions early, for a request that the state machine will authorize
+    /// again when it executes the request. Permissions for leases are checked only partly here,
+    /// because they depend on the keys that are attached to the lease.
+    pub(crate) async fn check_permissions_early(
+        &self,
+        context: &Context<'_>,
+        consistency: Consistency,
+        required: impl Fn() -> Vec<Required>,
+    ) -> Result<(), Error> {
+        let check = |identity: &Identity| {
+            required().iter().try_for_each(|required| match required {
+                Required::Lease(_) => identity.check_permission(&Required::WriteAny),
+                Required::ReadLease(_) => Ok(()),
+                _ => identity.check_permission(required),
+            })?;
+            context.check_session_owner(identity)
+        };
+        self.authorize_with_check(context, consistency, check).await
+    }
+
+    /// Refuses a request that revokes a lease, or attaches a key to it, if the caller may not use
+    /// that lease.
+    ///
+    /// The state machine would refuse it, too. But until then it would keep the voters from
+    /// renewing the lease in memory, so any user could end another's session while the disks stall.
+    pub(crate) async fn check_lease_permissions_early(
+        &self,
+        context: &Context<'_>,
+        request: &Request,
+    ) -> Result<(), Error> {
+        if request.is_renewal() {
+            return Ok(());
+        }
+        if !self.newest_user_table(&self.published_permissions(context).await?).are_enforced() {
+            return Ok(());
+        }
+        let mut leases = request.required();
+        leases.retain(|required| matches!(required, Required::Lease(_)));
+        let caller = context.caller.to_store_caller();
+        let check = |state: AppliedState| leases.iter().try_for_each(|lease| state.machine.authorize(&caller, lease));
+        // The futures are boxed, so that they do not enlarge that of every write.
+        if leases.is_empty() || check(Box::pin(self.node.applied_state(context.latest_deadline(), 0)).await?).is_ok() {
+            return Ok(());
+        }
+        // This node may be behind.
+        Ok(check(Box::pin(self.node.state_at_consistency(context, Consistency::Linearizable)).await?)?)
+    }
+
     /// Like [`Authorizer::check_caller`], but catches up with the log and checks again before it
     /// refuses the caller.
-    pub(crate) async fn check_caller_or_catch_up<E: From<Error>>(
+    async fn check_caller_or_catch_up<E: From<Error>>(
         &self,
         context: &Context<'_>,
         record: &PermissionsRecord,
@@ -229,9 +295,8 @@ impl Authorizer {
         context: &Context<'_>,
         required: &Required,
     ) -> Result<Arc<Users>, Error> {
-        let Some(cache) = &self.cache else { return Ok(Arc::default()) };
         let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
-        let users = cache.newest_user_table(&state.machine.permissions());
+        let users = self.cache.newest_user_table(&state.machine.permissions());
         self.check_against(context, &users, |identity| {
             identity.check_permission(required).and_then(|()| context.check_session_owner(identity))
         })?;
@@ -247,7 +312,7 @@ impl Authorizer {
     /// Returns the user table that is serialized in `record`, even if this node has seen a newer
     /// table.
     pub(crate) fn user_table_from_record(&self, record: &PermissionsRecord) -> Arc<Users> {
-        self.cache.as_ref().map_or_else(Arc::default, |cache| cache.users_in_record(record))
+        self.cache.users_in_record(record)
     }
 
     /// Refuses the caller unless `record` grants it the `required` permission.
@@ -257,8 +322,7 @@ impl Authorizer {
         required: &Required,
         record: &PermissionsRecord,
     ) -> Result<(), Error> {
-        let Some(cache) = &self.cache else { return Ok(()) };
-        self.check_against(context, &cache.users_in_record(record), |identity| identity.check_permission(required))
+        self.check_against(context, &self.cache.users_in_record(record), |identity| identity.check_permission(required))
     }
 
     /// Calls `read`, which inspects the node's published state, and returns the result if the
@@ -270,9 +334,6 @@ impl Authorizer {
         required: &Required,
         read: impl Fn() -> T,
     ) -> Result<T, Error> {
-        if !self.is_enabled() {
-            return Ok(read());
-        }
         loop {
             let record = self.published_permissions(context).await?;
             let result = read();
@@ -289,6 +350,19 @@ impl Authorizer {
     pub(crate) async fn authorize_cached_reply(&self, context: &Context<'_>, reply: &Returned) -> Result<(), Error> {
         let state = self.node.state_at_consistency(context, Consistency::Linearizable).await;
         Ok(state.map_err(Error::into_unknown_outcome)?.machine.may_show(&context.caller.to_store_caller(), reply)?)
+    }
+
+    /// Like [`Authorizer::read_state_if_authorized`], for a request about the node itself. With
+    /// local consistency, it is also answered while the cluster is not yet formed or raised.
+    pub(crate) async fn read_node_state_if_authorized(
+        &self,
+        context: &Context<'_>,
+        required: &Required,
+        consistency: Consistency,
+    ) -> Result<AppliedState, Error> {
+        let state = self.node.state_at_any_level(context, consistency).await?;
+        self.authorize_with_permissions(context, required, &state.machine.permissions())?;
+        Ok(state)
     }
 
     /// Runs a read barrier, and returns the applied state if the caller has the `required`

@@ -22,7 +22,7 @@ use paxos_model::mvcc::{
 };
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::Act;
-use paxos_runtime::machine::users::{hash, owner_tag};
+use paxos_runtime::machine::tokens::{hash, owner_tag};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::options::{PasswordLogin, ServingOptions};
 use std::collections::BTreeMap;

@@ -6,7 +6,7 @@
 use crate::service::request::{Context, Error, UnavailableReason};
 use paxos_model::mvcc::PasswordHash;
 use paxos_runtime::host;
-use paxos_runtime::machine::users::hash;
+use paxos_runtime::machine::tokens::hash;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

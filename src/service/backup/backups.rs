@@ -5,10 +5,9 @@ use super::etcd_snapshot::EtcdSnapshotExport;
 use super::format::{CHUNK_BYTES, Parts, check_store_fits_format_1};
 use super::local::LocalBackups;
 use crate::service::auth::{AuditLog, Authorizer};
-use crate::service::level::{FeatureLevelRouter, cluster_id_in, fits_backup_format_1, require_store_with_revisions};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, RejectionReason, UnavailableReason};
-use crate::service::store::{Store, supported_store_settings};
+use crate::service::store::{Store, store_settings};
 use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
 use paxos_model::replica::executor::Executor;
 use paxos_runtime::host;
@@ -47,7 +46,7 @@ pub(crate) struct BackupSource {
 
 /// A backup that is being streamed. Yields the chunks of its file.
 pub(crate) struct Backup {
-    /// The ID of the cluster. A cluster at feature level 0 has none.
+    /// The ID of the cluster.
     pub(crate) cluster_id: Option<u64>,
     parts: Parts,
     stop: watch::Receiver<bool>,
@@ -82,7 +81,6 @@ impl Write for ChannelWriter {
 pub(crate) struct BackupService {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<FeatureLevelRouter>,
     pub(super) audit: Arc<AuditLog>,
     pub(super) store: Arc<Store>,
     /// Limits the number of concurrent backups to [`CONCURRENT_BACKUPS_MAX`]. Each backup holds one
@@ -102,13 +100,12 @@ impl BackupService {
     pub(crate) fn new(
         node: Arc<Node>,
         auth: Arc<Authorizer>,
-        gate: Arc<FeatureLevelRouter>,
         audit: Arc<AuditLog>,
         store: Arc<Store>,
     ) -> BackupService {
         let permits = Arc::new(Semaphore::new(CONCURRENT_BACKUPS_MAX));
-        let local = LocalBackups::new(node.clone(), gate.clone());
-        BackupService { node, auth, gate, audit, store, permits, local }
+        let local = LocalBackups::new(node.clone());
+        BackupService { node, auth, audit, store, permits, local }
     }
 
     /// Returns whether the maximum number of backups is in progress.
@@ -129,23 +126,22 @@ impl BackupService {
     /// bytes and a channel of chunks, which ends early if the node stops. The snapshot contains
     /// password hashes, so the caller must be allowed to set passwords.
     ///
-    /// Without a quorum, the snapshot has this node's local state. Runbooks rely on that to rebuild
-    /// a lost cluster.
+    /// If the node is configured for it, the snapshot has this node's local state when no quorum
+    /// answers. Runbooks for etcd rely on that to rebuild a lost cluster.
     pub(crate) async fn stream_etcd_snapshot(&self, context: &Context<'_>) -> Result<EtcdSnapshotStream, Error> {
-        let consistency = self.node.strongest_available_consistency(context).await;
-        self.gate.authorize(context, &Required::Admin, consistency).await?;
+        let consistency = match self.node.deployment.serving.snapshots_without_quorum {
+            true => self.node.strongest_available_consistency(context).await,
+            false => Consistency::Linearizable,
+        };
+        self.auth.authorize(context, &Required::Admin, consistency).await?;
         let permit = self.acquire_permit()?;
-        // This read fails, even with local consistency, if the node has had no quorum since it
-        // started. Such a node may lack writes that it had served before the restart.
-        let state = self.auth.read_state_if_authorized(context, &Required::Admin, consistency).await?;
-        // A member without data does not know the cluster's feature level. So refuse here:
-        // otherwise the feature level check below would fail, and wrongly tell the operator to
-        // upgrade the cluster.
-        if consistency == Consistency::Local && node_has_no_data(&state) {
+        if consistency == Consistency::Local && !self.node.has_passed_gate() {
             let why = "this member has no data and no quorum: take the snapshot from another member";
             return Err(RejectionReason::LevelTooLow.into_error(why));
         }
-        require_store_with_revisions(&state.machine)?;
+        // This read fails, even with local consistency, if the node has had no quorum since it
+        // started. Such a node may lack writes that it had served before the restart.
+        let state = self.auth.read_state_if_authorized(context, &Required::Admin, consistency).await?;
         state.machine.check_no_unfinished_restore()?;
         let is_open = self.node.deployment.serving.is_auth_open;
         state.machine.users().authorize_reading_password_hashes(&context.caller.to_store_caller(), is_open)?;
@@ -193,14 +189,16 @@ impl BackupService {
         let consistency = if source.is_local { Consistency::Local } else { Consistency::Linearizable };
         let waited =
             if source.is_local { self.local.wait_until_backup_allowed(context.deadline).await } else { Ok(()) };
-        self.gate.authorize(context, &required, consistency).await?;
+        self.auth.authorize(context, &required, consistency).await?;
         waited?;
         let permit = self.acquire_permit()?;
         // A local backup must work without a quorum, so it skips the read barrier, which waits
         // until this node's state is recent enough. After a restart, that barrier needs a quorum
         // even with local consistency.
-        let slot = if source.is_local { 0 } else { self.node.run_read_barrier(context.deadline, consistency).await? };
-        let state = self.node.applied_state(context.deadline, slot).await?;
+        let state = match source.is_local {
+            true => self.node.applied_state(context.deadline, 0).await?,
+            false => self.node.state_at_consistency(context, consistency).await?,
+        };
         self.auth.authorize_with_permissions(context, &required, &state.machine.permissions())?;
         if source.is_local && node_has_no_data(&state) {
             return Err(
@@ -218,10 +216,12 @@ impl BackupService {
         let stop = self.node.stop.clone();
         let slot = state.applied;
         let is_guarded = self.node.deployment.is_guarded();
+        let file = self.node.deployment.file.clone();
         // Use a blocking thread, because starting a backup can be slow: format 1 first scans every
         // key, and format 2 first scans every lease.
         let begun = host::spawn_blocking(move || {
-            let cluster_id = cluster_id_in(&state);
+            let state = Executor::clone(&state).raised_to_lowest_level(&file);
+            let cluster_id = state.settings.as_ref().map(|settings| settings.cluster_id).filter(|id| *id != 0);
             let parts = start_backup_of_state(format, &cluster, &state, Some(&caller), is_guarded)?;
             Ok(Backup { cluster_id, parts, stop, _permit: permit })
         });
@@ -244,7 +244,7 @@ impl BackupService {
 /// Returns whether the node has no data. It is not enough to check that no log slot was applied,
 /// because imported data exists before the first slot.
 fn node_has_no_data(state: &Executor<Mvcc>) -> bool {
-    state.applied == 0 && fits_backup_format_1(&state.machine)
+    state.applied == 0 && state.settings.is_none()
 }
 
 /// Starts a backup of `state`. `caller` is `None` if the backup is read directly from a data
@@ -258,17 +258,13 @@ pub(super) fn start_backup_of_state(
     is_guarded: bool,
 ) -> Result<Parts, Error> {
     let store = state.machine.clone();
-    let (version, record) = store.permissions();
-    let has_users = mvcc::Users::parse(version, &record).are_enforced();
+    let has_users = store.users().are_enforced();
     match format {
         BackupFormat::Keys => {
-            if !fits_backup_format_1(&store) {
-                check_store_fits_format_1(&store).map_err(Error::invalid_argument)?;
-            }
-            Ok(Parts::start_format_1(cluster, state.applied, store, is_guarded || has_users))
+            check_store_fits_format_1(&store).map_err(Error::invalid_argument)?;
+            Ok(Parts::start_format_1(cluster, state.applied, store, is_guarded))
         }
         BackupFormat::Full => {
-            require_store_with_revisions(&store)?;
             let settings = runtime_changeable_settings(state);
             Ok(Parts::start_format_2(cluster, state.applied, store, settings, caller, is_guarded && !has_users))
         }
@@ -278,6 +274,6 @@ pub(super) fn start_backup_of_state(
 /// Returns the settings that `PUT /config` can change.
 fn runtime_changeable_settings(state: &Executor<Mvcc>) -> BTreeMap<String, u64> {
     let in_log = state.settings.iter().flat_map(|settings| cluster_settings::fields(settings));
-    let of_store = supported_store_settings(&state.machine).into_iter().map(|(name, value)| (name.to_owned(), value));
+    let of_store = store_settings(&state.machine).into_iter().map(|(name, value)| (name.to_owned(), value));
     in_log.filter_map(|(name, value)| Some((name, value.as_u64()?))).chain(of_store).collect()
 }

@@ -15,7 +15,7 @@ use paxos_runtime::storage::{OpenError, is_in_use, lock_for_reading};
 use std::io::{self, BufRead, Read};
 use std::path::Path;
 
-/// Creates a backup from the data directory `data`, in the newest format that its store supports.
+/// Creates a backup from the data directory `data`.
 /// The backup includes the log entries that the node has accepted but does not know to be decided.
 /// `was_guarded` says that the node refused strangers even without users when it last ran.
 pub fn backup_from_data_directory(data: &Path, was_guarded: bool) -> Result<DirectoryBackup, String> {

@@ -2,7 +2,6 @@
 //! it may lack recent writes. This module collects the inputs of the decision, and
 //! [`paxos_model::mvcc::local_backup`] has the rules.
 
-use crate::service::level::FeatureLevelRouter;
 use crate::service::node::Node;
 use crate::service::request::{Error, UnavailableReason};
 use paxos_model::mvcc::local_backup::{LocalBackupConditions, LocalBackupDecision};
@@ -19,13 +18,12 @@ const BACKUP_CONDITIONS_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Delays or refuses requests for a backup of this node's local state.
 pub(crate) struct LocalBackups {
     node: Arc<Node>,
-    gate: Arc<FeatureLevelRouter>,
     started: Instant,
 }
 
 impl LocalBackups {
-    pub(super) fn new(node: Arc<Node>, gate: Arc<FeatureLevelRouter>) -> LocalBackups {
-        LocalBackups { node, gate, started: Instant::now() }
+    pub(super) fn new(node: Arc<Node>) -> LocalBackups {
+        LocalBackups { node, started: Instant::now() }
     }
 
     /// Waits until this node may serve a local backup. Fails if `deadline` passes first. A short
@@ -84,7 +82,7 @@ impl LocalBackups {
         let connected = node.deployment.versions.levels().into_keys().chain([node.about.node]);
         let connected = connected.map(|number| Id::from(number as usize)).collect();
         let settings = node.cluster_settings().borrow().settings.clone();
-        let reaches_quorum = self.gate.membership_settings(settings).latest().is_quorum(&connected);
+        let reaches_quorum = self.node.settings_or_initial(settings).latest().is_quorum(&connected);
         LocalBackupConditions {
             is_excluded,
             has_caught_up,

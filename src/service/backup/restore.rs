@@ -5,7 +5,6 @@ use super::backups::BackupService;
 use super::format::format2::BackupPreamble;
 use super::revision_jump;
 use crate::service::auth::AuditRecord;
-use crate::service::level::{require_request_limits, require_store_with_revisions};
 use crate::service::request::{Context, Error, RejectionReason};
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::RESTORE_BATCH_MAX;
@@ -52,7 +51,6 @@ impl BackupService {
             .auth
             .read_state_if_authorized(context, &Required::Read(KeyRange::all()), Consistency::Linearizable)
             .await?;
-        require_store_with_revisions(&state.machine)?;
         Ok(state.machine.is_restoring())
     }
 
@@ -97,7 +95,6 @@ impl BackupService {
             &Required::Read(KeyRange::all()),
             &state.machine.permissions(),
         )?;
-        require_store_with_revisions(&state.machine)?;
         let count = records.len();
         if let Some(present) = first_conflicting_record(&state.machine, &records) {
             let audited = self.audit.begin_record(context.caller, AUDIT_ACTION, format!("{count} keys"));
@@ -115,8 +112,7 @@ impl BackupService {
         entries: &[Entry],
     ) -> Result<RestoreBatchResult, Error> {
         let required = permissions_required_for_restore(entries.iter().map(|entry| entry.key.clone()).collect());
-        self.gate.check_permissions_early(context, Consistency::Linearizable, || required.clone()).await?;
-        self.gate.check_restore_entry_count(context, entries.len()).await?;
+        self.auth.check_permissions_early(context, Consistency::Linearizable, || required.clone()).await?;
         if entries.len() > RESTORE_BATCH_MAX {
             return Err(Error::too_many_entries(RESTORE_BATCH_MAX));
         }
@@ -164,10 +160,6 @@ impl BackupService {
         // Read the existing users first, because the caller may lose access once the backup's users
         // are restored.
         let users = self.auth.authorize_by_quorum(context, &Required::Write(KeyRange::all())).await?;
-        if roles != Roles::default() {
-            let state = self.node.state_at_consistency(context, Consistency::Linearizable).await?;
-            require_request_limits(&state.machine, "roles and passwords")?;
-        }
         let differs = |new: &&Account| users.all().iter().any(|old| old.name == new.name && old.account != **new);
         let kept = accounts.iter().filter(differs).map(|account| account.name.clone()).collect();
         let describe = |it: &Account| {

@@ -2,10 +2,10 @@
 
 use super::backups::{BackupFormat, start_backup_of_state};
 use super::format::Parts;
-use crate::service::level::{cluster_id_in, fits_backup_format_1};
 use paxos_model::identity::History;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Options, Replica};
 use paxos_runtime::StoredOf;
 use serde::{Deserialize, Serialize};
@@ -23,7 +23,7 @@ pub struct DirectoryBackup {
 /// Describes the state from which a [`DirectoryBackup`] was taken.
 #[derive(Serialize, Deserialize)]
 pub struct BackupOrigin {
-    /// The ID of the cluster. A cluster at feature level 0 has none.
+    /// The ID of the cluster. The first release's clusters have none.
     pub cluster_id: Option<u64>,
     /// The number of included log entries that the node does not know to be decided.
     pub undecided_entries: usize,
@@ -44,8 +44,11 @@ pub(super) fn start_backup_with_votes(
     let undecided_entries = stored.accepted.len();
     let replica = Replica::new(Configuration::of_voters(0), Options::default());
     let state = replica.state_with_votes_applied((node as usize).into(), stored);
+    // The members are no part of a backup.
+    let state = state.raised_to_lowest_level(&Settings::of_file(&Configuration::of_voters(1), &Options::default()));
     state.machine.check_no_unfinished_restore().map_err(|error| error.to_string())?;
-    let format = if fits_backup_format_1(&state.machine) { BackupFormat::Keys } else { BackupFormat::Full };
-    let parts = start_backup_of_state(format, cluster, &state, None, is_guarded).map_err(|error| error.to_string())?;
-    Ok((BackupOrigin { cluster_id: cluster_id_in(&state), undecided_entries }, parts))
+    let parts = start_backup_of_state(BackupFormat::Full, cluster, &state, None, is_guarded)
+        .map_err(|error| error.to_string())?;
+    let cluster_id = state.settings.as_ref().map(|settings| settings.cluster_id).filter(|id| *id != 0);
+    Ok((BackupOrigin { cluster_id, undecided_entries }, parts))
 }

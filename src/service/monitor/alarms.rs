@@ -27,7 +27,7 @@ impl Monitor {
         let state = if self.node.deployment.allows_anonymous_metrics && context.caller.has_certificate() {
             self.node.applied_state(context.deadline, 0).await?
         } else {
-            self.gate.authorize(context, &Required::User, Consistency::Local).await?;
+            self.auth.authorize(context, &Required::User, Consistency::Local).await?;
             self.auth.read_state_if_authorized(context, &Required::User, Consistency::Local).await?
         };
         Ok((state.machine.revision(), state.machine.alarms().to_vec()))

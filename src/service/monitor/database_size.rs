@@ -5,7 +5,6 @@
 //! frees their pages only at its next snapshot. The size is therefore derived from the applied
 //! state, in the units in which `--quota-backend-bytes` counts.
 
-use crate::service::node::Node;
 use paxos_model::mvcc::{Mvcc, Revision};
 use paxos_runtime::host;
 use std::sync::Arc;
@@ -28,12 +27,9 @@ struct SizeAtCompactRevision {
 }
 
 impl RecordSizeCache {
-    /// Returns the size of the keys and the readable history, in bytes. Returns `None` unless
-    /// `node` is configured to behave like etcd.
-    pub(super) async fn measure_keys_and_history_bytes(&self, node: &Node, store: &Mvcc) -> Option<u64> {
-        if !node.deployment.serving.is_like_etcd {
-            return None;
-        }
+    /// Returns the size of the keys and the readable history, in bytes. Returns `None` if the
+    /// node stops.
+    pub(super) async fn measure_keys_and_history_bytes(&self, store: &Mvcc) -> Option<u64> {
         let mut cached = self.0.clone().lock_owned().await;
         if cached.revision != store.compacted() {
             let store = store.clone();

@@ -9,7 +9,6 @@
 
 use super::data_limit::predicted_data_limit;
 use crate::service::auth::Authorizer;
-use crate::service::level::FeatureLevelRouter;
 use crate::service::node::{AppliedState, Node};
 use paxos_model::mvcc::Users;
 use paxos_model::mvcc::limits::{LEASES_MAX, USERS_BYTES_MAX, USERS_MAX};
@@ -51,13 +50,12 @@ impl StoreLimits {
 pub(crate) struct SharedLimits {
     node: Arc<Node>,
     auth: Arc<Authorizer>,
-    gate: Arc<FeatureLevelRouter>,
     measure_api_limits: OnceLock<Box<dyn Fn() -> ApiLimits + Send + Sync>>,
 }
 
 impl SharedLimits {
-    pub(super) fn new(node: Arc<Node>, auth: Arc<Authorizer>, gate: Arc<FeatureLevelRouter>) -> SharedLimits {
-        SharedLimits { node, auth, gate, measure_api_limits: OnceLock::new() }
+    pub(super) fn new(node: Arc<Node>, auth: Arc<Authorizer>) -> SharedLimits {
+        SharedLimits { node, auth, measure_api_limits: OnceLock::new() }
     }
 
     /// Adds the API's limits to all later measurements. Only the first call has an effect.
@@ -70,7 +68,7 @@ impl SharedLimits {
     pub(super) fn measure(&self, store: Option<StoreLimits>) -> Vec<(&'static str, LimitUse)> {
         let status = self.node.status().borrow().clone();
         let settings = self.node.cluster_settings().borrow().settings.clone();
-        let settings = self.gate.membership_settings(settings);
+        let settings = self.node.settings_or_initial(settings);
         let key_bytes = store.map(|store| store.key_bytes);
         let mut limits = shared_limits::measure(&status, Some(&settings), self.node.health_samples(), key_bytes);
         if let Some(store) = store {

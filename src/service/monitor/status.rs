@@ -7,8 +7,7 @@ use super::diagnosis::status::{MemoryUsage, ReportedHealth};
 use super::sampler::HealthSampler;
 use super::shared_limits::{SharedLimits, StoreLimits};
 use crate::service::auth::Authorizer;
-use crate::service::level::FeatureLevelRouter;
-use crate::service::node::{About, Node};
+use crate::service::node::{About, AppliedState, Node};
 use crate::service::request::{Context, Error, UnavailableReason};
 use crate::service::store::Store;
 use crate::service::watch::Watches;
@@ -37,7 +36,7 @@ const DISK_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// With the grace period that the node adds to each deadline, the total wait is at most one second.
 const APPLIED_STATE_TIMEOUT: Duration = Duration::from_millis(750);
 
-/// Statistics of a store that has revisions, which requires feature level 2.
+/// Statistics of the store.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct StoreStats {
     pub(crate) current_revision: Revision,
@@ -95,7 +94,7 @@ pub(crate) struct NodeStatus {
     pub(crate) memory: MemoryUsage,
     /// Whether clients can authenticate as users with certificates.
     pub(crate) takes_certificates: bool,
-    /// The store's statistics. `None` below feature level 2, or if the node's event loop did not
+    /// The store's statistics. `None` until the node serves, or if the node's event loop did not
     /// respond in time.
     pub(crate) revisions: Option<StoreStats>,
     /// Whether the node's event loop failed to provide the applied state within
@@ -112,7 +111,7 @@ pub(crate) struct EtcdMetrics {
     pub(crate) database_bytes: u64,
     /// The database size at which new values are refused.
     pub(crate) quota_bytes: u64,
-    /// The number of keys. `None` if the store has no revisions, or if the node loop did not
+    /// The number of keys. `None` until the node serves, or if the node loop did not
     /// respond in time.
     pub(crate) keys: Option<u64>,
     /// The number of operations of each kind.
@@ -129,7 +128,6 @@ pub(super) struct CachedDiagnosis {
 pub(crate) struct Monitor {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<FeatureLevelRouter>,
     pub(super) store: Arc<Store>,
     watches: Watches,
     metrics: PrometheusHandle,
@@ -152,7 +150,6 @@ impl Monitor {
     pub(crate) fn new(
         node: Arc<Node>,
         auth: Arc<Authorizer>,
-        gate: Arc<FeatureLevelRouter>,
         store: Arc<Store>,
         watches: Watches,
         metrics: PrometheusHandle,
@@ -160,10 +157,9 @@ impl Monitor {
         let sampler = HealthSampler::new(node.clone(), auth.clone());
         Monitor {
             record_size_cache: RecordSizeCache::default(),
-            shared_limits: SharedLimits::new(node.clone(), auth.clone(), gate.clone()),
+            shared_limits: SharedLimits::new(node.clone(), auth.clone()),
             node,
             auth,
-            gate,
             store,
             watches,
             metrics,
@@ -183,9 +179,9 @@ impl Monitor {
     /// is not ready.
     pub(crate) async fn check_readiness(&self, context: &Context<'_>) -> Result<(), Error> {
         if context.caller.has_token() {
-            self.gate.authorize(context, &Required::User, Consistency::Local).await?;
+            self.auth.authorize(context, &Required::User, Consistency::Local).await?;
             let readiness = self.evaluate_readiness(context).await;
-            self.gate.authorize(context, &Required::User, Consistency::Local).await?;
+            self.auth.authorize(context, &Required::User, Consistency::Local).await?;
             return readiness;
         }
         let Err(error) = self.evaluate_readiness(context).await else { return Ok(()) };
@@ -200,10 +196,16 @@ impl Monitor {
     }
 
     async fn evaluate_readiness(&self, context: &Context<'_>) -> Result<(), Error> {
-        let confirmed = self.node.run_read_barrier(context.deadline, Consistency::Linearizable).await;
+        let confirmed = async {
+            self.node.wait_at_gate(context.deadline).await?;
+            self.node.run_read_barrier(context.deadline, Consistency::Linearizable).await
+        };
+        let confirmed = confirmed.await;
         // Peers can repair a damaged data directory only after its disk ID is registered in the
         // log. Report "not ready" until then, so that a rolling restart waits for the registration.
-        if confirmed.is_ok() && timeout_at(context.deadline, self.gate.wait_for_disk_id_registration()).await.is_err() {
+        if confirmed.is_ok()
+            && timeout_at(context.deadline, self.node.health_samples().wait_for_disk_id_registration()).await.is_err()
+        {
             return Err(UnavailableReason::NotReady
                 .into_error("the node is registering its data directory's disk ID in the replicated log"));
         }
@@ -234,7 +236,7 @@ impl Monitor {
 
     pub(crate) async fn status(&self, context: &Context<'_>, with_health_samples: bool) -> Result<NodeStatus, Error> {
         // The disk may be slow, so the caller is authorized both before and after waiting for it.
-        self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
+        self.auth.authorize(context, &Required::Health, Consistency::Local).await?;
         self.auth
             .authorized_read(context, &Required::Health, self.collect_local_status(with_health_samples).await)
             .await
@@ -257,7 +259,7 @@ impl Monitor {
             let replica =
                 Status { requests: self.node.unanswered_request_count(), ..self.node.status().borrow().clone() };
             let settings = self.node.cluster_settings().borrow().settings.clone();
-            let settings = self.gate.membership_settings(settings);
+            let settings = self.node.settings_or_initial(settings);
             let members = self.node.members.of(Some(&settings));
             let votes = |node: &u64| settings.latest().is_voter((*node as usize).into());
             let others = &self.node.deployment.refused_stores.other_clusters;
@@ -268,7 +270,7 @@ impl Monitor {
                 voters: members.keys().copied().filter(votes).collect(),
                 members,
                 allowance_ms: self.node.timeouts().add_request_latency_ms(0),
-                highest_level: self.node.highest_supported_level(),
+                highest_level: mvcc::NEWEST_LEVEL,
                 cluster_id: self.cluster_id(),
                 health_samples: probed.map(|()| self.sampler.health_report(&measure_limits())),
                 refuses: self.node.deployment.refused_stores.refused_peers_with_advice(self.node.about.node),
@@ -303,12 +305,11 @@ impl Monitor {
         }
     }
 
-    /// Returns the store's statistics, or `None` below feature level 2, where the store has no
-    /// revisions.
+    /// Returns the store's statistics, or `None` until the node serves.
     pub(super) async fn store_stats(&self) -> Result<Option<StoreStats>, Error> {
-        let state = self.gate.state_with_revisions(Instant::now() + APPLIED_STATE_TIMEOUT).await?;
+        let state = self.state_if_serving().await?;
         let record_bytes = match &state {
-            Some(state) => self.record_size_cache.measure_keys_and_history_bytes(&self.node, &state.machine).await,
+            Some(state) => self.record_size_cache.measure_keys_and_history_bytes(&state.machine).await,
             None => None,
         };
         Ok(state.as_ref().map(|state| (state, &state.machine)).map(|(state, store)| StoreStats {
@@ -403,8 +404,14 @@ impl Monitor {
         Ok((self.metrics.render(), etcd_metrics))
     }
 
+    /// Returns the applied state, or `None` until this node has passed the gate.
+    async fn state_if_serving(&self) -> Result<Option<AppliedState>, Error> {
+        let state = || self.node.applied_state(Instant::now() + APPLIED_STATE_TIMEOUT, 0);
+        OptionFuture::from(self.node.has_passed_gate().then(state)).await.transpose()
+    }
+
     async fn count_keys(&self) -> Option<u64> {
-        let state = self.gate.state_with_revisions(Instant::now() + APPLIED_STATE_TIMEOUT).await.ok()??;
+        let state = self.state_if_serving().await.ok()??;
         let count = move || state.machine.count(&mvcc::KeyRange::all()) as u64;
         host::spawn_blocking(count).await.ok()
     }
@@ -449,12 +456,12 @@ impl Monitor {
     pub(crate) fn is_learner(&self) -> bool {
         let settings = self.node.cluster_settings().borrow().settings.clone();
         let own = stateright::actor::Id::from(self.node.about.node as usize);
-        self.gate.membership_settings(settings).latest().members.get(&own) == Some(&Role::Learner)
+        self.node.settings_or_initial(settings).latest().members.get(&own) == Some(&Role::Learner)
     }
 
-    /// Returns the cluster's ID, if this node knows it. See [`FeatureLevelRouter::cluster_id`].
+    /// Returns the cluster's ID, if this node knows it.
     pub(crate) fn cluster_id(&self) -> Option<u64> {
-        self.gate.cluster_id()
+        self.node.cluster_id()
     }
 
     /// Returns whether this node was removed from the cluster, or is fenced (barred from voting and
@@ -476,7 +483,7 @@ impl Monitor {
             .refused_stores
             .peers_refusing_this_node()
             .into_iter()
-            .filter(|peer| self.gate.was_peer_ever_started(*peer))
+            .filter(|peer| self.node.was_peer_ever_started(*peer))
             .collect()
     }
 }

@@ -50,8 +50,8 @@ impl Monitor {
         context: &Context<'_>,
         consistency: Consistency,
     ) -> Result<AppliedState, Error> {
-        self.gate.authorize(context, &Required::User, consistency).await?;
-        self.auth.read_state_if_authorized(context, &Required::User, consistency).await
+        self.auth.authorize(context, &Required::User, consistency).await?;
+        self.auth.read_node_state_if_authorized(context, &Required::User, consistency).await
     }
 
     /// Returns the revision that this node has applied.
@@ -60,14 +60,14 @@ impl Monitor {
     }
 
     pub(crate) async fn status_summary(&self, context: &Context<'_>) -> Result<NodeStatusSummary, Error> {
-        self.gate.authorize(context, &Required::User, Consistency::Local).await?;
+        self.auth.authorize(context, &Required::User, Consistency::Local).await?;
         let store_bytes = bytes_on_disk(&self.node.about.data).await.filter(|bytes| *bytes > 0);
         let store_bytes = store_bytes.unwrap_or_else(|| self.node.health_samples().disk_space().0.used.max(PAGE_BYTES));
         let quota_bytes = self.quota_bytes(self.store_stats().await.ok().flatten());
         let store = &self.state_for_authenticated_caller(context, Consistency::Local).await?.machine;
         let replica = self.node.status().borrow().clone();
         let database_bytes =
-            database_bytes(self.record_size_cache.measure_keys_and_history_bytes(&self.node, store).await, store_bytes);
+            database_bytes(self.record_size_cache.measure_keys_and_history_bytes(store).await, store_bytes);
         Ok(NodeStatusSummary { replica, revision: store.revision(), database_bytes, quota_bytes })
     }
 

@@ -9,7 +9,7 @@ use crate::service::request::{Context, Error};
 use paxos_model::mvcc::Required;
 use paxos_runtime::cluster::peer_client::{self, PeerClient};
 use paxos_runtime::host;
-use paxos_runtime::machine::users::peer_token;
+use paxos_runtime::machine::tokens::peer_token;
 use paxos_runtime::node::Consistency;
 use serde_json::Value;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ impl Monitor {
         context: &Context<'_>,
         encode_status: fn(NodeStatus) -> Value,
     ) -> Result<Arc<Diagnosis>, Error> {
-        self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
+        self.auth.authorize(context, &Required::Health, Consistency::Local).await?;
         let late = |_| Error::read_failed("timed out querying the other nodes for the cluster diagnosis");
         let mut latest =
             timeout_at(context.deadline, self.latest_diagnosis.clone().lock_owned()).await.map_err(late)?;
@@ -45,7 +45,7 @@ impl Monitor {
             latest.insert(CachedDiagnosis { made_at: Instant::now(), diagnosis }).diagnosis.clone()
         });
         let diagnosis = timeout_at(context.deadline, round).await.map_err(late)?;
-        self.gate.authorize(context, &Required::Health, Consistency::Local).await?;
+        self.auth.authorize(context, &Required::Health, Consistency::Local).await?;
         diagnosis.map_err(|_| Error::read_failed("the task that diagnoses the cluster ended without a result"))
     }
 

@@ -7,12 +7,11 @@
 //! moves forward while the node makes progress. Such a write may wait until its deadline, and the
 //! node loop refuses queued writes if the queue keeps growing.
 
-use crate::service::request::Error;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::shares::{self, MEMORY_BUDGET_PERMITS, permits_for_bytes};
 use paxos_runtime::node::Timeouts;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 
 /// The number of permits in the semaphore that limits concurrent requests. The limit changes at run
 /// time, but the number of permits is fixed. So when the limit is n requests, each request takes
@@ -20,9 +19,6 @@ use tokio::time::{Instant, timeout_at};
 const REQUEST_SEMAPHORE_PERMITS: usize = 1 << 28;
 /// The maximum number of requests queued in the node loop, in addition to the writes in flight.
 const QUEUED_REQUESTS_MAX: usize = 2048;
-/// The number of additional permits that are reserved for reads, so that reads never wait for
-/// writes.
-const RESERVED_READ_PERMITS: usize = 512;
 /// The maximum total size of the large requests in the node loop, in bytes.
 const LARGE_REQUESTS_BYTES_MAX: usize = 32 << 20;
 /// Requests up to this size, in bytes, do not count towards `LARGE_REQUESTS_BYTES_MAX`, so they
@@ -32,7 +28,6 @@ const SMALL_REQUEST_BYTES_MAX: usize = 8 << 10;
 /// Limits the number and the total size of the requests in the node loop.
 pub(crate) struct AdmissionControl {
     requests: Semaphore,
-    reads: Semaphore,
     bytes: Semaphore,
     memory: Gauge,
 }
@@ -48,7 +43,6 @@ impl AdmissionControl {
     pub(super) fn new(memory: Gauge) -> AdmissionControl {
         AdmissionControl {
             requests: Semaphore::new(REQUEST_SEMAPHORE_PERMITS),
-            reads: Semaphore::new(RESERVED_READ_PERMITS),
             bytes: Semaphore::new(MEMORY_BUDGET_PERMITS),
             memory,
         }
@@ -62,14 +56,6 @@ pub(crate) fn queue_deadline(deadline: Instant) -> Instant {
     now + deadline.saturating_duration_since(now) / 3
 }
 
-async fn acquire_permits(semaphore: &Semaphore, count: usize, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
-    if let Ok(permit) = semaphore.try_acquire_many(count as u32) {
-        return Ok(permit);
-    }
-    let permit = Box::pin(timeout_at(queue_deadline(deadline), semaphore.acquire_many(count as u32))).await;
-    permit.ok().and_then(Result::ok).ok_or_else(Error::overloaded)
-}
-
 /// Returns how many semaphore permits one request takes, so that the fixed total of permits
 /// enforces the current limit on concurrent requests.
 fn permits_per_request(timeouts: Timeouts) -> usize {
@@ -77,15 +63,6 @@ fn permits_per_request(timeouts: Timeouts) -> usize {
 }
 
 impl AdmissionControl {
-    /// Admits a read. If the permits that reads share with writes are used up, waits for one of the
-    /// permits that are reserved for reads.
-    pub(crate) async fn admit_read(&self, timeouts: Timeouts, deadline: Instant) -> Result<SemaphorePermit<'_>, Error> {
-        match self.requests.try_acquire_many(permits_per_request(timeouts) as u32) {
-            Ok(permit) => Ok(permit),
-            Err(_) => acquire_permits(&self.reads, 1, deadline).await,
-        }
-    }
-
     /// Returns how many permits a write of this size needs from the semaphore that limits the total
     /// size of large writes. Returns `None` for a small write, which needs none.
     fn permits_for_large_write(&self, bytes: usize) -> Option<u32> {
@@ -120,12 +97,11 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn a_full_loop_admits_reads_and_queues_writes_for_a_third_of_their_timeout() {
+    async fn a_full_loop_queues_writes_for_a_third_of_their_timeout() {
         let admission = AdmissionControl::new(Gauge::default());
         let start = Instant::now();
         let seconds = Duration::from_secs;
         let all = admission.requests.try_acquire_many(REQUEST_SEMAPHORE_PERMITS as u32).unwrap();
-        assert!(admission.admit_read(Timeouts::default(), start + seconds(900)).await.is_ok());
         let mut write = admission.admit_write(Timeouts::default(), 1).boxed();
         assert!(admission.try_admit_write(Timeouts::default(), 1).is_none() && (&mut write).now_or_never().is_none());
         assert!((seconds(300)..seconds(310)).contains(&(queue_deadline(start + seconds(900)) - start)));

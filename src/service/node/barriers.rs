@@ -3,7 +3,7 @@
 //! A *read barrier* waits until this node has applied everything that a read must see.
 //! [`paxos_model::mvcc::ReadBarrierQueue`] decides which reads may share one.
 
-use super::link::AppliedState;
+use super::local::AppliedState;
 use super::local::Node;
 use super::reads::{BarrierToSubmit, ReadQueue, WaitingRead};
 use super::submit::{DEADLINE_GRACE_PERIOD, TIMED_OUT_MESSAGE};
@@ -103,6 +103,17 @@ impl Node {
     /// Returns an applied state that is as recent as `consistency` requires. Before it reveals
     /// anything from that state, an operation must authorize its caller against the state.
     pub(crate) async fn state_at_consistency(
+        self: &Arc<Self>,
+        context: &Context<'_>,
+        consistency: Consistency,
+    ) -> Result<AppliedState, Error> {
+        self.wait_at_gate(context.deadline).await?;
+        super::gate::require_serving_level(self.state_at_any_level(context, consistency).await?)
+    }
+
+    /// Like [`Node::state_at_consistency`], but does not wait at the gate. The state may be that
+    /// of a cluster which is not yet formed or raised, so only its users and settings may be read.
+    pub(crate) async fn state_at_any_level(
         self: &Arc<Self>,
         context: &Context<'_>,
         consistency: Consistency,

@@ -28,7 +28,7 @@ impl Node {
     /// has a backlog. Returns at once if this node is known to lag. Never returns if this node is
     /// the leader or knows no leader, since there is then no other node to ask.
     pub(crate) async fn wait_until_reply_is_late(&self) {
-        if !self.link.handle.is_behind_leader() {
+        if !self.handle.is_behind_leader() {
             sleep(self.late_reply_threshold()).await;
         }
         if self.remote_leader().is_none() {
@@ -43,7 +43,7 @@ impl Node {
     /// is proposed here only if the leader's reply is late.
     pub(super) async fn renew_lease(&self, context: &Context<'_>, command: Command) -> Result<Reply, Error> {
         let late = self.late_reply_threshold().min(context.deadline.saturating_duration_since(Instant::now()) / 2);
-        let is_behind = self.link.handle.is_behind_leader();
+        let is_behind = self.handle.is_behind_leader();
         let mut has_delegated = false;
         let proposed = async {
             if is_behind {
@@ -74,8 +74,11 @@ impl Node {
     ) -> Reply {
         loop {
             if let Some(leader) = self.remote_leader().filter(|_| self.check_may_serve_clients().is_ok())
-                && let Some(reply) =
-                    self.link.machine.delegate(leader, context.operation_id_and_acked_sequence(), command.clone())
+                && let Some(reply) = self.handle.forward_lease_renewal(
+                    leader,
+                    context.operation_id_and_acked_sequence(),
+                    command.clone(),
+                )
             {
                 *has_sent = true;
                 // Poll for a change of leader instead of watching the status. The status changes at

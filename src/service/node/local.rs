@@ -2,21 +2,21 @@
 //! that its event loop publishes.
 
 use super::admission::AdmissionControl;
-use super::link::NodeLoopLink;
 use super::reads::ReadQueue;
 use paxos_model::mvcc::{Mvcc, RequestLimits, Revision};
 use paxos_model::replica::configuration::Configuration;
+use paxos_model::replica::durable::Durable;
+use paxos_model::replica::executor::Executor;
 use paxos_model::replica::settings::Settings;
 use paxos_runtime::StoredOf;
+use paxos_runtime::cluster::removal::is_credible;
 use paxos_runtime::cluster::{Member, Members};
-use paxos_runtime::machine::{Hosted, PermissionsRecord};
+use paxos_runtime::machine::PermissionsRecord;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::node::health_samples::HealthSamples;
-use paxos_runtime::node::{Common, Status, Timeouts};
-use paxos_runtime::options::{
-    CertificateLogin, Options, RequestLimitOverrides, ServingOptions, TlsMode, WATCH_PROGRESS,
-};
+use paxos_runtime::node::{Common, NodeHandle, Status, Timeouts};
+use paxos_runtime::options::{CertificateLogin, Options, RequestLimitOverrides, ServingOptions, TlsMode};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
 use paxos_runtime::transport::pins::Pins;
@@ -27,7 +27,10 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
+
+/// A view of the applied state. It shares memory with the node's own state, so it is cheap to get.
+pub(crate) type AppliedState = Arc<Executor<Mvcc>>;
 
 /// The part of a node's status that stays the same while it runs.
 #[derive(Clone, Debug)]
@@ -70,9 +73,6 @@ pub(crate) struct NodeEnvironment {
     pub(crate) serving: ServingOptions,
     /// The settings in the node's configuration file.
     pub(crate) file: Arc<Settings>,
-    /// Whether this node checks the permissions of callers. The checks take effect only once the
-    /// cluster has users.
-    pub(crate) authorizes: bool,
     /// Whether users can authenticate with certificates at this node.
     pub(crate) takes_certificates: bool,
     /// Whether other hosts can reach any of this node's ports.
@@ -86,7 +86,8 @@ pub(crate) struct NodeEnvironment {
     pub(crate) own_limits: RequestLimitOverrides,
 }
 
-/// Describes a node loop that runs on its own, without peer connections, TLS or authorization.
+/// Describes a node loop that runs on its own, without peer connections or TLS.
+#[cfg(test)]
 impl Default for NodeEnvironment {
     fn default() -> NodeEnvironment {
         NodeEnvironment {
@@ -100,11 +101,10 @@ impl Default for NodeEnvironment {
             allows_anonymous_metrics: false,
             serving: ServingOptions::default(),
             file: Arc::new(Settings::of_file(&Configuration::of_voters(1), &Default::default())),
-            authorizes: false,
             takes_certificates: false,
             is_exposed: false,
             is_closed: false,
-            progress_interval: WATCH_PROGRESS,
+            progress_interval: paxos_runtime::options::WATCH_PROGRESS,
             own_limits: RequestLimitOverrides::default(),
         }
     }
@@ -117,7 +117,7 @@ impl NodeEnvironment {
     }
 
     /// Returns the deployment of a node that was started with `config`.
-    pub(crate) fn from_running<M: Hosted>(running: &Running<M>, config: &Options, is_exposed: bool) -> NodeEnvironment {
+    pub(crate) fn from_running(running: &Running<Mvcc>, config: &Options, is_exposed: bool) -> NodeEnvironment {
         let tls = config.tls.as_ref();
         let serving = config.serving.clone();
         let takes_certificates = serving.tls.login != CertificateLogin::Off
@@ -134,7 +134,6 @@ impl NodeEnvironment {
             allows_anonymous_metrics: serving.is_like_etcd || config.demands_certificates(),
             serving,
             file: running.settings.clone(),
-            authorizes: true,
             takes_certificates,
             is_exposed,
             is_closed,
@@ -147,7 +146,11 @@ impl NodeEnvironment {
 /// The service's access to the local node. Its methods check no permissions, so the API handlers
 /// must call the service instead of using this type directly.
 pub(crate) struct Node {
-    pub(super) link: NodeLoopLink,
+    pub(super) handle: NodeHandle<Mvcc>,
+    status: watch::Receiver<Status>,
+    common: watch::Receiver<Common>,
+    permissions: watch::Receiver<Option<PermissionsRecord>>,
+    health_samples: Arc<HealthSamples>,
     /// Notified of each request that is queued for the node loop.
     pub(super) queued: Notify,
     /// The number of requests that were submitted since the node loop last answered a request.
@@ -175,26 +178,30 @@ pub(crate) struct Node {
 
 impl Node {
     pub(crate) fn memory_gauge(&self) -> Gauge {
-        self.link.handle.memory()
+        self.handle.memory
     }
 
     /// Returns whether the node is fenced, that is, neither votes nor serves clients, because it
     /// has too little memory.
     pub(crate) fn is_fenced_for_memory(&self) -> bool {
-        self.link.handle.is_fenced_for_memory()
+        self.handle.is_fenced_for_memory()
     }
 
     pub(crate) fn new(
-        link: NodeLoopLink,
+        handle: NodeHandle<Mvcc>,
         about: About,
         deployment: NodeEnvironment,
         stop: watch::Receiver<bool>,
     ) -> Node {
-        let members = link.handle.members(&about.members);
-        let admission = AdmissionControl::new(link.handle.memory());
+        let members = Members::new(&about.members, &handle);
+        let admission = AdmissionControl::new(handle.memory);
         let awaits_initial_snapshot = deployment.serving.seed.is_some().into();
         Node {
-            link,
+            status: handle.status(),
+            common: handle.common(),
+            permissions: handle.permissions(),
+            health_samples: handle.health_samples(),
+            handle,
             queued: Default::default(),
             submitted_since_answer: Default::default(),
             was_last_request_alone: Default::default(),
@@ -211,12 +218,12 @@ impl Node {
 
     /// Returns the status that the node loop publishes.
     pub(crate) fn status(&self) -> &watch::Receiver<Status> {
-        &self.link.status
+        &self.status
     }
 
     /// Returns the revision that this node has applied, without waiting.
     pub(crate) fn applied_revision(&self) -> Revision {
-        self.link.handle.applied_revision()
+        self.handle.applied_revision()
     }
 
     /// Like [`Node::applied_revision`], but returns `None` if the node has not caught up since its
@@ -227,32 +234,29 @@ impl Node {
 
     /// Returns the cluster's settings, as this node has applied them.
     pub(crate) fn cluster_settings(&self) -> &watch::Receiver<Common> {
-        &self.link.common
+        &self.common
     }
 
     /// Returns the permissions in the applied state: see [`NodeHandle::permissions`].
     ///
     /// [`NodeHandle::permissions`]: paxos_runtime::node::NodeHandle::permissions
     pub(crate) fn permissions(&self) -> &watch::Receiver<Option<PermissionsRecord>> {
-        &self.link.permissions
+        &self.permissions
     }
 
     pub(crate) fn health_samples(&self) -> &Arc<HealthSamples> {
-        &self.link.health_samples
+        &self.health_samples
     }
 
     /// Returns the timeouts that are currently in effect.
     pub(crate) fn timeouts(&self) -> Timeouts {
-        self.link.health_samples.timeouts()
+        self.health_samples.timeouts()
     }
 
-    /// Returns this node's limits on the size of a request. Returns `None` below feature level 3,
-    /// where the limits are fixed and cannot be configured.
-    pub(crate) fn request_limits(&self) -> Option<RequestLimits> {
-        self.health_samples()
-            .request_constraints()
-            .limits
-            .map(|settings| self.deployment.own_limits.effective_limits(settings))
+    /// Returns this node's limits on the size of a request.
+    pub(crate) fn request_limits(&self) -> RequestLimits {
+        let settings = self.health_samples().request_constraints().limits;
+        self.deployment.own_limits.effective_limits(settings.unwrap_or_default())
     }
 
     /// Returns whether this node refuses new values because it is out of memory.
@@ -261,39 +265,61 @@ impl Node {
             || self.memory_gauge().pressure() == MemoryPressure::Exhausted
     }
 
-    /// Returns the highest feature level that this node supports.
-    pub(crate) fn highest_supported_level(&self) -> u32 {
-        self.link.highest_level
-    }
-
     /// Returns the name and the length of each input queue of the node loop.
     pub(crate) fn queue_lengths(&self) -> [(&'static str, usize); 2] {
-        self.link.handle.queue_lengths()
+        self.handle.queued()
     }
 
     /// Returns whether this node was removed from the cluster, according to its own log or to a
     /// trusted report from a peer.
     pub(crate) fn is_removed(&self) -> bool {
-        let handle = &self.link.handle;
+        let handle = &self.handle;
         let NodeEnvironment { refused_stores, versions, .. } = &self.deployment;
-        handle.is_removed() || (*refused_stores.removed().borrow() && handle.trusts_removal_report(versions))
+        handle.is_removed() || (*refused_stores.removed().borrow() && is_credible(handle, versions))
     }
 
     /// Returns why this node is fenced, that is, neither votes nor serves clients. Returns `None`
     /// if it is not fenced.
     pub(crate) fn fence_reason(&self) -> Option<Arc<str>> {
-        self.link.handle.fenced()
+        self.handle.fenced()
     }
 
     /// If this node is the leader, transfers the leadership to node `to`, or to any other voter if
     /// `to` is `None`.
     pub(crate) fn transfer_leadership(&self, to: Option<Id>) {
-        self.link.handle.hand_over(to);
+        self.handle.hand_over(to);
     }
 
     /// Returns the replica's durable state, which includes its votes, or `None` if the node loop
     /// does not give it. The result shares its memory with the replica's state.
     pub(crate) async fn durable_state(&self) -> Option<StoredOf<Mvcc>> {
-        self.link.machine.durable_state().await
+        let (sender, receiver) = oneshot::channel();
+        self.handle.inspect(move |state, _| {
+            // With the saved snapshot, a reader would apply the log again, into new memory.
+            let durable = Durable { snapshot: state.executor.clone(), ..Durable::clone(&state.durable) };
+            let _ = sender.send(Arc::new(durable));
+        });
+        receiver.await.ok()
+    }
+
+    /// Returns `in_log`, the replicated settings. Until this node has applied any, returns
+    /// settings with the members that it was started with.
+    pub(crate) fn settings_or_initial(&self, in_log: Option<Arc<Settings>>) -> Arc<Settings> {
+        in_log.unwrap_or_else(|| {
+            let voters = Configuration::of_voters(self.about.members.len());
+            Arc::new(Settings { level: 0, ..Settings::of_file(&voters, &Default::default()) })
+        })
+    }
+
+    /// Returns the cluster ID, or `None` until this node has applied the cluster's first entry.
+    pub(crate) fn cluster_id(&self) -> Option<u64> {
+        self.common.borrow().settings.as_ref().map(|settings| settings.cluster_id)
+    }
+
+    /// Whether the log has the disk ID of `peer`. True until this node has applied any settings.
+    pub(crate) fn was_peer_ever_started(&self, peer: u64) -> bool {
+        self.common.borrow().settings.as_ref().is_none_or(|settings| {
+            settings.registration((peer as usize).into()).is_some_and(|registration| !registration.store.is_empty())
+        })
     }
 }

@@ -6,15 +6,12 @@
 mod admission;
 mod barriers;
 mod delegation;
-mod link;
+mod gate;
 mod local;
 mod reads;
 mod submit;
 
 pub(crate) use admission::queue_deadline;
-pub(crate) use link::{
-    AppliedState, MachineHandle, NodeLoopLink, QueuedAnswerFuture, applied_state_stream, cast_operation_command_type,
-};
 pub use local::About;
-pub(crate) use local::{Node, NodeEnvironment};
+pub(crate) use local::{AppliedState, Node, NodeEnvironment};
 pub(crate) use submit::INTERNAL_OPERATION_TIMEOUT;

@@ -2,7 +2,7 @@
 //! that a read has to see. One barrier serves many reads. A node has one queue for each consistency
 //! level.
 
-use super::link::AppliedState;
+use super::local::AppliedState;
 use crate::service::request::Error;
 use paxos_model::mvcc::{BegunBarrier, ReadBarrierQueue};
 use std::collections::BTreeMap;

@@ -4,14 +4,14 @@
 //! This module checks no permissions. The operations that use it must authorize their callers.
 
 use super::admission::{WritePermit, queue_deadline};
-use super::link::AppliedState;
+use super::local::AppliedState;
 use super::local::Node;
 use crate::service::request::{Context, Error, UnavailableReason};
-use futures_util::stream::BoxStream;
+use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt, StreamExt};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::delegation::is_safe_to_submit_twice;
-use paxos_model::mvcc::{self, Answer, Command, MemoryFootprint, Mvcc, Query, Reply};
+use paxos_model::mvcc::{self, Command, MemoryFootprint, Mvcc, Reply};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, Uncertainty};
 use paxos_runtime::host;
@@ -133,17 +133,13 @@ impl Node {
         operation: RequestOf<Mvcc>,
     ) -> Result<OutcomeOf<Mvcc>, Error> {
         self.check_may_serve_clients()?;
-        let no_outcome = match &operation {
-            Request::Write { .. } => Error::unknown_write_outcome,
-            Request::Read(_) | Request::LocalRead(_) => Error::read_failed,
-        };
         let in_session = matches!(operation, Request::Write { session: Some(_), .. });
         // If requests arrive one at a time, this request wakes the node loop immediately. Otherwise
         // a background task (`wake_node_loop_on_requests`) wakes the loop once for all requests
         // that arrived together.
         let is_alone =
             self.submitted_since_answer.fetch_add(1, Relaxed) == 0 && self.was_last_request_alone.load(Relaxed);
-        let answer = self.link.machine.queue(waiter, is_alone, operation, remaining_ms(deadline));
+        let answer = self.handle.queue_with_wait_mode(waiter, is_alone, operation, remaining_ms(deadline));
         let answer = answer.map_err(|_| Error::overloaded())?;
         if !is_alone {
             self.queued.notify_one();
@@ -162,8 +158,8 @@ impl Node {
             Some(ClientAnswer::Full) => {
                 Err(if self.is_out_of_memory() { memory_quota_exhausted_error() } else { store_full_error() })
             }
-            Some(ClientAnswer::Interrupted) => Err(no_outcome(INTERRUPTED_MESSAGE)),
-            None => Err(no_outcome(TIMED_OUT_MESSAGE)),
+            Some(ClientAnswer::Interrupted) => Err(Error::unknown_write_outcome(INTERRUPTED_MESSAGE)),
+            None => Err(Error::unknown_write_outcome(TIMED_OUT_MESSAGE)),
         }
     }
 
@@ -346,25 +342,6 @@ impl Node {
         done
     }
 
-    /// Answers a read-only query. Also returns the first slot that was not yet applied in the state
-    /// that was read.
-    pub(crate) async fn query(
-        &self,
-        deadline: Instant,
-        query: Query,
-        consistency: Consistency,
-    ) -> Result<(Answer, Slot), Error> {
-        let read = match consistency {
-            Consistency::Linearizable => Request::Read(query),
-            Consistency::Local => Request::LocalRead(query),
-        };
-        let _permit = self.admission.admit_read(self.timeouts(), deadline).await?;
-        match self.submit_to_node_loop(WaitMode::FixedDeadline, deadline, read).await? {
-            Outcome::Answer { answer, applied } => Ok((answer, applied)),
-            other => Err(Error::unexpected_reply(&other)),
-        }
-    }
-
     /// Runs a read barrier: waits until this node has applied everything that a read with this
     /// `consistency` must see. Returns the first slot that was not yet applied at that time.
     pub(crate) async fn run_read_barrier(&self, deadline: Instant, consistency: Consistency) -> Result<Slot, Error> {
@@ -383,7 +360,7 @@ impl Node {
         deadline: Instant,
         consistency: Consistency,
     ) -> Result<impl Future<Output = Result<Slot, Error>> + use<>, Error> {
-        let barrier = self.link.handle.queue_barrier(consistency, remaining_ms(deadline));
+        let barrier = self.handle.queue_read_barrier(consistency, remaining_ms(deadline));
         let barrier = barrier.map_err(|_| Error::overloaded())?;
         let pins = self.deployment.transport.as_ref().map(|(_, pins)| pins.clone());
         Ok(timeout_at(deadline + DEADLINE_GRACE_PERIOD, barrier).map(move |passed| match passed {
@@ -400,13 +377,14 @@ impl Node {
     pub(crate) fn start_read_barrier(&self, deadline: Instant) {
         // If the request queue is full, ignore the error: the queued reads make the leader send
         // heartbeats anyway.
-        drop(self.link.handle.queue_barrier(Consistency::Linearizable, remaining_ms(deadline)));
+        drop(self.handle.queue_read_barrier(Consistency::Linearizable, remaining_ms(deadline)));
     }
 
     /// Streams the current applied state, and then the latest state after each change, until the
     /// node loop ends. Writes are slower while the stream exists.
     pub(crate) fn applied_state_stream(&self) -> BoxStream<'static, AppliedState> {
-        self.link.machine.states()
+        unfold(self.handle.applied_states(), |mut states| async move { Some((states.next().await.ok()?, states)) })
+            .boxed()
     }
 
     /// Returns the applied state. Fails unless every slot below `slot` is applied in it.
@@ -440,7 +418,7 @@ impl Node {
             self.queued.notified().await;
             // Yield, so that other ready tasks queue their requests before the loop wakes.
             yield_now().await;
-            self.link.handle.wake();
+            self.handle.ring();
         }
     }
 }

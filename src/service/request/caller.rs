@@ -3,7 +3,7 @@
 use super::error::{Error, RejectionReason, UnknownOutcomeReason};
 use super::session_name::SessionName;
 use paxos_model::mvcc::{self, Permission, Required, Users};
-use paxos_runtime::machine::users::{hash, peer_token};
+use paxos_runtime::machine::tokens::{hash, peer_token};
 use paxos_runtime::tls::{ClientCertificate, Holder};
 use std::fmt;
 use std::net::SocketAddr;

@@ -52,9 +52,6 @@ pub(crate) enum RejectionReason {
     UnsupportedCondition,
     /// The client has already used this idempotency key for a different request.
     IdempotencyKeyReused,
-    /// The request's timeout is shorter than the operation needs, for example to revoke a token on
-    /// all nodes.
-    TooLittleTime,
     NoSuchUser,
     NoSuchNode,
 }

@@ -18,6 +18,4 @@ pub(crate) use idempotency_key::{IdempotencyKey, hash_idempotency_key};
 pub(crate) use key::Key;
 pub(crate) use session_name::SessionName;
 pub(crate) use user_change::{UserChangeOutcome, UserChangeResult};
-pub(crate) use write::{
-    VersionCondition, WriteRequest, WriteResult, condition_holds, fail_if_write_skips_version, has_condition,
-};
+pub(crate) use write::{VersionCondition, WriteRequest, WriteResult, fail_if_write_skips_version, has_condition};

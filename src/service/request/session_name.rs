@@ -7,7 +7,7 @@
 
 use paxos_model::mvcc::{Caller, User, Users};
 use paxos_model::replica::message::SessionId;
-use paxos_runtime::machine::users::{has_owner_tag_format, owner_tag};
+use paxos_runtime::machine::tokens::{has_owner_tag_format, owner_tag};
 use std::fmt::{self, Debug, Display};
 use std::str::FromStr;
 

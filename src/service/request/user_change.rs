@@ -8,9 +8,6 @@ use std::sync::Arc;
 pub(crate) enum UserChangeOutcome {
     /// The change is applied, and no node accepts the revoked credentials or permissions any more.
     Done,
-    /// The change is applied, but other nodes may accept the revoked credentials or permissions for
-    /// up to a second.
-    Pending,
     /// The change may have been applied, or may still be applied later.
     Unknown(Error),
 }
@@ -21,9 +18,6 @@ impl UserChangeOutcome {
     pub(crate) fn into_result(self) -> Result<(), Error> {
         match self {
             UserChangeOutcome::Done => Ok(()),
-            UserChangeOutcome::Pending => Err(Error::unknown_write_outcome(
-                "the change to users or permissions was applied, but may take another second to reach the other nodes",
-            )),
             UserChangeOutcome::Unknown(error) => Err(error),
         }
     }

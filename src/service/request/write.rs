@@ -37,15 +37,15 @@ pub(crate) struct WriteResult {
     /// Whether this is the stored result of an earlier request with the same idempotency key. If
     /// so, this request was not executed.
     pub(crate) repeated: bool,
-    /// The store's revision after the write, if the store has revisions.
-    pub(crate) revision: Option<Revision>,
+    /// The store's revision after the write.
+    pub(crate) revision: Revision,
 }
 
 pub(crate) fn has_condition(write: &mvcc::Write) -> bool {
     write.one_of.is_some() || write.none_of.is_some()
 }
 
-pub(crate) fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
+fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
     write.one_of.as_ref().is_none_or(|versions| versions.include(current))
         && write.none_of.as_ref().is_none_or(|versions| !versions.include(current))
 }

@@ -2,7 +2,7 @@
 //! are fetched page by page as the client reads the response.
 
 use super::calls::Store;
-use crate::service::level::into_read_result;
+use super::proposals::fail_if_reply_is_error;
 use crate::service::request::{Context, Error, RejectionReason, WithRevision};
 use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use paxos_runtime::memory::Gauge;
@@ -167,7 +167,7 @@ impl Store {
         read: Read,
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
-        self.gate.check_permissions_early(context, consistency, || read.required()).await?;
+        self.auth.check_permissions_early(context, consistency, || read.required()).await?;
         self.node.health_samples().operations.count_read(&read);
         let is_point_read = match &read {
             Read::Get(_) | Read::Lease { keys: false, .. } => true,
@@ -177,7 +177,7 @@ impl Store {
             _ => false,
         };
         if is_point_read {
-            return Ok((self.gate.query(context, read, consistency).await?.0, DeferredRecords::default()));
+            return Ok((self.query(context, read, consistency).await?.0, DeferredRecords::default()));
         }
         Box::pin(self.execute_scan(context, read, consistency)).await
     }
@@ -189,22 +189,21 @@ impl Store {
         read: Read,
         consistency: Consistency,
     ) -> Result<(Arc<Returned>, DeferredRecords), Error> {
-        self.gate.require_feature_level_2(context).await?;
-        self.gate.check_request_limits(context, |limits| read.validate_with_limits(limits)).await?;
+        self.check_request_limits(context, |limits| read.validate_with_limits(limits)).await?;
         let state = self.node.state_at_consistency(context, consistency).await?;
         let slot = state.applied;
         let caller = self.auth.caller_for_state_machine(context, &state);
         if matches!(read, Read::Range(_) | Read::Txn(_))
             && let Some(returned) = state.machine.read_with_visit_limit(&caller, &read, INLINE_READ_KEYS_MAX)
         {
-            return Ok((into_read_result(Arc::new(returned))?, DeferredRecords::default()));
+            return Ok((fail_if_reply_is_error(Arc::new(returned))?, DeferredRecords::default()));
         }
         drop(state);
         let (returned, listings) = self
             .run_blocking_scan(context, slot, move |store, caller| store.read_with_paged_listings(caller, &read))
             .await?;
         Ok((
-            into_read_result(Arc::new(returned))?,
+            fail_if_reply_is_error(Arc::new(returned))?,
             self.sort_listings(context, listings, sort_memory_bytes_max(self.node.memory_gauge())).await?,
         ))
     }

@@ -4,7 +4,7 @@
 
 use super::renewals::RenewalBatcher;
 use crate::service::auth::Authorizer;
-use crate::service::level::FeatureLevelRouter;
+use crate::service::migration::OldIdempotencyKeys;
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, IdempotencyKey, UnavailableReason};
 use paxos_model::mvcc::{self, Mvcc, Request, Returned};
@@ -25,7 +25,7 @@ const CONCURRENT_SCANS_MAX: usize = 4;
 pub(crate) struct Store {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    pub(super) gate: Arc<FeatureLevelRouter>,
+    pub(super) old_idempotency_keys: OldIdempotencyKeys,
     /// How long each lease has left, by this node's clock.
     pub(super) lease_timers: Timers,
     pub(super) renewals: RenewalBatcher,
@@ -41,16 +41,11 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn new(
-        node: Arc<Node>,
-        auth: Arc<Authorizer>,
-        gate: Arc<FeatureLevelRouter>,
-        lease_timers: Timers,
-    ) -> Store {
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, lease_timers: Timers) -> Store {
         Store {
+            old_idempotency_keys: OldIdempotencyKeys::new(node.clone(), auth.clone()),
             node,
             auth,
-            gate,
             lease_timers,
             renewals: RenewalBatcher::default(),
             lease_ages_deadline: OnceLock::new(),
@@ -72,10 +67,10 @@ impl Store {
         request: Request,
         idempotency_key: Option<IdempotencyKey<'_>>,
     ) -> Result<Arc<Returned>, Error> {
-        self.gate.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
-        self.gate.check_lease_permissions_early(context, &request).await?;
+        self.auth.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
+        self.auth.check_lease_permissions_early(context, &request).await?;
         let request = self.check_memory_needs(context, request).await?;
-        self.gate.submit(context, request, idempotency_key.as_ref()).await
+        self.submit(context, request, idempotency_key.as_ref()).await
     }
 
     /// Runs `read` on a blocking thread, against a state in which every slot below `slot` is

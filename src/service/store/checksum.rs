@@ -23,7 +23,7 @@ impl Store {
         revision: Revision,
         consistency: Consistency,
     ) -> Result<WithRevision<StoreChecksum>, Error> {
-        self.gate.authorize(context, &Required::Read(KeyRange::all()), consistency).await?;
+        self.auth.authorize(context, &Required::Read(KeyRange::all()), consistency).await?;
         let read = move |store: &Mvcc, caller: &Caller| {
             let value =
                 StoreChecksum { hash: checksum_at_revision(store, caller, revision)?, compacted: store.compacted() };

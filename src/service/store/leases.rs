@@ -54,10 +54,11 @@ impl Store {
     ) -> Result<WithRevision<GrantedLease>, Error> {
         let request = Request::Grant { id, ttl };
         let returned = if id == 0 {
-            self.gate.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
-            self.gate
-                .grant_lease(context, ttl, idempotency_key.as_ref(), || rand::random_range(RANDOM_LEASE_ID_RANGE))
-                .await?
+            self.auth.check_permissions_early(context, Consistency::Linearizable, || request.required()).await?;
+            self.grant_lease_with_unused_id(context, ttl, idempotency_key.as_ref(), || {
+                rand::random_range(RANDOM_LEASE_ID_RANGE)
+            })
+            .await?
         } else {
             self.execute_request(context, request, idempotency_key).await?
         };
@@ -76,11 +77,11 @@ impl Store {
         context: &Context<'_>,
         ids: &[LeaseId],
     ) -> WithRevision<Vec<Option<i64>>> {
-        let may_ask = self.renews_in_memory()
+        let may_ask = self.node.has_passed_gate()
             && !ids.iter().all(|id| self.is_short_lease(*id) == Some(false))
             && self.node.check_may_serve_clients().is_ok()
             && self
-                .gate
+                .auth
                 .check_permissions_early(context, Consistency::Linearizable, || vec![Required::WriteAny])
                 .await
                 .is_ok();
@@ -91,11 +92,6 @@ impl Store {
             metrics::counter!("paxos_lease_renewals_in_memory_total").increment(ttls.iter().flatten().count() as u64);
         }
         WithRevision { revision: self.node.applied_revision(), repeated: false, value: ttls }
-    }
-
-    /// Whether the cluster's feature level has renewals in memory.
-    pub(crate) fn renews_in_memory(&self) -> bool {
-        self.gate.renews_in_memory()
     }
 
     /// Whether the lease `id` is short enough to be renewed in memory. Returns `None` if this node
@@ -162,7 +158,7 @@ impl Store {
     ) -> Result<WithRevision<Vec<Option<i64>>>, Error> {
         let count = ids.len();
         // A retry with an idempotency key must be the same request, also after an upgrade.
-        let marks = self.gate.renews_in_memory() && idempotency_key.is_none();
+        let marks = idempotency_key.is_none();
         let request = if marks { Request::RenewAndMark(ids) } else { Request::Renew(ids) };
         let returned = self.execute_request(context, request, idempotency_key).await?;
         WithRevision::from_reply(returned, |response| match response {
@@ -202,7 +198,7 @@ impl Store {
             let wait = self.node.timeouts().add_request_latency(LEASE_TIMER_CATCH_UP_TIMEOUT).min(half);
             if marked_ms.is_none()
                 && consistency == Consistency::Linearizable
-                && self.gate.wait_for_lease_timers(&self.lease_timers, Instant::now() + wait).await
+                && self.lease_timers.wait_until_caught_up(Instant::now() + wait).await
             {
                 returned = read().await?.0;
             }
@@ -242,10 +238,10 @@ impl Store {
         if Instant::now() >= give_up_at {
             return true;
         }
-        let state = self.gate.state_with_revisions(deadline).await;
-        let has_no_leases = state.is_ok_and(|state| state.is_none_or(|state| state.machine.leases().len() == 0));
+        let state = self.node.applied_state(deadline, 0).await;
+        let has_no_leases = state.is_ok_and(|state| state.machine.leases().len() == 0);
         has_no_leases
-            || !self.gate.wait_for_lease_timers(&self.lease_timers, give_up_at.min(deadline)).await
+            || !self.lease_timers.wait_until_caught_up(give_up_at.min(deadline)).await
             || Instant::now() < deadline
     }
 

@@ -5,6 +5,7 @@ mod calls;
 mod checksum;
 mod leases;
 mod memory_check;
+mod proposals;
 mod ranges;
 mod reads;
 mod renewals;
@@ -18,5 +19,6 @@ pub(crate) use answers::{
     DeferredRecords, InMemoryPages, KEYS_PER_PAGE, MemoryHeldByResponse, PageIterator, PagedRecords,
 };
 pub(crate) use calls::Store;
+pub(super) use proposals::fail_if_reply_is_error;
 pub(crate) use reads::KeyReadResult;
-pub(crate) use settings::supported_store_settings;
+pub(crate) use settings::store_settings;

@@ -2,7 +2,6 @@
 
 use super::answers::{KEYS_PER_PAGE, PageIterator};
 use super::calls::Store;
-use crate::service::level::{revision_in_reply, store_revision_if_supported};
 use crate::service::node::AppliedState;
 use crate::service::request::{Context, Error, Key};
 use paxos_model::mvcc::{Bytes, KeyRange, Mvcc, Read, Record, Required, Response, Revision};
@@ -46,16 +45,15 @@ impl PageIterator for KeyListing {
 #[derive(Clone)]
 pub(crate) struct KeyReadResult {
     pub(crate) record: Record,
-    /// The store's revision when the record was read, or `None` below feature level 2, which has no
-    /// revisions.
-    pub(crate) revision: Option<Revision>,
+    /// The store's revision when the record was read.
+    pub(crate) revision: Revision,
     /// The first slot that was not yet applied when the record was read.
     pub(crate) applied: Slot,
 }
 
 impl KeyReadResult {
     pub(crate) fn from_store(machine: &Mvcc, applied: Slot, key: &Bytes) -> KeyReadResult {
-        KeyReadResult { record: machine.get(key), revision: store_revision_if_supported(machine), applied }
+        KeyReadResult { record: machine.get(key), revision: machine.revision(), applied }
     }
 }
 
@@ -67,7 +65,7 @@ impl Store {
         key: &Key,
         consistency: Consistency,
     ) -> Result<KeyReadResult, Error> {
-        self.gate.authorize(context, &Required::Read(key.to_single_key_range()), consistency).await?;
+        self.auth.authorize(context, &Required::Read(key.to_single_key_range()), consistency).await?;
         self.get_preauthorized(context, key, consistency).await
     }
 
@@ -80,17 +78,17 @@ impl Store {
     ) -> Result<KeyReadResult, Error> {
         let read = Read::Get(key.bytes().clone());
         self.node.health_samples().operations.count_read(&read);
-        let (returned, applied) = self.gate.query(context, read, consistency).await?;
+        let (returned, applied) = self.query(context, read, consistency).await?;
         match &returned.result {
             Ok(Response::Record(record)) => {
-                Ok(KeyReadResult { record: record.clone(), revision: revision_in_reply(&returned), applied })
+                Ok(KeyReadResult { record: record.clone(), revision: returned.revision, applied })
             }
             other => Err(Error::unexpected_reply(other)),
         }
     }
 
     /// Lists up to `limit` keys that begin with `prefix` and have a value, starting at the key
-    /// `start`. Also returns the store's revision, which is `None` below feature level 2.
+    /// `start`. Also returns the store's revision.
     pub(crate) async fn list(
         &self,
         context: &Context<'_>,
@@ -98,15 +96,15 @@ impl Store {
         start: &[u8],
         limit: u64,
         consistency: Consistency,
-    ) -> Result<(KeyListing, Option<Revision>), Error> {
+    ) -> Result<(KeyListing, Revision), Error> {
         let mut rest = KeyRange::prefix(prefix);
         let required = Required::Read(rest.clone());
-        self.gate.authorize(context, &required, consistency).await?;
+        self.auth.authorize(context, &required, consistency).await?;
         let state = self.node.state_at_consistency(context, consistency).await?;
         self.auth.authorize_with_permissions(context, &required, &state.machine.permissions())?;
         state.machine.check_no_unfinished_restore()?;
         rest.key = rest.key.max(start.into());
-        let revision = store_revision_if_supported(&state.machine);
+        let revision = state.machine.revision();
         Ok((KeyListing { state, rest, limit }, revision))
     }
 }

@@ -2,11 +2,9 @@
 //! node, and the write is carried out only once.
 
 use super::calls::Store;
-use crate::service::level::cluster_id_in_state;
 use crate::service::request::{Context, Error, SessionName};
 use paxos_model::mvcc::Required;
 use paxos_model::replica::message::{Act, Done};
-use paxos_runtime::node::Consistency;
 
 impl Store {
     /// Opens a session. While permissions are enforced, only the caller can use it. If an existing
@@ -14,12 +12,7 @@ impl Store {
     pub(crate) async fn open_session(&self, context: &Context<'_>) -> Result<SessionName, Error> {
         let users = self.auth.authorize_by_quorum(context, &Required::WriteAny).await?;
         let caller = context.caller.to_store_caller();
-        let cluster_id = match self.gate.cluster_id() {
-            // This node may not have applied the cluster's first log entry yet, which sets the
-            // cluster ID. So read the ID after a linearizable read barrier.
-            None => cluster_id_in_state(&self.node.state_at_consistency(context, Consistency::Linearizable).await?),
-            known => known,
-        };
+        let cluster_id = self.node.cluster_id();
         match self.node.submit_action(context.deadline, None, Act::OpenSession).await? {
             Done::Opened(id) => Ok(SessionName::new(id, cluster_id, &users, &caller)),
             other => Err(Error::unexpected_reply(&other)),
@@ -34,7 +27,7 @@ impl Store {
         }
         // Do nothing if this cluster did not issue the session, for example because it predates a
         // restore. Such a session no longer exists, and its ID may now belong to another client.
-        if !self.gate.has_issued_session(context, session).await? {
+        if !self.has_issued_session(context, session).await? {
             return Ok(());
         }
         match self.node.submit_action(context.deadline, None, Act::ExpireSession(session.id)).await? {

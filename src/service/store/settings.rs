@@ -2,7 +2,6 @@
 //! limits.
 
 use super::calls::Store;
-use crate::service::level::{require_request_limits, store_revision_if_supported};
 use crate::service::request::{Context, Error, WithRevision};
 use paxos_model::mvcc::{Mvcc, RETAIN_BY_AGE, Request, RequestLimits};
 use std::collections::BTreeMap;
@@ -14,14 +13,12 @@ const HISTORY_MIB_MAX: u64 = 1 << 16;
 const MAX_TXN_OPS_SETTING: &str = "max_txn_ops";
 const MAX_REQUEST_BYTES_SETTING: &str = "max_request_bytes";
 
-/// Returns the settings that `store` supports at its feature level, with their values.
-pub(crate) fn supported_store_settings(store: &Mvcc) -> BTreeMap<&'static str, u64> {
+/// Returns the settings of `store`, with their values.
+pub(crate) fn store_settings(store: &Mvcc) -> BTreeMap<&'static str, u64> {
     let mib = if store.history_bytes_max() == RETAIN_BY_AGE { 0 } else { store.history_bytes_max() >> 20 };
-    let history = store_revision_if_supported(store).and(Some((HISTORY_MIB_SETTING, mib)));
-    let limits = store
-        .request_limits()
-        .map(|it| [(MAX_TXN_OPS_SETTING, it.operations as u64), (MAX_REQUEST_BYTES_SETTING, it.bytes as u64)]);
-    history.into_iter().chain(limits.into_iter().flatten()).collect()
+    let RequestLimits { operations, bytes } = store.request_limits().unwrap_or_default();
+    [(HISTORY_MIB_SETTING, mib), (MAX_TXN_OPS_SETTING, operations as u64), (MAX_REQUEST_BYTES_SETTING, bytes as u64)]
+        .into()
 }
 
 /// Returns `value`, or an error that names the setting if `value` is outside `min..=max`.
@@ -52,11 +49,10 @@ impl Store {
             )));
         }
         if let Some(mib) = wanted.get(HISTORY_MIB_SETTING) {
-            let mib =
-                check_bounds(HISTORY_MIB_SETTING, *mib, store.hard_request_limits().map_or(1, |_| 0), HISTORY_MIB_MAX)?;
+            let mib = check_bounds(HISTORY_MIB_SETTING, *mib, 0, HISTORY_MIB_MAX)?;
             return Ok(Some(Request::SetHistory(if mib == 0 { RETAIN_BY_AGE } else { mib << 20 })));
         }
-        let current = require_request_limits(store, names)?;
+        let current = store.request_limits().unwrap_or_default();
         let max = RequestLimits::HARD_LIMITS;
         let new = |name, value: Option<u64>, current: usize, max: usize| {
             value.map_or(Ok(current), |value| check_bounds(name, value, 1, max as u64).map(|value| value as usize))

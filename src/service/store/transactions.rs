@@ -54,7 +54,7 @@ impl Store {
     /// remaining time. The leader frees any remainder in the background. Unlike etcd's
     /// defragmentation, this rewrites no file, because the database reuses its free pages.
     pub(crate) async fn defragment(&self, context: &Context<'_>, consistency: Consistency) -> Result<(), Error> {
-        self.gate.authorize(context, &Required::Admin, consistency).await?;
+        self.auth.authorize(context, &Required::Admin, consistency).await?;
         let end = context.deadline - context.deadline.saturating_duration_since(Instant::now()) / 2;
         while consistency == Consistency::Linearizable && Instant::now() < end {
             let has_work = self.node.applied_state(end, 0).await.is_ok_and(|state| state.machine.needs_sweep());

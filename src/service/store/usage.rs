@@ -40,8 +40,7 @@ impl Store {
         consistency: Consistency,
     ) -> Result<WithRevision<PrefixUsage>, Error> {
         let required = Required::Read(KeyRange::prefix(&prefix));
-        self.gate.authorize(context, &required, consistency).await?;
-        self.gate.require_feature_level_2(context).await?;
+        self.auth.authorize(context, &required, consistency).await?;
         let read = move |store: &Mvcc, caller: &Caller| -> Result<_, Error> {
             store.authorize(caller, &required)?;
             store.check_no_unfinished_restore()?;

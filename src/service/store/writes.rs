@@ -1,7 +1,6 @@
 //! Writes one key, optionally with a condition.
 
 use super::calls::Store;
-use crate::service::level::revision_in_reply;
 use crate::service::request::{
     Context, Error, RejectionReason, VersionCondition, WriteRequest, WriteResult, fail_if_write_skips_version,
     has_condition,
@@ -15,7 +14,7 @@ impl Store {
     /// Writes one key. Returns once a quorum has stored the write and this node has applied it.
     pub(crate) async fn write(&self, context: &Context<'_>, write: WriteRequest<'_>) -> Result<WriteResult, Error> {
         let WriteRequest { key, val, ver, lease, condition, idempotency_key } = write;
-        self.gate.authorize(context, &Required::Write(key.to_single_key_range()), Consistency::Linearizable).await?;
+        self.auth.authorize(context, &Required::Write(key.to_single_key_range()), Consistency::Linearizable).await?;
         if val.len() > VALUE_MAX {
             let length = val.len();
             return Err(RejectionReason::TooLarge
@@ -39,7 +38,7 @@ impl Store {
             let current = Box::pin(self.get_preauthorized(context, &key, Consistency::Linearizable)).await?;
             fail_if_write_skips_version(&write, &current.record)?;
         }
-        let returned = self.gate.submit(context, Request::Write(write), idempotency_key.as_ref()).await?;
+        let returned = self.submit(context, Request::Write(write), idempotency_key.as_ref()).await?;
         let (record, is_conflict) = match &returned.result {
             Ok(Response::Written(record)) => (record.clone(), false),
             Ok(Response::Conflict(record)) => (record.clone(), true),
@@ -47,6 +46,6 @@ impl Store {
             Ok(_) => return Err(Error::sequence_number_reused()),
             Err(error) => return Err(error.clone().into()),
         };
-        Ok(WriteResult { record, is_conflict, repeated: returned.repeated, revision: revision_in_reply(&returned) })
+        Ok(WriteResult { record, is_conflict, repeated: returned.repeated, revision: returned.revision })
     }
 }

@@ -5,11 +5,10 @@
 //! it is halfway to one of the limits in `docs/reference/limits.md`, "History".
 
 use crate::service::node::{AppliedState, INTERNAL_OPERATION_TIMEOUT, Node};
-use paxos_model::mvcc::{HistoryRetention, HistoryTrimScheduler, Mvcc, RETAIN_BY_AGE, Revision};
+use paxos_model::mvcc::{HistoryRetention, Mvcc, OLD_HISTORY_BYTES, RETAIN_BY_AGE, Revision};
 use paxos_runtime::cluster::history::history_bytes_max_on_disk;
 use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
-use paxos_runtime::options::WATCH_PROGRESS;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -49,11 +48,9 @@ fn estimate_expiring_revision(node: &Node, state: &AppliedState, aging_revision:
     } else {
         0
     };
-    let scheduler =
-        if node.deployment.serving.is_like_etcd { HistoryTrimScheduler::like_etcd() } else { Default::default() };
     let by_age = match retention {
         Some(HistoryRetention::Revisions(count)) => current.saturating_sub_unsigned(count / 2),
-        None if !uses_default_retention || history_bytes <= scheduler.old_history_bytes() / 2 => 0,
+        None if !uses_default_retention || history_bytes <= OLD_HISTORY_BYTES / 2 => 0,
         Some(HistoryRetention::Time(_)) | None => aging_revision,
     };
     // Include automatic compactions that were not predicted. Another member may have proposed one
@@ -68,7 +65,7 @@ fn estimate_expiring_revision(node: &Node, state: &AppliedState, aging_revision:
 pub(super) async fn publish_expiring_revision(node: Arc<Node>, expiring: watch::Sender<Revision>) {
     // If progress notifications are frequent anyway, they keep idle watches ahead of compactions,
     // and no estimate is needed.
-    if node.deployment.progress_interval <= WATCH_PROGRESS {
+    if node.deployment.progress_interval <= EXPIRY_ESTIMATE_INTERVAL {
         return;
     }
     let age = if let Some(HistoryRetention::Time(ms)) = node.deployment.serving.history_retention {

@@ -52,9 +52,9 @@ impl Watches {
     /// names no start revision. Returns `None` if the watch begins at its read barrier instead.
     ///
     /// etcd creates a watch at once, so its clients write without waiting for the response. A watch
-    /// of `paxos-etcd` must show those writes, however long its barrier takes.
+    /// must show those writes, however long its barrier takes.
     pub(crate) fn revision_at_request(&self) -> Option<Revision> {
-        self.node.revision_if_caught_up().filter(|_| self.node.deployment.serving.is_like_etcd)
+        self.node.revision_if_caught_up()
     }
 
     /// Waits until this node has applied every write acknowledged so far (a linearizable read

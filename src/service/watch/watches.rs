@@ -6,7 +6,6 @@ use super::expiry;
 use super::keys::KeyWatches;
 use super::streams::{RangeWatchers, Watcher, WatcherNotifier};
 use crate::service::auth::Authorizer;
-use crate::service::level::FeatureLevelRouter;
 use crate::service::node::{AppliedState, Node};
 use crate::service::request::{Context, Error, Key, RejectionReason, UnavailableReason, WithRevision};
 use crate::service::store::{KeyReadResult, Store};
@@ -27,7 +26,6 @@ use tokio::time::timeout_at;
 pub(crate) struct Watches {
     pub(super) node: Arc<Node>,
     pub(super) auth: Arc<Authorizer>,
-    gate: Arc<FeatureLevelRouter>,
     pub(super) store: Arc<Store>,
     /// The registry of open watches on key ranges.
     pub(super) streams: Arc<RangeWatchers>,
@@ -43,16 +41,10 @@ pub(crate) struct Watches {
 impl Watches {
     /// Creates the registry of watches and long polls. It refuses all of them until
     /// [`Watches::limit_long_lived_requests`] gives it a connection limit.
-    pub(crate) fn new(
-        node: Arc<Node>,
-        auth: Arc<Authorizer>,
-        gate: Arc<FeatureLevelRouter>,
-        store: Arc<Store>,
-    ) -> Watches {
+    pub(crate) fn new(node: Arc<Node>, auth: Arc<Authorizer>, store: Arc<Store>) -> Watches {
         Watches {
             node,
             auth,
-            gate,
             store,
             streams: Arc::default(),
             keys: Arc::default(),
@@ -105,7 +97,7 @@ impl Watches {
         consistency: Consistency,
     ) -> Result<KeyReadResult, Error> {
         let required = Required::Read(key.to_single_key_range());
-        self.gate.authorize(context, &required, consistency).await?;
+        self.auth.authorize(context, &required, consistency).await?;
         // The watch begins before the first read, so that no change is missed in between.
         let mut watch = self.keys.watch(key.bytes());
         let mut found = self.store.get_preauthorized(context, key, consistency).await?;
@@ -121,7 +113,7 @@ impl Watches {
         }
         // Authorize again: even an unchanged record reveals information, and the user may have been
         // removed during the wait.
-        self.gate.authorize(context, &required, Consistency::Local).await?;
+        self.auth.authorize(context, &required, Consistency::Local).await?;
         Ok(found)
     }
 
@@ -133,7 +125,7 @@ impl Watches {
         keys: KeyRange,
         start: Revision,
     ) -> Result<WithRevision<Watcher>, Error> {
-        self.gate
+        self.auth
             .check_permissions_early(context, Consistency::Linearizable, || {
                 Read::Range(Range::of(keys.clone())).required()
             })
@@ -145,7 +137,7 @@ impl Watches {
 
     /// Rejects a range that is empty or exceeds the request limits.
     pub(super) fn validate_key_range(&self, keys: &KeyRange) -> Result<(), Error> {
-        Read::Range(Range::of(keys.clone())).validate_with_limits(self.node.request_limits())?;
+        Read::Range(Range::of(keys.clone())).validate_with_limits(Some(self.node.request_limits()))?;
         if !keys.contains(&keys.key) {
             return Err(RejectionReason::InvalidKey
                 .into_error("the range is empty: the end of the watched key range must sort after its first key"));

@@ -20,6 +20,7 @@ pub mod launcher;
 pub mod load;
 pub mod namespace;
 pub mod outbox;
+pub mod peer;
 pub mod programs;
 pub mod random;
 pub mod replay;

@@ -161,7 +161,7 @@ fn a_commit_that_fails_for_another_reason_is_not_tried_again() {
     assert_eq!(await_answer(answer), ClientAnswer::Interrupted);
     let control = node.control.clone();
     let why = node.stop().expect_err("it ends");
-    assert!(why.contains("commit failed"), "{why}");
+    assert!(why.to_string().contains("commit failed"), "{why}");
     assert_eq!(control.commits_begun(), 2);
 }
 

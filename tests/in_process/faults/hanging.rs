@@ -122,7 +122,7 @@ fn a_node_whose_disk_hangs_can_be_stopped() {
     let control = node.control.clone();
     let begin = Instant::now();
     let why = node.stop().expect_err("the node could not save what it had to");
-    assert!(why.contains("disk"), "{why}");
+    assert!(why.to_string().contains("disk"), "{why}");
     assert_eq!(await_answer(waiting), ClientAnswer::Interrupted);
     assert!(begin.elapsed() < Duration::from_secs(15));
     control.allow_all();

@@ -72,7 +72,7 @@ fn killed_at(victim: usize, number: u64, death: CrashPoint) -> bool {
             node.unplug();
             control.release_dead();
             let why = node.thread.join().expect("the node does not panic").expect_err("a failed commit ends the node");
-            assert!(why.contains("commit failed"), "{why}");
+            assert!(why.to_string().contains("commit failed"), "{why}");
             nodes[victim] = Some(network.start(victim, 3, with_fast_timers(), stores[victim].reopened()));
         }
     };

@@ -9,7 +9,7 @@ use paxos_model::kv::{Answer, Put, Query, Reply, Written};
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::message::{Act, Done, Refusal};
-use paxos_runtime::node::{self, ClientAnswer, Ended, NodeHandle, Peers, Settings};
+use paxos_runtime::node::{self, ClientAnswer, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::Store;
 use paxos_runtime::transport::codec;
 use stateright::actor::Id;
@@ -74,7 +74,7 @@ impl Peers for Connection {
 pub(crate) struct Node {
     pub(crate) id: usize,
     pub(crate) handle: NodeHandle,
-    pub(crate) thread: JoinHandle<Ended>,
+    pub(crate) thread: JoinHandle<Result<(), paxos_runtime::errors::Failure>>,
     pub(crate) control: Control,
     pub(crate) sent: Arc<Mutex<Vec<Sent>>>,
     network: Network,
@@ -119,7 +119,7 @@ impl Network {
         let line = Connection { id, incarnation, network: self.clone(), control: control.clone(), sent: sent.clone() };
         let configuration = Configuration::of_voters(count);
         let settings = Settings { id: Id::from(id), configuration, options, inputs_max: 10_000 };
-        let (handle, thread) = node::start(settings, store, Arc::new(line), None).expect("the node starts");
+        let (handle, thread) = node::fake::start_loop(settings, store, Arc::new(line), None).expect("the node starts");
         self.0.lock().unwrap().nodes[id] = Some((incarnation, handle.clone()));
         Node { id, handle, thread, control, sent, network: self.clone() }
     }
@@ -137,7 +137,7 @@ impl Node {
     }
 
     /// Stops the node, and returns how its thread ended.
-    pub(crate) fn stop(self) -> Ended {
+    pub(crate) fn stop(self) -> Result<(), paxos_runtime::errors::Failure> {
         self.unplug();
         self.handle.stop();
         self.thread.join().expect("the node does not panic")

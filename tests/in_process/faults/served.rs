@@ -2,8 +2,8 @@
 //! time whether their requests may have been carried out, and it must be possible to stop the node.
 
 use super::store::ControlledStore;
-use paxos::config::{Config, NodeConfig};
-use paxos::server::{Server, Sockets};
+use paxos::server::{NodeStorage, Server, Sockets, node_identity_from_config};
+use paxos_runtime::options::{NodeConfig, Options};
 use paxos_runtime::transport::pins::Pins;
 use serde_json::Value;
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 struct Served {
     runtime: Runtime,
     server: Server,
-    store: ControlledStore,
+    store: ControlledStore<paxos_model::mvcc::Mvcc>,
 }
 
 impl Served {
@@ -26,12 +26,23 @@ impl Served {
             store: "127.0.0.1:2".into(),
             transport: None,
         }];
-        let config = Config { cluster: "faults".into(), ..Config::of_nodes(nodes) };
+        let config = Options { cluster: "faults".into(), ..Options::of_nodes(nodes) };
         let server = runtime.block_on(async {
             let sockets = Sockets::bind("127.0.0.1:0", "127.0.0.1:0").await.unwrap();
             let metrics = crate::metrics().clone();
-            Server::start(&config, 0, store.clone(), Pins::open(None, 1, false).unwrap(), sockets, metrics, None)
-                .unwrap()
+            Server::start(
+                &config,
+                0,
+                node_identity_from_config(&config.nodes, 0),
+                NodeStorage {
+                    store: Box::new(store.clone()),
+                    pins: Pins::load_from_directory(None, 1, false, false).unwrap(),
+                },
+                sockets.into(),
+                metrics,
+                None,
+            )
+            .unwrap()
         });
         Served { runtime, server, store }
     }

@@ -1,11 +1,13 @@
 //! A store that a test controls. It can hold back commits, be full, or die, and it reports what was
 //! committed.
 
-use paxos::Stored;
+use paxos::StoredOf;
 use paxos_harness::WAIT_TIMEOUT;
+use paxos_model::kv::Kv;
+use paxos_runtime::machine::Hosted;
 use paxos_runtime::storage::identity::Identity;
 use paxos_runtime::storage::memory::MemoryStore;
-use paxos_runtime::storage::{CommitError, OpenError, Store, Usage};
+use paxos_runtime::storage::{OpenError, SaveError, Store, Usage};
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Instant;
 
@@ -32,7 +34,7 @@ pub(crate) enum Full {
 
 /// The test's instructions to the store, and what has happened to the store.
 #[derive(Debug, Default)]
-struct State {
+struct State<M: Hosted> {
     begun: u64,
     /// The latest commit that was not held back, or is no longer.
     last_released: u64,
@@ -46,30 +48,30 @@ struct State {
     /// Whether the store reports a commit as done before it is durable. Tests inject this fault to
     /// show that their checks would detect it.
     early: bool,
-    committed: Option<Stored>,
+    committed: Option<StoredOf<M>>,
     usage: Option<Usage>,
 }
 
 /// The control of a store, which tests use.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Control(Arc<(Mutex<State>, Condvar)>);
+pub(crate) struct Control<M: Hosted = Kv>(Arc<(Mutex<State<M>>, Condvar)>);
 
-impl Control {
-    fn change(&self, change: impl FnOnce(&mut State)) {
+impl<M: Hosted> Control<M> {
+    fn change(&self, change: impl FnOnce(&mut State<M>)) {
         change(&mut self.0.0.lock().unwrap());
         self.0.1.notify_all();
     }
 
-    fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
+    fn read<T>(&self, read: impl FnOnce(&State<M>) -> T) -> T {
         read(&self.0.0.lock().unwrap())
     }
 
-    fn wait(&self, what: &str, until: impl Fn(&State) -> bool) {
+    fn wait(&self, what: &str, until: impl Fn(&State<M>) -> bool) {
         self.wait_and(what, until, |_| ());
     }
 
     /// Waits for a condition, and changes the state at the same moment.
-    fn wait_and(&self, what: &str, until: impl Fn(&State) -> bool, change: impl FnOnce(&mut State)) {
+    fn wait_and(&self, what: &str, until: impl Fn(&State<M>) -> bool, change: impl FnOnce(&mut State<M>)) {
         let end = Instant::now() + WAIT_TIMEOUT;
         let mut state = self.0.0.lock().unwrap();
         while !until(&state) {
@@ -154,7 +156,7 @@ impl Control {
     }
 
     /// The value on the disk.
-    pub(crate) fn committed(&self) -> Option<Stored> {
+    pub(crate) fn committed(&self) -> Option<StoredOf<M>> {
         self.read(|state| state.committed.clone())
     }
 }
@@ -162,14 +164,14 @@ impl Control {
 /// A store that a test steers through its [`Control`]. Its data is kept in memory and outlives the
 /// node.
 #[derive(Clone, Debug)]
-pub(crate) struct ControlledStore {
-    pub(crate) inner: MemoryStore,
-    pub(crate) control: Control,
+pub(crate) struct ControlledStore<M: Hosted = Kv> {
+    pub(crate) inner: MemoryStore<M>,
+    pub(crate) control: Control<M>,
 }
 
-impl ControlledStore {
+impl<M: Hosted> ControlledStore<M> {
     pub(crate) fn new(node: u64) -> Self {
-        ControlledStore { inner: MemoryStore::new("faults", node), control: Control::default() }
+        ControlledStore { inner: MemoryStore::of_machine("faults", node), control: Control::default() }
     }
 
     /// The same data, as a new process of the node opens it, with a new control.
@@ -180,18 +182,19 @@ impl ControlledStore {
         ControlledStore { inner: self.inner.clone(), control }
     }
 
-    fn lacks_space(&self, value: &Stored) -> bool {
+    fn lacks_space(&self, value: &StoredOf<M>) -> bool {
         self.control.read(|state| match state.full {
             None => false,
             Some(Full::All) => true,
             Some(Full::Log) => state.committed.as_ref().is_none_or(|before| {
-                let held = |stored: &Stored| (stored.log.clone(), stored.snapshot.applied, stored.arriving.clone());
+                let held =
+                    |stored: &StoredOf<M>| (stored.log.clone(), stored.snapshot.applied, stored.arriving.clone());
                 held(before) != held(value)
             }),
         })
     }
 
-    fn write(&mut self, value: &Stored) -> Result<(), CommitError> {
+    fn write(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
         self.inner.commit(value)?;
         let value = value.clone();
         self.control.change(|state| {
@@ -202,16 +205,16 @@ impl ControlledStore {
     }
 }
 
-impl Store for ControlledStore {
+impl<M: Hosted> Store<M> for ControlledStore<M> {
     fn identity(&self) -> Identity {
         self.inner.identity()
     }
 
-    fn load(&mut self) -> Result<Option<Stored>, OpenError> {
+    fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
         self.inner.load()
     }
 
-    fn commit(&mut self, value: &Stored) -> Result<(), CommitError> {
+    fn commit(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
         let mut number = 0;
         self.control.change(|state| {
             state.begun += 1;
@@ -226,7 +229,7 @@ impl Store for ControlledStore {
             });
             return Ok(());
         }
-        let allowed = |state: &State| state.allowed.is_none_or(|count| count >= number);
+        let allowed = |state: &State<M>| state.allowed.is_none_or(|count| count >= number);
         self.control.wait_and("the test", allowed, |state| state.last_released = number);
         match self.control.read(|state| state.death) {
             Some((at, death)) if number >= at => {
@@ -237,9 +240,9 @@ impl Store for ControlledStore {
                 if death == CrashPoint::In {
                     self.control.wait("the test", |state| state.released);
                 }
-                Err(CommitError::Failed(format!("the store died {death:?} commit {at}")))
+                Err(SaveError::Fatal(format!("the store died {death:?} commit {at}").into()))
             }
-            _ if self.lacks_space(value) => Err(CommitError::Full("the test says so".into())),
+            _ if self.lacks_space(value) => Err(SaveError::Full("the test says so".into())),
             _ => self.write(value),
         }
     }

@@ -5,8 +5,8 @@ use crate::monitoring::metrics::sample;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
 
-fn start_with_audit_log(level: u32) -> Cluster {
-    let mut cluster = Cluster::new(1, &[("initial_feature_level", json!(level))]);
+fn start_with_audit_log() -> Cluster {
+    let mut cluster = Cluster::new(1, &[]);
     cluster.start_as(0, cluster.command(0).arg("--log-json").env("RUST_LOG", "warn,paxos::audit=info"));
     cluster
 }
@@ -27,38 +27,36 @@ fn summarize_remote_requests(trail: &[Value]) -> Vec<String> {
 
 #[test]
 fn the_audit_trail_records_administrative_actions_without_secrets() {
-    for level in [1, 2] {
-        let mut cluster = start_with_audit_log(level);
-        let learner = json!({"rpc": cluster.address(), "http": cluster.address(), "role": "learner"}).to_string();
-        let admin = Client::admin(&cluster);
-        let ann = admin.user("ann", "admin");
-        ann.expect_ok("POST", "/restore", r#"{"entries": [{"key": "secret", "val": "secret", "ver": 1}]}"#);
-        ann.expect_ok("PUT", "/kvstore/k", r#"{"val": "secret"}"#);
-        ann.expect_ok("PUT", "/config", r#"{"window": 16}"#);
-        ann.expect_ok("POST", "/members?dry_run=true", &learner);
-        ann.expect_ok("POST", "/members", &learner);
-        admin.expect_ok("GET", if level == 1 { "/backup" } else { "/backup?format=2" }, "");
-        assert_eq!(admin.ask("DELETE", &format!("/users/{}", ann.token), "").status, 404);
-        ann.expect_ok("DELETE", "/users/ann", "");
-        let trail = audit_trail(&cluster, "remove ann");
-        let wanted = [
-            "admin, change users",
-            "ann, restore",
-            "ann, change settings",
-            "ann, change members",
-            "admin, take backup",
-            "ann, change users",
-        ];
-        assert_eq!(summarize_remote_requests(&trail), wanted.map(|line| format!("{line}, done")));
-        let text = json!(trail).to_string();
-        assert!(["node token", "[admin]", "window=16", "add a learner"].iter().all(|it| text.contains(it)), "{text}");
-        assert!(!["secret", &admin.token, &ann.token].iter().any(|secret| text.contains(secret)), "{text}");
-    }
+    let mut cluster = start_with_audit_log();
+    let learner = json!({"rpc": cluster.address(), "http": cluster.address(), "role": "learner"}).to_string();
+    let admin = Client::admin(&cluster);
+    let ann = admin.user("ann", "admin");
+    ann.expect_ok("POST", "/restore", r#"{"entries": [{"key": "secret", "val": "secret", "ver": 1}]}"#);
+    ann.expect_ok("PUT", "/kvstore/k", r#"{"val": "secret"}"#);
+    ann.expect_ok("PUT", "/config", r#"{"window": 16}"#);
+    ann.expect_ok("POST", "/members?dry_run=true", &learner);
+    ann.expect_ok("POST", "/members", &learner);
+    admin.expect_ok("GET", "/backup?format=2", "");
+    assert_eq!(admin.ask("DELETE", &format!("/users/{}", ann.token), "").status, 404);
+    ann.expect_ok("DELETE", "/users/ann", "");
+    let trail = audit_trail(&cluster, "remove ann");
+    let wanted = [
+        "admin, change users",
+        "ann, restore",
+        "ann, change settings",
+        "ann, change members",
+        "admin, take backup",
+        "ann, change users",
+    ];
+    assert_eq!(summarize_remote_requests(&trail), wanted.map(|line| format!("{line}, done")));
+    let text = json!(trail).to_string();
+    assert!(["node token", "[admin]", "window=16", "add a learner"].iter().all(|it| text.contains(it)), "{text}");
+    assert!(!["secret", &admin.token, &ann.token].iter().any(|secret| text.contains(secret)), "{text}");
 }
 
 #[test]
 fn denials_of_both_apis_are_counted_and_a_flood_does_not_hide_other_users_in_the_log() {
-    let mut cluster = start_with_audit_log(2);
+    let mut cluster = start_with_audit_log();
     let admin = Client::admin(&cluster);
     let stranger = Client::anonymous(&cluster);
     let shop = admin.user("shop", "read:shop/");

@@ -79,39 +79,37 @@ fn a_starting_node_authorizes_reads_against_the_state_after_its_catch_up() {
 
 #[test]
 fn a_conflict_shows_no_entry_to_a_user_who_was_removed_while_the_write_waited() {
-    for level in [1, 2] {
-        let cluster = start_registered_cluster(&[("initial_feature_level", json!(level))]);
-        let admin = node(&cluster, &["token", "config.json", "0"]);
-        let done = |node: usize, method: &str, path: &str, body: &str| {
-            until(path, || {
-                Some(ask(&url(&cluster, node, path), method, &admin, body)).filter(|answer| answer.status == 200)
-            })
-            .body
-        };
-        let shop = done(0, "PUT", "/users/shop", r#"{"rights": ["write:"], "token": "new"}"#);
-        let shop = shop["token"].as_str().expect("a token");
-        let with_session = |name: &str| {
-            let agent: ureq::Agent = ureq::Agent::config_builder().http_status_as_error(false).build().into();
-            let read = agent.get(url(&cluster, 2, "/kvstore/k")).header("authorization", format!("Bearer {shop}"));
-            read.header("paxos-session", name).call().expect("an answer").status().as_u16()
-        };
-        assert_eq!(["1.0", "x"].map(with_session), [504; 2], "no route takes the session of another user");
+    let cluster = start_registered_cluster(&[]);
+    let admin = node(&cluster, &["token", "config.json", "0"]);
+    let done = |node: usize, method: &str, path: &str, body: &str| {
+        until(path, || {
+            Some(ask(&url(&cluster, node, path), method, &admin, body)).filter(|answer| answer.status == 200)
+        })
+        .body
+    };
+    let shop = done(0, "PUT", "/users/shop", r#"{"rights": ["write:"], "token": "new"}"#);
+    let shop = shop["token"].as_str().expect("a token");
+    let with_session = |name: &str| {
+        let agent: ureq::Agent = ureq::Agent::config_builder().http_status_as_error(false).build().into();
+        let read = agent.get(url(&cluster, 2, "/kvstore/k")).header("authorization", format!("Bearer {shop}"));
+        read.header("paxos-session", name).call().expect("an answer").status().as_u16()
+    };
+    assert_eq!(["1.0", "x"].map(with_session), [504; 2], "no route takes the session of another user");
 
-        // Node 2 admits the write, and gets no further while the others hang.
-        done(2, "GET", "/readyz", "");
-        (0..2).for_each(|node| cluster.hang(node));
-        let target = url(&cluster, 2, "/kvstore/k?timeout_ms=60000");
-        let Answer { status, body } = std::thread::scope(|scope| {
-            let write = scope.spawn(|| ask(&target, "PUT", shop, r#"{"val": "v", "ver": 0}"#));
-            until("the write to wait", || (done(2, "GET", "/status", "")["sizes"]["requests"] != 0).then_some(()));
-            cluster.hang(2);
-            (0..2).for_each(|node| cluster.signal(node, "CONT"));
-            done(0, "GET", "/readyz", "");
-            done(0, "DELETE", "/users/shop", "");
-            done(0, "PUT", "/kvstore/k", r#"{"val": "secret"}"#);
-            cluster.signal(2, "CONT");
-            write.join().expect("an answer")
-        });
-        assert!([401, 409].contains(&status) && !body.to_string().contains("secret"), "{status}: {body}");
-    }
+    // Node 2 admits the write, and gets no further while the others hang.
+    done(2, "GET", "/readyz", "");
+    (0..2).for_each(|node| cluster.hang(node));
+    let target = url(&cluster, 2, "/kvstore/k?timeout_ms=60000");
+    let Answer { status, body } = std::thread::scope(|scope| {
+        let write = scope.spawn(|| ask(&target, "PUT", shop, r#"{"val": "v", "ver": 0}"#));
+        until("the write to wait", || (done(2, "GET", "/status", "")["sizes"]["requests"] != 0).then_some(()));
+        cluster.hang(2);
+        (0..2).for_each(|node| cluster.signal(node, "CONT"));
+        done(0, "GET", "/readyz", "");
+        done(0, "DELETE", "/users/shop", "");
+        done(0, "PUT", "/kvstore/k", r#"{"val": "secret"}"#);
+        cluster.signal(2, "CONT");
+        write.join().expect("an answer")
+    });
+    assert!([401, 409].contains(&status) && !body.to_string().contains("secret"), "{status}: {body}");
 }

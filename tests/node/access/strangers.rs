@@ -208,17 +208,6 @@ fn the_backup_of_a_closed_node_is_restored_only_into_a_closed_cluster() {
 }
 
 #[test]
-fn a_backup_of_format_1_says_that_users_protected_it() {
-    let source = Cluster::started(1, &[("initial_feature_level", json!(1))]);
-    let admin = Client::admin(&source);
-    admin.expect_ok("PUT", "/kvstore/secret", SECRET);
-    let file = source.directory.path().join("backup").display().to_string();
-    let backup = ask(&format!("http://{}/backup", source.http_addresses[0]), "GET", &admin.token, "");
-    fs::write(&file, backup.body.as_str().unwrap()).unwrap();
-    assert_restore_is_refused(&Cluster::started(1, &[]), &file);
-}
-
-#[test]
 fn a_page_that_has_pointed_its_domain_at_the_node_reads_nothing() {
     let mut cluster = Cluster::new(1, &[]);
     cluster.start_with(0, &["--host-alias=db.example"]);

@@ -71,71 +71,61 @@ impl<'a> Client<'a> {
 
 #[test]
 fn a_write_is_done_once_across_the_first_token_and_the_removal_of_all_users() {
-    for level in [1, 2] {
-        let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
-        let anonymous = Client::anonymous(&cluster);
-        assert_eq!(anonymous.write_once("before", "v"), 1);
-        let admin = Client::admin(&cluster);
-        assert_eq!([admin.write_once("before", "v"), admin.write_once("before", "v")], [1, 1]);
-        assert_eq!(admin.write_once("before", "the write of another client"), 2);
-        assert_eq!(admin.write_once("with users", "v"), 3);
-        admin.expect_ok("DELETE", "/users", "");
-        assert_eq!(admin.write_once("with users", "v"), 3);
-        assert_eq!(anonymous.write_once("with users", "v"), 4, "that is another client");
-    }
+    let cluster = Cluster::started(1, &[]);
+    let anonymous = Client::anonymous(&cluster);
+    assert_eq!(anonymous.write_once("before", "v"), 1);
+    let admin = Client::admin(&cluster);
+    assert_eq!([admin.write_once("before", "v"), admin.write_once("before", "v")], [1, 1]);
+    assert_eq!(admin.write_once("before", "the write of another client"), 2);
+    assert_eq!(admin.write_once("with users", "v"), 3);
+    admin.expect_ok("DELETE", "/users", "");
+    assert_eq!(admin.write_once("with users", "v"), 3);
+    assert_eq!(anonymous.write_once("with users", "v"), 4, "that is another client");
 }
 
 #[test]
 fn sessions_and_idempotency_keys_outlast_a_token_but_not_their_user() {
-    for level in [1, 2] {
-        let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
-        let admin = Client::admin(&cluster);
-        let shop = admin.user("shop", "write:");
-        let session = shop.expect_ok("POST", "/session", "");
-        let secret = r#"{"val": "secret"}"#;
-        assert_eq!(shop.send_first_in_session(&session, "PUT", "/kvstore/a", secret).status, 200);
-        assert_eq!(shop.write_once("key", "v"), 1);
-        let other_write =
-            |shop: &Client<'_>| shop.send_first_in_session(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
+    let cluster = Cluster::started(1, &[]);
+    let admin = Client::admin(&cluster);
+    let shop = admin.user("shop", "write:");
+    let session = shop.expect_ok("POST", "/session", "");
+    let secret = r#"{"val": "secret"}"#;
+    assert_eq!(shop.send_first_in_session(&session, "PUT", "/kvstore/a", secret).status, 200);
+    assert_eq!(shop.write_once("key", "v"), 1);
+    let other_write = |shop: &Client<'_>| shop.send_first_in_session(&session, "PUT", "/kvstore/k", r#"{"val": "v"}"#);
 
-        let shop = admin.user("shop", "write:");
-        assert_eq!(other_write(&shop).body["val"], "secret");
-        let other_kind = shop.send_first_in_session(&session, "POST", "/restore", r#"{"floor": 1}"#);
-        assert!(other_kind.status == 500 && !other_kind.body.to_string().contains("secret"), "{other_kind:?}");
+    let shop = admin.user("shop", "write:");
+    assert_eq!(other_write(&shop).body["val"], "secret");
+    let other_kind = shop.send_first_in_session(&session, "POST", "/restore", r#"{"floor": 1}"#);
+    assert!(other_kind.status == 500 && !other_kind.body.to_string().contains("secret"), "{other_kind:?}");
 
-        // The cached reply shows a key that the user may not read any more.
-        let shop = admin.user("shop", "write:k");
-        assert_eq!(other_write(&shop).status, 403);
-        assert_eq!(shop.write_once("key", "v"), 1);
+    // The cached reply shows a key that the user may not read any more.
+    let shop = admin.user("shop", "write:k");
+    assert_eq!(other_write(&shop).status, 403);
+    assert_eq!(shop.write_once("key", "v"), 1);
 
-        admin.expect_ok("DELETE", "/users/shop", "");
-        let namesake = admin.user("shop", "write:");
-        assert_eq!(other_write(&namesake).body["code"], "session_lost");
-        assert_eq!(namesake.write_once("key", "v"), 2);
-    }
+    admin.expect_ok("DELETE", "/users/shop", "");
+    let namesake = admin.user("shop", "write:");
+    assert_eq!(other_write(&namesake).body["code"], "session_lost");
+    assert_eq!(namesake.write_once("key", "v"), 2);
 }
 
 #[test]
 fn the_last_administrator_who_can_authenticate_stays() {
-    for level in [1, 2] {
-        let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
-        let admin = Client::admin(&cluster);
-        let without_token = r#"{"rights": ["admin"], "token": "none"}"#;
-        admin.expect_ok("PUT", "/users/no-way-in", without_token);
-        for (method, body) in [("PUT", without_token), ("PUT", r#"{"rights": ["write:"]}"#), ("DELETE", "")] {
-            let refused = admin.ask(method, "/users/admin", body);
-            assert!(
-                refused.status == 400 && refused.body.to_string().contains("nobody could administer"),
-                "{refused:?}"
-            );
-        }
-        admin.user("second", "admin").expect_ok("DELETE", "/users/admin", "");
+    let cluster = Cluster::started(1, &[]);
+    let admin = Client::admin(&cluster);
+    let without_token = r#"{"rights": ["admin"], "token": "none"}"#;
+    admin.expect_ok("PUT", "/users/no-way-in", without_token);
+    for (method, body) in [("PUT", without_token), ("PUT", r#"{"rights": ["write:"]}"#), ("DELETE", "")] {
+        let refused = admin.ask(method, "/users/admin", body);
+        assert!(refused.status == 400 && refused.body.to_string().contains("nobody could administer"), "{refused:?}");
     }
+    admin.user("second", "admin").expect_ok("DELETE", "/users/admin", "");
 }
 
 #[test]
 fn without_enough_time_or_a_quorum_admin_requests_are_refused_and_probes_get_no_details() {
-    let cluster = start_registered_cluster(&[("initial_feature_level", json!(1))]);
+    let cluster = start_registered_cluster(&[]);
     let admin = Client::admin(&cluster);
     let probe = Client::anonymous(&cluster);
     // 500 ms is shorter than the lifetime of the other nodes' auth caches. The response must

@@ -35,13 +35,7 @@ fn an_empty_disk_is_replaced() {
 
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
-fn a_node_with_an_empty_disk_keeps_its_number_at_level_0_or_with_two_voters() {
-    let (mut hosts, why) = with_an_empty_disk(Node, 3, &[("initial_feature_level", json!(0))]);
-    hosts.put(0, "probe", "1");
-    assert!(hosts.run_failing(quoted_commands(&why, REPLACE)[0]).contains("run the `node replace` commands"));
-    hosts.follow_advice_at_each_host(1, &why, "If the cluster has feature level 0");
-    hosts.assert_data_is_served(0..3);
-
+fn a_node_with_an_empty_disk_keeps_its_number_with_two_voters() {
     let (mut hosts, why) = with_an_empty_disk(Node, 2, &[]);
     hosts.follow_advice_at_each_host(1, &why, "If there are only two voters");
     hosts.assert_data_is_served(0..2);
@@ -184,30 +178,6 @@ fn after_a_recovery_the_old_nodes_join_the_new_cluster_or_keep_the_old_one() {
             );
         }
         hosts.assert_data_is_served(0..if keeps_old { 2 } else { 3 });
-    }
-}
-
-#[test]
-#[ignore = "takes long: `.ci/run slow`"]
-fn a_cluster_at_level_0_that_an_older_disk_has_fenced_keeps_its_data() {
-    for older_level in [0, 3] {
-        let mut hosts = Hosts::new(Node, 3, &[("initial_feature_level", json!(older_level))]);
-        hosts.bootstrap("trial");
-        hosts.swap_disks(0..3, "trial");
-        hosts.run("sed -i 's/level\":3/level\":0/' config.json");
-        hosts.bootstrap("real");
-        hosts.swap_disks([2], "trial");
-        hosts.start([2]);
-        let fence = |n| if older_level == 0 { hosts.fence("OtherStore", n) } else { hosts.fence("SecondCluster", n) };
-        let messages = [0, 1].map(fence);
-        let found = hosts.finding("two_clusters", 0, "Erase nothing");
-        assert_eq!(remedy(&found).matches("--force").count(), 2, "{found}");
-        let all = hosts.doctor(0)["findings"].to_string();
-        assert!(!all.contains("is silent") && !all.contains(RECOVER), "{all}");
-        hosts.swap_disks([2], "trial");
-        (0..2).for_each(|host| hosts.follow_advice(host, &messages[host], KEEP));
-        hosts.start([2]);
-        hosts.assert_data_is_served(0..3);
     }
 }
 

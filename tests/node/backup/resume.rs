@@ -1,7 +1,7 @@
 //! Tests that `kv restore --resume` continues an interrupted restore, and never overwrites a
 //! client's write.
 
-use super::whole::{Caller, backup_path, create_first_admin, start_at_level};
+use super::whole::{Caller, backup_path, create_first_admin, start_alone};
 use paxos_harness::Cluster;
 use serde_json::{Value, json};
 
@@ -10,22 +10,20 @@ fn put(cluster: &Cluster, key: &str, val: &str) {
 }
 
 /// Returns a cluster whose keys `a` and `b` have version 5, and the lines of its backup.
-fn cluster_with_backup(level: u64) -> (Cluster, Vec<Value>) {
-    let from = start_at_level(level);
+fn cluster_with_backup(format: u64) -> (Cluster, Vec<Value>) {
+    let from = start_alone();
     for key in ["a", "b"] {
         Caller::new(&from, "").expect_ok("PUT", &format!("/kvstore/{key}"), json!({"val": "old", "ver": 5}));
     }
-    let lines = Caller::new(&from, "").backup();
+    let lines = super::whole::save_backup(&from, format);
     (from, lines)
 }
 
 /// Returns a cluster in which the restore of `lines` was interrupted after the key `a`.
-fn cluster_with_interrupted_restore(level: u64, lines: &[Value]) -> Cluster {
-    let to = start_at_level(level);
+fn cluster_with_interrupted_restore(lines: &[Value]) -> Cluster {
+    let to = start_alone();
     let revision = lines[1]["revision"].as_i64();
-    if level == 2 {
-        Caller::new(&to, "").expect_ok("POST", "/restore", json!({"begin": {"revision": revision.unwrap_or(0)}}));
-    }
+    Caller::new(&to, "").expect_ok("POST", "/restore", json!({"begin": {"revision": revision.unwrap_or(0)}}));
     let part = if revision.is_some() { json!({"records": [lines[2]]}) } else { json!({"entries": [lines[1]]}) };
     Caller::new(&to, "").expect_ok("POST", "/restore", part);
     to
@@ -47,23 +45,23 @@ fn assert_changes_nothing(caller: &Caller, file: &str, status: i32) -> String {
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn a_resume_is_refused_once_a_client_has_written() {
-    for (from_level, to_level) in [(0, 0), (1, 1), (1, 2), (2, 2)] {
-        let (from, lines) = cluster_with_backup(from_level);
+    for format in [1, 2] {
+        let (from, lines) = cluster_with_backup(format);
         let refused = |to: &Cluster, key: &str| {
             let output = assert_changes_nothing(&Caller::new(to, ""), &backup_path(&from), 1);
             assert!(output.contains(&format!("key \"{key}\" differs from the backup")), "{output}");
         };
-        let never_begun = start_at_level(to_level);
+        let never_begun = start_alone();
         put(&never_begun, "other", "new");
         refused(&never_begun, "other");
 
-        let used_meanwhile = cluster_with_interrupted_restore(to_level, &lines);
+        let used_meanwhile = cluster_with_interrupted_restore(&lines);
         for val in ["new", ""] {
             put(&used_meanwhile, "b", val);
             refused(&used_meanwhile, "b");
         }
 
-        let unused = cluster_with_interrupted_restore(to_level, &lines);
+        let unused = cluster_with_interrupted_restore(&lines);
         Caller::new(&unused, "").kv(&["restore", "--resume", &backup_path(&from)], 0);
         assert_eq!(Caller::new(&unused, "").expect_ok("GET", "/kvstore/b", Value::Null)["val"], "old");
         put(&unused, "c", "new");
@@ -74,7 +72,7 @@ fn a_resume_is_refused_once_a_client_has_written() {
 #[test]
 fn a_resume_with_another_backup_is_refused() {
     let (from, lines) = cluster_with_backup(2);
-    let to = cluster_with_interrupted_restore(2, &lines);
+    let to = cluster_with_interrupted_restore(&lines);
     put(&from, "a", "later");
     Caller::new(&from, "").backup();
     assert_changes_nothing(&Caller::new(&to, ""), &backup_path(&from), 1);
@@ -83,7 +81,7 @@ fn a_resume_with_another_backup_is_refused() {
 #[test]
 fn a_resume_brings_back_no_key_whose_tombstone_was_collected() {
     let (from, lines) = cluster_with_backup(2);
-    let to = cluster_with_interrupted_restore(2, &lines);
+    let to = cluster_with_interrupted_restore(&lines);
     // This is all that remains of a client's put and delete of `b`.
     Caller::new(&to, "").expect_ok("POST", "/restore", json!({"floor": 2}));
     assert_changes_nothing(&Caller::new(&to, ""), &backup_path(&from), 1);
@@ -91,8 +89,8 @@ fn a_resume_brings_back_no_key_whose_tombstone_was_collected() {
 
 #[test]
 fn a_resume_continues_after_a_restored_lease_has_ended() {
-    let from = start_at_level(2);
-    let to = start_at_level(2);
+    let from = start_alone();
+    let to = start_alone();
     Caller::new(&from, "").expect_ok("PUT", "/kvstore/a?ttl=3600", json!({"val": "old"}));
     Caller::new(&from, "").expect_ok("PUT", "/kvstore/b?ttl=3600", json!({"val": "old"}));
     let lines = Caller::new(&from, "").backup();
@@ -108,8 +106,8 @@ fn a_resume_continues_after_a_restored_lease_has_ended() {
 
 #[test]
 fn a_resume_of_a_complete_restore_brings_back_no_user_and_no_setting() {
-    let from = start_at_level(2);
-    let to = start_at_level(2);
+    let from = start_alone();
+    let to = start_alone();
     let token = create_first_admin(&from, &[]);
     Caller::new(&from, &token).add_user("former", "write:");
     Caller::new(&from, &token).expect_ok("PUT", "/kvstore/a", json!({"val": "old"}));
@@ -137,8 +135,8 @@ fn a_resume_is_refused_by_the_cluster_from_which_the_backup_was_taken() {
 
 #[test]
 fn a_backup_without_keys_is_not_resumed_in_its_source_or_mistaken_for_another() {
-    let from = start_at_level(2);
-    let to = start_at_level(2);
+    let from = start_alone();
+    let to = start_alone();
     Caller::new(&from, "").backup();
     assert_changes_nothing(&Caller::new(&from, ""), &backup_path(&from), 1);
     Caller::new(&to, "").kv(&["restore", &backup_path(&from)], 0);
@@ -151,7 +149,7 @@ fn a_backup_without_keys_is_not_resumed_in_its_source_or_mistaken_for_another() 
 fn a_collected_tombstone_does_not_make_a_restore_of_format_1_unfinished() {
     let (from, _) = cluster_with_backup(1);
     put(&from, "b", "");
-    let to = cluster_with_interrupted_restore(2, &Caller::new(&from, "").backup());
+    let to = cluster_with_interrupted_restore(&super::whole::save_backup(&from, 1));
     for part in [json!({"floor": 6}), json!({"end": {"users": [], "enforced": false}})] {
         Caller::new(&to, "").expect_ok("POST", "/restore", part);
     }
@@ -160,9 +158,9 @@ fn a_collected_tombstone_does_not_make_a_restore_of_format_1_unfinished() {
 
 #[test]
 fn a_restore_is_unfinished_until_its_end_and_then_a_resume_compacts_nothing() {
-    for level in [1, 2] {
-        let (from, lines) = cluster_with_backup(level);
-        let to = cluster_with_interrupted_restore(2, &lines);
+    for format in [1, 2] {
+        let (from, lines) = cluster_with_backup(format);
+        let to = cluster_with_interrupted_restore(&lines);
         let caller = Caller::new(&to, "");
         assert_eq!(caller.expect_ok("GET", "/restore/status", Value::Null), json!({"unfinished": true}));
         caller.kv(&["restore", "--resume", &backup_path(&from)], 0);
@@ -174,7 +172,7 @@ fn a_restore_is_unfinished_until_its_end_and_then_a_resume_compacts_nothing() {
 #[test]
 fn records_that_are_sent_directly_replace_no_key_and_no_tombstone() {
     let (_from, lines) = cluster_with_backup(2);
-    let to = cluster_with_interrupted_restore(2, &lines);
+    let to = cluster_with_interrupted_restore(&lines);
     for (val, ver) in [("new", 1), ("", 2)] {
         put(&to, "b", val);
         let refused = Caller::new(&to, "").ask("POST", "/restore", json!({"records": [lines[3]]}));

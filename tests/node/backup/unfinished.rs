@@ -1,15 +1,15 @@
 //! Tests that a cluster serves no client while a restore is unfinished, and that `kv` does not
 //! begin a restore that cannot succeed.
 
-use super::whole::{Caller, backup_path, create_first_admin, start_at_level};
+use super::whole::{Caller, backup_path, create_first_admin, start_alone};
 use paxos_harness::{Cluster, program, send_signal, text, until};
 use serde_json::{Value, json};
 use std::process::{Command, Stdio};
 
 #[test]
 fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
-    let from = start_at_level(3);
-    let mut to = start_at_level(3);
+    let from = start_alone();
+    let mut to = start_alone();
     let down = to.address();
     let source = Caller::new(&from, "");
     let target = Caller::new(&to, "");
@@ -42,7 +42,7 @@ fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
     assert_eq!(target.expect_ok("GET", "/kvstore/b", Value::Null)["val"], "old");
 
     // The second time, the revision rises only by the time that has passed.
-    let again = start_at_level(3);
+    let again = start_alone();
     let lines = target.backup();
     let file = backup_path(&to);
     assert!(target.kv(&["restore", "--resume", &file], 1).contains("no restore of this data was begun"));
@@ -55,7 +55,7 @@ fn an_unfinished_restore_serves_nobody_until_it_is_resumed() {
 
 /// Returns a cluster whose backup file has 12 MiB.
 fn cluster_with_large_backup() -> Cluster {
-    let from = start_at_level(3);
+    let from = start_alone();
     for key in 0..48 {
         Caller::new(&from, "").expect_ok("PUT", &format!("/kvstore/{key}"), json!({"val": "v".repeat(256 << 10)}));
     }
@@ -68,7 +68,7 @@ fn an_interrupted_restore_prints_the_command_that_resumes_it() {
     let from = cluster_with_large_backup();
     // Retry, because the restore may finish before the signal arrives.
     let output = until("an interruption", || {
-        let to = start_at_level(3);
+        let to = start_alone();
         let mut kv = Command::new(program("kv"));
         kv.arg(format!("--endpoint=http://{}", to.http_addresses[0])).args(["restore", &backup_path(&from)]);
         let mut kv = kv.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("kv runs");
@@ -95,8 +95,8 @@ fn a_restore_says_what_its_target_lacks_before_it_writes() {
     assert!(output.contains("nothing was written") && output.contains("store_max_mib"), "{output}");
     assert_eq!(Caller::new(&small, "").expect_ok("GET", "/status", Value::Null)["revision"], 1);
 
-    let with_users = start_at_level(3);
-    let to = start_at_level(3);
+    let with_users = start_alone();
+    let to = start_alone();
     Caller::new(&with_users, &create_first_admin(&with_users, &[])).backup();
     let admin = create_first_admin(&to, &[]);
     let writer = Caller::new(&to, &admin).add_user("writer", "write:");

@@ -4,7 +4,6 @@
 use super::{lines, path};
 use crate::access::security::node;
 use crate::levels::released::send;
-use crate::levels::until_ready;
 use paxos_harness::background::until_registered;
 use paxos_harness::{Answer, Cluster, program, text, until};
 use serde_json::{Value, json};
@@ -57,15 +56,20 @@ impl<'a> Caller<'a> {
     }
 }
 
-pub(super) fn start_at_level(level: u64) -> Cluster {
-    let cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
-    // Members register from feature level 1 on.
-    if level == 0 {
-        until_ready(&cluster, 0)
-    } else {
-        until_registered(&cluster)
-    }
+pub(super) fn start_alone() -> Cluster {
+    let cluster = Cluster::started(1, &[]);
+    until_registered(&cluster);
     cluster
+}
+
+/// Saves a backup in `format` at [`backup_path`], and returns its lines.
+pub(super) fn save_backup(cluster: &Cluster, format: u64) -> Vec<Value> {
+    if format == 2 {
+        return Caller::new(cluster, "").backup();
+    }
+    let text = Caller::new(cluster, "").expect_ok("GET", "/backup", Value::Null);
+    std::fs::write(backup_path(cluster), text.as_str().expect("lines")).expect("the file can be written");
+    lines(backup_path(cluster).as_ref())
 }
 
 /// Returns the path of the file that [`Caller::backup`] writes.
@@ -83,8 +87,8 @@ pub(super) fn create_first_admin(cluster: &Cluster, options: &[&str]) -> String 
 
 #[test]
 fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
-    let from = start_at_level(2);
-    let to = start_at_level(2);
+    let from = start_alone();
+    let to = start_alone();
     let token = create_first_admin(&from, &[]);
     let admin = Caller::new(&from, &token);
     let reader = admin.add_user("reader", "read:");
@@ -132,7 +136,7 @@ fn a_restored_cluster_has_the_keys_leases_settings_and_users_of_the_old_one() {
 
 #[test]
 fn format_1_is_refused_while_a_key_has_a_lease() {
-    let cluster = start_at_level(5);
+    let cluster = start_alone();
     let anybody = Caller::new(&cluster, "");
     anybody.expect_ok("PUT", "/kvstore/leader?ttl=3600", json!({"val": "host-a"}));
     let refused = anybody.ask("GET", "/backup", Value::Null);
@@ -143,8 +147,8 @@ fn format_1_is_refused_while_a_key_has_a_lease() {
 
 #[test]
 fn a_backup_without_its_users_is_restored_into_an_open_cluster_only_on_request() {
-    let from = start_at_level(2);
-    let to = start_at_level(2);
+    let from = start_alone();
+    let to = start_alone();
     let reader = Caller::new(&from, &create_first_admin(&from, &[])).add_user("reader", "read:");
     let file = backup_path(&from);
     let output = Caller::new(&from, &reader).kv(&["backup", &file], 0);
@@ -163,8 +167,8 @@ fn a_backup_without_its_users_is_restored_into_an_open_cluster_only_on_request()
 
 #[test]
 fn a_cluster_with_keys_takes_users_only_from_its_administrator() {
-    let from = start_at_level(2);
-    let to = start_at_level(2);
+    let from = start_alone();
+    let to = start_alone();
     let old = create_first_admin(&from, &["--prepare"]);
     let shop = Caller::new(&from, &old).add_user("shop", "write:");
     Caller::new(&from, &old).expect_ok("PUT", "/kvstore/own", json!({"val": "1"}));
@@ -174,7 +178,7 @@ fn a_cluster_with_keys_takes_users_only_from_its_administrator() {
     let begin = json!({"begin": {"revision": lines[1]["revision"]}});
     let (users, keys): (Vec<_>, Vec<_>) = lines[2..lines.len() - 1].iter().partition(|line| line["key"].is_null());
 
-    let used = start_at_level(2);
+    let used = start_alone();
     Caller::new(&used, "").expect_ok("PUT", "/kvstore/own", json!({"val": "1"}));
     Caller::new(&used, "").expect_ok("POST", "/restore", begin.clone());
     let end = json!({"end": {"users": users, "enforced": true}});
@@ -220,15 +224,13 @@ fn kv_falls_back_to_format_1_only_if_the_node_lacks_format_2() {
 }
 
 #[test]
-fn format_1_is_restored_at_both_levels_and_format_2_only_at_level_2() {
-    let old = start_at_level(1);
-    let new = start_at_level(2);
-    let other = start_at_level(1);
+fn format_1_is_written_without_a_parameter_and_restored() {
+    let old = start_alone();
+    let new = start_alone();
+    let other = start_alone();
     Caller::new(&old, "").expect_ok("PUT", "/kvstore/k", json!({"val": "v", "ver": 7}));
-    let before = Caller::new(&old, "").backup();
+    let before = save_backup(&old, 1);
     assert_eq!(before[0]["format"], 1);
-    let refused = Caller::new(&old, "").ask("GET", "/backup?format=2", Value::Null);
-    assert_eq!((refused.status, &refused.body["code"]), (403, &json!("level_too_low")));
     assert_eq!(Caller::new(&new, "").ask("GET", "/backup?format=3", Value::Null).status, 400);
 
     let output = Caller::new(&new, "").kv(&["restore", &backup_path(&old)], 0);
@@ -238,16 +240,14 @@ fn format_1_is_restored_at_both_levels_and_format_2_only_at_level_2() {
     let legacy_backup = Caller::new(&new, "").expect_ok("GET", "/backup", Value::Null);
     assert!(legacy_backup.as_str().is_some_and(|text| text.contains(&before[1].to_string())), "{legacy_backup}");
 
-    let output = Caller::new(&other, "").kv(&["restore", &backup_path(&new)], 1);
-    assert!(output.contains("nothing was written") && output.contains("kv upgrade finish"), "{output}");
     let token = create_first_admin(&other, &[]);
     assert_eq!(Caller::new(&other, &token).kv(&["restore", &backup_path(&old)], 0), "", "it is empty, and not open");
-    assert_eq!(Caller::new(&other, &token).backup()[1..2], before[1..2]);
+    assert_eq!(Caller::new(&other, &token).expect_ok("GET", "/kvstore/k", Value::Null), before[1]);
 }
 
 #[test]
 fn a_restore_of_format_2_rejects_invalid_parts() {
-    let cluster = start_at_level(2);
+    let cluster = start_alone();
     let restore = |body: Value| Caller::new(&cluster, "").ask("POST", "/restore", body);
     let record = json!({"key": "k", "val": "v", "ver": 3, "create_revision": 2, "mod_revision": 5, "version": 2});
     let with = |name: &str, value: Value| {

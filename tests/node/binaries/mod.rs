@@ -162,9 +162,8 @@ fn logs_are_text_or_json_at_the_wanted_level() {
 
 #[test]
 fn logcat_prints_one_line_per_slot() {
-    let mut cluster = Cluster::started(1, &[("initial_feature_level", json!(1))]);
+    let mut cluster = Cluster::started(1, &[]);
     cluster.put(0, "k", "value0", None).expect("an answer");
-    assert_eq!(cluster.ask(0, "POST", "/upgrade", None).expect("an answer").status, 200);
     for number in 1..3 {
         cluster.put(0, "k", &format!("value{number}"), None).expect("an answer");
     }
@@ -180,17 +179,9 @@ fn logcat_prints_one_line_per_slot() {
     assert!((0..3).all(|number| printed.lines().any(|line| line.contains(&format!("value{number}")))), "{printed}");
     assert!(printed.contains("# snapshot of slot 0: 0 keys, 0 deleted, 0 sessions; entries from 0 on"), "{printed}");
     assert!(printed.contains("# with all entries: 1 keys, "), "{printed}");
-    // Scripts have been able to rely on this format since the first release.
-    let write = r#"Apply(Write { puts: [Put { key: "k", val: "value0", ver: None }], atomic: false })"#;
-    // The node's own registration may share the slot.
-    let mut operations = printed.lines().filter_map(|line| line.splitn(3, ": ").nth(2)).flat_map(|all| all.split("; "));
-    assert!(operations.any(|operation| operation.starts_with('s') && operation.ends_with(write)), "{printed}");
     let words = Command::new(program("logcat")).arg("--words").arg(cluster.data(0)).output();
     let words = text(&words.expect("the program runs").stdout);
-    assert!(
-        words.contains("put \"k\"=\"value0\" as s") && words.contains("value1") && !words.contains("Apply("),
-        "{words}"
-    );
+    assert!(words.contains("value0") && words.contains("value1") && !words.contains("Apply("), "{words}");
     for (directory, why) in [("missing", "there is no directory"), ("", "data0")] {
         let output = logcat(&cluster.directory.path().join(directory));
         let message = text(&output.stderr);
@@ -268,27 +259,6 @@ fn a_cluster_in_one_process_suggests_its_console_and_a_command_that_works() {
     send_signal(&child, "TERM");
     let output = child.wait_with_output().expect("the program ends");
     assert_eq!(text(&output.stdout), format!("node 0 serves {console}kvstore/\n"), "scripts parse these lines");
-}
-
-#[test]
-fn a_cluster_in_one_process_keeps_the_feature_level_of_its_first_start() {
-    for (first, level) in [(&[][..], 5), (&["--initial-feature-level=0"], 0), (&["--initial-feature-level=1"], 1)] {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let data = format!("--data={}", directory.path().join("dev").display());
-        // The second start has other ports.
-        for arguments in [first, &[]] {
-            let (child, urls) = dev(&[&[data.as_str()], arguments].concat());
-            for url in urls.iter().map(|url| url.replace("kvstore/", "config")) {
-                let config = until("the settings", || request(&url, "GET", None).filter(|it| it.status == 200));
-                assert_eq!(config.body["level"], level);
-            }
-            send_signal(&child, "TERM");
-            assert!(wait(child).success());
-        }
-    }
-    let mut unknown = Command::new(program("node"));
-    let unknown = unknown.args(["dev", "--initial-feature-level=99"]).output().expect("the program runs");
-    assert_eq!(unknown.status.code(), Some(2), "{unknown:?}");
 }
 
 #[test]

@@ -12,9 +12,9 @@ mod sessions;
 
 use crate::kv::proxy::{ProxyAction, is_write, start_proxy};
 use crate::levels::until_ready;
-use paxos::config::Config;
 use paxos_harness::programs::workspace;
 use paxos_harness::{Cluster, until};
+use paxos_runtime::options::Options;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
@@ -41,7 +41,7 @@ fn python() -> Command {
 
 #[test]
 fn the_configuration_of_the_go_original_is_accepted_unchanged() {
-    let config = Config::parse(ORIGINAL_CONFIG).expect("the file is a configuration");
+    let config = Options::parse(ORIGINAL_CONFIG).expect("the file is a configuration");
     let found: Vec<_> = config.nodes.iter().map(|node| (node.rpc.as_str(), node.store.as_str())).collect();
     let expected = [
         ("localhost:3000", "localhost:4000"),

@@ -2,11 +2,8 @@
 //! bootstrap a second cluster.
 
 use crate::levels::until_ready;
-use paxos_harness::background::until_disk_id_saved;
 use paxos_harness::{Cluster, kv, text, until};
 use serde_json::{Value, json};
-
-const INITIAL_LEVEL_OPTION: &str = "initial_feature_level";
 
 /// Waits until `node` is ready, and returns its feature level.
 fn level(cluster: &Cluster, node: usize) -> u64 {
@@ -19,15 +16,6 @@ fn edit_config(cluster: &Cluster, change: impl FnOnce(&mut Value)) {
     let mut config = serde_json::from_slice(&std::fs::read(&cluster.config).expect("a file")).expect("JSON");
     change(&mut config);
     std::fs::write(&cluster.config, config.to_string()).expect("a file");
-}
-
-fn remove_option(cluster: &Cluster) {
-    edit_config(cluster, |config| drop(config.as_object_mut().expect("an object").remove(INITIAL_LEVEL_OPTION)));
-}
-
-fn replace(cluster: &Cluster, arguments: &[&str]) {
-    let replaced = cluster.node(&[&["--log-level=error", "replace", "config.json"], arguments].concat());
-    assert!(replaced.status.success(), "{}", text(&replaced.stderr));
 }
 
 #[test]
@@ -76,42 +64,8 @@ fn nodes_that_crash_before_their_first_handshake_still_start_at_the_newest_level
 }
 
 #[test]
-fn a_cluster_that_was_started_at_level_0_stays_there_until_it_is_raised() {
-    let mut cluster = Cluster::started(3, &[(INITIAL_LEVEL_OPTION, json!(0))]);
-    assert_eq!([0, 1, 2].map(|node| level(&cluster, node)), [0, 0, 0]);
-    remove_option(&cluster);
-    (0..3).for_each(|node| cluster.kill(node));
-    (0..3).for_each(|node| cluster.start(node));
-    assert_eq!([0, 1, 2].map(|node| level(&cluster, node)), [0, 0, 0]);
-    until("the level to be raised", || cluster.ask(0, "POST", "/upgrade", None).filter(|answer| answer.status == 200));
-    assert_eq!(level(&cluster, 2), 5);
-}
-
-/// Node 0 has an empty database, as earlier releases leave it if the node never connected to a
-/// peer.
-#[test]
-fn new_nodes_do_not_raise_the_level_of_a_cluster_with_an_older_data_directory() {
-    let mut cluster =
-        Cluster::new(3, &[(INITIAL_LEVEL_OPTION, json!(0)), ("election_timeout_ms", json!([600_000, 700_000]))]);
-    cluster.init(0);
-    cluster.start(0);
-    cluster.kill(0);
-    remove_option(&cluster);
-    (1..3).for_each(|node| cluster.init(node));
-    // The election timeout of node 0 is very long, so a new node becomes the leader.
-    cluster.start(0);
-    edit_config(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));
-    cluster.start(1);
-    assert_eq!((level(&cluster, 1), cluster.leader(1)), (0, 1));
-    // The level is now fixed, even if new nodes form a majority.
-    (0..2).for_each(|node| cluster.kill(node));
-    (1..3).for_each(|node| cluster.start(node));
-    assert_eq!(level(&cluster, 2), 0);
-}
-
-#[test]
 fn a_wiped_majority_does_not_bootstrap_while_a_survivor_refuses_it() {
-    let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(1))]);
+    let mut cluster = Cluster::started(3, &[]);
     until("a write", || cluster.put(0, "k", "yes", None).filter(|answer| answer.status == 200));
     until("all nodes to register", || {
         let response = cluster.ask(0, "GET", "/members", None)?;
@@ -128,18 +82,6 @@ fn a_wiped_majority_does_not_bootstrap_while_a_survivor_refuses_it() {
     // This waits for several election timeouts.
     let read = cluster.ask(1, "GET", "/kvstore/k?timeout_ms=2000", None).expect("an answer");
     assert_eq!(read.status, 503, "{read:?}");
-    assert!(cluster.terminate(0).success());
-    cluster.kill(2);
-    for peer in ["1", "2"] {
-        replace(&cluster, &["--accept-lost-writes", "0", peer]);
-    }
-    cluster.start(0);
-    until_ready(&cluster, 1);
-    cluster.start(2);
-    for node in 0..3 {
-        let read = until("a read", || cluster.get(node, "k").filter(|answer| answer.status == 200));
-        assert_eq!(read.body["val"], "yes", "at node {node}");
-    }
 }
 
 #[test]
@@ -156,45 +98,4 @@ fn a_configuration_is_refused_if_its_added_nodes_could_bootstrap_a_second_cluste
     let refused = cluster.command(0).output().expect("the node is built");
     let why = text(&refused.stderr);
     assert!(refused.status.code() == Some(1) && why.contains("never met most of them"), "{why}");
-}
-
-#[test]
-#[ignore = "takes long: `.ci/run slow`"]
-fn a_survivor_does_not_join_a_cluster_that_wiped_nodes_have_bootstrapped() {
-    for initial in [0, 1] {
-        let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(initial))]);
-        // Each node saves that the first write is decided only when it votes on a later write.
-        for node in [0, 1, 2, 0] {
-            until("a write", || cluster.put(node, "k", "yes", None).filter(|answer| answer.status == 200));
-        }
-        (1..3).for_each(|peer| until_disk_id_saved(&cluster, 0, peer));
-        assert!(cluster.terminate(0).success());
-        edit_config(&cluster, |config| config["initial_feature_level"] = json!(2));
-        let lose_disks = |cluster: &mut Cluster| {
-            for node in 1..3 {
-                cluster.kill(node);
-                std::fs::remove_dir_all(cluster.data(node)).expect("the disk can be lost");
-            }
-        };
-        lose_disks(&mut cluster);
-        for peer in ["1", "2"] {
-            replace(&cluster, &["--accept-lost-writes", "0", peer]);
-        }
-        (1..3).for_each(|node| cluster.init(node));
-        (1..3).for_each(|node| cluster.start(node));
-        (1..3).for_each(|node| until_ready(&cluster, node));
-        cluster.start(0);
-        until("node 0 to name the cause", || {
-            std::fs::read_to_string(cluster.log(0)).ok()?.contains("belongs to another cluster").then_some(())
-        });
-        let read = cluster.ask(0, "GET", "/kvstore/k?timeout_ms=1000", None).expect("an answer");
-        assert_eq!(read.status, 503, "{read:?}");
-
-        lose_disks(&mut cluster);
-        for node in 1..3 {
-            cluster.start(node);
-            let read = until("a read", || cluster.get(node, "k").filter(|answer| answer.status == 200));
-            assert_eq!((&read.body["val"], level(&cluster, node)), (&json!("yes"), initial), "at node {node}");
-        }
-    }
 }

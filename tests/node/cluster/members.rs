@@ -56,10 +56,7 @@ fn a_change_beyond_the_limits_is_refused_and_the_cluster_goes_on() {
 
 #[test]
 fn a_cluster_grows_from_one_to_five_and_shrinks_again() {
-    let mut cluster = Cluster::started(1, &[("snapshot_every", json!(64)), ("initial_feature_level", json!(0))]);
-    let (status, _, why) = kv(&cluster.http_addresses, &["member", "add", "127.0.0.1:1"]);
-    assert!(status == 2 && why.contains("kv upgrade finish"), "{why}");
-    until("the level to be raised", || cluster.ask(0, "POST", "/upgrade", None).filter(|answer| answer.status == 200));
+    let mut cluster = Cluster::started(1, &[("snapshot_every", json!(64))]);
     cluster.put(0, "k", "v", None).expect("an answer");
     for _ in 0..4 {
         add_member(&mut cluster, &["add"]);

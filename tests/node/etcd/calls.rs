@@ -3,8 +3,7 @@
 use super::grpc::{Client, PUT, RANGE, TXN, message};
 use super::one_node;
 use crate::levels::start_registered_cluster;
-use paxos_harness::{Cluster, kv, until};
-use serde_json::json;
+use paxos_harness::{kv, until};
 use sha2::{Digest, Sha256};
 
 #[test]
@@ -160,13 +159,4 @@ fn a_snapshot_has_the_format_that_etcdctl_expects_and_can_be_restored() {
     assert_eq!(status, 0, "{why}");
     let kv = Client::at(&other.http_addresses[0]).call(RANGE, message().with(1, "k")).unwrap().at(2);
     assert_eq!((kv.number(3), kv.at(5).0), (revision, vec![0xfe; 100_000]));
-}
-
-#[test]
-fn below_level_2_a_call_names_the_remedy() {
-    let cluster = Cluster::started(1, &[("initial_feature_level", json!(1))]);
-    let refused = until("a node", || {
-        Client::at(&cluster.http_addresses[0]).call(RANGE, message().with(1, "k")).err().filter(|it| it.0 != 14)
-    });
-    assert!(refused.0 == 9 && refused.1.contains("kv upgrade finish"), "{refused:?}");
 }

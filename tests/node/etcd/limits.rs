@@ -5,6 +5,7 @@ use super::grpc::{Client, Message, PUT, RANGE, TXN, WATCH, message};
 use crate::levels::until_ready;
 use h2::client::Builder;
 use paxos_harness::{Cluster, program, until};
+use paxos_model::mvcc::{Request, WithLease};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;
@@ -433,14 +434,34 @@ fn a_write_whose_answer_cannot_be_sorted_is_refused_and_not_done() {
     assert_eq!(client.call(TXN, write(2)).unwrap().all(3)[1].at(1).all(2).len(), 2000);
 }
 
+/// Starts a node on the data that `requests` have left in a release without memory quotas.
+fn start_upgraded(requests: impl IntoIterator<Item = Request>) -> Cluster {
+    let (mut cluster, _) = start_with_quotas(&[QUOTA_MIB], &[], &[]);
+    assert!(cluster.terminate(0).success());
+    crate::levels::store_at_level_2(&cluster, requests);
+    start(&mut cluster, 0, QUOTA_MIB, &[]);
+    until_ready(&cluster, 0);
+    cluster
+}
+
+fn old_write(key: &str, bytes: usize) -> Request {
+    let value = vec![b'v'; bytes].into();
+    Request::Write(paxos_model::mvcc::Write {
+        key: key.into(),
+        value,
+        ver: None,
+        lease: WithLease::None,
+        one_of: None,
+        none_of: None,
+    })
+}
+
 #[test]
 #[ignore = "takes long: `.ci/run slow`"]
 fn an_upgraded_store_refuses_a_delete_that_would_exhaust_the_memory() {
     let _alone = run_exclusively();
-    let (mut cluster, client) = start_with_quotas(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
-    (0..1200).for_each(|part| drop(client.call(TXN, puts(part * 100..(part + 1) * 100)).unwrap()));
-    (0..30).for_each(|number| _ = client.put(&format!("v{number}"), vec![0; 1 << 20]));
-    assert_eq!(paxos_harness::kv(&cluster.http_addresses, &["upgrade", "finish"]).0, 0);
+    let small = (0..120_000).map(|number| old_write(&format!("k{number:06}"), 1));
+    let mut cluster = start_upgraded(small.chain((0..30).map(|number| old_write(&format!("v{number}"), 1 << 20))));
     let data_limit = |cluster: &Cluster| cluster.status(0)?["memory"]["data_limit_bytes"].as_u64();
     let before = until("the new level", || data_limit(&cluster));
     cluster.kill(0);
@@ -456,10 +477,7 @@ fn an_upgraded_store_refuses_a_delete_that_would_exhaust_the_memory() {
 #[test]
 #[ignore = "it fills a node with 200,000 keys: `.ci/run slow`"]
 fn an_upgraded_store_reserves_memory_for_revoking_its_largest_lease() {
-    let (mut cluster, client) = start_with_quotas(&[QUOTA_MIB], &[("initial_feature_level", json!(2))], &[]);
-    client.call(GRANT, message().with_number(1, 3600).with_number(2, 7)).unwrap();
-    client.put("old", "v");
-    assert_eq!(paxos_harness::kv(&cluster.http_addresses, &["upgrade", "finish"]).0, 0);
+    let mut cluster = start_upgraded([Request::Grant { id: 7, ttl: 3600 }, old_write("old", 1)]);
     until("the new level", || cluster.status(0)?["memory"]["data_limit_bytes"].as_u64());
     cluster.kill(0);
     // Without the flag, the node goes by the limit of its process, of which it counts 256 MiB.

@@ -4,7 +4,6 @@
 use super::grpc::{Client, WATCH, message};
 use crate::monitoring::shared_limits::{one_node, until_healthy, until_warned, used_fraction};
 use paxos_harness::Cluster;
-use serde_json::json;
 
 /// Asserts that the warning about leases begins with the first lease above four fifths of `max`.
 fn assert_warned_of_leases(cluster: &Cluster, max: usize) {
@@ -27,12 +26,6 @@ fn assert_warned_of_leases(cluster: &Cluster, max: usize) {
 fn leases_are_reported_while_other_clients_still_get_one() {
     // A quarter of the quota, at 448 bytes each.
     assert_warned_of_leases(&one_node(&[], &["--memory-max-mib", "64"]), 37_449);
-}
-
-#[test]
-#[ignore = "takes long: `.ci/run slow`"]
-fn below_level_5_leases_are_reported_near_their_fixed_limit() {
-    assert_warned_of_leases(&one_node(&[("initial_feature_level", json!(4))], &[]), 100_000);
 }
 
 #[test]

@@ -23,10 +23,9 @@ pub(crate) struct AttackedCluster {
 }
 
 impl AttackedCluster {
-    /// Configures three nodes, and starts those in `started`. The cluster is at feature level 0,
-    /// because [`handshake_frame`] uses the format of the first release, which level 1 refuses.
+    /// Configures three nodes, and starts those in `started`.
     pub(crate) fn new(started: &[usize], fields: &[(&str, Value)]) -> AttackedCluster {
-        let mut cluster = Cluster::new(3, &[fields, &[("initial_feature_level", 0.into())]].concat());
+        let mut cluster = Cluster::new(3, fields);
         let text = std::fs::read_to_string(&cluster.config).expect("a configuration");
         let config: Value = serde_json::from_str(&text).expect("JSON");
         let address = |node: &Value| node["rpc"].as_str().and_then(|rpc| rpc.parse().ok()).expect("an address");
@@ -152,7 +151,7 @@ pub(crate) fn framed(seal: Seal, body: &[u8]) -> Vec<u8> {
 }
 
 pub(crate) fn handshake_frame(hello: &Hello) -> Vec<u8> {
-    framed(Seal::NONE, &postcard::to_vec(hello).expect("the value can be encoded"))
+    framed(Seal::NONE, &paxos_harness::peer::handshake(hello))
 }
 
 pub(crate) fn datagram(hello: &Hello, message: &[u8]) -> Vec<u8> {

@@ -25,12 +25,7 @@ use std::net::TcpStream;
 const VALUE_MAX: usize = 1 << 20;
 
 fn one_node() -> Cluster {
-    one_node_at_level(paxos_model::mvcc::NEWEST_LEVEL)
-}
-
-/// Starts a single node at this feature level, and waits until it is ready.
-fn one_node_at_level(level: u32) -> Cluster {
-    let cluster = Cluster::started(1, &[("initial_feature_level", level.into())]);
+    let cluster = Cluster::started(1, &[]);
     until("a leader", || cluster.ask(0, "GET", "/readyz", None).filter(|answer| answer.status == 200));
     cluster
 }

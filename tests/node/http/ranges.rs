@@ -1,7 +1,7 @@
 //! Tests ranges at current and old revisions, compaction, and the limit on the history's size.
 
 use super::{ask, assert_error, code, expect_ok, field_of_each, one_node, put_all, send};
-use paxos_harness::{Cluster, until};
+use paxos_harness::until;
 use paxos_model::mvcc::limits;
 use serde_json::json;
 
@@ -103,26 +103,6 @@ fn the_history_is_compacted_beyond_its_setting() {
         expect_ok(&cluster, "GET", &format!("/range?key=k&revision={}", revisions[3]), None)["records"][0]["val"]
             == large
     );
-}
-
-#[test]
-fn below_feature_level_2_the_routes_say_what_to_do() {
-    let cluster = Cluster::started(1, &[("initial_feature_level", json!(1))]);
-    assert_eq!(expect_ok(&cluster, "GET", "/config", None)["settings"].get("history_mib"), None);
-    for (method, path, body) in [
-        ("GET", "/range?prefix=", None),
-        ("GET", "/watch?prefix=", None),
-        ("POST", "/txn", Some(json!({}))),
-        ("POST", "/txn", Some(json!({"success": [{"delete": {"key": "k"}}]}))),
-        ("POST", "/compact", Some(json!({"revision": 1}))),
-        ("POST", "/leases", Some(json!({"ttl": 9}))),
-        ("GET", "/leases", None),
-        ("PUT", "/leases/1", None),
-        ("PUT", "/config", Some(json!({"history_mib": 1}))),
-    ] {
-        assert_error(&ask(&cluster, method, path, body), 403, &["kv upgrade finish"]);
-    }
-    assert_eq!(expect_ok(&cluster, "GET", "/status", None).get("revision"), Some(&json!(null)));
 }
 
 #[test]

@@ -51,77 +51,69 @@ fn send_idempotent(cluster: &Cluster, node: usize, request: &str, name: &str, bo
 
 #[test]
 fn a_write_with_an_idempotency_key_is_done_once_whichever_node_gets_it_again() {
-    for level in [1, 2] {
-        let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(level))]);
-        let put = |cluster: &Cluster, node, name: &str, val: &str| {
-            send_idempotent(cluster, node, "PUT /kvstore/k", name, &json!({"val": val}).to_string())
-        };
-        let (first, repeated) = put(&cluster, 0, "a", "1");
-        assert_eq!((first.status, &first.body, repeated), (200, &json!({"key": "k", "val": "1", "ver": 1}), false));
-        // Wait until node 2 has applied the write. A node that lags would give the same answer, but
-        // would not mark it as the answer to an earlier attempt.
-        until("node 2 to have applied it", || {
-            cluster.ask(2, "GET", "/kvstore/k?consistency=local", None).filter(|answer| answer.body["ver"] == 1)
-        });
-        assert_eq!(put(&cluster, 2, "a", "1"), (first.clone(), true));
-        assert_error(&put(&cluster, 1, "a", "2").0, 422, &["idempotency-key"]);
-        assert_eq!(put(&cluster, 1, "b", "2").0.body["ver"], 2);
-        // The node that got the first attempts is killed. Afterwards it knows them, too.
-        cluster.kill(0);
-        assert_eq!(put(&cluster, 1, "a", "1"), (first.clone(), true));
-        cluster.start(0);
-        until("the node to be back", || cluster.get(0, "k").filter(|answer| answer.status == 200));
-        assert_eq!(put(&cluster, 0, "a", "1"), (first, true));
-        // A repeated delete does not remove what was written since.
-        assert_eq!(send_idempotent(&cluster, 0, "DELETE /kvstore/k", "c", "").0.body["ver"], 3);
-        assert_eq!(put(&cluster, 0, "d", "kept").0.body["ver"], 4);
-        assert!(send_idempotent(&cluster, 2, "DELETE /kvstore/k", "c", "").1);
-        assert_eq!(cluster.get(1, "k").expect("an answer").body["val"], "kept");
-        let older = |node| send(&cluster, node, "PUT /kvstore/k", "x-idempotency-key: d\r\n", r#"{"val": "kept"}"#).1;
-        assert_eq!(older(1).body["ver"], 4, "the header has another name, too");
-        // What was not done is tried again. A condition is checked once.
-        let conflict = || send_idempotent(&cluster, 0, "DELETE /kvstore/other?ver=1", "e", "");
-        assert_eq!(send_idempotent(&cluster, 0, "PUT /kvstore/other", "f", r#"{"val": "v", "ver": 1}"#).0.status, 200);
-        assert_eq!([conflict().0.status, conflict().0.status], [409, 409]);
-        let create = |node| {
-            let headers = "idempotency-key: g\r\nif-none-match: *\r\n";
-            send(&cluster, node, "PUT /kvstore/created", headers, r#"{"val": "v"}"#).1
-        };
-        assert_eq!([create(0).status, create(1).status], [200, 200]);
-        let change = |node| {
-            let headers = "idempotency-key: h\r\nif-match: *\r\n";
-            send(&cluster, node, "PUT /kvstore/created", headers, r#"{"val": "w", "ver": 2}"#).1
-        };
-        assert_eq!([change(0).status, change(1).status], [200, 200]);
-        for (name, why) in [("", "255"), (&*"x".repeat(256), "255"), ("x\r\nidempotency-key: y", "twice")] {
-            assert_error(&put(&cluster, 0, name, "1").0, 400, &["idempotency-key", why]);
-        }
-        assert_error(&put(&cluster, 0, "x\r\npaxos-session: 1.0\r\npaxos-sequence: 1", "1").0, 400, &["session"]);
+    let mut cluster = Cluster::started(3, &[]);
+    let put = |cluster: &Cluster, node, name: &str, val: &str| {
+        send_idempotent(cluster, node, "PUT /kvstore/k", name, &json!({"val": val}).to_string())
+    };
+    let (first, repeated) = put(&cluster, 0, "a", "1");
+    assert_eq!((first.status, &first.body, repeated), (200, &json!({"key": "k", "val": "1", "ver": 1}), false));
+    // Wait until node 2 has applied the write. A node that lags would give the same answer, but
+    // would not mark it as the answer to an earlier attempt.
+    until("node 2 to have applied it", || {
+        cluster.ask(2, "GET", "/kvstore/k?consistency=local", None).filter(|answer| answer.body["ver"] == 1)
+    });
+    assert_eq!(put(&cluster, 2, "a", "1"), (first.clone(), true));
+    assert_error(&put(&cluster, 1, "a", "2").0, 422, &["idempotency-key"]);
+    assert_eq!(put(&cluster, 1, "b", "2").0.body["ver"], 2);
+    // The node that got the first attempts is killed. Afterwards it knows them, too.
+    cluster.kill(0);
+    assert_eq!(put(&cluster, 1, "a", "1"), (first.clone(), true));
+    cluster.start(0);
+    until("the node to be back", || cluster.get(0, "k").filter(|answer| answer.status == 200));
+    assert_eq!(put(&cluster, 0, "a", "1"), (first, true));
+    // A repeated delete does not remove what was written since.
+    assert_eq!(send_idempotent(&cluster, 0, "DELETE /kvstore/k", "c", "").0.body["ver"], 3);
+    assert_eq!(put(&cluster, 0, "d", "kept").0.body["ver"], 4);
+    assert!(send_idempotent(&cluster, 2, "DELETE /kvstore/k", "c", "").1);
+    assert_eq!(cluster.get(1, "k").expect("an answer").body["val"], "kept");
+    let older = |node| send(&cluster, node, "PUT /kvstore/k", "x-idempotency-key: d\r\n", r#"{"val": "kept"}"#).1;
+    assert_eq!(older(1).body["ver"], 4, "the header has another name, too");
+    // What was not done is tried again. A condition is checked once.
+    let conflict = || send_idempotent(&cluster, 0, "DELETE /kvstore/other?ver=1", "e", "");
+    assert_eq!(send_idempotent(&cluster, 0, "PUT /kvstore/other", "f", r#"{"val": "v", "ver": 1}"#).0.status, 200);
+    assert_eq!([conflict().0.status, conflict().0.status], [409, 409]);
+    let create = |node| {
+        let headers = "idempotency-key: g\r\nif-none-match: *\r\n";
+        send(&cluster, node, "PUT /kvstore/created", headers, r#"{"val": "v"}"#).1
+    };
+    assert_eq!([create(0).status, create(1).status], [200, 200]);
+    let change = |node| {
+        let headers = "idempotency-key: h\r\nif-match: *\r\n";
+        send(&cluster, node, "PUT /kvstore/created", headers, r#"{"val": "w", "ver": 2}"#).1
+    };
+    assert_eq!([change(0).status, change(1).status], [200, 200]);
+    for (name, why) in [("", "255"), (&*"x".repeat(256), "255"), ("x\r\nidempotency-key: y", "twice")] {
+        assert_error(&put(&cluster, 0, name, "1").0, 400, &["idempotency-key", why]);
     }
+    assert_error(&put(&cluster, 0, "x\r\npaxos-session: 1.0\r\npaxos-sequence: 1", "1").0, 400, &["session"]);
 }
 
 #[test]
 fn many_writes_that_are_sent_to_all_nodes_at_once_are_each_done_once() {
-    for level in [1, 2] {
-        const WRITES: usize = 40;
-        let cluster = Cluster::started(3, &[("initial_feature_level", json!(level))]);
-        std::thread::scope(|scope| {
-            for node in 0..3 {
-                let cluster = &cluster;
-                scope.spawn(move || {
-                    for number in 0..WRITES {
-                        let body = json!({"val": number.to_string()}).to_string();
-                        let (answer, _) =
-                            send_idempotent(cluster, node, "PUT /kvstore/counted", &number.to_string(), &body);
-                        assert_eq!(
-                            (answer.status, &answer.body["val"]),
-                            (200, &json!(number.to_string())),
-                            "{answer:?}"
-                        );
-                    }
-                });
-            }
-        });
-        assert_eq!(cluster.get(0, "counted").expect("an answer").body["ver"], WRITES);
-    }
+    const WRITES: usize = 40;
+    let cluster = Cluster::started(3, &[]);
+    std::thread::scope(|scope| {
+        for node in 0..3 {
+            let cluster = &cluster;
+            scope.spawn(move || {
+                for number in 0..WRITES {
+                    let body = json!({"val": number.to_string()}).to_string();
+                    let (answer, _) =
+                        send_idempotent(cluster, node, "PUT /kvstore/counted", &number.to_string(), &body);
+                    assert_eq!((answer.status, &answer.body["val"]), (200, &json!(number.to_string())), "{answer:?}");
+                }
+            });
+        }
+    });
+    assert_eq!(cluster.get(0, "counted").expect("an answer").body["ver"], WRITES);
 }

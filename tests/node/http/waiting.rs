@@ -1,6 +1,6 @@
 //! Tests the deadlines of requests that wait for a version, a quorum, or the rest of their body.
 
-use super::{VALUE_MAX, ask, assert_error, error, one_node_at_level};
+use super::{VALUE_MAX, ask, assert_error, error, one_node};
 use paxos_harness::{Answer, Cluster, answer, until};
 use serde_json::{Value, json};
 use std::io::Write;
@@ -12,34 +12,28 @@ const DURATION_MAX: Duration = Duration::from_secs(4);
 
 #[test]
 fn a_wait_ends_when_the_version_is_greater_or_the_time_is_up() {
-    for level in [1, 2] {
-        let cluster = one_node_at_level(level);
-        cluster.put(0, "k", "a", Some(1)).expect("an answer");
-        assert_eq!(
-            ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=0", None).body["ver"],
-            1,
-            "the version is greater already"
-        );
-        // A loaded node may not even read the key in this time.
-        let (late, took) = until("a read in time", || {
-            let begin = Instant::now();
-            let late = ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=1&timeout_ms=300", None);
-            (late.status != 503).then(|| (late, begin.elapsed()))
-        });
-        assert_eq!((late.status, late.body["ver"].as_u64()), (200, Some(1)), "the time is up");
-        assert!((Duration::from_millis(300)..DURATION_MAX).contains(&took), "{took:?}");
-        std::thread::scope(|scope| {
-            let waits: Vec<_> = (0..8)
-                .map(|_| scope.spawn(|| ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=41&timeout_ms=15000", None)))
-                .collect();
-            for ver in 2..=42 {
-                assert_eq!(cluster.put(0, "k", "b", Some(ver)).expect("an answer").status, 200);
-            }
-            for wait in waits {
-                assert_eq!(wait.join().expect("the client does not panic").body["ver"], 42);
-            }
-        });
-    }
+    let cluster = one_node();
+    cluster.put(0, "k", "a", Some(1)).expect("an answer");
+    assert_eq!(ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=0", None).body["ver"], 1, "the version is greater already");
+    // A loaded node may not even read the key in this time.
+    let (late, took) = until("a read in time", || {
+        let begin = Instant::now();
+        let late = ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=1&timeout_ms=300", None);
+        (late.status != 503).then(|| (late, begin.elapsed()))
+    });
+    assert_eq!((late.status, late.body["ver"].as_u64()), (200, Some(1)), "the time is up");
+    assert!((Duration::from_millis(300)..DURATION_MAX).contains(&took), "{took:?}");
+    std::thread::scope(|scope| {
+        let waits: Vec<_> = (0..8)
+            .map(|_| scope.spawn(|| ask(&cluster, "GET", "/kvstore/k?wait_ver_gt=41&timeout_ms=15000", None)))
+            .collect();
+        for ver in 2..=42 {
+            assert_eq!(cluster.put(0, "k", "b", Some(ver)).expect("an answer").status, 200);
+        }
+        for wait in waits {
+            assert_eq!(wait.join().expect("the client does not panic").body["ver"], 42);
+        }
+    });
 }
 
 #[test]

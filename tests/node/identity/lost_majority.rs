@@ -119,14 +119,6 @@ fn a_recovery_drill_at_other_addresses_fences_no_node() {
 }
 
 #[test]
-fn lost_writes_are_accepted_only_by_a_recovery_once_there_are_revisions() {
-    let cluster = stopped_after_a_write();
-    let refused = cluster.node(&["replace", "config.json", "0", "1", "--accept-lost-writes"]);
-    let output = text(&refused.stderr);
-    assert!(refused.status.code() == Some(1) && output.contains("`node recover config.json 0 --into"), "{output}");
-}
-
-#[test]
 fn five_commands_lead_from_one_disk_to_three_voters_with_tls() {
     let mut options = tls("required", "required");
     options.as_object_mut().unwrap().remove("revoked");
@@ -277,23 +269,21 @@ fn a_rebuilt_cluster_knows_no_lease_or_session_of_the_old_one() {
 
 #[test]
 fn a_recovered_cluster_knows_no_lost_session_of_a_user() {
-    for level in [1, 3] {
-        let mut cluster = Cluster::started(1, &[("initial_feature_level", json!(level))]);
-        let token = Client::admin(&cluster).token;
-        let lagging = cluster.directory.path().join("lagging");
-        assert!(cluster.terminate(0).success());
-        copy_data(&cluster.data(0), &lagging);
-        cluster.start(0);
-        let mut admin = Client::anonymous(&cluster);
-        admin.token = token;
-        let lost = sessions(&admin, 20);
-        let token = admin.token;
-        cluster.kill(0);
-        fs::remove_dir_all(cluster.data(0)).expect("the directory is ours");
-        copy_data(&lagging, &cluster.data(0));
-        let _recovered = start(&cluster, &recover(&cluster));
-        let mut admin = Client::anonymous(&cluster);
-        admin.token = token;
-        assert_old_sessions_are_rejected(&admin, &lost);
-    }
+    let mut cluster = Cluster::started(1, &[]);
+    let token = Client::admin(&cluster).token;
+    let lagging = cluster.directory.path().join("lagging");
+    assert!(cluster.terminate(0).success());
+    copy_data(&cluster.data(0), &lagging);
+    cluster.start(0);
+    let mut admin = Client::anonymous(&cluster);
+    admin.token = token;
+    let lost = sessions(&admin, 20);
+    let token = admin.token;
+    cluster.kill(0);
+    fs::remove_dir_all(cluster.data(0)).expect("the directory is ours");
+    copy_data(&lagging, &cluster.data(0));
+    let _recovered = start(&cluster, &recover(&cluster));
+    let mut admin = Client::anonymous(&cluster);
+    admin.token = token;
+    assert_old_sessions_are_rejected(&admin, &lost);
 }

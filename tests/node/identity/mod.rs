@@ -232,8 +232,8 @@ fn a_refusal_is_no_longer_reported_once_the_node_is_back_on_its_own_disk() {
     assert_eq!(refusals(&cluster), Some(0));
 }
 
-/// Nodes 1 and 2 come back empty beside node 0. The operator then admits them at the survivor.
-fn assert_survivor_admits_two_empty_disks(fields: &[(&str, Value)]) {
+/// Nodes 1 and 2 come back empty beside node 0.
+fn assert_two_empty_disks_are_fenced(fields: &[(&str, Value)]) {
     let mut cluster = Cluster::started(3, fields);
     // Each node saves that the first write is decided only when it votes on a later write.
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
@@ -244,24 +244,21 @@ fn assert_survivor_admits_two_empty_disks(fields: &[(&str, Value)]) {
     assert_eq!(cluster.status(0).expect("an answer")["fenced"], Value::Null);
     cluster.kill(0);
     assert_eq!(run(&cluster, "replace", &["0", "1"]).0, 1, "node 2 may have had writes that node 0 lacks");
-    ["1", "2"].into_iter().for_each(|peer| assert_succeeds(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
-    cluster.start(0);
-    assert_healthy(&cluster, &[0, 1, 2], "held");
 }
 
 #[test]
-fn two_empty_disks_beside_a_survivor_serve_nobody_until_it_admits_them() {
-    assert_survivor_admits_two_empty_disks(&[("initial_feature_level", json!(1))]);
+fn two_empty_disks_beside_a_survivor_serve_nobody() {
+    assert_two_empty_disks_are_fenced(&[]);
 }
 
 #[test]
-fn two_empty_disks_are_fenced_over_udp_and_at_level_0() {
-    assert_survivor_admits_two_empty_disks(&[("transport", json!("udp")), ("initial_feature_level", json!(0))]);
+fn two_empty_disks_are_fenced_over_udp() {
+    assert_two_empty_disks_are_fenced(&[("transport", json!("udp"))]);
 }
 
 /// Returns a cluster whose nodes 1 and 2 have lost their disks, and in which no node runs.
-fn with_a_survivor_that_is_down(level: u64) -> Cluster {
-    let mut cluster = start_three_nodes(&[("initial_feature_level", json!(level))]);
+fn with_a_survivor_that_is_down() -> Cluster {
+    let mut cluster = start_three_nodes(&[]);
     [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
     cluster.kill(0);
     (1..3).for_each(|node| wipe(&mut cluster, node));
@@ -270,7 +267,7 @@ fn with_a_survivor_that_is_down(level: u64) -> Cluster {
 
 #[test]
 fn a_survivor_and_a_cluster_initialized_on_empty_disks_only_report_each_other() {
-    let mut cluster = with_a_survivor_that_is_down(3);
+    let mut cluster = with_a_survivor_that_is_down();
     (1..3).for_each(|node| cluster.init(node));
     (1..3).for_each(|node| cluster.start(node));
     write(&cluster, 1, "of a second cluster");
@@ -286,12 +283,9 @@ fn a_survivor_and_a_cluster_initialized_on_empty_disks_only_report_each_other() 
 
 #[test]
 fn empty_disks_with_require_init_do_not_bootstrap_while_the_survivor_is_down() {
-    let mut cluster = with_a_survivor_that_is_down(1);
+    let mut cluster = with_a_survivor_that_is_down();
     (1..3).for_each(|node| cluster.start_with(node, &["--require-init"]));
     assert_refuses_clients(&cluster, 1, 800);
-    ["1", "2"].into_iter().for_each(|peer| assert_succeeds(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
-    cluster.start(0);
-    assert_healthy(&cluster, &[0, 1, 2], "held");
 }
 
 #[test]
@@ -380,33 +374,8 @@ fn a_member_that_is_added_to_a_cloned_cluster_does_not_dial_the_original() {
 }
 
 #[test]
-fn a_disk_with_the_log_of_a_second_cluster_is_not_admitted_in_place_of_a_lost_one() {
-    let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(0))]);
-    [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "held"));
-    (1..3).for_each(|peer| until_disk_id_saved(&cluster, 0, peer));
-    cluster.kill(0);
-    // A second cluster needs an empty disk for every member.
-    let unmounted = cluster.data(0).with_extension("unmounted");
-    fs::rename(cluster.data(0), &unmounted).expect("the disk can be moved");
-    (1..3).for_each(|node| wipe(&mut cluster, node));
-    (0..3).for_each(|node| cluster.start(node));
-    [1, 2, 1].into_iter().for_each(|node| write(&cluster, node, "of a second cluster"));
-    wipe(&mut cluster, 0);
-    fs::rename(unmounted, cluster.data(0)).expect("the disk can be moved");
-    ["1", "2"].into_iter().for_each(|peer| assert_succeeds(&cluster, "replace", &["0", peer, "--accept-lost-writes"]));
-    cluster.start(0);
-    until("node 0 to refuse them", || {
-        metric(&cluster, 0, "paxos_dropped_total{reason=\"cluster\"}").filter(|calls| *calls >= 4.0)
-    });
-    (1..3).for_each(|node| drop(until_fenced(&cluster, node)));
-    (1..3).for_each(|node| wipe(&mut cluster, node));
-    (1..3).for_each(|node| cluster.start(node));
-    assert_healthy(&cluster, &[0, 1, 2], "held");
-}
-
-#[test]
 fn the_disks_of_two_nodes_are_replaced_in_turn_without_a_write_in_between() {
-    let mut cluster = Cluster::started(2, &[("initial_feature_level", json!(0))]);
+    let mut cluster = Cluster::started(2, &[]);
     [0, 1, 0].into_iter().for_each(|node| write(&cluster, node, "kept"));
     for (survivor, lost) in [(0, 1), (1, 0)] {
         until("the survivor to have voted above its floor", || {
@@ -581,32 +550,30 @@ fn the_initial_member_is_replaced_at_a_node_that_joined_later() {
 
 #[test]
 fn a_power_failure_right_after_an_admission_loses_no_write() {
-    for level in [0, 2] {
-        let mut cluster = Cluster::started(3, &[("initial_feature_level", json!(level))]);
-        [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "old"));
-        [0, 2].into_iter().for_each(|node| until_disk_id_saved(&cluster, node, 1));
-        cluster.kill(2);
-        write(&cluster, 0, "answered");
-        wipe(&mut cluster, 1);
-        cluster.start(1);
-        until_fenced(&cluster, 1);
-        assert_succeeds(&cluster, "replace", &["2", "1"]);
-        // If node 0 stepped down just after its first heartbeat to node 2, the long timeout below
-        // would make node 2 refuse to elect it again.
-        until("node 0 to step down", || cluster.status(0).filter(|status| status["role"] != "leader"));
-        // Node 2 fetches the write, and no election of its own makes it save that by chance.
-        edit_config(&cluster, |config| config["election_timeout_ms"] = json!([600_000, 700_000]));
-        cluster.start(2);
-        edit_config(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));
-        until("the admission", || cluster.status(1).filter(|status| status["fenced"].is_null()));
-        (0..3).for_each(|node| cluster.kill_by_signal(node));
-        (0..3).for_each(|node| assert!(!cluster.reap(node).success()));
-        (1..3).for_each(|node| cluster.start(node));
-        let early = cluster.get(2, "k?timeout_ms=2000").expect("an answer");
-        assert!(early.status == 503 || early.body["val"] == "answered", "level {level}: {early:?}");
-        cluster.start(0);
-        assert_healthy(&cluster, &[0, 2], "answered");
-    }
+    let mut cluster = Cluster::started(3, &[]);
+    [0, 1, 2, 0].into_iter().for_each(|node| write(&cluster, node, "old"));
+    [0, 2].into_iter().for_each(|node| until_disk_id_saved(&cluster, node, 1));
+    cluster.kill(2);
+    write(&cluster, 0, "answered");
+    wipe(&mut cluster, 1);
+    cluster.start(1);
+    until_fenced(&cluster, 1);
+    assert_succeeds(&cluster, "replace", &["2", "1"]);
+    // If node 0 stepped down just after its first heartbeat to node 2, the long timeout below
+    // would make node 2 refuse to elect it again.
+    until("node 0 to step down", || cluster.status(0).filter(|status| status["role"] != "leader"));
+    // Node 2 fetches the write, and no election of its own makes it save that by chance.
+    edit_config(&cluster, |config| config["election_timeout_ms"] = json!([600_000, 700_000]));
+    cluster.start(2);
+    edit_config(&cluster, |config| config["election_timeout_ms"] = json!([300, 600]));
+    until("the admission", || cluster.status(1).filter(|status| status["fenced"].is_null()));
+    (0..3).for_each(|node| cluster.kill_by_signal(node));
+    (0..3).for_each(|node| assert!(!cluster.reap(node).success()));
+    (1..3).for_each(|node| cluster.start(node));
+    let early = cluster.get(2, "k?timeout_ms=2000").expect("an answer");
+    assert!(early.status == 503 || early.body["val"] == "answered", "{early:?}");
+    cluster.start(0);
+    assert_healthy(&cluster, &[0, 2], "answered");
 }
 
 #[test]

@@ -1,7 +1,9 @@
 //! Starts nodes on data directories in rare states, which the binaries of `cb1b2054` have left.
 //! Every node must then have the whole content that `tests/released/make_states.py` recorded.
 
-use super::released::{assert_answers_as_recorded, elements, fixed_ports, parse, read, samples_of, send};
+use super::released::{
+    assert_answers_as_recorded, assert_config_is_kept, elements, fixed_ports, parse, read, samples_of, send,
+};
 use paxos_harness::{Answer, Cluster, kv, program, until};
 use paxos_model::mvcc::NEWEST_LEVEL;
 use serde_json::{Value, json};
@@ -19,23 +21,48 @@ struct Archive {
 }
 
 impl Archive {
-    /// Starts every node with its recorded command, and compares its content with the record.
-    fn open(name: &str) -> Archive {
+    fn unpack(name: &str) -> Archive {
         let samples = samples_of(&format!("cb1b2054/{name}"));
         let expected = parse(&read(&samples, "expected.json"));
         let ports = fixed_ports(expected["first_port"].as_u64().expect("a port") as u16, 11);
         let addresses = Vec::from_iter(elements(&expected["nodes"]).iter().map(|node| json!({"store": node["http"]})));
         let cluster = Cluster::at_fixed_ports(&json!({"nodes": addresses}).to_string());
-        let mut archive = Archive { cluster, samples, expected, _ports: ports };
+        Archive { cluster, samples, expected, _ports: ports }
+    }
+
+    /// Starts every node with its recorded command, and compares its content with the record.
+    fn open(name: &str) -> Archive {
+        let mut archive = Archive::unpack(name);
         archive.nodes().for_each(|node| archive.start(node));
         archive.assert_is_whole();
         for node in archive.nodes() {
-            let config = archive.ask(node, "GET", "/config").body;
-            for field in ["level", "members", "settings"] {
-                assert_eq!(config[field], archive.expected["config"][field], "{field} at node {node}");
-            }
+            assert_config_is_kept(&archive.ask(node, "GET", "/config").body, &archive.expected["config"], node);
         }
         archive
+    }
+
+    /// A quorum must raise the cluster and serve without `absent`, which then catches up.
+    fn assert_is_raised_without(name: &str, absent: usize) {
+        let mut archive = Archive::unpack(name);
+        archive.nodes().filter(|node| *node != absent).for_each(|node| archive.start(node));
+        archive.assert_is_whole();
+        archive.start(absent);
+        archive.assert_is_whole();
+    }
+
+    /// Kills all nodes whenever one has applied a further level.
+    fn assert_is_raised_despite_kills(name: &str) {
+        let mut archive = Archive::unpack(name);
+        let mut level = archive.expected["config"]["level"].as_u64().expect("a level");
+        while level < NEWEST_LEVEL.into() {
+            archive.nodes().for_each(|node| archive.start(node));
+            let applied = |node| archive.ask(node, "GET", "/status").body["level"]["present"].as_u64();
+            // Without a pause, since a step takes milliseconds.
+            level = until("a step", || (0..100).find_map(|turn| applied(turn % 3).filter(|applied| *applied > level)));
+            archive.nodes().for_each(|node| archive.cluster.kill(node));
+        }
+        archive.nodes().for_each(|node| archive.start(node));
+        archive.assert_is_whole();
     }
 
     fn nodes(&self) -> std::ops::Range<usize> {
@@ -55,10 +82,11 @@ impl Archive {
     }
 
     fn assert_is_whole(&self) {
-        for node in self.nodes() {
+        let running = || self.nodes().filter(|node| self.cluster.is_running(*node));
+        for node in running() {
             until("a node to be ready", || (self.ask(node, "GET", "/readyz").status == 200).then_some(()));
         }
-        for node in self.nodes() {
+        for node in running() {
             for exchange in elements(&self.expected["exchanges"]) {
                 assert_answers_as_recorded(&self.cluster, node, exchange);
             }
@@ -70,9 +98,8 @@ impl Archive {
         }
     }
 
-    /// The content must also outlast an upgrade, and a restart from what this version has stored.
+    /// The content must also outlast a restart from what this version has stored.
     fn assert_stays_whole(mut self) {
-        until("the newest level", || (self.ask(0, "POST", "/upgrade").body["level"] == NEWEST_LEVEL).then_some(()));
         self.nodes().for_each(|node| self.cluster.kill(node));
         self.nodes().for_each(|node| self.start(node));
         self.assert_is_whole();
@@ -88,6 +115,51 @@ fn a_member_far_behind_and_one_with_part_of_a_snapshot_catch_up() {
 #[ignore = "takes long: `.ci/run slow`"]
 fn lagging_members_catch_up_at_every_earlier_level() {
     (0..5).for_each(|level| Archive::open(&format!("level-{level}-lagging")).assert_stays_whole());
+}
+
+#[test]
+fn a_quorum_raises_an_old_cluster_while_a_member_is_down() {
+    Archive::assert_is_raised_without("level-0-lagging", 0);
+}
+
+#[test]
+fn a_raise_goes_on_after_all_nodes_are_killed() {
+    Archive::assert_is_raised_despite_kills("level-1-lagging");
+}
+
+#[test]
+#[ignore = "takes long: `.ci/run slow`"]
+fn every_earlier_level_is_raised_without_each_member_and_despite_kills() {
+    for name in (0..5).map(|level| format!("level-{level}-lagging")) {
+        let nodes = Archive::unpack(&name).nodes();
+        nodes.for_each(|absent| Archive::assert_is_raised_without(&name, absent));
+        Archive::assert_is_raised_despite_kills(&name);
+    }
+}
+
+/// The checksums guard the rules by which old entries are applied, and the steps of the raise.
+#[test]
+fn the_raised_state_of_each_archive_stays_the_same() {
+    let pinned: [(&str, u32); 0] = [];
+    let names = [
+        "level-0-lagging",
+        "level-0-replaced",
+        "level-1-lagging",
+        "level-2-lagging",
+        "level-2-lease-revoked-by-another-user",
+        "level-2-unfinished-restore",
+        "level-3-lagging",
+        "level-4-lagging",
+        "level-5-raised-from-0",
+    ];
+    let found = names.map(|name| {
+        let samples = samples_of(&format!("cb1b2054/{name}"));
+        let backup = paxos::backup_of_directory(&samples.path().join("data/0"), false).expect("a backup");
+        let text = std::io::read_to_string(backup.stream).expect("text");
+        assert!(!text.contains(r#""format":1"#), "{name}");
+        (name, crc32fast::hash(text.as_bytes()))
+    });
+    assert_eq!(found[..], pinned[..]);
 }
 
 #[test]

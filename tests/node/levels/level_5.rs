@@ -31,12 +31,10 @@ fn grant(cluster: &Cluster, lease: i64, ttl: i64) {
 }
 
 #[test]
-fn renewals_stay_in_memory_from_the_raise_on_and_again_after_restarts() {
-    let mut cluster = start_registered_cluster(&[("initial_feature_level", json!(4))]);
+fn renewals_stay_in_memory_and_do_so_again_after_restarts() {
+    let mut cluster = start_registered_cluster(&[]);
     grant(&cluster, 7, 60);
     grant(&cluster, 8, 61);
-    assert!((0..3).all(|node| !renews_in_memory(&cluster, node, 7)));
-    assert_eq!(retry_until_ok(&cluster, 0, "POST", "/upgrade", None), json!({"level": 5}));
     (0..3).for_each(|node| until_renewed_in_memory(&cluster, node, 7));
     assert!((0..3).all(|node| !renews_in_memory(&cluster, node, 8)));
 
@@ -93,13 +91,10 @@ fn start_with_quota(nodes: usize, quota_mib: u64, fields: &[(&str, Value)]) -> C
 }
 
 #[test]
-fn an_upgraded_node_refuses_grants_once_leases_take_a_quarter_of_its_quota() {
-    let cluster = start_with_quota(1, 192, &[("initial_feature_level", json!(2))]);
+fn a_node_refuses_grants_once_leases_take_a_quarter_of_its_quota() {
+    let cluster = start_with_quota(1, 192, &[]);
     let leases_max = MemoryFootprint::leases_max(192 << 20);
     assert!(leases_max > LEASES_MAX);
-    let (status, why) = restore_leases(&cluster, leases_max - 1);
-    assert!(status != 0 && why.contains("nothing was written") && why.contains("need feature level 5"), "{why}");
-    retry_until_ok(&cluster, 0, "POST", "/upgrade", None);
     let (status, why) = restore_leases(&cluster, leases_max - 1);
     assert_eq!(status, 0, "{why}");
     grant(&cluster, -1, 600);

@@ -4,7 +4,6 @@ mod archived_states;
 pub(crate) mod level_2;
 pub(crate) mod level_3;
 pub(crate) mod level_5;
-pub(crate) mod raise;
 pub(crate) mod released;
 
 use paxos_harness::background::until_registered;
@@ -36,17 +35,10 @@ fn config(cluster: &Cluster, node: usize) -> Value {
 }
 
 #[test]
-fn settings_are_changed_for_all_nodes_once_the_level_is_raised() {
-    let mut cluster = Cluster::started(3, &[("window", json!(8)), ("initial_feature_level", json!(0))]);
+fn settings_are_changed_for_all_nodes() {
+    let mut cluster = Cluster::started(3, &[("window", json!(8))]);
     (0..3).for_each(|node| until_ready(&cluster, node));
     let change = || cluster.ask(2, "PUT", "/config", Some(json!({"window": 16, "snapshot_every": 32})));
-    let early = change().expect("an answer");
-    assert_eq!((early.status, early.body["code"].as_str()), (403, Some("level_too_low")), "{early:?}");
-    assert_eq!(
-        (config(&cluster, 0)["level"].as_u64(), config(&cluster, 0)["settings"]["window"].as_u64()),
-        (Some(0), Some(8))
-    );
-
     let (status, output, why) = kv(&cluster.http_addresses, &["upgrade", "finish"]);
     assert_eq!((status, output.trim()), (0, r#"{"level":5}"#), "{why}");
     until_registered(&cluster);
@@ -146,7 +138,7 @@ fn a_leader_that_stops_or_is_moved_hands_over() {
 /// Alters a value in the log of a stopped node, as a fault of its memory or disk may.
 fn alter(cluster: &Cluster, node: usize, key: &str, val: &str) {
     let mut store =
-        DiskStore::<Mvcc>::of_machine(&cluster.data(node), "paxos", node as u64, 64 << 30).expect("the store opens");
+        DiskStore::<Mvcc>::open(&cluster.data(node), "paxos", node as u64, 64 << 30).expect("the store opens");
     let mut value = store.load().expect("it is whole").expect("it was used");
     let decided = value.decided;
     let log = &mut Arc::make_mut(&mut value).log;
@@ -233,8 +225,23 @@ fn upgrade_status_lists_nodes_that_do_not_answer() {
     );
 }
 
-#[test]
-fn the_level_is_raised_automatically_after_the_configured_delay() {
-    let cluster = Cluster::started(3, &[("raise_level_after_ms", json!(200)), ("initial_feature_level", json!(0))]);
-    until("the level to be raised", || (cluster.status(2)?["level"]["present"] == 5).then_some(()));
+/// Gives the stopped node 0 of a cluster of one the state of a release with feature level 2, after
+/// `requests`.
+pub(crate) fn store_at_level_2(cluster: &Cluster, requests: impl IntoIterator<Item = Request>) {
+    use paxos_model::machine::StateMachine;
+    use paxos_model::mvcc::{Call, Caller};
+    use paxos_model::replica::{Replica, configuration::Configuration};
+    let mut store = DiskStore::<Mvcc>::open(&cluster.data(0), "paxos", 0, 64 << 30).expect("the store opens");
+    let stored = store.load().expect("it is whole").expect("it was used");
+    let replica = Replica::<Mvcc>::new(Configuration::of_voters(1), Default::default());
+    let mut old = replica.treat_votes_as_decided(0.into(), stored);
+    Arc::make_mut(old.snapshot.settings.as_mut().expect("a cluster")).level = 2;
+    old.snapshot.machine = Mvcc::default();
+    old.snapshot.machine.raise_level(2);
+    for request in requests {
+        old.snapshot
+            .machine
+            .apply(&Call { caller: Caller::default(), attempt: 0, idempotency_key: None, request }.into());
+    }
+    store.commit(&Arc::new(old)).expect("there is space");
 }

@@ -123,7 +123,6 @@ fn the_data_of_killed_nodes_is_read_whole() {
     };
     (0..3).for_each(|node| is_whole(&cluster, node));
 
-    until("the newest feature level", || (cluster.ask(0, "POST", "/upgrade", None)?.body["level"] == 5).then_some(()));
     cluster.kill(1);
     cluster.start(1);
     (0..3).for_each(|node| until_ready(&cluster, node));
@@ -164,6 +163,20 @@ fn a_cluster_at_level_4_keeps_everything_that_level_3_keeps() {
 #[test]
 fn a_cluster_at_level_5_keeps_everything_that_level_4_keeps() {
     assert_data_directories_open("cef91487", 14_250);
+}
+
+/// Compares the answer of `node` to `GET /config` with the recorded one. The raise adds the settings
+/// that old levels lack, and replaces the old default of `history_mib`.
+pub(super) fn assert_config_is_kept(config: &Value, recorded: &Value, node: usize) {
+    assert_eq!((&config["level"], &config["members"]), (&json!(5), &recorded["members"]), "at node {node}");
+    for (name, value) in recorded["settings"].as_object().expect("settings") {
+        let is_old_default = name == "history_mib" && *value == 64 && recorded["level"] == 2;
+        assert_eq!(
+            config["settings"][name],
+            if is_old_default { json!(0) } else { value.clone() },
+            "{name} at node {node}"
+        );
+    }
 }
 
 /// Each password in `expected` must sign its user in, and another must not.
@@ -211,19 +224,7 @@ fn assert_data_directories_open(release: &str, first_port: u16) {
             .iter()
             .for_each(|exchange| assert_answers_as_recorded(&cluster, node, exchange));
         let config = ask(&cluster, node, "admin", "GET", "/config", "");
-        for field in ["level", "members", "settings"] {
-            assert_eq!(config[field], expected["config"][field], "{field} at node {node}");
-        }
-    }
-
-    until("the newest feature level", || {
-        (send_as(&cluster, 0, "admin", "POST", "/upgrade", "").body["level"] == 5).then_some(())
-    });
-    for node in 0..=LEARNER {
-        until_ready(&cluster, node);
-        elements(&expected["exchanges"])
-            .iter()
-            .for_each(|exchange| assert_answers_as_recorded(&cluster, node, exchange));
+        assert_config_is_kept(&config, &expected["config"], node);
     }
 
     (0..=LEARNER).for_each(|node| assert_passwords_work(&cluster, node, &expected));

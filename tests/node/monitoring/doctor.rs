@@ -46,13 +46,11 @@ fn the_doctor_reports_how_many_more_failures_the_cluster_survives() {
 }
 
 #[test]
-fn the_doctor_finds_an_unfinished_upgrade_an_even_number_of_voters_and_a_second_cluster() {
-    let cluster = Cluster::started(3, &[("initial_feature_level", json!(1))]);
+fn the_doctor_finds_an_even_number_of_voters_and_a_second_cluster() {
+    let cluster = Cluster::started(3, &[]);
     let other = Cluster::started(1, &[]);
-    until_found(&cluster, 0, &["an upgrade is unfinished"]);
-    for (method, path, body) in [("POST", "/upgrade", None), ("PUT", "/members/2", Some(json!({"role": "learner"})))] {
-        until(path, || cluster.ask(0, method, path, body.clone()).filter(|answer| answer.status == 200));
-    }
+    let demote = || cluster.ask(0, "PUT", "/members/2", Some(json!({"role": "learner"})));
+    until("the demotion", || demote().filter(|answer| answer.status == 200));
     let events = until_found(&cluster, 2, &["the number of voters is even"])["events"].to_string();
     assert_eq!(events.matches("node 2 is a learner").count(), 1, "{events}");
     until("a learner", || kv(&cluster.http_addresses, &["status", "--table"]).1.lines().nth(3)?.find("learner"));

@@ -2,9 +2,9 @@
 //! and configuration fields with those in the code.
 
 use crate::access::security::{create_certificates, tls};
-use paxos::config::Config;
 use paxos::metrics::{DROP_REASONS, Kind, METRICS};
 use paxos_harness::{Cluster, raw, until};
+use paxos_runtime::options::Options;
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;
@@ -168,8 +168,7 @@ fn the_table_of_dropped_messages_in_the_documentation_is_that_of_the_node() {
 
 #[test]
 fn the_table_of_the_configuration_in_the_documentation_is_that_of_the_node() {
-    // An initial feature level is encoded only if it is set.
-    let defaults = Config::default().with_initial_feature_level(Config::default().initial_feature_level());
+    let defaults = Options::default();
     let Value::Object(fields) = serde_json::to_value(defaults).expect("the configuration can be encoded") else {
         panic!("a configuration is an object")
     };

@@ -31,11 +31,8 @@ fn problems(cluster: &Cluster) -> Vec<Value> {
     let (status, printed, _) = kv(&cluster.http_addresses, &["doctor", "--json"]);
     let diagnosis: Value = serde_json::from_str(&printed).expect("JSON");
     let findings = diagnosis["findings"].as_array().expect("findings").iter();
-    let mut problems = Vec::from_iter(findings.filter(|it| it["severity"] != "note").cloned());
+    let problems = Vec::from_iter(findings.filter(|it| it["severity"] != "note").cloned());
     assert_eq!(status, i32::from(!problems.is_empty()), "{printed}");
-    if std::fs::read_to_string(&cluster.config).expect("the configuration").contains("initial_feature_level") {
-        problems.retain(|it| it["code"] != "upgrade");
-    }
     problems
 }
 
@@ -85,16 +82,6 @@ fn a_new_cluster_exports_the_limits_of_the_runbook_and_is_near_none() {
     assert_eq!(["used", "max"].map(|part| gauge(&cluster, part, "members")), [3.0, 64.0]);
     expect_ok(&cluster, "POST", "/v3/lease/grant", json!({"TTL": 600}));
     assert_eq!(gauge(&cluster, "used", "leases"), 1.0);
-}
-
-#[test]
-fn the_feature_levels_without_revisions_raise_no_alarm() {
-    for level in [0, 1] {
-        let cluster = one_node(&[("initial_feature_level", json!(level))], &[]);
-        expect_ok(&cluster, "PUT", "/kvstore/k", json!({"val": "v"}));
-        assert!(["disk", "sessions", "connections"].iter().all(|limit| used_fraction(&cluster, limit) < 0.1));
-        assert!(problems(&cluster).iter().all(|it| it["code"] != "near_limit"));
-    }
 }
 
 /// Puts `count` values of `bytes` bytes in one transaction. Returns whether the node accepts them.

@@ -19,8 +19,6 @@ const EXACT_FLOATS_MARK: char = '=';
 pub(crate) struct FloatFindings {
     /// Names a float that JSON cannot express, with its field.
     pub(crate) non_finite: Option<String>,
-    /// A float that release 0.5 would read as another value.
-    pub(crate) misread_by_0_5: Option<String>,
 }
 
 thread_local! {
@@ -53,9 +51,9 @@ pub(super) fn to_json(value: &impl Serialize) -> serde_json::Result<String> {
     if misread.is_some() {
         bytes.insert(0, EXACT_FLOATS_MARK as u8);
     }
-    if let Some(FloatFindings { non_finite, misread_by_0_5 }) = FINDINGS.take() {
+    if let Some(FloatFindings { non_finite }) = FINDINGS.take() {
         let non_finite = non_finite.or_else(|| non_finite::find(value));
-        FINDINGS.set(Some(FloatFindings { non_finite, misread_by_0_5: misread_by_0_5.or(misread) }));
+        FINDINGS.set(Some(FloatFindings { non_finite }));
     }
     written.map(|()| String::from_utf8(bytes).expect("JSON is UTF-8"))
 }

@@ -18,7 +18,7 @@ fn finite_floats_read_back_exactly() {
     for float in edges.into_iter().chain((0..10_000).map(|number| f64::from(number).sin())) {
         let value = in_json((float as f32).clamp(f32::MIN, f32::MAX), float);
         assert_eq!(check_round_trip(&value, 100, 64), Ok(()), "{float}");
-        misread += usize::from(FloatFindings::of(&value).misread_by_0_5.is_some());
+        misread += usize::from(postcard::to_vec(&value).unwrap().windows(2).any(|text| text == b"={"));
     }
     assert!((500..2000).contains(&misread), "{misread}");
 }

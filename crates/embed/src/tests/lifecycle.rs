@@ -133,7 +133,7 @@ async fn a_recovery_that_cannot_retire_its_survivor_starts_no_second_cluster() {
     let [node] = cluster.start().await;
     write(&node, 0..3).await;
     node.stop().await.unwrap();
-    let old = OldStore::read(&cluster.path(0), 1, &(&cluster.config.options).into()).unwrap();
+    let old = OldStore::read(&cluster.path(0), 1, &cluster.config.options).unwrap();
     // Make writing the marker file fail by creating a directory with its name. Removing permissions
     // would not work if the test runs as root.
     let obstacle = cluster.path(0).join(RETIREMENT_MARKER_FILE);

@@ -72,7 +72,7 @@ fn assert_round_trips(key: Shape, value: Shape, other: Shape) {
     // reply.
     let mut node = Follower::new(3);
     let data = tempfile::tempdir().unwrap();
-    let open = || DiskStore::<Machine>::of_machine(data.path(), "c", 1, 8 << 20).unwrap();
+    let open = || DiskStore::<Machine>::open(data.path(), "c", 1, 8 << 20).unwrap();
     open().commit(&node.state.durable).unwrap();
     for snapshot in [0, 3] {
         node.decide(command.clone());

@@ -97,7 +97,7 @@ fn a_full_store_does_not_put_an_unreadable_item_into_a_snapshot() {
     for (first, compacts) in [(put(0), true), (Command::PutUnreadable, false)] {
         let mut node = Follower::new(1000);
         let data = tempfile::tempdir().unwrap();
-        let mut store = DiskStore::<Machine>::of_machine(data.path(), "c", 1, 4 << 20).unwrap();
+        let mut store = DiskStore::<Machine>::open(data.path(), "c", 1, 4 << 20).unwrap();
         store.allow_compaction(node.replica.configurations.clone());
         node.decide(first);
         let all_fit = (0..100).all(|_| {
@@ -157,7 +157,7 @@ fn a_snapshot_in_many_chunks_is_not_copied_for_each_and_survives_a_restart_after
     for restart_after in [None, Some(1), Some(20)] {
         let (mut sender, mut receiver) = (sender.clone(), Follower::empty(2));
         let data = tempfile::tempdir().unwrap();
-        let open = || DiskStore::<Machine>::of_machine(data.path(), "c", 1, 8 << 20).unwrap();
+        let open = || DiskStore::<Machine>::open(data.path(), "c", 1, 8 << 20).unwrap();
         let mut store = open();
         store.load().unwrap();
         COPIED_ENTRIES.set(0);

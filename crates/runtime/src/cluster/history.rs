@@ -12,7 +12,7 @@
 //! The leader also frees the records of compacted revisions (a *sweep*), and makes the store forget
 //! old idempotency keys.
 
-use super::maintenance::{CounterSamples, Limits, submit_in_shared_session, wait_for_feature_level};
+use super::maintenance::{CounterSamples, Limits, submit_in_shared_session, wait_for_lowest_level};
 use super::tombstones;
 use crate::host;
 use crate::memory::{MemoryHeadroom, MemoryPressure};
@@ -21,7 +21,8 @@ use crate::node::health::health_samples::HealthSamples;
 use crate::telemetry::log_throttle;
 use futures_util::future::join_all;
 use paxos_model::mvcc::{
-    AutoCompaction, HistoryRetention, HistoryTrimScheduler, LEVEL, Maintenance, Mvcc, RETAIN_BY_AGE, Revision,
+    AutoCompaction, HistoryRetention, HistoryTrimScheduler, Maintenance, Mvcc, OLD_HISTORY_BYTES, RETAIN_BY_AGE,
+    Revision,
 };
 use paxos_model::replica::{executor::Executor, message::Act};
 use std::sync::Arc;
@@ -97,7 +98,6 @@ type DueMaintenance = Option<(Maintenance, Option<ResourceShortage>)>;
 type AppliedState = Arc<Executor<Mvcc>>;
 
 /// The compaction policy of one node, with the state that it keeps between two evaluations.
-#[derive(Default)]
 pub struct CompactionPolicy {
     /// This node's number, under which its memory quota is recorded in the log. If it is `None`,
     /// the node never compacts to free memory.
@@ -126,24 +126,24 @@ impl CompactionPolicy {
     /// Creates the compaction policy for the node with this `number`. `retention` says how much
     /// history the operator wants to keep, if that is configured.
     pub fn new(number: Option<u64>, retention: Option<HistoryRetention>, store_bytes_max: u64) -> CompactionPolicy {
-        let ages =
-            if retention.is_some() { HistoryTrimScheduler::by_size_only() } else { HistoryTrimScheduler::default() };
+        let ages = if retention.is_some() {
+            HistoryTrimScheduler::by_size_only()
+        } else {
+            HistoryTrimScheduler::keeping(OLD_HISTORY_BYTES)
+        };
         CompactionPolicy {
             number,
             store_bytes_max,
             auto_compaction: retention.map(AutoCompaction::new),
             ages,
-            ..CompactionPolicy::default()
+            is_leader: false,
+            freed_memory_at: None,
+            earlier_revision: None,
+            throttle: CompactionThrottle::default(),
+            nearly_full_since: None,
+            client_compaction: 0,
+            check_deleted_at: None,
         }
-    }
-
-    /// If `is_like_etcd` and no retention is configured, leaves old revisions for the clients to
-    /// compact, as long as there is space for them.
-    pub fn like_etcd_if(mut self, is_like_etcd: bool) -> CompactionPolicy {
-        if is_like_etcd && self.auto_compaction.is_none() {
-            self.ages = HistoryTrimScheduler::like_etcd();
-        }
-        self
     }
 
     /// Returns the compaction that the configured history retention requires, if one is due and
@@ -264,7 +264,7 @@ pub fn history_bytes_max_on_disk(health_samples: &HealthSamples, store: &Mvcc) -
 /// Periodically proposes the compactions and other maintenance commands that are due under
 /// `policy`. Runs until the task is aborted or the node stops.
 pub async fn run(node: &NodeHandle<Mvcc>, mut policy: CompactionPolicy, limits: Limits) -> Option<()> {
-    wait_for_feature_level(node, LEVEL).await?;
+    wait_for_lowest_level(node).await?;
     let begun = Instant::now();
     let mut serials = CounterSamples::default();
     let mut memory_checked_at = begun;

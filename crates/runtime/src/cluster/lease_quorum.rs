@@ -11,7 +11,7 @@ use crate::util::mutex::Mutex;
 use crate::wire::codec::EncodedMessage;
 use paxos_model::mvcc::delegation::{ForwardedLeaseRenewals, Ticket};
 use paxos_model::mvcc::lease_quorum::{LeaseVoter, Question, ReplicaView, Tally, VoterAnswer, VoterTick};
-use paxos_model::mvcc::{Caller, FEATURE_LEVEL_5, Lease, LeaseId, Mvcc};
+use paxos_model::mvcc::{Caller, LEVEL_MIN, Lease, LeaseId, Mvcc};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
@@ -105,7 +105,7 @@ fn encode(message: LeaseMessage) -> EncodedMessage {
 /// Returns the voters of the latest membership, or `None` below feature level 5.
 fn voters(node: &NodeHandle<Mvcc>) -> Option<Vec<Id>> {
     let settings = node.common().borrow().settings.clone()?;
-    (settings.level >= FEATURE_LEVEL_5).then(|| settings.latest().voters().collect())
+    (settings.level >= LEVEL_MIN).then(|| settings.latest().voters().collect())
 }
 
 impl LeaseQuorum {

@@ -3,16 +3,14 @@
 //! in memory, have their timers in `lease_quorum.rs`.
 
 use super::lease_quorum::LeaseQuorum;
-use super::maintenance::{submit_in_shared_session, wait_for_feature_level};
-pub use crate::compat::start::run_store_maintenance as run;
+use super::maintenance::{submit_in_shared_session, wait_for_lowest_level};
 use crate::node::{Consistency, NodeHandle, Status, Timeouts};
 use crate::util::mutex::Mutex;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture, join_all};
 use paxos_model::mvcc::lease_quorum::Question;
 use paxos_model::mvcc::{
-    Call, Caller, Command, Contact, FEATURE_LEVEL_5, LEVEL, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance,
-    Mvcc,
+    Call, Caller, Command, Contact, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc,
 };
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
@@ -118,10 +116,12 @@ impl Timers {
     /// [`LeaseTimers::may_overstate_remaining_ttl`]), or until `deadline`. Returns whether it had
     /// to wait.
     #[doc(hidden)]
-    pub async fn wait_until_caught_up(&self, level: u32, deadline: Instant) -> bool {
+    pub async fn wait_until_caught_up(&self, deadline: Instant) -> bool {
         let mut ticked = self.ticked.subscribe();
         let unread_ms = |at: &Option<Instant>| at.map_or(0, |at| at.elapsed().as_millis() as u64);
-        let lags = |at: &Option<Instant>| self.timers.lock().may_overstate_remaining_ttl(unread_ms(at), level);
+        let lags = |at: &Option<Instant>| {
+            self.timers.lock().may_overstate_remaining_ttl(unread_ms(at), paxos_model::mvcc::LEVEL_MIN)
+        };
         let must_wait = lags(&ticked.borrow());
         if must_wait {
             let _ = timeout_at(deadline, ticked.wait_for(|at| !lags(at))).await;
@@ -225,19 +225,21 @@ impl Ticker {
 /// times that are due. Runs until the task is aborted.
 #[doc(hidden)]
 pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
-    wait_for_feature_level(node, LEVEL).await?;
+    wait_for_lowest_level(node).await?;
     let mut proposal: Option<BoxFuture<'_, bool>> = None;
     let mut barrier = None;
     let mut report = None;
     let mut consent = None;
     let mut renewals = None;
-    let mut level_5 = Some(wait_for_feature_level(node, FEATURE_LEVEL_5).boxed());
     let mut ticker = Ticker::new(timers.clone(), Instant::now().into_std());
     let mut voter = timers.quorum.attach(node);
+    // Run the voter's first barrier at once. Leases that are renewed before it has passed need one
+    // more write each.
+    let mut pause = Duration::ZERO;
     loop {
         let mut passed = None;
         tokio::select! {
-            () = sleep(TICK) => {}
+            () = sleep(std::mem::replace(&mut pause, TICK)) => {}
             // The expiry proposal has finished. Check again at once, because more leases may have
             // run out than fit in one command.
             Some(_) = OptionFuture::from(proposal.as_mut()) => proposal = None,
@@ -248,9 +250,6 @@ pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Optio
             Some(slot) = OptionFuture::from(barrier.as_mut()) => (barrier, passed) = (None, slot),
             Some(()) = OptionFuture::from(consent.as_mut()) => consent = None,
             Some(()) = OptionFuture::from(renewals.as_mut()) => renewals = None,
-            // Run the voter's first barrier at once. Leases that are renewed before it has passed
-            // need one more write each.
-            Some(_) = OptionFuture::from(level_5.as_mut()) => level_5 = None,
         }
         let status = node.status().borrow().clone();
         // Subscribe to the applied states just long enough to get one. A permanent subscription

@@ -4,15 +4,18 @@
 //! A new cluster starts at the newest level, by the rule in [`paxos_model::replica::founding`].
 //! This module only marks a newly created store as that of an initial member.
 //!
-//! An existing cluster is raised automatically if `raise_level_after_ms` is set. The leader waits
-//! until all peers are connected and support the next level. Once that has been true for
-//! `raise_level_after_ms` without interruption, it requests the change. Its replica then asks every
-//! member to confirm its support, and only then proposes the change.
+//! A cluster below its machine's lowest level is raised to it by any node that reaches a quorum.
+//!
+//! Above that level, a cluster is raised automatically only if `raise_level_after_ms` is set. The
+//! leader waits until all peers are connected and support the next level. Once that has been true
+//! for `raise_level_after_ms` without interruption, it requests the change. Its replica then asks
+//! every member to confirm its support, and only then proposes the change.
 
 use crate::cluster::maintenance::submit_in_own_session;
+use crate::errors::Failure;
 use crate::identity::pins;
 use crate::machine::Hosted;
-use crate::node::{Common, NodeHandle};
+use crate::node::{Common, Consistency, NodeHandle};
 use crate::storage::Store;
 use crate::transport::PeerVersions;
 use paxos_model::replica::configuration::Configurations;
@@ -27,39 +30,29 @@ use tokio::time::{Instant, sleep};
 /// How often the leader checks which feature level its peers support.
 const FEATURE_LEVEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The timeout of the read by which a node learns its cluster's level, in milliseconds.
+const CATCH_UP_TIMEOUT_MS: u32 = 2000;
+const RAISE_RETRY_DELAY: Duration = Duration::from_millis(100);
+
 /// Returns whether the node with the data directory `data` is starting for the first time.
 ///
-/// At a first start, also marks `store` as belonging to an initial member of a new cluster. `level`
-/// is the feature level at which new clusters start; at level 0, no mark is written.
+/// At a first start, also marks `store` as belonging to an initial member of a new cluster.
 ///
-/// Call this before [`pins::Pins::open`]. Every release creates `peers.json` at its first start, so
-/// a store next to that file is never marked, even if it is empty. After a crash before the file
-/// exists, the next start counts as the first again.
-pub(crate) fn mark_store_if_first_start<M: Hosted>(
-    store: &mut impl Store<M>,
-    data: &Path,
-    level: u32,
-) -> Result<bool, String> {
+/// Call this before the identity files are opened. Every release creates `peers.json` at its first
+/// start, so a store next to that file is never marked, even if it is empty. After a crash before
+/// the file exists, the next start counts as the first again.
+pub(crate) fn mark_store_if_first_start<M: Hosted>(store: &mut impl Store<M>, data: &Path) -> Result<bool, Failure> {
     let file = data.join(pins::FILE);
     if file.try_exists().map_err(|error| format!("{} cannot be read: {error}", file.display()))? {
         return Ok(false);
     }
     let number = store.identity().store.0 as u64;
-    let marked = |level: u32| Arc::new(Durable::of_founder_at(number, level.min(M::highest_level())));
-    match store.load().map_err(|error| error.to_string())? {
-        Some(stored) => return Ok((1..=M::highest_level()).any(|level| stored == marked(level))),
-        None if level > 0 => {
-            store.commit(&marked(level)).map_err(|error| format!("the store cannot be written: {error}"))?
-        }
-        None => {}
+    let marked = |level: u32| Arc::new(Durable::of_founder_at(number, level));
+    if let Some(stored) = store.load()? {
+        return Ok((1..=M::highest_level()).any(|level| stored == marked(level)));
     }
+    store.commit(&marked(M::highest_level())).map_err(|error| format!("the store cannot be written: {error}"))?;
     Ok(true)
-}
-
-/// Returns the peers that are not connected, or do not support feature level 1. The nodes are
-/// numbered `0..members`, and `this_node` is skipped.
-pub fn behind(versions: &PeerVersions, members: u64, this_node: u64) -> Vec<u64> {
-    peers_not_ready_for_level(1, versions, 0..members, this_node)
 }
 
 /// Returns the nodes among `members` that are not connected, or do not support the feature level
@@ -78,7 +71,7 @@ fn peers_not_ready_for_level(
 /// Builds the initial cluster-wide settings from `file`, the settings in this node's configuration
 /// file. Caps `snapshot_every` to fit the smallest store among the members, and draws a random
 /// cluster ID.
-pub fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings> {
+fn first_settings(file: &Settings, versions: &PeerVersions) -> Arc<Settings> {
     let members = file.latest().members.keys().map(|node| usize::from(*node) as u64);
     let snapshot_every = file.snapshot_every.min(versions.snapshot_interval_slots_max(members));
     let cluster_id = rand::random::<u64>().max(1);
@@ -97,24 +90,51 @@ pub enum Next {
     Ready(Arc<Settings>),
 }
 
-/// Checks whether the cluster's feature level can be raised by one. `log` has the replicated
-/// settings. At feature level 0 there are none, so `file`, the settings from this node's
-/// configuration file, is used instead.
-pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u64) -> Next {
-    let settings = match log.settings.as_deref() {
-        None => first_settings(file, versions),
-        Some(present) if present.level >= versions.own().level => return Next::Reached,
-        Some(present) => {
-            let mut raised = Settings { level: present.level + 1, ..present.clone() };
-            // Before it raises the feature level, the leader waits for every node of every
-            // membership configuration in the settings. Keep only the latest configuration, so that
-            // the leader does not wait for a removed node.
-            if log.is_complete {
-                raised.configurations = Configurations::new(present.latest().clone());
-            }
-            Arc::new(raised)
+/// Returns the settings that raise the feature level by one. `log` has the replicated settings. If
+/// there are none yet, they come from `file`, the settings of this node's configuration file.
+fn next_settings(log: &Common, versions: &PeerVersions, file: &Settings) -> Arc<Settings> {
+    let Some(present) = log.settings.as_deref() else { return first_settings(file, versions) };
+    let mut raised = Settings { level: present.level + 1, ..present.clone() };
+    // The leader waits for every node of every configuration in the settings. Keep only the latest
+    // configuration, so that it does not wait for a removed node.
+    if log.is_complete {
+        raised.configurations = Configurations::new(present.latest().clone());
+    }
+    Arc::new(raised)
+}
+
+/// Raises the cluster to the lowest level at which `M` serves, one level at a time. Every node runs
+/// this, since any of them may be down. Returns once this node has applied that level.
+pub(crate) async fn raise_to_lowest_level<M: Hosted>(
+    node: NodeHandle<M>,
+    versions: Arc<PeerVersions>,
+    file: Arc<Settings>,
+) {
+    let mut status = node.status();
+    let is_raised = |level: u32| level >= M::lowest_level();
+    while status.wait_for(|it| is_raised(it.level) || it.leader.is_some()).await.is_ok_and(|it| !is_raised(it.level)) {
+        // A node that is new or behind has a lower level than its cluster. So catch up first.
+        let timeout_ms = node.timeouts().add_request_latency_ms(CATCH_UP_TIMEOUT_MS);
+        let has_caught_up = match node.queue_read_barrier(Consistency::Linearizable, timeout_ms) {
+            Ok(barrier) => barrier.await.is_ok(),
+            Err(_) => false,
+        };
+        let log = node.common().borrow().clone();
+        let settings = next_settings(&log, &versions, &file);
+        let is_due = has_caught_up && settings.level <= M::lowest_level() && settings.are_valid();
+        if !is_due || submit_in_own_session(&node, Act::RaiseLevel(settings)).await.is_none() {
+            sleep(RAISE_RETRY_DELAY).await;
         }
-    };
+    }
+}
+
+/// Checks whether all members are ready for the next feature level. For `log` and `file`, see
+/// `next_settings`.
+pub fn next(log: &Common, versions: &PeerVersions, file: &Settings, this_node: u64) -> Next {
+    let settings = next_settings(log, versions, file);
+    if settings.level > versions.own().level {
+        return Next::Reached;
+    }
     let members = settings.members_from(0).into_iter().map(|member| usize::from(member) as u64);
     match peers_not_ready_for_level(settings.level, versions, members, this_node) {
         behind if behind.is_empty() => Next::Ready(settings),
@@ -167,7 +187,7 @@ mod tests {
         };
         let released = PeerVersions::default();
         let versions = PeerVersions::default();
-        versions.set_supported_feature_level(2, 0);
+        versions.set_supported_feature_level(2);
         let level = |next| if let Next::Ready(settings) = next { Some(settings.level) } else { None };
         assert_eq!(level(next(&Common::default(), &versions, &settings_of(1), 0)), Some(1));
         assert_eq!(level(next(&log(1, 1), &versions, &settings_of(3), 0)), Some(2));

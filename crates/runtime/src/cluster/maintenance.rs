@@ -262,9 +262,10 @@ async fn submit_in_session<M: Hosted>(
     }
 }
 
-/// Waits until the cluster has reached feature `level`. Returns `None` if the node stops first.
-pub(super) async fn wait_for_feature_level<M: Hosted>(node: &NodeHandle<M>, level: u32) -> Option<()> {
-    node.common().wait_for(|it| it.settings.as_ref().is_some_and(|it| it.level >= level)).await.ok().map(drop)
+/// Waits until this node has applied the level at which `M` serves. `None` if its loop has ended.
+pub(super) async fn wait_for_lowest_level<M: Hosted>(node: &NodeHandle<M>) -> Option<()> {
+    let is_raised = |it: &crate::node::Common| it.settings.as_ref().is_some_and(|it| it.level >= M::lowest_level());
+    node.common().wait_for(is_raised).await.ok().map(drop)
 }
 #[cfg(test)]
 #[allow(clippy::disallowed_methods, reason = "the test needs an arbitrary `Instant`, and only the clock provides one")]

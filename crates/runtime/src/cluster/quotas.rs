@@ -3,7 +3,7 @@
 //! The node records its memory quota and its request size limit in the log. A leader that runs out
 //! of memory hands the leadership over to a voter with a larger quota.
 
-use super::maintenance::{submit_in_shared_session, wait_for_feature_level};
+use super::maintenance::{submit_in_shared_session, wait_for_lowest_level};
 use crate::host;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -11,7 +11,7 @@ use crate::memory::MemoryHeadroom;
 use crate::memory::{self, MemoryPressure};
 use crate::node::NodeHandle;
 use crate::options::RequestLimitOverrides;
-use paxos_model::mvcc::{DeclaredNodeLimits, FEATURE_LEVEL_3, Maintenance, Mvcc};
+use paxos_model::mvcc::{DeclaredNodeLimits, Maintenance, Mvcc};
 use paxos_model::replica::message::Act;
 use stateright::actor::Id;
 use std::time::Duration;
@@ -81,7 +81,7 @@ async fn transfer_leadership_when_out_of_memory(node: &NodeHandle<Mvcc>, this_no
 /// Keeps the log's record of this node's memory quota and request size limit up to date. Also
 /// reserves the memory needed to delete the keys of an expiring lease.
 async fn record_node_limits_in_log(node: &NodeHandle<Mvcc>, number: u64, limits: RequestLimitOverrides) -> Option<()> {
-    wait_for_feature_level(node, FEATURE_LEVEL_3).await?;
+    wait_for_lowest_level(node).await?;
     loop {
         let state = node.applied_states().next().await.ok()?;
         let memory = node.memory;

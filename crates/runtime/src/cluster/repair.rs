@@ -65,7 +65,7 @@ impl Repair {
         let steps = if setup.is_embedded {
             EMBEDDED_LOST_DISK_ADVICE.into()
         } else {
-            format!("{}. If no other node has the data, restore a backup", setup.lost_disk_advice(true))
+            format!("{}. If no other node has the data, restore a backup", setup.lost_disk_advice())
         };
         let error = match failure {
             _ if setup.is_embedded => cause.clone(),

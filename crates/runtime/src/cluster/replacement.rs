@@ -7,8 +7,6 @@
 #[cfg(feature = "server")]
 pub use super::stopped_node::StoppedNode;
 use crate::cluster::maintenance::{submit_in_own_session, submit_in_shared_session};
-#[cfg(feature = "server")]
-pub use crate::compat::start::check;
 use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::node::{Consistency, NodeHandle};

@@ -8,11 +8,10 @@ use crate::machine::Hosted;
 use crate::options::{NodeConfig, Options};
 use crate::storage::identity::StoreId;
 use crate::tls;
-use paxos_model::identity::{self, succession};
+use paxos_model::identity;
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::operation::entry_level;
 use paxos_model::replica::{Replica, State};
 use serde_json::Value;
 use stateright::actor::{Actor, Id, Out};
@@ -83,15 +82,6 @@ impl<'a, M: Hosted> StoppedNode<'a, M> {
     /// write.
     pub fn is_pair(&self, peer: usize) -> bool {
         identity::is_pair(&self.replica, &self.state, self.number.into(), peer.into())
-    }
-
-    /// Whether the cluster's feature level is high enough for `--accept-lost-writes`. Undecided
-    /// entries that this node has voted for count too, because they may belong to a higher level
-    /// than the applied one.
-    pub fn may_accept_lost_writes(&self) -> bool {
-        let voted = self.state.durable.log.range(self.decided..).map(|(_, entry)| entry_level::<M>(entry));
-        let level = voted.fold(self.state.executor.level(), u32::max);
-        succession::may_accept_lost_writes(level)
     }
 
     /// Returns the known addresses of `node`: first those in the configuration file, then those in

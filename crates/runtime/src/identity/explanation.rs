@@ -4,7 +4,7 @@
 use crate::advice::EMBEDDED_LOST_DISK_ADVICE;
 use crate::advice::NodeSetup;
 use crate::wire::rejection::Rejection;
-use paxos_model::identity::{AwaitedMembers, Fence, History, Holder, Identity, Origin, Refusal, View};
+use paxos_model::identity::{AwaitedMembers, Fence, History, Identity, Origin, Refusal, View};
 
 /// The advice for an embedded node that is no longer a member of the cluster.
 const JOIN_AGAIN_ADVICE: &str =
@@ -60,15 +60,14 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
                  the first start of a new cluster, {}. If its disk is not mounted, mount it. Otherwise the disk is \
                  lost. {}",
                 setup.init_instructions(),
-                setup.lost_disk_advice(true)
+                setup.lost_disk_advice()
             )
         });
     };
     if setup.is_embedded {
         return Some(explain_embedded_fence(fence, identity.is_paused(view)));
     }
-    let is_in_log = matches!(fence, Fence::OtherStore { holder: Some(Holder::Registered(..)), .. });
-    let how_to_replace = || setup.lost_disk_advice(record.cluster.is_none() && !is_in_log);
+    let how_to_replace = || setup.lost_disk_advice();
     let how_to_keep_data = || {
         format!(
             "Either cluster may have your data: {} prints the keys of this node. If this node has your data, switch \

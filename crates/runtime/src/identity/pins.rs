@@ -190,7 +190,7 @@ pub fn fence_in(directory: &Path) -> Result<Option<String>, String> {
 #[doc(hidden)]
 pub fn unfence_directory(directory: &Path) -> Result<bool, String> {
     let _lock = crate::storage::directory::lock(directory).map_err(|error| error.to_string())?;
-    Ok(fence_in(directory)?.is_some() && Pins::open_in_log(directory, true)?.init(true)?)
+    Ok(fence_in(directory)?.is_some() && Pins::load_from_directory(Some(directory), 0, true, true)?.init(true)?)
 }
 
 /// Returns the peer address that was configured for `node` at the last start on the data in
@@ -227,7 +227,7 @@ impl Pins {
     /// Reads the identity files in `directory`. `nodes` is the number of nodes in the configuration
     /// file. `used` says whether the store in `directory` has data, and `in_log` says whether the
     /// members come from the log instead of that file.
-    pub(crate) fn load_from_directory(
+    pub fn load_from_directory(
         directory: Option<&Path>,
         nodes: u64,
         used: bool,
@@ -656,14 +656,29 @@ mod tests {
     const WITHOUT_CHECKSUM: &str = r#"{"nodes": 3, "stores": {"1": 338953138925153547590470800371487866880, "2": 7}}"#;
 
     fn open(directory: &Path) -> Result<Pins, String> {
-        Pins::open(Some(directory), 3, true)
+        Ok(Pins::load_from_directory(Some(directory), 3, true, false)?)
+    }
+
+    impl Pins {
+        /// Whether node 0 accepts the handshake of `node` with the disk ID `store`.
+        fn admit(&self, node: u64, store: StoreId) -> bool {
+            use crate::transport::AddressBook;
+            use crate::transport::codec::{Hello, PROTOCOL};
+            let book = |from, store| AddressBook {
+                me: Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: 3, from, to: from, store },
+                addresses: BTreeMap::new(),
+            };
+            let of_peer = Pins::load_from_directory(None, 3, false, false).unwrap();
+            let peer = book(node, store).build_handshake(0, Default::default(), &of_peer);
+            book(0, StoreId(5)).check_handshake(&peer, None, Default::default(), self).is_ok()
+        }
     }
 
     #[test]
     fn a_file_with_a_flipped_bit_or_a_missing_end_is_refused() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join(FILE);
-        let pins = Pins::open(Some(directory.path()), 3, false).unwrap();
+        let pins = Pins::load_from_directory(Some(directory.path()), 3, false, false).unwrap();
         assert!(pins.admit(1, StoreId(u128::MAX / 3)) && pins.admit(2, StoreId(7)));
         let whole = fs::read(&file).unwrap();
         assert!(open(directory.path()).is_ok());
@@ -690,8 +705,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join(FILE);
         fs::write(&file, WITHOUT_CHECKSUM).unwrap();
-        let other = Pins::open(Some(directory.path()), 5, true).unwrap_err();
-        assert!(other.contains("a cluster of 3 nodes, and the configuration has 5"), "{other}");
+        let other = Pins::load_from_directory(Some(directory.path()), 5, true, false).unwrap_err();
+        assert!(other.to_string().contains("a cluster of 3 nodes, and the configuration has 5"), "{other}");
         assert_eq!(fs::read_to_string(&file).unwrap(), WITHOUT_CHECKSUM);
         let pins = open(directory.path()).unwrap();
         assert!(!pins.admit(2, StoreId(8)) && pins.admit(2, StoreId(7)));
@@ -708,7 +723,7 @@ mod tests {
     #[test]
     fn the_new_store_of_a_replaced_peer_waits_until_it_is_cleared() {
         let directory = tempfile::tempdir().unwrap();
-        let pins = Pins::open(Some(directory.path()), 3, false).unwrap();
+        let pins = Pins::load_from_directory(Some(directory.path()), 3, false, false).unwrap();
         let [old, new] = [7, 8].map(StoreId);
         assert!(!pins.expect_new(2).unwrap(), "nothing was known");
         assert!(!pins.admit(2, new), "and nothing is pinned before it is cleared");
@@ -719,8 +734,7 @@ mod tests {
         assert!(!pins.admit(1, new) && !pins.admit(1, new));
         assert_eq!((pins.known(1), pins.expected().collect::<Vec<_>>()), (None, vec![1]));
         assert_eq!(*pins.newcomers().borrow(), BTreeMap::from([(1, new)]));
-        pins.clear(1, new);
-        assert!(pins.newcomers().borrow().is_empty());
+        assert!(pins.forget(1).unwrap() && pins.admit(1, new));
         drop(pins);
         let pins = open(directory.path()).unwrap();
         assert!(pins.admit(1, new) && !pins.admit(1, old));
@@ -729,7 +743,7 @@ mod tests {
     #[test]
     fn the_record_survives_a_restart_and_is_refused_if_it_is_altered() {
         let directory = tempfile::tempdir().unwrap();
-        let mut pins = Pins::open(Some(directory.path()), 3, false).unwrap();
+        let mut pins = Pins::load_from_directory(Some(directory.path()), 3, false, false).unwrap();
         pins.bootstraps_with_majority = true;
         pins.bind_to_store(0, StoreId(5), Opened::of(&Durable::<paxos_model::kv::Kv>::of_founder(5), false)).unwrap();
         assert!(pins.admit(1, StoreId(u128::MAX / 3)) && pins.expect_new(1).unwrap());
@@ -746,7 +760,7 @@ mod tests {
         let why = open(directory.path()).unwrap_err();
         assert!(why.contains("peers.json is missing") && why.contains("Restore an exact copy"), "{why}");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 0);
-        assert!(Pins::open(Some(directory.path()), 3, false).is_ok());
+        assert!(Pins::load_from_directory(Some(directory.path()), 3, false, false).is_ok());
         assert!(open(directory.path()).is_ok());
     }
 }

@@ -11,13 +11,12 @@ use super::pins::RECORD_FILE;
 use super::pins::{Pins, node_id_from_number, now_ms};
 use super::refused_stores::RefusalReason;
 use crate::identity::address_book::AddressBook;
-use crate::identity::handshake::{Handshake, HandshakeIdentity};
+use crate::identity::handshake::{DiskPositions, Handshake, HandshakeIdentity, Reserved};
 use crate::identity::roster::HandshakeAdvertisement;
 use crate::machine::DataSummary;
 use crate::storage::identity::StoreId;
 use crate::wire::codec::{Hello, PROTOCOL};
 use crate::wire::rejection::Rejection;
-use crate::wire::versions::Versions;
 use paxos_model::identity::Abandoned;
 use paxos_model::identity::{Contact, Greeting, History, Holder, Known, Refusal};
 use paxos_model::replica::registration::TEXT_MAX;
@@ -53,7 +52,7 @@ impl HandshakeRefusal {
         matches!(self, HandshakeRefusal::Store(Refusal::Displaced))
     }
 
-    /// Converts the reason to a [`Rejection`], the wire format that every release understands.
+    /// Converts the reason to a [`Rejection`], which is sent to the peer.
     /// `hello` is the `Hello` of the refused peer.
     pub(crate) fn to_rejection(&self, hello: &Hello) -> Rejection {
         match self {
@@ -97,28 +96,30 @@ impl AddressBook {
             hello: Hello { to: peer, ..self.me.clone() },
             versions: pins.versions.own(),
             advertised: pins.roster.advertisement(greeting.cluster.unwrap_or(0)),
-            identity_part: greeting.testimony.map(|testimony| HandshakeIdentity {
-                testimony,
+            identity: HandshakeIdentity {
+                testimony: greeting.testimony.expect("this node's own greeting has evidence"),
                 is_probe: false,
                 refusal: None,
                 abandoned,
-            }),
+            },
             hosts: pins.tls.as_ref().map(|_| pins.roster.expected_certificate_hosts(self)).unwrap_or_default(),
-            draft: pins.versions.own_feature_level_draft(),
             successor: greeting.successor,
-            reads_reports: true,
-            reads_probes: true,
-            reads_delegations: true,
-            reads_exact_floats: true,
             digests: pins.versions.capabilities(self.me.from).digests,
             lacks_quorum,
             data_summary: pins.data_summary(),
             predecessors: pins.predecessors_to_advertise(),
             initial_members_digest: pins.roster.initial_members_digest(),
-            position: greeting.position,
-            run_ends: greeting.run_ends,
-            seen_position: greeting.seen_position,
-            members: members.collect(),
+            positions: DiskPositions {
+                position: greeting.position,
+                run_ends: greeting.run_ends,
+                seen_position: greeting.seen_position,
+                members: members.collect(),
+            },
+            reserved_0: Reserved::default(),
+            reserved_1: Reserved::default(),
+            reserved_2: Reserved::default(),
+            reserved_3: Reserved::default(),
+            reserved_4: Reserved::default(),
         }
     }
 
@@ -175,10 +176,8 @@ impl AddressBook {
         pins.refused.clear_refusal(hello.from);
         pins.refused.other_clusters.forget_node_at_address(&advertised.address);
         pins.versions.update_capabilities(hello.from, |it| {
-            it.draft = peer.draft;
-            it.reads_reports = peer.reads_reports;
             it.digests = peer.digests;
-            it.reads_exact_floats = Some(peer.reads_exact_floats);
+            it.snapshot_every_max = Some(advertised.snapshot_every_max);
         });
         pins.predecessors.merge_advertised_predecessors(&peer.predecessors);
         pins.versions.record_and_check_versions(hello.from, *versions).map_err(HandshakeRefusal::Outright)?;
@@ -192,15 +191,9 @@ impl AddressBook {
             // existing connections, so that each checks again whether its peer is admitted.
             pins.admission.send_modify(|_| ());
         }
-        if let Some(identity_part) = &peer.identity_part {
-            adopt_abandoned_addresses(hello.from, &advertised.address, &identity_part.abandoned, pins);
-        }
+        adopt_abandoned_addresses(hello.from, &advertised.address, &peer.identity.abandoned, pins);
         pins.roster.record_certificate_hosts(advertised.since, &peer.hosts);
         pins.roster.record_advertised_address(hello.from, advertised, self);
-        if *versions != Versions::RELEASED {
-            pins.versions
-                .update_capabilities(hello.from, |it| it.snapshot_every_max = Some(advertised.snapshot_every_max));
-        }
         Ok(())
     }
 
@@ -208,7 +201,7 @@ impl AddressBook {
     /// Those that have joined since the bootstrap are not in its configuration.
     fn learn_addresses_of_members(&self, peer: &Handshake, pins: &Pins) {
         pins.roster.record_certificate_hosts(peer.advertised.since, &peer.hosts);
-        for (node, address) in &peer.members {
+        for (node, address) in &peer.positions.members {
             if *node != self.me.from && address.len() <= TEXT_MAX {
                 let cluster_id = peer.advertised.cluster_id;
                 let reported = HandshakeAdvertisement { address: address.clone(), cluster_id, ..Default::default() };
@@ -241,27 +234,21 @@ impl AddressBook {
         }
     }
 
-    /// Checks a peer's `Hello`, and returns the peer's node number. At first contact, this also
-    /// records (pins) the peer's disk ID.
+    /// Checks the `Hello` of a datagram, and returns the peer's node number. The result is that of
+    /// the peer's last handshake over TCP.
     pub fn check(&self, hello: &Hello, pins: &Pins) -> Result<Id, Rejection> {
-        // A datagram has only a `Hello` instead of a full handshake, so reuse the result of the
-        // peer's last handshake over TCP.
         let last_handshake = pins.lock().handshakes.get(&hello.from).and_then(|(greeting, verdict)| {
             (greeting.store == hello.store.0).then_some((greeting.cluster.is_some(), *verdict))
         });
         self.check_hello_except_disk_id(hello, last_handshake.is_some_and(|(knows_cluster, _)| knows_cluster), pins)?;
-        let checked = match last_handshake.filter(|_| pins.is_replica_running()) {
-            Some((_, verdict)) => verdict.map_err(HandshakeRefusal::Store),
-            None => {
-                let greeting = Greeting::new(node_id_from_number(hello.from), hello.store.0, None, None);
-                let contact = Contact::default();
-                let verdict = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
-                    identity.admit(&greeting, contact, view)
-                });
-                pins.apply_admission_decision(&greeting, verdict)
-            }
-        };
-        checked.map(|()| node_id_from_number(hello.from)).map_err(|refused| refused.to_rejection(hello))
+        let (_, verdict) = last_handshake.ok_or(Rejection::Store(hello.from))?;
+        verdict.map_err(|refusal| HandshakeRefusal::Store(refusal).to_rejection(hello))?;
+        Ok(node_id_from_number(hello.from))
+    }
+
+    /// Returns the first frame that this node sends when it dials `peer`.
+    pub fn encoded_handshake(&self, peer: u64, pins: &Pins) -> Vec<u8> {
+        self.build_handshake(peer, Contact::default(), pins).encode_into(Vec::new())
     }
 
     /// Explains to the operator why this node refused the sender of `hello`. If the sender's data

@@ -1,11 +1,10 @@
-//! Implements `Hosted` for the key-value store: how a node encodes, sizes and validates its
-//! commands and entries.
+//! Implements `Hosted` for [`Kv`]: the machine of the runtime's tests, and the encoding of the
+//! entries and keys that the key-value store keeps from before it had revisions.
 //!
 //! No `match` on a command has a wildcard arm. So a new kind of command does not compile until its
 //! size and its validation are defined here.
 
-use super::users::{Users, is_users_record, permissions_record_from_entry};
-use super::{Hosted, PermissionsRecord, append_encoded, decode_exact};
+use super::{Hosted, append_encoded, decode_exact};
 use crate::{KEY_MAX, VALUE_MAX};
 use paxos_model::kv::{Command, Kv, Put, Query, StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
@@ -18,10 +17,8 @@ const WRITE_OVERHEAD_BYTES: usize = 128;
 /// the byte 0xff.
 const EMPTY_KEY_ON_DISK: &[u8] = b"\xffusers";
 
-/// Whether `key` and `val` are within the size limits. The empty key is reserved for storing the
-/// table of users, so for that key `val` also has to be a valid encoding of this table.
 fn is_valid_entry(key: &str, val: &str) -> bool {
-    val.len() <= VALUE_MAX && key.len() <= KEY_MAX && (!key.is_empty() || is_users_record(val))
+    val.len() <= VALUE_MAX && key.len() <= KEY_MAX
 }
 
 pub(super) fn key_on_disk(key: &str) -> &[u8] {
@@ -67,14 +64,6 @@ impl Hosted for Kv {
             Command::Write { puts, .. } => puts.iter().map(put_bytes).sum(),
             Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
         }
-    }
-
-    fn permissions(&self) -> PermissionsRecord {
-        permissions_record_from_entry(self.get(&Arc::default()))
-    }
-
-    fn peer_token(&self) -> Option<String> {
-        Users::parse(&self.permissions().1).ok()?.peer_token()
     }
 
     fn tombstones(&self) -> usize {

@@ -40,10 +40,9 @@ pub(crate) mod mvcc;
 mod mvcc_memory;
 #[doc(hidden)]
 pub mod readable;
-mod serials;
 pub(crate) mod sizes;
 #[doc(hidden)]
-pub mod users;
+pub mod tokens;
 
 pub use laws::broken_law;
 #[doc(inline)]

@@ -6,7 +6,7 @@
 //! is raised.
 
 use super::mvcc_memory::{added_footprint, value_bytes_in_memory};
-use super::users::peer_token;
+use super::tokens::peer_token;
 use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shorten_key};
 use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;

@@ -342,3 +342,11 @@ impl Gauge {
         self.0.load_failed_for_lack_of_memory.load(Relaxed)
     }
 }
+
+/// The gauge of nodes that were given none. They all share it, and nothing updates its measurements.
+impl Default for Gauge {
+    fn default() -> Gauge {
+        static SHARED: std::sync::OnceLock<Gauge> = std::sync::OnceLock::new();
+        *SHARED.get_or_init(|| Gauge::new(None))
+    }
+}

@@ -67,6 +67,9 @@ impl fmt::Debug for TimeoutSource {
     }
 }
 
+/// etcd's default election timeout, in milliseconds.
+const ETCD_ELECTION_TIMEOUT_MS: u64 = 1000;
+
 /// The timeout for a request whose caller does not set one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultTimeout {
@@ -83,6 +86,17 @@ impl DefaultTimeout {
         let is_set_by_operator =
             config.request_timeout_ms != DEFAULT_REQUEST_TIMEOUT_MS && !config.serving.is_like_etcd;
         if is_set_by_operator { DefaultTimeout::Fixed(configured) } else { DefaultTimeout::AtLeast(configured) }
+    }
+
+    /// Returns the timeout of etcd's API. Unless the operator has set one, it is computed as in etcd.
+    pub fn for_etcd_api(config: &Options) -> DefaultTimeout {
+        if config.request_timeout_ms != DEFAULT_REQUEST_TIMEOUT_MS {
+            return DefaultTimeout::from_options(config);
+        }
+        let is_default = config.election_timeout_ms == Options::default().election_timeout_ms;
+        let election_ms = if is_default { ETCD_ELECTION_TIMEOUT_MS } else { config.election_timeout_ms[0] };
+        let ms = election_ms.saturating_mul(2).saturating_add(DEFAULT_REQUEST_TIMEOUT_MS.into());
+        DefaultTimeout::AtLeast(Duration::from_millis(ms.min(TIMEOUT_MS_MAX.into())))
     }
 
     /// Returns the kind of deadline that a request with this timeout gets: fixed if the operator

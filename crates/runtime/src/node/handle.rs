@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn the_loop_is_woken_once_for_many_requests() {
-        let FakeLoop { handle, asked, .. } = FakeLoop::default();
+        let FakeLoop { handle, asked, .. } = <FakeLoop>::default();
         let read = || Request::Read(Query::Get("k".into()));
         let queued = handle.queue(read(), 1000).expect("the queue has space");
         assert!(!handle.shared.signals.actor.take_notification());
@@ -394,7 +394,7 @@ mod tests {
 
     #[test]
     fn a_message_for_a_stopped_loop_does_not_count_as_overload() {
-        let FakeLoop { handle, inbox, .. } = FakeLoop::default();
+        let FakeLoop { handle, inbox, .. } = <FakeLoop>::default();
         let deliver = || handle.deliver_envelope(1.into(), (Message::Decided { from: 0, entries: vec![] }, None), true);
         while deliver() == Delivery::Accepted {}
         assert_eq!(deliver(), Delivery::QueueFull);
@@ -404,7 +404,7 @@ mod tests {
 
     #[test]
     fn messages_that_wait_for_the_loop_are_bounded_in_bytes_and_in_number() {
-        let FakeLoop { handle, inbox, .. } = FakeLoop::default();
+        let FakeLoop { handle, inbox, .. } = <FakeLoop>::default();
         let from = Id::from(1);
         let fetch = |from| Message::Fetch { from, arriving: None };
         assert!(

@@ -59,7 +59,6 @@ mod stale_snapshot;
 pub mod task_thread;
 pub(crate) mod thread;
 
-pub use crate::compat::driver::{Ended, Order, Report, start};
 pub(crate) use channels::ParticipationStatus;
 pub use channels::{Common, NumberedRequest, Status};
 #[doc(hidden)]

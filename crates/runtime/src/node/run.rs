@@ -85,7 +85,9 @@ pub(crate) fn spawn_node_threads<M: Hosted, E: From<Failure> + Send + 'static>(
     let closing = NodeShutdownGuard { shared: shared.clone(), router: router.clone() };
     let actor = spawn_thread("actor", async move {
         let mut driver = ReplicaDriver::new(&settings, stored, usage, router.clone(), rand::random(), now());
-        pipeline.into_iter().for_each(|_| driver.use_fixed_pipeline());
+        if pipeline > 0 {
+            driver.use_fixed_pipeline();
+        }
         driver.set_etcd_quota(quota);
         let lock = || shared.event_loop.lock().expect("the node loop's mutex should not be poisoned");
         let channels = LoopChannels { inbox, publish, signals: shared.signals.clone(), jobs, completions };

@@ -13,11 +13,13 @@ mod address;
 mod json;
 pub(crate) mod node;
 mod serving;
+#[cfg(test)]
+mod tests;
 mod tls;
 mod transport;
 
 pub use address::{check as check_address, check_advertised_address, split_host_port};
-pub use node::{Listen, NodeConfig};
+pub use node::{Listen, NodeConfig, NodeOptions};
 #[doc(hidden)]
 pub use serving::NamedPeer;
 pub use serving::{
@@ -33,11 +35,11 @@ use crate::memory::Gauge;
 use crate::storage::disk::DiskStoreOptions;
 use crate::storage::process_limits::{SmallerStore, largest_mappable_store, store_mib_max};
 use crate::storage::{EtcdQuota, STORE_MIB_MAX};
-use crate::util::strict_json::{Object, present};
-use node::{NodeInFile, NodeOptions};
+use crate::util::strict_json::Object;
+use node::NodeInFile;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::{self, settings};
-use paxos_model::{kv::Kv, mvcc::NEWEST_LEVEL, storage};
+use paxos_model::{kv::Kv, storage};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -52,8 +54,9 @@ pub const WINDOW_MAX: u64 = settings::WINDOW_MAX;
 /// Limits `snapshot_every` to this many slots per MiB of store size. The log between two snapshots
 /// must not fill the store, and even a slot without a value takes space.
 const SNAPSHOT_SLOTS_PER_STORE_MIB: u64 = 1024;
-/// The default interval of progress notifications for an idle etcd watch.
-pub const WATCH_PROGRESS: Duration = Duration::from_secs(1);
+/// The default interval between the progress notifications of an idle watch, as in etcd. A shorter
+/// one would disturb the many clients that treat every watch response as a change.
+pub const WATCH_PROGRESS: Duration = Duration::from_mins(10);
 /// The timeout, in milliseconds, of a client's request, unless the configuration or the request
 /// sets another.
 pub(crate) const DEFAULT_REQUEST_TIMEOUT_MS: u32 = 5000;
@@ -117,19 +120,9 @@ options! {
     #[serde(deserialize_with = "node::deserialize_nodes")]
     nodes: Vec<NodeConfig> = Vec::new(),
         check |config| match config.nodes.len() {
-            1 | 2 | 3 | 5 | 7 => Ok(()),
-            4 | 6 | 8 | 9 if config.serving.is_like_etcd => Ok(()),
-            count if config.serving.is_like_etcd => {
-                Err(format!("there are {count} nodes in the list, but a new cluster has 1 to 9 nodes"))
-            }
-            count => Err(format!("there are {count} nodes in the list, but a cluster has 1, 2, 3, 5 or 7 nodes")),
+            1..=9 => Ok(()),
+            count => Err(format!("there are {count} nodes in the list, but a new cluster has 1 to 9 nodes")),
         };
-
-    /// The feature level at which a new cluster starts: by default the newest. A node reads it only
-    /// when it creates its store, and caps it at the highest level of its state machine.
-    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
-    initial_feature_level: Option<u32> = None,
-        check |config| require_between(0..=NEWEST_LEVEL, config.effective_initial_feature_level());
 
     /// How nodes send messages to each other.
     transport: Kind = Kind::default();
@@ -151,23 +144,21 @@ options! {
     resend_ms: u64 = to_millis(replica_defaults().resend),
         check |config| require_at_least(1, config.resend_ms);
 
-    /// How many slots may be proposed and undecided at a time. It must be the same at every node.
-    /// From feature level 1 on, the value is replicated through the log instead of taken from here.
+    /// How many slots may be proposed and undecided at a time. A new cluster copies the value into
+    /// its replicated settings.
     window: u64 = replica_defaults().window,
         check |config| require_between(1..=WINDOW_MAX, config.window);
 
     /// The leader proposes a partly filled batch of operations only while fewer than this many
-    /// slots are undecided. If this is not set, the node adapts the number to the round trip time.
-    #[serde(deserialize_with = "present")]
-    pipeline: Option<u64> = None,
-        check |config| require_at_least(1, config.pipeline.unwrap_or(1));
+    /// slots are undecided. With 0, the node adapts the number to the round trip time.
+    pipeline: u64 = 0;
 
     /// The most operations in one slot.
     batch_max: usize = replica_defaults().batch_max,
         check |config| require_at_least(1, config.batch_max);
 
-    /// The number of slots from one snapshot to the next. It must be the same at every node. From
-    /// feature level 1 on, the value is replicated through the log instead of taken from here.
+    /// The number of slots from one snapshot to the next. A new cluster copies the value into its
+    /// replicated settings.
     snapshot_every: u64 = replica_defaults().snapshot_every,
         check |config| {
             require_between(1..=1 << 20, config.snapshot_every)?;
@@ -353,12 +344,6 @@ impl Options {
         Ok(Options { details: nodes.into_iter().map(NodeOptions::from).collect(), ..options })
     }
 
-    /// Returns the feature level at which a new cluster starts: the configured level, or else the
-    /// newest.
-    pub(crate) fn effective_initial_feature_level(&self) -> u32 {
-        self.initial_feature_level.unwrap_or(NEWEST_LEVEL)
-    }
-
     /// Returns the full cluster name, which is sent in handshakes and saved in the store. For a
     /// custom state machine, the machine's name is appended, so that its nodes are never mistaken
     /// for those of the key-value store.
@@ -406,7 +391,7 @@ impl Options {
         let peer_hosts = hosts.collect();
         let nodes = vec![node];
         let details = vec![NodeOptions::with_listen_addresses(listen)];
-        let config = Options { cluster, nodes, details, peer_hosts, initial_feature_level: None, ..self };
+        let config = Options { cluster, nodes, details, peer_hosts, ..self };
         config.validate()?;
         Ok(config)
     }
@@ -466,7 +451,7 @@ impl Options {
             election: start..end,
             resend: Duration::from_millis(self.resend_ms),
             window: self.window,
-            pipeline: self.pipeline.unwrap_or(defaults.pipeline),
+            pipeline: if self.pipeline == 0 { defaults.pipeline } else { self.pipeline },
             horizon: 2 * self.window,
             batch_max: self.batch_max,
             snapshot_every: self.snapshot_every,

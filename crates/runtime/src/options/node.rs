@@ -12,8 +12,7 @@ use std::fmt;
 use std::net::Ipv6Addr;
 use std::path::{Path, PathBuf};
 
-/// The basic options of one node: its data directory, its addresses and its transport. Options that
-/// were added after the first release are in a separate type.
+/// The basic options of one node: its data directory, its addresses and its transport.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "NodeInFile")]
 pub struct NodeConfig {
@@ -29,8 +28,8 @@ pub struct NodeConfig {
     pub transport: Option<Kind>,
 }
 
-/// Node options added after [`NodeConfig`] was released. They are separate so that code that
-/// constructs a `NodeConfig` still compiles.
+/// Where a node listens and dials, if not at the advertised addresses. The library takes these
+/// without a [`NodeConfig`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeOptions {
     /// Where the node listens.

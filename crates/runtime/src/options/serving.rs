@@ -39,9 +39,8 @@ pub struct ServingOptions {
     pub root_password: Option<PasswordHash>,
     /// bcrypt's cost for new passwords, if not the default.
     pub bcrypt_cost: Option<u32>,
-    /// Whether etcd's `Snapshot` RPC returns an etcd database file, instead of this store's own
-    /// backup format.
-    pub has_etcd_snapshots: bool,
+    /// Whether etcd's `Snapshot` RPC returns this node's own state if no quorum answers.
+    pub snapshots_without_quorum: bool,
     /// By how much the revision is raised when a backup is restored through this node.
     pub revision_jump: RevisionBumpOptions,
     /// The snapshot from which the cluster was bootstrapped.

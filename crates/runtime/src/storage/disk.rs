@@ -15,7 +15,7 @@ use super::lmdb::LmdbStore;
 use super::lmdb::peek;
 use super::scrub::Scrubber;
 use super::space::reserve::free_reserve_and_retry_if_full;
-use super::{CommitError, DataSpace, OpenError, Store, Usage, journal, migration};
+use super::{DataSpace, OpenError, Store, Usage, journal, migration};
 use crate::host::now;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -60,7 +60,7 @@ impl<M: Hosted> DiskStore<M> {
         let mut files = StoreFiles::open(path, LmdbStore::open(path, cluster, node, bytes_max, memory)?)?;
         migration::convert_store(&mut files)?;
         let store = files.lmdb.identity().store.0;
-        let open = || Storage::open(&mut files, store, limits).map_err(|fault| OpenError::from_fault(path, fault));
+        let open = || Storage::open(&mut files, store, limits).map_err(|fault| load_error(path, options.memory, fault));
         let storage = free_reserve_and_retry_if_full(path, open)?;
         files.lmdb.budget.create_reserve_file();
         files.lmdb.refresh_free_disk_space();
@@ -112,14 +112,10 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
     }
 
     fn load(&mut self) -> Result<Option<StoredOf<M>>, OpenError> {
-        self.storage.load(&mut self.files).map_err(|fault| OpenError::from_fault(&self.files.path, fault))
+        self.storage.load(&mut self.files).map_err(|fault| load_error(&self.files.path, self.files.lmdb.memory, fault))
     }
 
-    fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
-        Ok(self.commit_with_cause(value)?)
-    }
-
-    fn commit_with_cause(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
+    fn commit(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
         // Skip the commit if `value` is already stored. This is common: a learner saves its state
         // on each resend timer tick, even if it has learned nothing. The exception is a store that
         // is short of space. There the repeated commit must run, because each commit compacts a
@@ -273,6 +269,38 @@ fn incompatible_store_error<M: Hosted>(path: &Path, why: &str) -> Option<OpenErr
     Some(OpenError::Foreign { path: path.into(), why })
 }
 
+impl<M: Hosted> DiskStore<M> {
+    /// Like [`DiskStore::open_with_options`], with the defaults of a node.
+    pub fn open(path: &Path, cluster: &str, node: u64, bytes_max: usize) -> Result<Self, OpenError> {
+        DiskStore::with_limits(path, cluster, node, bytes_max, Limits::PRODUCTION)
+    }
+
+    /// Like [`DiskStore::open`], with other `limits` for the journal.
+    pub fn with_limits(
+        path: &Path,
+        cluster: &str,
+        node: u64,
+        bytes_max: usize,
+        limits: Limits,
+    ) -> Result<Self, OpenError> {
+        DiskStore::open_with_options(
+            path,
+            cluster,
+            node,
+            bytes_max,
+            DiskStoreOptions { limits, memory: Gauge::default() },
+        )
+    }
+}
+
+/// Converts a `fault` of loading the store in `path`. The storage model knows nothing of memory.
+fn load_error(path: &Path, memory: Gauge, fault: paxos_model::storage::Fault) -> OpenError {
+    match OpenError::from_fault(path, fault) {
+        OpenError::Directory(path, why) if memory.load_failed_for_lack_of_memory() => OpenError::OutOfMemory(path, why),
+        error => error,
+    }
+}
+
 #[cfg(test)]
 impl<M: Hosted> DiskStore<M> {
     /// Makes every further write to the journal fail, as if the disk were gone.
@@ -344,11 +372,15 @@ mod tests {
         let saved: [Stored; 3] = [1, 2, 3].map(|round| Arc::new(value(2, round)));
         store.commit(&saved[0]).expect("the commit fits");
         store.simulate_disk_failure();
-        let Err(CommitError::Failed(first)) = store.commit(&saved[1]) else {
+        let Err(Some(first)) =
+            store.commit(&saved[1]).map_err(|error| matches!(error, SaveError::Fatal(_)).then(|| error.to_string()))
+        else {
             panic!("a commit without a disk must fail")
         };
         assert!(first.contains("the journal could not be written"), "{first}");
-        let Err(CommitError::Failed(second)) = store.commit(&saved[2]) else {
+        let Err(Some(second)) =
+            store.commit(&saved[2]).map_err(|error| matches!(error, SaveError::Fatal(_)).then(|| error.to_string()))
+        else {
             panic!("a commit after a failed one must fail too")
         };
         assert!(second.contains("after a failed commit") && second.contains(&first), "{second}");

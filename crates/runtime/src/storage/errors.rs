@@ -63,6 +63,9 @@ pub enum OpenError {
     /// The disk has too little free space for the writes that opening a store requires.
     #[error("there is no space for a store (the node's database) in {0}: {1}. Nothing was changed")]
     NoRoom(PathBuf, String),
+    /// The data does not fit into the process's memory.
+    #[error("cannot use the data directory {0}: {1}")]
+    OutOfMemory(PathBuf, String),
     /// The content of the store cannot be trusted.
     #[error("{}", damaged_store_failure(_0, _1))]
     Damaged(PathBuf, String),
@@ -85,7 +88,7 @@ impl OpenError {
             // process will eventually close the store.
             OpenError::InUse(_) => Fault::Full(self.to_string()),
             OpenError::Damaged(_, why) => Fault::Damaged(why),
-            OpenError::Directory(_, why) => Fault::Failed(why),
+            OpenError::Directory(_, why) | OpenError::OutOfMemory(_, why) => Fault::Failed(why),
             OpenError::Newer { .. } | OpenError::HigherLevel { .. } | OpenError::Foreign { .. } => {
                 Fault::Failed(self.to_string())
             }
@@ -155,16 +158,16 @@ fn damaged_store_failure(path: &Path, why: &str) -> Failure {
 
 impl From<OpenError> for Failure {
     fn from(error: OpenError) -> Failure {
-        if let OpenError::Damaged(path, why) = &error {
-            damaged_store_failure(path, why)
-        } else {
-            Failure::Other(error.to_string())
+        match &error {
+            OpenError::Damaged(path, why) => damaged_store_failure(path, why),
+            OpenError::OutOfMemory(..) => Failure::OutOfMemory(error.to_string()),
+            _ => Failure::Other(error.to_string()),
         }
     }
 }
 
 /// Why a commit failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SaveError {
     /// There was not enough space. The store holds the previous state or, after a failed sync,
     /// possibly the new one.

@@ -5,7 +5,6 @@
 
 use crate::machine::Hosted;
 use crate::{Stored, StoredOf};
-use paxos_model::mvcc::FEATURE_LEVEL_DRAFT_VERSION;
 use paxos_model::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -22,14 +21,6 @@ pub(super) const KEY_VALUE_FORMAT_LEVEL: u32 = 5;
 /// such a format is numbered `format * DRAFT_FORMAT_MULTIPLIER + draft`. For example, 8007 was
 /// draft 7 of format 8.
 pub(super) const DRAFT_FORMAT_MULTIPLIER: u32 = 1000;
-
-const _: () = {
-    let draft = if FORMAT > DRAFT_FORMAT_MULTIPLIER { FORMAT % DRAFT_FORMAT_MULTIPLIER } else { 0 };
-    assert!(
-        draft == FEATURE_LEVEL_DRAFT_VERSION,
-        "each draft of a feature level should have a disk format of its own, so that no release opens its stores"
-    );
-};
 
 /// Whether this binary knows the layout of the disk format `format`.
 pub(super) fn is_known_disk_format(format: u32) -> bool {

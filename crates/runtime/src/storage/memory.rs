@@ -1,7 +1,7 @@
 //! An in-memory store, for tests and for clusters that need not outlive their process.
 
 use super::identity::Identity;
-use super::{CommitError, OpenError, Store, Usage};
+use super::{OpenError, SaveError, Store, Usage};
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::util::mutex::Mutex;
@@ -43,7 +43,7 @@ impl<M: Hosted> Store<M> for MemoryStore<M> {
         Ok(self.value.lock().clone())
     }
 
-    fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError> {
+    fn commit(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
         *self.value.lock() = Some(value.clone());
         Ok(())
     }

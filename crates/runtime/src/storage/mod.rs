@@ -5,7 +5,7 @@
 //! has returned `Ok`, the state survives a crash of the process and of the machine. A crash during
 //! a commit leaves either the old state or the new one, never a mix.
 //!
-//! A commit that runs out of space fails with [`CommitError::Full`]. The store then usually holds
+//! A commit that runs out of space fails with [`SaveError::Full`]. The store then usually holds
 //! the old state, but after some failed syncs it holds the new one. [`Store::load`] tells which.
 //! Any other failed commit stops the node, because the contents of the disk are then unknown.
 //!
@@ -41,7 +41,6 @@ mod tests;
 pub mod unused_directory;
 
 use crate::StoredOf;
-pub use crate::compat::storage::CommitError;
 use crate::machine::Hosted;
 #[doc(hidden)]
 pub use directory::{
@@ -49,7 +48,7 @@ pub use directory::{
     has_no_earlier_store_files, is_in_use, lock_for_reading, resolve_data_directory,
 };
 pub use errors::OpenError;
-pub(crate) use errors::SaveError;
+pub use errors::SaveError;
 pub use file_system::refuse_network;
 use identity::Identity;
 pub(crate) use journal::gradual::INCREMENTAL_SNAPSHOT_BYTES_MIN;
@@ -88,13 +87,7 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// new client data still accepts other commits, such as promises and deletes, if they fit on
     /// the disk. The newest chunks of a snapshot that is still arriving may be left for a later
     /// commit.
-    fn commit(&mut self, value: &StoredOf<M>) -> Result<(), CommitError>;
-
-    /// Like [`Store::commit`], but the error distinguishes damage from other failures.
-    #[doc(hidden)]
-    fn commit_with_cause(&mut self, value: &StoredOf<M>) -> Result<(), SaveError> {
-        Ok(self.commit(value)?)
-    }
+    fn commit(&mut self, value: &StoredOf<M>) -> Result<(), SaveError>;
 
     /// How full the store is.
     fn usage(&self) -> Usage;

@@ -3,7 +3,6 @@
 use super::peers::peer_queue::PeerQueues;
 use super::udp;
 use crate::MessageOf;
-use crate::identity::pins::Pins;
 use crate::machine::Hosted;
 use crate::machine::append_encoded;
 use crate::node::AddressedMessages;
@@ -13,7 +12,6 @@ use crate::node::{Links, Peers};
 use crate::options::Kind;
 use crate::telemetry::log_throttle::count_and_log_dropped;
 use crate::wire::codec::{self, EncodedMessage, MESSAGE_MAX};
-use crate::wire::versions::PeerVersions;
 use paxos_model::kv::Kv;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::room::Report;
@@ -27,24 +25,13 @@ pub struct Network<M: Hosted = Kv> {
     kind: Kind,
     tcp: PeerQueues,
     udp: PeerQueues,
-    versions: Arc<PeerVersions>,
-    /// Whether datagrams are sent only after a TCP handshake, in which the peer can refuse this
-    /// node.
-    awaits_handshake: bool,
     machine: PhantomData<fn(M)>,
 }
 
 impl<M: Hosted> Network<M> {
     /// Creates a network that sends by the transport `kind`.
-    pub fn of_machine(kind: Kind, tcp: PeerQueues, udp: PeerQueues) -> Self {
-        Network { kind, tcp, udp, versions: Arc::default(), awaits_handshake: false, machine: PhantomData }
-    }
-
-    /// Gives the network access to the results of the peers' handshakes, which `pins` holds. The
-    /// network then sends newer message types only to peers that support them, and nothing to peers
-    /// that refuse this node.
-    pub(crate) fn with_handshake_results(self, pins: &Pins) -> Self {
-        Network { versions: pins.versions.clone(), awaits_handshake: true, ..self }
+    pub fn new(kind: Kind, tcp: PeerQueues, udp: PeerQueues) -> Self {
+        Network { kind, tcp, udp, machine: PhantomData }
     }
 }
 
@@ -108,18 +95,18 @@ impl<M: Hosted> Network<M> {
             let report = report.filter(|_| Report::goes_with::<M>(&message));
             let with_report =
                 EncodedMessage::from(report.iter().fold(encoded, |bytes, report| append_encoded(report, bytes)));
-            for dst in to.into_iter().filter(|dst| self.versions.can_peer_read_message(*dst, &message)) {
-                let has_report = self.versions.capabilities(usize::from(dst) as u64).reads_reports
-                    && with_report.len() <= MESSAGE_MAX;
-                let encoded = with_report.slice(..if has_report { with_report.len() } else { length });
-                let fits = !is_promise && encoded.len() <= udp::DATAGRAM_BODY_BYTES_MAX;
+            let encoded =
+                with_report.slice(..if with_report.len() <= MESSAGE_MAX { with_report.len() } else { length });
+            let fits = !is_promise && encoded.len() <= udp::DATAGRAM_BODY_BYTES_MAX;
+            for dst in to {
                 let by_udp = self.kind == Kind::Udp && self.tcp.links.should_send_as_datagram(dst, fits);
                 let connected_address = by_udp.then(|| self.tcp.connected_address(dst)).flatten();
-                if by_udp && (connected_address.is_some() || !self.awaits_handshake) {
+                // Datagrams are sent only after a handshake, in which the peer can refuse this node.
+                if connected_address.is_some() {
                     self.udp.set_connected_address(dst, connected_address);
                     self.udp.push(dst, [&encoded].into_iter());
                 } else {
-                    by_tcp.push((dst, encoded));
+                    by_tcp.push((dst, encoded.clone()));
                 }
             }
         }

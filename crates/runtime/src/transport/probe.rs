@@ -73,6 +73,6 @@ pub(crate) async fn is_duplicate_peer_running(peer: &Handshake, book: &AddressBo
     if address == peer.advertised.address && !pins.versions.is_connected(node) {
         return false;
     }
-    let answer = dial_for_handshake(node, address, book, pins).await.ok().and_then(|answer| answer.identity_part);
+    let answer = dial_for_handshake(node, address, book, pins).await.ok().map(|answer| answer.identity);
     answer.is_some_and(|answer| answer.testimony.runs.latest() == Some(rival))
 }

@@ -11,10 +11,9 @@ use super::joining;
 use super::peers::dial::{DialFailure, DialTarget, PeerConnection, adjust_stall_timeout, dial};
 use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::{HostName, Listeners};
-pub use crate::compat::start::connect_tcp as connect;
 use crate::host::{self, Stream};
 use crate::identity::address_book::AddressBook;
-use crate::identity::handshake::Handshake;
+use crate::identity::handshake::{BadHandshake, Handshake};
 use crate::identity::pins::{Pins, node_id_from_number};
 use crate::identity::verification::HandshakeRefusal;
 use crate::machine::Hosted;
@@ -31,12 +30,11 @@ use crate::wire::codec::{self, EncodedMessage, Hello, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read_frame, read_frame_with_progress, write_frame};
 use crate::wire::versions::has_incomparable_digests;
-use crate::wire::versions::{NEWEST, Versions};
 use paxos_model::identity::lineage::{
     are_mismatched_restore_names, have_common_ancestor_cluster, is_derived_cluster_name,
 };
 use paxos_model::identity::{Contact, Refusal};
-use paxos_model::mvcc::FEATURE_LEVEL_5;
+use paxos_model::mvcc::LEVEL_MIN;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -74,7 +72,7 @@ const WRITE_BATCH_BYTES: usize = 256 << 10;
 const CLIENT_REQUEST_PREFIXES: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
 
 /// Starts a queue and a sending task for each peer.
-pub(crate) fn start_peer_queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -> PeerQueues {
+pub fn start_peer_queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -> PeerQueues {
     let task_book = book.clone();
     let pins = pins.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
@@ -140,7 +138,7 @@ async fn run_peer_sender(
                         None => std::future::pending().await,
                     }
                 };
-                links.record_connection(node_id_from_number(node), peer.reads_probes);
+                links.record_connection(node_id_from_number(node));
                 let stalls = adjust_stall_timeout(stream.socket(), node_id_from_number(node), links.clone());
                 let (from_peer, to_peer) = stream.into_halves();
                 let reverse = queue.lease_channels.clone();
@@ -155,7 +153,7 @@ async fn run_peer_sender(
                         false => Err(io::Error::other(book.explain_refusal(&refused, &peer.hello, &pins))),
                     },
                     error = reverse.read_frames(node_id_from_number(node), from_peer, seal) => Err(error),
-                    ended = write_queued_messages(to_peer, seal, &mut queue, peer.reads_delegations) => ended,
+                    ended = write_queued_messages(to_peer, seal, &mut queue) => ended,
                     never = stalls => match never {},
                 };
                 links.record_disconnection(node_id_from_number(node));
@@ -206,13 +204,8 @@ async fn run_peer_sender(
 /// Sends the messages in `queue` over `stream`. While the queue is empty, the threads that produce
 /// messages may write to the connection directly (see `direct_writer.rs`). Returns `Ok` when the
 /// queue is closed. Fails when the connection breaks.
-async fn write_queued_messages(
-    stream: MaybeTlsWriteHalf,
-    seal: Seal,
-    queue: &mut PeerQueueReceiver,
-    reads_urgent: bool,
-) -> io::Result<()> {
-    let mut urgent = queue.open_urgent_queue(reads_urgent);
+async fn write_queued_messages(stream: MaybeTlsWriteHalf, seal: Seal, queue: &mut PeerQueueReceiver) -> io::Result<()> {
+    let mut urgent = queue.open_urgent_queue();
     let mut writing_half = Some(stream);
     let mut buffer = Vec::new();
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels_with_group(&[]));
@@ -420,7 +413,7 @@ async fn serve_incoming_connection<M: Hosted>(
     let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
     let (from_peer, mut to_peer) = stream.into_halves();
     let reverse = to.upgrade()?.node.lease_channels.clone();
-    let reads_reverse = peer.versions.level >= FEATURE_LEVEL_5;
+    let reads_reverse = peer.versions.level >= LEVEL_MIN;
     let seal = Seal::of(&peer.hello);
     // Receive messages until the connection ends or this node stops accepting the peer. In the
     // latter case, the peer learns the reason in its next handshake.
@@ -583,10 +576,21 @@ async fn accept_handshake(
             .map(|()| None)
             .map_err(fault);
     }
-    let peer = Handshake::decode(&hello).ok_or_else(|| DropReason {
-        label: "introduction",
-        why: "the first frame received is not a handshake".to_owned(),
-    })?;
+    let peer = match Handshake::decode(&hello) {
+        Ok(peer) => peer,
+        Err(BadHandshake::Malformed) => {
+            return Err(DropReason {
+                label: "introduction",
+                why: "the first frame received is not a handshake".into(),
+            });
+        }
+        Err(BadHandshake::Refused(rejection)) => {
+            let reason = DropReason { label: rejection.name(), why: rejection.to_string() };
+            // The peer may be gone, and the reason for refusing it matters more than that.
+            let _ = write_frame(&mut stream, &Handshake::encode_verdict_and_handshake(&Err(rejection), None)).await;
+            return Err(reason);
+        }
+    };
     let hello = &peer.hello;
     // Check the certificate before anything is recorded about the peer.
     let is_certified = match (&pins.tls, &chain) {
@@ -653,16 +657,7 @@ async fn accept_handshake(
             checked
         }
     };
-    let verdict = checked.as_ref().map(drop).map_err(|refused| match refused.to_rejection(hello) {
-        // Nodes of the first release cannot decode these rejections, so they are told that the
-        // protocol version differs.
-        Rejection::Versions(..) | Rejection::Level(..) | Rejection::Removed(_) | Rejection::Namesake(_)
-            if peer.versions == Versions::RELEASED =>
-        {
-            Rejection::Protocol(NEWEST)
-        }
-        rejection => rejection,
-    });
+    let verdict = checked.as_ref().map(drop).map_err(|refused| refused.to_rejection(hello));
     let is_relative = have_common_ancestor_cluster(&hello.cluster, &book.me.cluster)
         && (is_certified || certifies_host(&stream, &peer.advertised.address));
     let is_bootstrapping = matches!(checked, Err(HandshakeRefusal::Store(Refusal::Bootstrapping)));
@@ -671,14 +666,12 @@ async fn accept_handshake(
     }
     let own = match &checked {
         Ok(()) => Some(book.build_handshake(hello.from, contact, pins)),
-        Err(HandshakeRefusal::Store(refusal)) if peer.identity_part.is_some() => {
+        Err(HandshakeRefusal::Store(refusal)) => {
             let mut own = book.build_handshake(hello.from, contact, pins);
-            own.identity_part.iter_mut().for_each(|identity_part| identity_part.refusal = Some(*refusal));
+            own.identity.refusal = Some(*refusal);
             Some(own)
         }
-        Err(HandshakeRefusal::Outright(_))
-            if peer.identity_part.is_some() && (is_relative || !pins.predecessors_to_advertise().is_empty()) =>
-        {
+        Err(HandshakeRefusal::Outright(_)) if is_relative || !pins.predecessors_to_advertise().is_empty() => {
             Some(book.build_handshake(hello.from, contact, pins))
         }
         Err(_) => None,

@@ -4,7 +4,6 @@
 use super::drop_reason::DropReason;
 use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::HostName;
-pub use crate::compat::start::connect_udp as connect;
 use crate::host::{self, DatagramSocket};
 use crate::identity::address_book::AddressBook;
 use crate::identity::pins::Pins;
@@ -79,7 +78,7 @@ impl UdpSockets {
 }
 
 /// Starts a queue and a sending task for each peer.
-pub(crate) fn start_peer_queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge) -> PeerQueues {
+pub fn start_peer_queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge) -> PeerQueues {
     let me = book.me.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
         host::spawn(run_peer_sender(address, end, Hello { to: node, ..me.clone() }, sockets.clone()));

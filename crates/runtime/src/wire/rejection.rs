@@ -3,6 +3,10 @@
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
+/// The remedy for a peer of a release that cannot be in one cluster with this one.
+pub(crate) const UPGRADE_STOPPED_ADVICE: &str =
+    "To upgrade from a release before 0.6, stop all nodes, install this version on each, and start them again";
+
 /// Why a handshake was rejected. The *sender* is the node that sent the `Hello`, and the *receiver*
 /// is the node that rejects it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -81,7 +85,7 @@ impl fmt::Display for Rejection {
                 write!(
                     f,
                     "the binary of the sender is too old for the receiver: install version {version} or later on \
-                     the sender"
+                     the sender. {UPGRADE_STOPPED_ADVICE}"
                 )
             }
             Rejection::Versions(false, version) => {

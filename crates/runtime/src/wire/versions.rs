@@ -1,42 +1,23 @@
-//! Negotiates the version of the wire protocol with each peer, so that nodes of different releases
-//! can work together.
+//! The versions that peers advertise in their handshakes, and the checks on them.
 //!
-//! A connection begins with a handshake message from each side. Its version field is always
-//! [`PROTOCOL`], because nodes of the first release refuse any other value. Newer nodes append the
-//! range of versions that they really speak ([`Versions`]). Nodes of the first release ignore these
-//! extra bytes.
-//!
-//! Two nodes use their highest common version. A new version only adds message types, and a node
-//! sends those only to peers that can read them.
-//!
-//! The extra bytes also give the highest *feature level* that the node supports. The feature level
-//! is a cluster-wide number that enables the features of newer releases. A peer is refused if it
-//! does not support the cluster's current level. While a level is unreleased, its meaning changes
-//! from one *draft* to the next, so a peer with another draft of it is refused, too.
+//! A handshake gives the range of protocol versions that its sender speaks, and the highest *feature
+//! level* that it supports. A peer is refused if the two nodes have no version in common, or if it
+//! does not support the cluster's level.
 
-use super::codec::PROTOCOL;
 use super::rejection::Rejection;
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::util::mutex::Mutex;
 use paxos_model::encoding::DigestKind;
-use paxos_model::machine::Value;
 use paxos_model::replica::message::Message;
 use paxos_model::replica::settings::LEVEL;
 use serde::{Deserialize, Serialize};
-use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The newest protocol version that this binary speaks.
+/// The protocol version that this binary speaks.
 pub const NEWEST: u16 = 4;
-/// The protocol version that added the messages for feature levels, leadership transfer and state
-/// comparison. It stays fixed when [`NEWEST`] is raised.
-const PROTOCOL_WITH_FEATURE_LEVELS: u16 = 4;
-/// Indexed by feature level: the first protocol version that has all messages of that level. Levels
-/// beyond the end of this array change only the state machine, and add no kind of message.
-const PROTOCOL_BY_FEATURE_LEVEL: [u16; LEVEL as usize + 1] = [PROTOCOL, PROTOCOL_WITH_FEATURE_LEVELS];
 
 /// The versions that a node advertises in its handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,24 +33,15 @@ pub struct Versions {
 impl Versions {
     /// The protocol versions that this binary speaks, and its default feature level. The default
     /// applies if the state machine defines no feature levels itself.
-    pub const OWN: Versions = Versions { oldest: PROTOCOL, newest: NEWEST, level: LEVEL };
-    /// The versions that the first release supports. Its nodes do not advertise any.
-    pub const RELEASED: Versions = Versions { oldest: PROTOCOL, newest: PROTOCOL, level: 0 };
-
-    /// Returns the highest protocol version that both this binary and the peer speak, if any.
-    fn common_version(self) -> Option<u16> {
-        let newest = self.newest.min(Versions::OWN.newest);
-        (newest >= self.oldest.max(Versions::OWN.oldest)).then_some(newest)
-    }
+    pub const OWN: Versions = Versions { oldest: NEWEST, newest: NEWEST, level: LEVEL };
 }
 
 /// The versions that the peers have advertised, and the feature level of the cluster.
 #[derive(Debug, Default)]
 pub struct PeerVersions {
     level: AtomicU32,
-    /// The highest feature level of this node's state machine, and the draft number of that level.
-    /// Each revision of an unreleased level has its own draft number; a released level has 0.
-    supported: OnceLock<(u32, u32)>,
+    /// The highest feature level of this node's state machine.
+    supported: OnceLock<u32>,
     peers: Mutex<BTreeMap<u64, PeerCapabilities>>,
 }
 
@@ -77,14 +49,7 @@ pub struct PeerVersions {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct PeerCapabilities {
     versions: Option<Versions>,
-    /// Which revision (draft) of its highest feature level the peer implements, or 0 if that level
-    /// is released.
-    pub(crate) draft: u32,
-    /// Whether the peer accepts messages to which the sender has appended a report of its free disk
-    /// space. Older releases close the connection when they receive such a report.
-    pub(crate) reads_reports: bool,
     pub(crate) digests: DigestKind,
-    pub(crate) reads_exact_floats: Option<bool>,
     /// How many connections the peer has to this node.
     connections: usize,
     /// The largest snapshot interval, in log slots, that the peer's disk has space for.
@@ -123,46 +88,14 @@ impl PeerVersions {
         change(self.peers.lock().entry(peer).or_default());
     }
 
-    /// Records the highest feature `level` of this node's state machine. `draft` numbers the
-    /// revision of that level while it is unreleased, and is 0 otherwise. Call this before the node
-    /// starts.
-    pub(crate) fn set_supported_feature_level(&self, level: u32, draft: u32) {
-        self.supported.get_or_init(|| (level, draft));
-    }
-
-    /// Returns which revision (draft) of its highest feature level this node implements, or 0 if
-    /// that level is released.
-    pub(crate) fn own_feature_level_draft(&self) -> u32 {
-        self.supported.get().map_or(0, |(_, draft)| *draft)
-    }
-
-    /// Refuses a peer that implements a different revision (draft) of an unreleased feature level
-    /// that both nodes support. `level` is the peer's highest feature level.
-    fn check_feature_level_draft(&self, peer: u64, level: u32) -> Result<(), Rejection> {
-        let own = (self.own().level, self.own_feature_level_draft());
-        let theirs = (level, self.capabilities(peer).draft);
-        // Draft number 0 means that the level is released, which is newer than all its drafts. The
-        // wrapping subtraction makes 0 sort last.
-        let order = |(level, draft): (u32, u32)| (level, draft.wrapping_sub(1));
-        let is_older = order(theirs) < order(own);
-        let (level, draft) = if is_older { theirs } else { own };
-        if theirs == own || draft == 0 {
-            return Ok(());
-        }
-        let which = if is_older { "a later draft than" } else { "draft" };
-        let version = format!("{} (with {which} {draft} of feature level {level})", env!("CARGO_PKG_VERSION"));
-        Err(Rejection::Versions(is_older, version))
-    }
-
-    /// Whether `peer` can read every float in a `paxos_embed::Json`. `None` before a handshake.
-    #[doc(hidden)]
-    pub fn reads_exact_floats(&self, peer: u64) -> Option<bool> {
-        self.capabilities(peer).reads_exact_floats
+    /// Records the highest feature `level` of this node's state machine, before the node starts.
+    pub(crate) fn set_supported_feature_level(&self, level: u32) {
+        self.supported.get_or_init(|| level);
     }
 
     /// Returns the versions that this node supports.
     pub fn own(&self) -> Versions {
-        Versions { level: self.supported.get().map_or(LEVEL, |(level, _)| *level), ..Versions::OWN }
+        Versions { level: self.supported.get().copied().unwrap_or(LEVEL), ..Versions::OWN }
     }
 
     /// Records the cluster's feature level according to this node's applied state. Returns whether
@@ -175,10 +108,9 @@ impl PeerVersions {
     /// version in common, or if the peer does not support the feature level of the cluster.
     pub(crate) fn record_and_check_versions(&self, peer: u64, versions: Versions) -> Result<(), Rejection> {
         self.update_capabilities(peer, |it| it.versions = Some(versions));
-        if versions.common_version().is_none() {
-            return Err(Rejection::Versions(versions.newest < PROTOCOL, env!("CARGO_PKG_VERSION").into()));
+        if !(versions.oldest..=versions.newest).contains(&NEWEST) {
+            return Err(Rejection::Versions(versions.newest < NEWEST, env!("CARGO_PKG_VERSION").into()));
         }
-        self.check_feature_level_draft(peer, versions.level)?;
         self.check_feature_level_support(versions)
     }
 
@@ -194,18 +126,7 @@ impl PeerVersions {
     /// Like [`Self::record_and_check_versions`], for a datagram. Datagrams carry no versions, so
     /// this uses those from the peer's last TCP handshake.
     pub(crate) fn check_datagram_sender(&self, peer: u64) -> Result<(), Rejection> {
-        self.record_and_check_versions(peer, self.capabilities(peer).versions.unwrap_or(Versions::RELEASED))
-    }
-
-    /// Whether `peer` can read `message`.
-    pub(crate) fn can_peer_read_message<C: Value, R: Value, Q: Value, A: Value, P: Value, I: Value>(
-        &self,
-        peer: Id,
-        message: &Message<C, R, Q, A, P, I>,
-    ) -> bool {
-        let needed = PROTOCOL_BY_FEATURE_LEVEL[message.level() as usize];
-        let spoken = |versions: Versions| versions.common_version().is_some_and(|version| version >= needed);
-        needed == PROTOCOL || self.capabilities(usize::from(peer) as u64).versions.is_some_and(spoken)
+        self.record_and_check_versions(peer, self.capabilities(peer).versions.ok_or(Rejection::Sender(peer))?)
     }
 
     /// Returns the largest snapshot interval, in log slots, that the disks of all `nodes` have
@@ -236,8 +157,6 @@ impl PeerVersions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::replica::ballot::Ballot;
-    use paxos_model::replica::message::Message;
 
     #[test]
     fn states_are_compared_only_with_a_peer_of_the_same_kind_of_digest() {
@@ -260,7 +179,7 @@ mod tests {
     fn a_peer_is_refused_if_it_lacks_the_protocol_or_the_level() {
         let versions = PeerVersions::default();
         let peer = |oldest, newest, level| Versions { oldest, newest, level };
-        assert_eq!(versions.record_and_check_versions(1, Versions::RELEASED), Ok(()));
+        assert_eq!(versions.record_and_check_versions(1, peer(3, 4, 0)), Ok(()));
         assert_eq!(
             versions.record_and_check_versions(2, peer(4, 9, 7)),
             Ok(()),
@@ -271,43 +190,13 @@ mod tests {
             Err(Rejection::Versions(false, env!("CARGO_PKG_VERSION").into()))
         );
         versions.set_cluster_feature_level(1);
-        assert!(matches!(versions.record_and_check_versions(1, Versions::RELEASED), Err(Rejection::Level(1, _))));
+        assert!(matches!(versions.record_and_check_versions(1, peer(3, 4, 0)), Err(Rejection::Level(1, _))));
         assert!(matches!(versions.check_datagram_sender(1), Err(Rejection::Level(1, _))));
         assert!(versions.check_datagram_sender(4).is_err(), "the peer has not advertised its versions yet");
         assert_eq!(
             (versions.record_and_check_versions(1, Versions::OWN), versions.check_datagram_sender(1)),
             (Ok(()), Ok(()))
         );
-    }
-
-    #[test]
-    fn a_peer_with_another_draft_of_a_common_level_is_refused_and_the_error_names_the_draft() {
-        let versions = PeerVersions::default();
-        versions.set_supported_feature_level(3, 2);
-        let refusal = |level, draft| {
-            versions.update_capabilities(1, |it| it.draft = draft);
-            let verdict = versions.record_and_check_versions(1, Versions { level, ..Versions::OWN });
-            assert_eq!(versions.check_datagram_sender(1), verdict);
-            verdict.err().map(|rejection| rejection.to_string())
-        };
-        assert_eq!([refusal(2, 0), refusal(3, 2)], [None, None]);
-        assert!(refusal(3, 1).is_some_and(|why| why.contains("a later draft than 1 of feature level 3")));
-        for (level, draft) in [(3, 3), (3, 0), (4, 2)] {
-            assert!(refusal(level, draft).is_some_and(|why| why.contains("with draft 2 of feature level 3")));
-        }
-    }
-
-    #[test]
-    fn a_message_is_sent_only_to_peers_that_can_read_it() {
-        let versions = PeerVersions::default();
-        let ballot = Ballot::default();
-        let old: crate::Msg = Message::Prepare { ballot };
-        let new: crate::Msg = Message::TakeOver { ballot, decided: 0 };
-        let reads = |peer: usize| [&old, &new].map(|message| versions.can_peer_read_message(peer.into(), message));
-        assert_eq!(reads(1), [true, false], "the peer has not advertised its versions yet");
-        versions.record_and_check_versions(1, Versions::RELEASED).expect("the first release speaks protocol 3");
-        versions.record_and_check_versions(2, Versions::OWN).expect("the peer has the same versions as this node");
-        assert_eq!((reads(1), reads(2)), ([true, false], [true, true]));
     }
 
     #[test]

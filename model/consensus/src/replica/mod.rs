@@ -109,6 +109,8 @@ pub struct Replica<S: StateMachine> {
     pub options: Options,
     /// The highest feature level (protocol version) that this replica supports; see [`settings`].
     pub level: u32,
+    /// The feature level that every admitted peer supports: see [`StateMachine::lowest_level`].
+    pub lowest_level: u32,
     mode: Mode,
     measured: inputs::RuntimeMeasurements,
     machine: PhantomData<S>,
@@ -124,6 +126,7 @@ impl<S: StateMachine> Replica<S> {
             configurations,
             options,
             level: S::highest_level(),
+            lowest_level: S::lowest_level(),
             mode: Mode::V0_3,
             measured: inputs::RuntimeMeasurements::default(),
             machine: PhantomData,

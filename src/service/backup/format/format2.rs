@@ -32,7 +32,7 @@ use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Recor
 use paxos_model::mvcc::{Grant, KeyAccessKind, KeyRange, PasswordHash, Role, Roles, UserRolesAndPassword};
 use paxos_model::mvcc::{Request, Required, Restore, Revision};
 use paxos_model::replica::ballot::Slot;
-use paxos_runtime::machine::users::random_hex;
+use paxos_runtime::machine::tokens::random_hex;
 use serde::{Deserialize, Serialize};
 use serde_json::from_slice;
 use std::collections::{BTreeMap, BTreeSet};

@@ -151,11 +151,7 @@ impl ObservedCluster<'_> {
             };
             setup.node = node;
             setup.endpoints = serving.url();
-            steps += &if serving.level.present == 0 {
-                setup.replace_disk_instructions()
-            } else {
-                setup.replace_member_instructions()
-            };
+            steps += &setup.replace_member_instructions();
         }
         steps + "."
     }

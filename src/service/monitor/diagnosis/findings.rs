@@ -4,7 +4,6 @@
 use super::clusters::{self, ObservedCluster, are_refusing_each_other};
 use super::status::{CertificateExpiry, MemoryUsage, ReportedHealth, Status};
 use super::{ClusterOverview, MemberOverview};
-use crate::service::level::highest_non_draft_level;
 use Severity::{Critical, Note, Warning};
 use paxos_runtime::advice::{MEMBER_URL_PLACEHOLDER, shell_quote};
 use paxos_runtime::node::health_samples::{
@@ -922,9 +921,7 @@ impl FindingCollector<'_> {
         let all = || self.overview.statuses();
         let level = all().filter(|it| it.applied > 0 || it.leader.is_some()).map(|it| it.level.present).max();
         let versions: BTreeSet<_> = all().map(|it| (&it.version, it.level.supported)).collect();
-        if let Some(level) = level
-            .filter(|level| versions.len() > 1 || all().any(|it| highest_non_draft_level(it.level.supported) > *level))
-        {
+        if let Some(level) = level.filter(|level| versions.len() > 1 || all().any(|it| it.level.supported > *level)) {
             let each = versions.iter().map(|(version, supported)| {
                 let same = all().filter(|it| (&it.version, it.level.supported) == (*version, *supported));
                 let nodes = format_node_list(&same.map(|it| it.node).collect::<Vec<_>>());

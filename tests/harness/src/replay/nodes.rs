@@ -67,10 +67,10 @@ impl ReplayNode {
     /// them. Returns the durable state that was saved last, or `None` if this call saved none.
     fn run_commits(&mut self, now: Instant) -> Result<Option<SavedState>, String> {
         let mut saves = None;
-        while let Some(order) = self.driver.next_order(now) {
+        while let Some(order) = self.driver.next_disk_job(now) {
             saves = order.saves().map(|value| SavedState::new(value)).or(saves);
-            let report = order.carry_out(&mut self.store, &self.router);
-            self.driver.take_report(report, now)?;
+            let report = order.run(&mut self.store, &self.router, &|| now);
+            self.driver.handle_disk_completion(report, now)?;
         }
         Ok(saves)
     }

@@ -8,11 +8,16 @@ use futures_util::future::LocalBoxFuture;
 use paxos::daemon::serve::{self, DataDirectoryStartPolicy, LocalNodeId, SafetyOverrides, TraceFlags};
 use paxos::daemon::signals::SignalHandler;
 use paxos_model::mvcc::Mvcc;
+use paxos_model::mvcc::NEWEST_LEVEL;
+use paxos_model::replica::durable::Durable;
 use paxos_model::replica::settings::Settings;
+use paxos_model::storage::Limits;
 use paxos_runtime::host;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::node::{NodeHandle, Status};
 use paxos_runtime::options::{Listen, NodeConfig, Options};
+use paxos_runtime::storage::disk::DiskStore;
+use paxos_runtime::storage::{STORE_FILE, Store};
 use paxos_simulation::{Link, Machine, Network};
 use serde_json::json;
 use stateright::actor::Id;
@@ -336,7 +341,10 @@ impl Cluster {
             Binary::Node { initial_level } => {
                 let (mut options, local_node) = self.node_options(member, arguments)?;
                 self.plan.tuning.apply(&mut options);
-                options.initial_feature_level = Some(initial_level);
+                if let LocalNodeId::InFile(index) = local_node {
+                    // A disk that fails here also fails the node's start, which reports that.
+                    let _ = create_store_at_level(&options, index, initial_level);
+                }
                 let policy = DataDirectoryStartPolicy { requires_init: false, may_repair: true };
                 let overrides = SafetyOverrides { insecure: true, allow_network_disk: true };
                 let trace = TraceFlags::default();
@@ -397,4 +405,17 @@ impl Cluster {
         options.serving.bcrypt_cost = Some(BCRYPT_COST);
         Ok((options, local_node))
     }
+}
+
+/// Creates the store of the initial member `index` as an earlier release would have, unless it has
+/// one. Its cluster then begins at `level`, and raises itself during the faults.
+fn create_store_at_level(options: &Options, index: usize, level: u32) -> Option<()> {
+    let data = &options.nodes[index].data;
+    if level == NEWEST_LEVEL || data.join(STORE_FILE).exists() {
+        return None;
+    }
+    let limits = if options.has_small_journal { Limits::SMALL } else { Limits::PRODUCTION };
+    let bytes_max = options.store_max_mib << 20;
+    let mut store = DiskStore::<Mvcc>::with_limits(data, &options.cluster, index as u64, bytes_max, limits).ok()?;
+    store.commit(&Arc::new(Durable::of_founder_at(store.identity().store.0 as u64, level))).ok()
 }

@@ -1,10 +1,10 @@
-//! The operator of a run: it turns on users, finishes an upgrade and changes the members, while
+//! The operator of a run: it turns on users and changes the members, while
 //! faults go on. It repeats each call until that succeeds.
 
 use super::clients::Client;
 use super::cluster::{Arguments, Cluster, Member, lock};
 use super::health::{self, Speed};
-use super::plan::{Change, Fault, FaultKind, LEVEL_OF_REVISIONS, Moment, Target};
+use super::plan::{Change, Fault, FaultKind, Moment, Target};
 use super::rules;
 use super::{faults, journal, system};
 use crate::workload::grpc::Failure;
@@ -76,14 +76,9 @@ impl Operator {
         login.expect("the call was repeated until it succeeded").text(2)
     }
 
-    /// Raises the feature level to the newest.
-    pub(super) async fn upgrade(&mut self) {
+    /// Waits until the cluster has raised itself to the newest feature level.
+    pub(super) async fn await_raise(&mut self) {
         while self.cluster().level() < NEWEST_LEVEL {
-            journal::note("operator: finishes the upgrade");
-            journal::count("upgrades requested");
-            self.cluster().record_disturbance();
-            let member = self.client.any_member();
-            self.client.send(member, HttpRequest::new("POST", "/upgrade", ""), CALL_TIMEOUT).await;
             sleep(RETRY_PAUSE).await;
         }
     }
@@ -94,13 +89,8 @@ impl Operator {
         if plan.features.keeps_level {
             return;
         }
-        let mut steps = plan.features.changes.len() as u64;
-        steps += u64::from(self.cluster().level() < LEVEL_OF_REVISIONS);
-        let pause_ms_max = plan.duration.as_millis() as u64 / (steps + 1) * 3 / 2;
-        if self.cluster().level() < NEWEST_LEVEL {
-            self.client.pause(0..pause_ms_max).await;
-            self.upgrade().await;
-        }
+        let pause_ms_max = plan.duration.as_millis() as u64 / (plan.features.changes.len() as u64 + 1) * 3 / 2;
+        self.await_raise().await;
         for change in &plan.features.changes {
             self.client.pause(0..pause_ms_max).await;
             self.make(*change).await;

@@ -5,7 +5,7 @@ use super::clients::{self, Client};
 use super::cluster::{Cluster, Member};
 use super::health::{self, Speed};
 use super::operator::Operator;
-use super::plan::{Binary, Plan};
+use super::plan::Plan;
 use super::{Report, accidents, capacity, faults, journal, restore, rules, system};
 use crate::checker::history::History;
 use crate::checker::{self, Verdict};
@@ -170,7 +170,6 @@ async fn prepare(cluster: &'static Cluster) -> &'static Load {
         let mut load = Load::new(cluster.members.iter().map(Member::client_address).collect(), cluster.plan.seed);
         load.change_targets(|targets| targets.truncate(cluster.plan.members));
         load.grpc_percent = features.grpc_percent;
-        load.is_like_etcd = cluster.plan.binary == Binary::PaxosEtcd;
         load.pause_factor = features.pause_factor;
         load.token = token;
         &*Box::leak(Box::new(load))
@@ -184,7 +183,7 @@ async fn prepare(cluster: &'static Cluster) -> &'static Load {
         return load;
     }
     let mut operator = Operator { client };
-    operator.upgrade().await;
+    operator.await_raise().await;
     let token = operator.enable_users().await;
     // Until a node has applied that, it would show local reads to anybody.
     write_at_each_member(&mut Client::new(cluster, new_load(Some(token.clone())), 3)).await;

@@ -37,8 +37,6 @@ pub struct Load {
     pub token: Option<String>,
     /// The share of requests that use etcd's API where both APIs have the call, in percent.
     pub grpc_percent: u64,
-    /// Whether the nodes run `paxos-etcd`.
-    pub is_like_etcd: bool,
     /// Makes all clients this many times slower.
     pub pause_factor: u32,
     stop: AtomicBool,
@@ -93,7 +91,6 @@ impl Load {
             seed,
             token: None,
             grpc_percent: 0,
-            is_like_etcd: false,
             pause_factor: 1,
             stop: AtomicBool::default(),
             operations: AtomicUsize::default(),

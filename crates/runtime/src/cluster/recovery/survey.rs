@@ -7,7 +7,7 @@
 use super::OldStore;
 use crate::addresses::resolve_and_connect;
 use crate::identity::address_book::AddressBook;
-use crate::identity::handshake::Handshake;
+use crate::identity::handshake::{BadHandshake, Handshake};
 use crate::identity::identity_files::IdentityFiles;
 use crate::identity::pins::{Pins, fence_in, last_configured_peer_address};
 use crate::machine::Hosted;
@@ -134,7 +134,22 @@ impl<'a> Survey<'a> {
         if peer.is_none() && mode == TlsMode::Optional {
             peer = self.probe(node, address, None).await;
         }
-        let greeting = peer?.to_identity_greeting();
+        let greeting = match peer? {
+            Ok(peer) => peer.to_identity_greeting(),
+            Err(BadHandshake::Malformed) => return None,
+            // What a release before 0.6 says cannot be read. Assume that it still serves.
+            Err(BadHandshake::Refused(_)) => {
+                let OldCluster { id, disk, decided, .. } = *self.cluster;
+                return Some(MemberAnswer {
+                    node,
+                    disk: 0,
+                    cluster: id,
+                    survivor_disk: Some(disk),
+                    takes_part: true,
+                    decided,
+                });
+            }
+        };
         let testimony = greeting.testimony?;
         Some(MemberAnswer {
             node: greeting.node.into(),
@@ -151,13 +166,11 @@ impl<'a> Survey<'a> {
 
     /// Returns the handshake with which the node at `address` answers, even if it refuses the
     /// survivor.
-    async fn probe(&self, node: usize, address: &str, tls: Option<&Tls>) -> Option<Handshake> {
+    async fn probe(&self, node: usize, address: &str, tls: Option<&Tls>) -> Option<Result<Handshake, BadHandshake>> {
         let stream = timeout(ANSWER_TIMEOUT, resolve_and_connect(address, self.source)).await.ok()?.ok()?;
         let mut own = self.book.build_handshake(node as u64, Contact::default(), &self.pins);
-        if let Some(part) = &mut own.identity_part {
-            part.is_probe = true;
-            part.testimony.stored = self.cluster.decided;
-        }
+        own.identity.is_probe = true;
+        own.identity.testimony.stored = self.cluster.decided;
         let exchange = async {
             let mut stream = match tls {
                 Some(tls) => {
@@ -169,7 +182,9 @@ impl<'a> Survey<'a> {
             write_frame(&mut stream, &own.encode_into(Vec::new())).await.ok()?;
             read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.ok()
         };
-        Handshake::decode_verdict_and_handshake(&timeout(ANSWER_TIMEOUT, exchange).await.ok()??)?.1
+        Handshake::decode_verdict_and_handshake(&timeout(ANSWER_TIMEOUT, exchange).await.ok()??)
+            .map(|(_, peer)| peer)
+            .transpose()
     }
 }
 

@@ -97,7 +97,7 @@ fn commit_batch_and_send_messages<M: Hosted, S: Store<M> + ?Sized>(
         store.offer_applied(*applied);
     }
     let begin = clock();
-    let committed = store.commit_with_cause(&value);
+    let committed = store.commit(&value);
     let end = clock();
     if committed.is_ok() {
         observe::<M>(|observer| observer.committed(&value));

@@ -102,6 +102,12 @@ pub struct OutputRouter<M: Hosted = Kv> {
 }
 
 impl<M: Hosted> OutputRouter<M> {
+    /// Creates a router for node `id` that reaches other nodes through `peers`. If `trace` is
+    /// given, the node's actions are recorded in it.
+    pub fn new(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>) -> Self {
+        OutputRouter::with_memory_gauge(id, peers, trace, Gauge::default())
+    }
+
     pub(crate) fn with_memory_gauge(id: Id, peers: Arc<dyn Peers<M>>, trace: Option<Trace<M>>, memory: Gauge) -> Self {
         let health_samples = Arc::<HealthSamples>::default();
         let clients = Arc::new(PendingRequests::new(memory));

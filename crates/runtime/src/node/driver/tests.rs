@@ -1,7 +1,8 @@
 use super::*;
 use crate::Stored;
+use crate::node::ClientAnswer;
+use crate::node::driver::disk::{self, DiskJob, DiskJobCompletion};
 use crate::node::fake::NoPeers;
-use crate::node::{ClientAnswer, Order, Report};
 use crate::storage::memory::MemoryStore;
 use paxos_model::kv::{Command, Put};
 use paxos_model::replica::durable::Durable;
@@ -24,13 +25,19 @@ fn a_full_store_is_probed_in_time_even_if_there_is_something_to_commit() {
     driver.awaits_disk = true;
     let mut failed = Durable::default();
     failed.log.insert(0, Entry::Noop);
-    let report = Report::Full { why: "full".into(), failed: failed.into(), stored: Some(Stored::default()) };
-    driver.take_report(report, begin).expect("the node continues");
+    let ended = |outcome, usage, at| DiskJobCompletion { outcome, usage, at, wants_applied: true };
+    let report = disk::Outcome::Full { why: "full".into(), failed: failed.into(), stored: Some(Stored::default()) };
+    driver.handle_disk_completion(ended(report, None, begin), begin).expect("the node continues");
     assert!(driver.batch.save.is_some(), "the replica saves its new incarnation, which needs little space");
     let due = driver.space.next_space_probe_at().expect("a full store has a probe scheduled");
-    assert!(matches!(driver.next_order(due), Some(Order::Probe)));
-    driver.take_report(Report::Room(false, Usage { used: 100, limit: 100 }), due).expect("the node continues");
-    assert!(matches!(driver.next_order(due), Some(Order::Commit(_))), "after the probe comes the commit");
+    assert!(matches!(driver.next_disk_job(due), Some(DiskJob::Probe(_))));
+    driver
+        .handle_disk_completion(
+            ended(disk::Outcome::Probed { has_room: false }, Some(Usage { used: 100, limit: 100 }), due),
+            due,
+        )
+        .expect("the node continues");
+    assert!(matches!(driver.next_disk_job(due), Some(DiskJob::Commit(_))), "after the probe comes the commit");
 }
 
 #[test]
@@ -56,8 +63,8 @@ fn a_value_is_written_or_refused_at_once_when_the_memory_runs_out() {
     for _ in 0..20 {
         while driver.take_own(now) {}
         driver.run_timers(now);
-        if let Some(order) = driver.next_order(now) {
-            driver.take_report(order.carry_out(&mut store, &router), now).unwrap();
+        if let Some(order) = driver.next_disk_job(now) {
+            driver.handle_disk_completion(order.run(&mut store, &router, &|| now), now).unwrap();
         }
     }
     assert!(matches!(admitted.try_recv(), Ok(ClientAnswer::Outcome(Outcome::Done(_)))));

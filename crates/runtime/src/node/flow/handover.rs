@@ -169,7 +169,7 @@ mod tests {
         let mut flow = FlowControl::<Kv>::new(0.into(), options, links, outbound, memory, 0, start);
         let [down, behind, far, old, near] = [1, 2, 3, 4, 5].map(Id::from);
         for (peer, trip) in [(down, 1), (behind, 1), (far, 100), (old, 30), (near, 2)] {
-            flow.links.record_connection(peer, peer != old);
+            flow.links.record_connection(peer);
             flow.links.encode_probes_for_peers(1, NodeLoad::default(), None, |_| None, start);
             if peer == old {
                 health_samples.record_round_trip(peer, RoundTripKind::Vote, start, start + ms(trip));
@@ -211,7 +211,7 @@ mod tests {
         for (peer, trip, decided) in [(lagging, 1, 0), (near, 2, 100), (far, 20, 200)] {
             std::sync::Arc::make_mut(&mut state.durable).decided = decided;
             let log = Some(LogReport::new(&replica, peer, &state, true, None));
-            flow.links.record_connection(peer, true);
+            flow.links.record_connection(peer);
             flow.links.encode_probes_for_peers(1, NodeLoad::default(), None, |_| None, start);
             flow.links.record_probe(peer, Probe { echo: 1, log, ..Probe::default() }, start + ms(trip));
         }

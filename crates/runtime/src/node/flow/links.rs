@@ -60,7 +60,6 @@ pub(super) struct Link {
     /// The number of open connections. When a peer moves, the connections to its old and new
     /// address may open and close in any order.
     open_connections: u32,
-    pub(super) reads_probes: bool,
     /// The timestamp in the last probe that was sent, and when it was sent.
     sent: Option<(u64, Instant)>,
     /// The last probe (a periodic measurement frame) from the peer, and when it arrived. Releases
@@ -281,12 +280,10 @@ impl Links {
     }
 
     /// Records a new connection to `peer`.
-    pub fn record_connection(&self, peer: Id, reads_probes: bool) {
+    pub fn record_connection(&self, peer: Id) {
         self.with_link_to_peer(peer, |link| {
             link.connections += 1;
             link.is_connected = true;
-            link.reads_probes = reads_probes;
-            link.received.take_if(|_| !reads_probes);
             link.open_connections += 1;
         });
     }
@@ -357,7 +354,7 @@ impl Links {
         now: Instant,
     ) -> Vec<(Id, Vec<u8>)> {
         let mut all = self.lock_all();
-        let readers = all.iter_mut().filter(|(_, link)| link.is_connected && link.reads_probes);
+        let readers = all.iter_mut().filter(|(_, link)| link.is_connected);
         readers
             .map(|(peer, link)| {
                 let probe = link.build_outgoing_probe(stamp, load, report_for(link.log_position()), now);

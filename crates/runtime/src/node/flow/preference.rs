@@ -18,14 +18,14 @@ fn recent_probe(peer: Id, conditions: &LinkAndDiskConditions) -> Option<Probe> {
     link.last_received_probe().copied().filter(|_| is_recent)
 }
 
-/// Returns what is known about the log of `peer`, or `None` if its release reports nothing.
+/// Returns what is known about the log of `peer`, or `None` if it has never connected, or reports none.
 fn peer_log(peer: Id, conditions: &LinkAndDiskConditions) -> Option<PeerLog> {
     let report = match recent_probe(peer, conditions) {
         // A leader grants no pre-vote. If one has come from this peer, it has overtaken the probe
         // in which the peer steps down.
         Some(Probe { log: Some(_), load, .. }) if matches!(load.role, PeerRole::Leader(_)) => None,
         Some(probe) => Some(probe.log?),
-        None if conditions.link(peer).reads_probes => None,
+        None if conditions.link(peer).connections > 0 => None,
         None => return None,
     };
     Some(PeerLog { peer, report, is_reachable: conditions.is_peer_reachable(peer) })
@@ -86,11 +86,11 @@ mod tests {
 
     /// Returns what node 0 knows about node 1 when a partition ends, and `probe` has just arrived.
     /// Node 0 sent its probe with the timestamp 1 before the partition.
-    fn known_after_partition(reads_probes: bool, probe: Option<Probe>) -> Option<Option<LogReport>> {
+    fn known_after_partition(probe: Option<Probe>) -> Option<Option<LogReport>> {
         let start = now();
         let (options, links, outbound, memory) = Default::default();
         let mut flow = FlowControl::<Kv>::new(0.into(), options, links, outbound, memory, 0, start);
-        flow.links.record_connection(1.into(), reads_probes);
+        flow.links.record_connection(1.into());
         flow.links.encode_probes_for_peers(1, NodeLoad::default(), None, |_| None, start);
         probe.into_iter().for_each(|probe| flow.links.record_probe(1.into(), probe, start + PARTITION_TIME));
         flow.refresh_link_conditions(start + PARTITION_TIME);
@@ -105,15 +105,8 @@ mod tests {
         let log = Some(LogReport::new(&replica, 1.into(), &state, true, None));
         let delayed = Probe { echo: 1, log, ..Probe::default() };
         let recent = Probe { echo_age: Micros::from_duration_saturating(PARTITION_TIME), ..delayed };
-        assert_eq!(known_after_partition(true, Some(recent)), Some(log));
-        assert_eq!(known_after_partition(true, Some(delayed)), Some(None));
-        assert_eq!(known_after_partition(true, None), Some(None));
-    }
-
-    #[test]
-    fn no_report_is_expected_from_an_older_release() {
-        let recent = Probe { echo: 1, echo_age: Micros::from_duration_saturating(PARTITION_TIME), ..Probe::default() };
-        assert_eq!(known_after_partition(true, Some(recent)), None, "its probes have no report");
-        assert_eq!(known_after_partition(false, None), None, "it sends no probes");
+        assert_eq!(known_after_partition(Some(recent)), Some(log));
+        assert_eq!(known_after_partition(Some(delayed)), Some(None));
+        assert_eq!(known_after_partition(None), Some(None));
     }
 }

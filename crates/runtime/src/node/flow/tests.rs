@@ -25,7 +25,7 @@ impl LinkedNodes {
         let (options, links, commits, memory) = Default::default();
         let conditions = LinkAndDiskConditions { id: 0.into(), options, now: now(), links, commits, memory };
         let mut pair = LinkedNodes { links: Links::default(), conditions, stamp: 0, echo: 0 };
-        pair.links.record_connection(1.into(), true);
+        pair.links.record_connection(1.into());
         pair.tick(true, true);
         pair
     }
@@ -58,7 +58,7 @@ fn delay_causes_no_repeat_and_a_new_connection_causes_one() {
     let mut retry = ResendTimer::new(1.into(), &pair.conditions);
     assert!(pair.repeat_ticks(&mut retry, false, true).is_empty());
     assert!(pair.repeat_ticks(&mut retry, true, false).is_empty());
-    pair.links.record_connection(1.into(), true);
+    pair.links.record_connection(1.into());
     assert_eq!(pair.repeat_ticks(&mut retry, false, true), [1]);
 }
 
@@ -123,7 +123,7 @@ fn chunks_allowed_after(ticks: u32, is_chunk_lost: bool) -> usize {
     transfer.record_sent(1.into(), &chunk, 100, &pair.conditions);
     if !is_chunk_lost {
         // A new connection is no fault of the peer. The chunk is sent again at its next fetch.
-        pair.links.record_connection(1.into(), true);
+        pair.links.record_connection(1.into());
     }
     for _ in 0..ticks {
         pair.tick(true, true);

@@ -3,7 +3,6 @@
 
 #![allow(clippy::disallowed_types, reason = "this is where a file is")]
 
-pub use crate::compat::start::refuse;
 use crate::errors::Failure;
 use crate::machine::Hosted;
 use crate::telemetry::log_throttle;

@@ -74,7 +74,7 @@ mod tests {
 
     #[test]
     fn a_barrier_requests_its_consistency_and_returns_a_slot_or_an_error() {
-        let node = FakeLoop::default();
+        let node = <FakeLoop>::default();
         let passed = ClientAnswer::Outcome(Outcome::Answer { applied: 7, answer: Answer::Keys(Vec::new()) });
         let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
         for (consistency, answer, expected) in [

@@ -272,7 +272,7 @@ impl<M: Hosted> LmdbStore<M> {
         let txn = env.read_txn().map_err(|error| OpenError::from_lmdb(&self.path, error))?;
         let loaded = tables.read_durable_state::<M>(&txn, &mut self.memory.memory_checker_for_loading());
         let error =
-            if self.memory.load_failed_for_lack_of_memory() { OpenError::Directory } else { OpenError::Damaged };
+            if self.memory.load_failed_for_lack_of_memory() { OpenError::OutOfMemory } else { OpenError::Damaged };
         let loaded = loaded.map_err(|why| error(self.path.clone(), why))?;
         let (committed, uses_second_pair) = loaded.map(|loaded| (loaded.value, loaded.uses_second_pair)).unzip();
         let journal_start =

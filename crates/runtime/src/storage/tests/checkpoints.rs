@@ -9,7 +9,7 @@ use crate::storage::disk::{DiskStore, peek_of};
 use crate::storage::journal::{self, SECTOR_BYTES};
 use crate::storage::lmdb::file_names::DATA_FILE as LMDB_FILE;
 use crate::storage::space::reserve;
-use crate::storage::{CommitError, OpenError, Store};
+use crate::storage::{OpenError, SaveError, Store};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::configuration::{Configuration, Configurations};
@@ -43,7 +43,7 @@ fn command(slot: usize, bytes: usize) -> paxos_model::mvcc::Command {
 
 impl CheckpointFixture {
     fn new(path: &Path, limit: usize) -> CheckpointFixture {
-        let mut store = DiskStore::<Mvcc>::of_machine(path, "c", 1, limit).unwrap();
+        let mut store = DiskStore::<Mvcc>::open(path, "c", 1, limit).unwrap();
         store.load().unwrap();
         store.allow_compaction(Configurations::new(Configuration::of_voters(3)));
         store.set_low_on_space(false);
@@ -96,7 +96,7 @@ fn load_from_copies(FileCopies { lmdb, journal }: &FileCopies) -> Result<Arc<Dur
     let copy = tempfile::tempdir().unwrap();
     fs::write(copy.path().join(LMDB_FILE), lmdb).unwrap();
     fs::write(copy.path().join(journal::JOURNAL_FILE), journal).unwrap();
-    let loaded = DiskStore::<Mvcc>::of_machine(copy.path(), "c", 1, SMALL_LIMIT)?.load()?;
+    let loaded = DiskStore::<Mvcc>::open(copy.path(), "c", 1, SMALL_LIMIT)?.load()?;
     assert!(peek_of::<Mvcc>(copy.path())?.1 == loaded);
     Ok(loaded.expect("something was committed"))
 }
@@ -229,7 +229,7 @@ fn a_store_recovers_after_it_once_fails_to_reopen_lmdb() {
     let mut too_large_for_journal = fixture.value.clone();
     too_large_for_journal.log.insert(0, entry(Act::Apply(command(0, 1_200_000))));
     let refused = fixture.store.commit(&Arc::new(too_large_for_journal));
-    assert!(matches!(refused, Err(CommitError::Full(_))), "{refused:?}");
+    assert!(matches!(refused, Err(SaveError::Full(_))), "{refused:?}");
     assert!(fixture.store.load().unwrap().as_deref() == Some(&fixture.value));
     assert!(fixture.store.has_room());
     fixture.vote(1_200_000);

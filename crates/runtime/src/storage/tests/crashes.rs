@@ -284,7 +284,7 @@ fn a_commit_whose_meta_page_could_not_be_written_is_completed() {
                 "peek returns the acknowledged state"
             );
         }
-        let foreign = DiskStore::open(fixture.path(), "c", 2, STORE_LIMIT).err();
+        let foreign = <DiskStore>::open(fixture.path(), "c", 2, STORE_LIMIT).err();
         assert!(matches!(foreign, Some(OpenError::Foreign { .. })), "{foreign:?}");
         assert!(read(fixture.path(), LMDB_FILE) == after_failure, "peeks and a refused open leave the file unchanged");
         fixture.reopen();
@@ -312,7 +312,7 @@ fn a_store_whose_last_commit_was_completed_is_refused_while_another_process_read
     let mut reader = OtherProcess::new("maps", fixture.path());
     assert_eq!(reader.read_report(), "here");
     for _ in 0..2 {
-        let opened = DiskStore::open(fixture.path(), "c", 1, STORE_LIMIT).err();
+        let opened = <DiskStore>::open(fixture.path(), "c", 1, STORE_LIMIT).err();
         assert_eq!(opened, Some(OpenError::InUse(fixture.path().into())));
         assert!(read(fixture.path(), LMDB_FILE) == after);
     }
@@ -378,7 +378,7 @@ fn a_commit_without_its_number_is_damage_if_a_page_is_missing() {
             let mut bytes = after_failure.clone();
             bytes[at..at + 4096].copy_from_slice(replacement);
             fs::write(fixture.path().join(LMDB_FILE), &bytes).unwrap();
-            let opened = DiskStore::open(fixture.path(), "c", 1, STORE_LIMIT).err();
+            let opened = <DiskStore>::open(fixture.path(), "c", 1, STORE_LIMIT).err();
             assert!(matches!(opened, Some(OpenError::Damaged(..))), "page {}: {opened:?}", at / 4096);
             assert!(read(fixture.path(), LMDB_FILE) == bytes, "the damaged file is unchanged");
             damaged_cases += 1;

@@ -109,7 +109,7 @@ fn a_store_of_an_earlier_format_can_be_read_and_is_upgraded_when_it_is_opened() 
         for _ in 0..2 {
             assert_eq!(disk::peek(path), Ok((old.clone(), stored.clone())), "peeking changes nothing");
         }
-        assert!(matches!(DiskStore::open(path, "c", 2, STORE_LIMIT).err(), Some(OpenError::Foreign { .. })));
+        assert!(matches!(<DiskStore>::open(path, "c", 2, STORE_LIMIT).err(), Some(OpenError::Foreign { .. })));
         assert_eq!(disk::peek(path), Ok((old.clone(), stored.clone())), "a refused open changes nothing");
         let mut store = open(path);
         assert_eq!(store.identity(), Identity { format: FORMAT, ..old.clone() }, "the upgrade keeps the disk ID");
@@ -141,7 +141,7 @@ fn a_key_value_store_is_converted_only_if_its_journal_lacks_checksums() {
         let (_, stored) = disk::peek_of::<Mvcc>(path).unwrap();
         assert_eq!(stored.as_ref().unwrap().log.len(), 41, "the journal has the last vote");
         for _ in 0..2 {
-            let mut store = DiskStore::<Mvcc>::of_machine(path, "c", 1, STORE_LIMIT).unwrap();
+            let mut store = DiskStore::<Mvcc>::open(path, "c", 1, STORE_LIMIT).unwrap();
             assert_eq!(store.identity().format, converted);
             assert!(store.load().unwrap() == stored);
         }
@@ -159,7 +159,7 @@ fn without_space_for_a_conversion_no_file_is_changed() {
     disk.fill(0);
     let files = || ["data.mdb", journal::JOURNAL_FILE].map(|file| std::fs::read(path.join(file)).unwrap());
     let before = files();
-    let refused = DiskStore::open(path, "c", 1, STORE_LIMIT).err().unwrap().to_string();
+    let refused = <DiskStore>::open(path, "c", 1, STORE_LIMIT).err().unwrap().to_string();
     assert!(refused.contains("from format 6 to 11") && refused.contains("Nothing was changed"), "{refused}");
     assert!(files() == before);
 
@@ -221,7 +221,7 @@ fn on_a_full_disk_an_upgrade_needs_the_reserve() {
         disk.fill(0);
         let stored = Some(Arc::new(long.clone()));
         if !has_reserve {
-            let refused = DiskStore::open(path, "c", 1, STORE_LIMIT).err();
+            let refused = <DiskStore>::open(path, "c", 1, STORE_LIMIT).err();
             assert!(matches!(refused, Some(OpenError::NoRoom(..))), "{refused:?}");
             assert_eq!(disk::peek(path), Ok((old, stored.clone())), "nothing was changed");
             disk.free();
@@ -252,7 +252,7 @@ fn a_nearly_full_store_of_format_1_has_space_for_its_first_snapshot() {
             bytes += 20 * 4096;
         }
         create_format_1(path, &Identity { format: 1, ..Identity::new("c", 1) }, Some(&replica.value));
-        let mut store = DiskStore::open(path, "c", 1, LIMIT).unwrap();
+        let mut store = <DiskStore>::open(path, "c", 1, LIMIT).unwrap();
         let usage = store.usage();
         assert!(usage.is_nearly_full() && usage.used <= usage.limit, "{usage:?}");
         assert_eq!(store.load(), Ok(Some(Arc::new(replica.value.clone()))));
@@ -261,7 +261,7 @@ fn a_nearly_full_store_of_format_1_has_space_for_its_first_snapshot() {
         store.commit(&committed).unwrap();
         assert!(!store.usage().is_nearly_full(), "{:?}", store.usage());
         drop(store);
-        assert_eq!(DiskStore::open(path, "c", 1, LIMIT).unwrap().load(), Ok(Some(committed)));
+        assert_eq!(<DiskStore>::open(path, "c", 1, LIMIT).unwrap().load(), Ok(Some(committed)));
     }
 }
 
@@ -274,7 +274,7 @@ fn a_damaged_store_of_an_earlier_format_is_not_changed() {
         table(opener, txn, "meta").put(txn, REPLICA_METADATA_KEY, b"marks").unwrap()
     });
     let before = std::fs::read(directory.path().join("data.mdb")).unwrap();
-    let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
+    let refused = <DiskStore>::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("marks")), "{refused:?}");
     assert!(std::fs::read(directory.path().join("data.mdb")).unwrap() == before);
 }

@@ -4,7 +4,7 @@
 
 use super::{STORE_LIMIT, entry, open, value};
 use crate::storage::disk::{DiskStore, peek};
-use crate::storage::{CommitError, OpenError, Store};
+use crate::storage::{OpenError, SaveError, Store};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
 use std::fs;
@@ -16,14 +16,14 @@ use std::sync::Arc;
 fn a_full_store_accepts_values_when_reopened_with_a_higher_limit() {
     let directory = tempfile::tempdir().unwrap();
     let small = 1 << 20;
-    let mut store = DiskStore::open(directory.path(), "c", 1, small).unwrap();
+    let mut store = <DiskStore>::open(directory.path(), "c", 1, small).unwrap();
     store.load().unwrap();
     let saved = Arc::new(value(10, 1));
     store.commit(&saved).unwrap();
     let mut large = Durable::clone(&saved);
     large.log.insert(10, entry(10, 2 << 20));
     let full = store.commit(&Arc::new(large.clone()));
-    assert!(matches!(full, Err(CommitError::Full(_))), "{full:?}");
+    assert!(matches!(full, Err(SaveError::Full(_))), "{full:?}");
     assert_eq!(store.load(), Ok(Some(saved.clone())));
     let mut smaller = Durable::clone(&saved);
     smaller.incarnation += 1;
@@ -38,7 +38,7 @@ fn a_full_store_accepts_values_when_reopened_with_a_higher_limit() {
 #[test]
 fn a_store_without_space_for_values_accepts_other_entries_and_snapshots() {
     let directory = tempfile::tempdir().unwrap();
-    let mut store = DiskStore::open(directory.path(), "c", 1, 1 << 20).unwrap();
+    let mut store = <DiskStore>::open(directory.path(), "c", 1, 1 << 20).unwrap();
     store.load().unwrap();
     let mut value = Durable::default();
     let mut values = 0;
@@ -164,7 +164,7 @@ fn on_a_full_disk_large_commits_fail_and_nothing_is_lost() {
     let large = Arc::new(large);
     for _ in 0..3 {
         let full = store.commit(&large);
-        assert!(matches!(full, Err(CommitError::Full(_))), "{full:?}");
+        assert!(matches!(full, Err(SaveError::Full(_))), "{full:?}");
         assert_eq!(store.load(), Ok(Some(saved.clone())));
     }
     let mut marks = Durable::clone(&saved);
@@ -204,14 +204,14 @@ fn a_full_copy_on_write_disk_does_not_kill_the_process() {
     }
     for round in 0..2 {
         let full = store.commit(&Arc::new(large.clone()));
-        assert!(matches!(full, Err(CommitError::Full(_))), "{full:?}");
+        assert!(matches!(full, Err(SaveError::Full(_))), "{full:?}");
         assert_eq!(store.load(), Ok(Some(saved.clone())));
         let mut marks = Durable::clone(&saved);
         marks.incarnation = 100 + round;
         let marks = Arc::new(marks);
         match store.commit(&marks) {
             Ok(()) => saved = marks,
-            Err(CommitError::Full(_)) => {
+            Err(SaveError::Full(_)) => {
                 // A commit that reported a full disk may still have taken effect, namely if only
                 // its last page did not fit.
                 let loaded = store.load().unwrap().unwrap();
@@ -228,7 +228,7 @@ fn a_full_copy_on_write_disk_does_not_kill_the_process() {
     }
     let large = Arc::new(large);
     while let Err(error) = store.commit(&large) {
-        assert!(matches!(error, CommitError::Full(_)), "{error}");
+        assert!(matches!(error, SaveError::Full(_)), "{error}");
         store.load().unwrap();
     }
     assert_eq!(peek(&path).unwrap().1, Some(large.clone()), "others can read a store that is in use");
@@ -272,7 +272,7 @@ fn a_store_is_created_once_its_full_disk_has_free_space() {
     let path = disk.path().join("node");
     for free_kib in [0, 4, 8, 12, 16, 20, 28, 500, 1024, 1024 + 16, 2000] {
         disk.fill(free_kib);
-        if let Some(refused) = DiskStore::open(&path, "c", 1, STORE_LIMIT).err() {
+        if let Some(refused) = <DiskStore>::open(&path, "c", 1, STORE_LIMIT).err() {
             assert!(matches!(refused, OpenError::NoRoom(..)), "{refused:?}");
         }
         disk.free();

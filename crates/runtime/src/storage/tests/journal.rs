@@ -7,7 +7,7 @@ use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::Identity;
 use crate::storage::journal::{self, SECTOR_BYTES};
 use crate::storage::lmdb::create::create;
-use crate::storage::{CommitError, OpenError, Store};
+use crate::storage::{OpenError, SaveError, Store};
 use paxos_model::kv::Kv;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Entry;
@@ -23,7 +23,7 @@ fn assert_refused_after_overwrite(fixture: &CrashFixture, file: &str, bytes: &[u
 }
 
 fn assert_refused(fixture: &CrashFixture, what: &str) -> String {
-    let opened = DiskStore::open(fixture.path(), "c", 1, STORE_LIMIT).err();
+    let opened = <DiskStore>::open(fixture.path(), "c", 1, STORE_LIMIT).err();
     let Some(OpenError::Damaged(_, why)) = opened else { panic!("{what}: {opened:?}") };
     assert!(why.contains(journal::JOURNAL_FILE), "{what}: {why}");
     let peeked = disk::peek(fixture.path()).err();
@@ -138,7 +138,7 @@ fn a_store_above_its_limit_accepts_metadata_and_snapshots() {
     let mut fixture = CrashFixture::new();
     fixture.store = None;
     let open = |limit| {
-        let mut store = DiskStore::open(fixture.directory.path(), "c", 1, limit).unwrap();
+        let mut store = <DiskStore>::open(fixture.directory.path(), "c", 1, limit).unwrap();
         store.load().unwrap();
         store.prevent_checkpoints();
         store
@@ -155,7 +155,7 @@ fn a_store_above_its_limit_accepts_metadata_and_snapshots() {
     let mut store = open(512 << 10);
     assert!(store.usage().is_nearly_full(), "{:?}", store.usage());
     let full = |value: &Durable<Kv>, store: &mut DiskStore| {
-        matches!(store.commit(&Arc::new(value.clone())), Err(CommitError::Full(_)))
+        matches!(store.commit(&Arc::new(value.clone())), Err(SaveError::Full(_)))
     };
     let mut more = value.clone();
     more.log.insert(44, entry(44, 20_000));
@@ -186,7 +186,7 @@ fn entries_without_values_go_to_the_journal_while_lmdb_is_full() {
     fixture.store = None;
     // The store holds more than the size limit given here (400 KiB), so LMDB accepts no log
     // entries. It still accepts metadata, such as a promise.
-    let mut store = DiskStore::open(fixture.path(), "c", 1, 400 << 10).unwrap();
+    let mut store = <DiskStore>::open(fixture.path(), "c", 1, 400 << 10).unwrap();
     store.apply_size_limit_to_all_commits();
     store.load().unwrap();
     let files = || [LMDB_FILE, journal::JOURNAL_FILE].map(|file| read(fixture.path(), file));
@@ -201,9 +201,9 @@ fn entries_without_values_go_to_the_journal_while_lmdb_is_full() {
         assert_eq!(journal != before[1], done.is_ok());
         done.inspect(|()| value = attempted)
     };
-    assert!(matches!(with_entry(entry(64, 10)), Err(CommitError::Full(_))), "no more values");
+    assert!(matches!(with_entry(entry(64, 10)), Err(SaveError::Full(_))), "no more values");
     (0..5).for_each(|_| with_entry(Entry::Noop).expect("entries without values fit"));
-    assert!(matches!(with_entry(entry(64, 10)), Err(CommitError::Full(_))), "still no more values");
+    assert!(matches!(with_entry(entry(64, 10)), Err(SaveError::Full(_))), "still no more values");
     drop(store);
     fixture.committed = Arc::new(value);
     fixture.reopen();
@@ -224,7 +224,7 @@ fn an_upgrade_does_not_replace_a_journal_with_records() {
     let identity = Identity { format: 2, ..Identity::new("c", 1) };
     create(directory.path(), &identity, STORE_LIMIT).unwrap();
     fs::write(directory.path().join(journal::JOURNAL_FILE), &used).unwrap();
-    let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
+    let refused = <DiskStore>::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("later store")), "{refused:?}");
     assert!(fs::read(directory.path().join(journal::JOURNAL_FILE)).unwrap() == used);
     fs::remove_file(directory.path().join(journal::JOURNAL_FILE)).unwrap();
@@ -239,7 +239,7 @@ fn a_store_is_created_beside_an_unused_journal_and_not_beside_a_used_one() {
     let fixture = store_with_journal_records();
     fs::copy(fixture.path().join(journal::JOURNAL_FILE), directory.path().join(journal::JOURNAL_FILE)).unwrap();
     fs::remove_file(directory.path().join(LMDB_FILE)).unwrap();
-    let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
+    let refused = <DiskStore>::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("without the store")), "{refused:?}");
 }
 

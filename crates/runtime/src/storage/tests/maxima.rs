@@ -155,7 +155,7 @@ fn every_commit_opens_again_and_passes_the_scrub() {
     let first: u64 = std::env::var("TEST_SEED").map_or(0, |seed| seed.parse().expect("a number"));
     for seed in first..first + std::env::var("STORAGE_SEEDS").map_or(1, |seeds| seeds.parse().unwrap()) {
         let directory = tempfile::tempdir().unwrap();
-        let open = || DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
+        let open = || DiskStore::<Mvcc>::open(directory.path(), "c", 1, 1 << 30).unwrap();
         let mut generator = StateGenerator::new(seed);
         let mut store = open();
         let mut steps = [StateGenerator::bulk_load, StateGenerator::bulk_delete, StateGenerator::compact].repeat(4);

@@ -26,7 +26,7 @@ use super::lmdb::codec::encode;
 use super::lmdb::map::{TableOpener, open_environment_with_raw_error, write_with_opener};
 use super::lmdb::schema::TRANSACTION_NUMBER_KEY;
 use super::lmdb::split_table::Table;
-use super::{CommitError, OpenError, SpaceClass, Store, Usage};
+use super::{OpenError, SaveError, SpaceClass, Store, Usage};
 use crate::{Command, Stored};
 use heed::RwTxn;
 use paxos_model::kv::Kv;
@@ -59,7 +59,7 @@ pub(super) fn value(decided: u64, round: u64) -> Durable<Kv> {
 }
 
 pub(super) fn open(path: &Path) -> DiskStore {
-    DiskStore::open(path, "c", 1, STORE_LIMIT).expect("the store opens")
+    <DiskStore>::open(path, "c", 1, STORE_LIMIT).expect("the store opens")
 }
 
 /// Opens only the LMDB database of a store, without its journal.
@@ -78,9 +78,9 @@ impl Store for LmdbStore {
         self.load()
     }
 
-    fn commit(&mut self, value: &Stored) -> Result<(), CommitError> {
+    fn commit(&mut self, value: &Stored) -> Result<(), SaveError> {
         self.commit_with_space_class(SpaceClass::Values, value, super::journal::SECTOR_COUNT)
-            .map_err(|fault| super::SaveError::from_fault(Path::new("store"), fault).into())
+            .map_err(|fault| SaveError::from_fault(Path::new("store"), fault).into())
     }
 
     fn usage(&self) -> Usage {

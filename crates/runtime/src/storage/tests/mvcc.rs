@@ -43,7 +43,7 @@ pub(super) fn put(key: &[u8], value: &[u8]) -> Command {
 /// Commits `value`, reopens the store, and checks that it loads `value`. Returns the store's disk
 /// format.
 fn format_after_commit(path: &Path, value: &Durable<Mvcc>) -> u32 {
-    let open = || DiskStore::<Mvcc>::of_machine(path, "c", 1, 1 << 30).unwrap();
+    let open = || DiskStore::<Mvcc>::open(path, "c", 1, 1 << 30).unwrap();
     let value = Arc::new(value.clone());
     let mut store = open();
     store.load().expect("the store is intact");
@@ -71,7 +71,7 @@ fn the_format_is_that_of_release_0_6_at_every_level() {
         assert_eq!(vote(raise_level_entry(1)), 10);
         assert_eq!(vote(level_2_entry), 10);
         let refused = OpenError::HigherLevel { path: path.into(), found: 5, supported: 1 };
-        assert_eq!(DiskStore::open(path, "c", 1, 1 << 30).err(), Some(refused));
+        assert_eq!(<DiskStore>::open(path, "c", 1, 1 << 30).err(), Some(refused));
         assert!(disk::peek(path).is_err());
     }
 }
@@ -132,7 +132,7 @@ fn the_votes_of_the_largest_promise_fit_a_store() {
 fn a_store_filled_by_history_accepts_values_in_flight() {
     for (keys, fits) in [(1, true), (20, false)] {
         let directory = tempfile::tempdir().unwrap();
-        let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 16 << 20).unwrap();
+        let mut store = DiskStore::<Mvcc>::open(directory.path(), "c", 1, 16 << 20).unwrap();
         store.load().expect("the store is intact");
         let mut value = Durable::<Mvcc>::default();
         let mib = vec![0; 1 << 20];

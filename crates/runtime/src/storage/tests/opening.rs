@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 fn a_second_opener_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let _store = open(directory.path());
-    let second = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err();
+    let second = <DiskStore>::open(directory.path(), "c", 1, STORE_LIMIT).err();
     assert_eq!(second, Some(OpenError::InUse(directory.path().into())));
 }
 
@@ -25,8 +25,9 @@ fn a_second_opener_is_refused() {
 fn another_nodes_store_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     drop(open(directory.path()));
-    let refused =
-        |cluster: &str, node| DiskStore::open(directory.path(), cluster, node, STORE_LIMIT).err().unwrap().to_string();
+    let refused = |cluster: &str, node| {
+        <DiskStore>::open(directory.path(), cluster, node, STORE_LIMIT).err().unwrap().to_string()
+    };
     assert!(refused("c", 2).contains("node 1"), "{}", refused("c", 2));
     assert!(refused("d", 1).contains("cluster \"c\""), "{}", refused("d", 1));
     let newer = Identity { format: FORMAT + 1, ..Identity::new("c", 1) };
@@ -43,9 +44,9 @@ fn a_directory_that_cannot_be_used_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
-    let refused = DiskStore::open(&file, "c", 1, STORE_LIMIT).err();
+    let refused = <DiskStore>::open(&file, "c", 1, STORE_LIMIT).err();
     assert!(matches!(refused, Some(OpenError::Directory(..))), "{refused:?}");
-    let below = DiskStore::open(&file.join("below"), "c", 1, STORE_LIMIT).err();
+    let below = <DiskStore>::open(&file.join("below"), "c", 1, STORE_LIMIT).err();
     assert!(matches!(below, Some(OpenError::Directory(..))), "{below:?}");
     let nothing = disk::peek(&directory.path().join("nothing")).unwrap_err();
     assert!(nothing.to_string().contains("no database file"), "{nothing}");
@@ -72,7 +73,7 @@ fn a_newer_store_is_refused_and_left_alone() {
     create(directory.path(), &newer, STORE_LIMIT).unwrap();
     let file = directory.path().join("data.mdb");
     let before = fs::read(&file).unwrap();
-    for error in [DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err(), disk::peek(directory.path()).err()] {
+    for error in [<DiskStore>::open(directory.path(), "c", 1, STORE_LIMIT).err(), disk::peek(directory.path()).err()] {
         let error = error.expect("it is refused");
         assert_eq!(error, OpenError::Newer { path: directory.path().into(), found: FORMAT + 1 });
         assert!(error.to_string().contains("run the version that wrote it"), "{error}");
@@ -88,7 +89,7 @@ fn a_missing_directory_is_created_and_remains_of_an_unfinished_store_are_removed
     let unfinished = path.join("store.new");
     fs::create_dir_all(&unfinished).unwrap();
     fs::write(unfinished.join("data.mdb"), "half").unwrap();
-    let mut store = DiskStore::open(&path, "c", 1, STORE_LIMIT).unwrap();
+    let mut store = <DiskStore>::open(&path, "c", 1, STORE_LIMIT).unwrap();
     assert_eq!(store.load(), Ok(None));
     let identity = store.identity();
     drop(store);
@@ -104,7 +105,7 @@ fn a_store_that_was_removed_is_not_recreated() {
     fs::write(directory.path().join("peers.json"), "{}").unwrap();
     fs::remove_file(directory.path().join("data.mdb")).unwrap();
     fs::remove_file(directory.path().join("lock.mdb")).unwrap();
-    let refused = DiskStore::open(directory.path(), "c", 1, STORE_LIMIT).err().unwrap().to_string();
+    let refused = <DiskStore>::open(directory.path(), "c", 1, STORE_LIMIT).err().unwrap().to_string();
     assert!(refused.contains("is there without the store"), "{refused}");
     assert!(!directory.path().join("data.mdb").exists());
 }
@@ -112,7 +113,7 @@ fn a_store_that_was_removed_is_not_recreated() {
 #[test]
 fn a_limit_too_small_for_a_store_is_refused() {
     let directory = tempfile::tempdir().unwrap();
-    let refused = DiskStore::open(directory.path(), "c", 1, 16 << 10).err();
+    let refused = <DiskStore>::open(directory.path(), "c", 1, 16 << 10).err();
     assert!(matches!(refused, Some(OpenError::NoRoom(..))), "{refused:?}");
     assert_eq!(open(directory.path()).load(), Ok(None));
 }
@@ -120,7 +121,7 @@ fn a_limit_too_small_for_a_store_is_refused() {
 #[test]
 fn the_largest_store_opens_again() {
     let directory = tempfile::tempdir().unwrap();
-    let open = || DiskStore::open(directory.path(), "c", 1, STORE_MIB_MAX << 20);
+    let open = || <DiskStore>::open(directory.path(), "c", 1, STORE_MIB_MAX << 20);
     match open() {
         Ok(mut store) => {
             store.load().unwrap();
@@ -162,7 +163,7 @@ fn a_read_only_directory_is_refused() {
     drop(open(&path));
     disk.run("mount", &["-o", "remount,ro"]).unwrap();
     for path in [path, disk.path().join("new")] {
-        let refused = DiskStore::open(&path, "c", 1, STORE_LIMIT).err().unwrap().to_string();
+        let refused = <DiskStore>::open(&path, "c", 1, STORE_LIMIT).err().unwrap().to_string();
         assert!(refused.contains("Read-only") && refused.contains(&path.display().to_string()), "{refused}");
     }
 }

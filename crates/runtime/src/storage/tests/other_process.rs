@@ -223,7 +223,7 @@ fn a_store_opens_with_its_last_commit_while_another_process_reads_it() {
     let mut crashing_writer = OtherProcess::new("dies in a commit", path);
     assert_eq!(crashing_writer.read_report(), "here");
     drop(crashing_writer);
-    let mut store = DiskStore::open(path, "c", 1, STORE_LIMIT).unwrap();
+    let mut store = <DiskStore>::open(path, "c", 1, STORE_LIMIT).unwrap();
     assert!(store.load().unwrap().as_deref() == Some(&last));
     drop(reader);
 }
@@ -243,7 +243,7 @@ fn a_store_is_in_use_and_not_damaged_if_another_reader_has_the_same_pid() {
     assert_eq!(lock_holder.read_report(), "here");
     let in_use = Some(OpenError::InUse(path.into()));
     assert_eq!(disk::peek(path).err(), in_use);
-    assert_eq!(DiskStore::open(path, "c", 1, STORE_LIMIT).err(), in_use);
+    assert_eq!(<DiskStore>::open(path, "c", 1, STORE_LIMIT).err(), in_use);
     drop(lock_holder);
     assert!(disk::peek(path).is_ok());
     drop(open(path));

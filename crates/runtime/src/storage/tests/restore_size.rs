@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// the keys, and the size of the pages that they have added.
 fn stored(lengths: Range<usize>) -> (Mvcc, u64) {
     let directory = tempfile::tempdir().unwrap();
-    let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
+    let mut store = DiskStore::<Mvcc>::open(directory.path(), "c", 1, 1 << 30).unwrap();
     store.load().expect("the store is intact");
     let mut random = StdRng::seed_from_u64(1);
     let mut value = Durable::<Mvcc>::default();

@@ -8,7 +8,7 @@ use crate::storage::disk::DiskStore;
 use crate::storage::lmdb::file_names::DATA_FILE as LMDB_FILE;
 use crate::storage::lmdb::layout::read_and_check_meta_pages;
 use crate::storage::scrub::ScrubError;
-use crate::storage::{CommitError, OpenError, Store, journal};
+use crate::storage::{OpenError, SaveError, Store, journal};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::{Mvcc, NEWEST_LEVEL};
 use paxos_model::replica::durable::Durable;
@@ -30,7 +30,7 @@ fn open(path: &Path) -> Result<DiskStore<Mvcc>, OpenError> {
 
 /// Writes key-value records to LMDB, and a vote to the journal. `keys` is the number of records.
 /// Some records are long enough to need LMDB's overflow pages, and are stored in two parts.
-fn write_keys_and_vote(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Result<(), CommitError> {
+fn write_keys_and_vote(store: &mut DiskStore<Mvcc>, value: &mut Durable<Mvcc>, keys: u8) -> Result<(), SaveError> {
     for key in 0..keys {
         value.snapshot.machine.apply(&put(&[key], &vec![1; [300, 700, 900, 4200][usize::from(key) % 4]]));
     }
@@ -90,7 +90,7 @@ fn a_running_store_finds_exactly_the_damage_that_a_restart_would() {
 #[test]
 fn a_sector_that_reverts_to_older_content_is_found() {
     let directory = tempfile::tempdir().unwrap();
-    let mut store = DiskStore::<Mvcc>::of_machine(directory.path(), "c", 1, 1 << 30).unwrap();
+    let mut store = DiskStore::<Mvcc>::open(directory.path(), "c", 1, 1 << 30).unwrap();
     let mut value = Durable::default();
     store.commit(&Arc::new(value.clone())).unwrap();
     let file = directory.path().join(journal::JOURNAL_FILE);
@@ -171,6 +171,9 @@ fn corrupt_page_numbers_are_not_mistaken_for_a_full_disk() {
         let file = directory.path().join(LMDB_FILE);
         find_offsets(&fs::read(&file).unwrap()).into_iter().for_each(|at| overwrite(&file, at, &[0x40]));
         let written = write_keys_and_vote(&mut store, &mut value, 200);
-        assert!(matches!(&written, Err(CommitError::Failed(why)) if why.contains("is damaged")), "{written:?}");
+        assert!(
+            matches!(&written, Err(SaveError::Fatal(why)) if why.to_string().contains("is damaged")),
+            "{written:?}"
+        );
     }
 }

@@ -4,7 +4,7 @@ use crate::addresses::{HostName, connect};
 use crate::host::Stream;
 use crate::identity::address_book::AddressBook;
 use crate::identity::explanation;
-use crate::identity::handshake::Handshake;
+use crate::identity::handshake::{BadHandshake, Handshake};
 use crate::identity::pins::{Pins, node_id_from_number};
 use crate::identity::verification::HandshakeRefusal;
 use crate::node::Links;
@@ -13,11 +13,11 @@ use crate::telemetry::log_throttle;
 use crate::tls::is_revoked_certificate_error;
 use crate::tls::{MaybeTlsStream, describe_io_error};
 use crate::wire::codec::Seal;
-use crate::wire::rejection::Rejection;
+use crate::wire::rejection::{Rejection, UPGRADE_STOPPED_ADVICE};
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read_frame, write_frame};
 use paxos_model::identity::lineage::is_derived_cluster_name;
 use paxos_model::identity::repair::Request;
-use paxos_model::identity::{Contact, Greeting, History, Identity, Participation, Refusal};
+use paxos_model::identity::{Contact, History, Identity, Participation, Refusal};
 use stateright::actor::Id;
 use std::convert::Infallible;
 use std::io;
@@ -205,16 +205,19 @@ async fn perform_handshake(
     };
     let contact = Contact::new(pins.roster.is_known_address_of_node(node, address, book), false);
     let mut own = book.build_handshake(node, contact, pins);
-    own.identity_part.iter_mut().for_each(|identity_part| identity_part.is_probe = is_probe);
+    own.identity.is_probe = is_probe;
     write_frame(&mut stream, &own.encode_into(Vec::new())).await?;
     let answer = read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await?;
     let no_handshake = || "the peer's answer is not a valid handshake".to_owned();
-    let (verdict, peer) = Handshake::decode_verdict_and_handshake(&answer).ok_or_else(no_handshake)?;
+    let (verdict, peer) = Handshake::decode_verdict_and_handshake(&answer).map_err(|bad| match bad {
+        BadHandshake::Malformed => no_handshake(),
+        BadHandshake::Refused(_) => format!("the peer runs a version that is too old. {UPGRADE_STOPPED_ADVICE}"),
+    })?;
     if node == book.me.from && verdict == Err(Rejection::Sender(node)) {
         // This node has dialed itself, so there is no peer to check.
         return Ok((stream, own));
     }
-    let refusal = peer.as_ref().and_then(|peer| peer.identity_part.as_ref()?.refusal);
+    let refusal = peer.as_ref().and_then(|peer| peer.identity.refusal);
     let is_disputed = verdict.is_err() && refusal != Some(Refusal::Bootstrapping);
     if let Some(peer) = peer.as_ref().filter(|_| is_disputed && !is_probe) {
         pins.record_peer_of_other_cluster(peer);
@@ -234,7 +237,7 @@ async fn perform_handshake(
     }
     if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {
         let own_digest = pins.roster.initial_members_digest();
-        let has_voted = peer.identity_part.as_ref().is_some_and(|it| it.testimony.history != History::Blank);
+        let has_voted = peer.identity.testimony.history != History::Blank;
         pins.apply_identity_rule(|identity, view| {
             identity.compare_initial_members(
                 node_id_from_number(node),
@@ -255,8 +258,7 @@ async fn perform_handshake(
     }
     // If the peer has rejected this node for another reason than a disk ID, such as its cluster
     // name, the peer's handshake was needed only for the checks above. Ignore it from here on.
-    let peer =
-        peer.filter(|peer| verdict.is_ok() || peer.identity_part.as_ref().is_some_and(|it| it.refusal.is_some()));
+    let peer = peer.filter(|peer| verdict.is_ok() || peer.identity.refusal.is_some());
     if let Some(from) = peer.as_ref().map(|peer| peer.hello.from).filter(|from| *from != node) {
         return Err(format!("node {from} answers at this address").into());
     }
@@ -275,17 +277,16 @@ async fn perform_handshake(
         pins.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
     }
     if !is_probe {
-        let is_trusted = pins.apply_identity_rule(|identity, view| match &peer {
-            Some(peer) => !identity.should_ignore_peer_refusal(&peer.to_identity_greeting(), view),
-            // Only old releases refuse a disk without sending a handshake, and they support no
-            // feature level above 1. So trust such an answer only up to that level.
-            None => view.settings.as_ref().is_none_or(|settings| settings.level <= 1),
+        let is_trusted = peer.as_ref().is_some_and(|peer| {
+            !pins.apply_identity_rule(|identity, view| {
+                identity.should_ignore_peer_refusal(&peer.to_identity_greeting(), view)
+            })
         });
         let verdict = if is_trusted { verdict.clone() } else { Ok(()) };
         if matches!(verdict, Err(Rejection::Removed(_))) {
             pins.refused.record_own_removal();
         }
-        record_handshake_verdict(node, &verdict, &checked, peer.is_some(), pins);
+        record_handshake_verdict(node, &verdict, &checked, pins);
         pins.wait_until_identity_saved().await;
     }
     verdict.map_err(|rejection| {
@@ -304,13 +305,11 @@ async fn perform_handshake(
 }
 
 /// Records whether the peer `node` has accepted this node (`verdict`). `own_verdict` says whether
-/// this node accepts the peer. `has_handshake` is false if the peer sent no handshake with its
-/// rejection, as earlier releases do.
+/// this node accepts the peer.
 fn record_handshake_verdict(
     node: u64,
     verdict: &Result<(), Rejection>,
     own_verdict: &Result<(), HandshakeRefusal>,
-    has_handshake: bool,
     pins: &Pins,
 ) {
     let refuses_store = matches!(verdict, Err(Rejection::Store(_)));
@@ -321,10 +320,6 @@ fn record_handshake_verdict(
         node,
         refuses_store && !own_verdict.as_ref().is_err_and(HandshakeRefusal::is_for_wrong_disk),
     );
-    if refuses_store && !has_handshake {
-        let greeting = Greeting::new(node_id_from_number(node), 0, None, None);
-        pins.apply_identity_rule(|identity, view| identity.heed_verdict(&greeting, Err(Refusal::OtherStore), view));
-    }
 }
 
 #[cfg(test)]
@@ -346,7 +341,7 @@ mod tests {
             store: StoreId(from.into()),
         };
         let book = AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, "test".into())]) };
-        let pins = Pins::open(None, 3, false).unwrap();
+        let pins = Pins::load_from_directory(None, 3, false, false).unwrap();
         let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
         let closed = listen().await;
         let silent = listen().await;

@@ -254,9 +254,9 @@ fn log_queue_full(dst: Id, bytes: usize) {
 impl PeerQueueReceiver {
     /// Opens, for a new connection, the queue of frames that overtake ordinary messages. The queue
     /// stays empty unless the peer supports such frames (`is_supported`).
-    pub(crate) fn open_urgent_queue(&self, is_supported: bool) -> mpsc::Receiver<EncodedMessage> {
+    pub(crate) fn open_urgent_queue(&self) -> mpsc::Receiver<EncodedMessage> {
         let (sender, receiver) = mpsc::channel(URGENT_FRAMES_MAX);
-        *self.urgent.lock() = is_supported.then_some(sender);
+        *self.urgent.lock() = Some(sender);
         receiver
     }
 

@@ -23,7 +23,7 @@ async fn a_peer_is_dialed_first_at_the_address_that_worked_last() {
     let new = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let [in_file, advertised] = [&old, &new].map(|listener| listener.local_addr().unwrap());
     let book = Arc::new(AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, in_file.to_string())]) });
-    let mut pins = Pins::open(None, 2, false).unwrap();
+    let mut pins = Pins::load_from_directory(None, 2, false, false).unwrap();
     pins.roster = PeerRoster::new(OwnNodeProperties { joins: true, ..OwnNodeProperties::default() });
     pins.roster.record_advertised_address(
         1,
@@ -31,7 +31,7 @@ async fn a_peer_is_dialed_first_at_the_address_that_worked_last() {
         &book,
     );
     drop(old);
-    let _queues = connect(&book, &Arc::new(pins));
+    let _queues = start_peer_queues(&book, &Arc::new(pins), Gauge::default());
     accept_and_close(&new).await;
     let old = TcpListener::bind(in_file).await.unwrap();
     for _ in 0..3 {

@@ -1,9 +1,8 @@
 //! Encodes and decodes arbitrary messages of every kind.
 
-use crate::config::{Config, WINDOW_MAX};
+use crate::options::WINDOW_MAX;
 use crate::storage::identity::StoreId;
 use crate::wire::codec::{self, BATCHED_ENTRIES_BYTES_MAX, ELEMENTS_MAX, HEADER, Hello, PROTOCOL, Seal};
-use crate::wire::versions::{PeerVersions, Versions};
 use crate::{Command, KEY_MAX, Msg, VALUE_MAX};
 use paxos_model::kv::{self, Kv, Put, Query, Reply, Versioned, Written};
 use paxos_model::machine::StateMachine;
@@ -247,17 +246,6 @@ proptest! {
         prop_assert_ne!(codec::decode(&bytes[..cut.index(bytes.len())]), Some(message));
     }
 
-    /// The first release knows only the first 16 variants of `Message`. The first byte of an
-    /// encoded message is the index of its variant.
-    #[test]
-    fn a_node_of_the_first_release_is_sent_exactly_the_messages_that_it_knows(message in prop_oneof![4 => message(), 1 => client_message()]) {
-        let versions = PeerVersions::default();
-        versions.record_and_check_versions(1, Versions::RELEASED).expect("the first release speaks protocol 3");
-        prop_assert_eq!(versions.can_peer_read_message(1.into(), &message), message.is_of_first_release());
-        let variant = postcard::to_vec(&message).expect("encoding succeeds")[0];
-        prop_assert_eq!(message.properties().level == 0, variant < 16);
-    }
-
     #[test]
     fn a_message_has_the_name_of_its_variant(message in prop_oneof![4 => message(), 1 => client_message()]) {
         let text = format!("{message:?}");
@@ -346,8 +334,8 @@ fn each_handshake_gives_frames_a_different_checksum() {
 #[test]
 fn the_largest_promise_fits_into_a_message() {
     let defaults = Options::default();
-    let config = Config { window: WINDOW_MAX, ..Config::default() };
-    let horizon = config.options().horizon;
+    let config = crate::options::Options { window: WINDOW_MAX, ..Default::default() };
+    let horizon = config.replica_options().horizon;
     // An entry holds at most `bytes_max` bytes of operations, or a single operation that is larger.
     let key = "k".repeat(KEY_MAX).into();
     let put = |length: usize| Put { key: Clone::clone(&key), val: "v".repeat(length).into(), ver: Some(u64::MAX) };

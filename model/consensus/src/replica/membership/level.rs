@@ -5,6 +5,9 @@
 //! the operation and asks the members that have not confirmed. The node that took the client's
 //! request forwards the operation again when its resend timer fires.
 //!
+//! A raise up to [`StateMachine::lowest_level`] needs no confirmation, because no admitted peer
+//! lacks that level. So a member that is down does not keep an old cluster from serving.
+//!
 //! A member may be downgraded to an older release after it has confirmed. It then ignores every
 //! entry and every snapshot that it cannot apply, and catches up once it runs the newer release
 //! again.
@@ -74,7 +77,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     fn is_level_supported_by_all_members(&mut self, settings: &Settings) -> bool {
         let Role::Leading(leader) = &self.state.role else { return false };
         let level = settings.level;
-        if level <= self.state.executor.level() {
+        if level <= self.state.executor.level().max(self.replica.lowest_level) {
             return true;
         }
         let mut is_supported = level <= self.replica.level;

@@ -273,6 +273,17 @@ impl<S: StateMachine> Executor<S> {
         is_next
     }
 
+    /// Returns this state at [`StateMachine::lowest_level`] or above, for a reader that has no
+    /// quorum to raise it. `first` are the settings to begin with if the state has none. The raise
+    /// goes level by level, as it does in the log.
+    pub fn raised_to_lowest_level(mut self, first: &Settings) -> Self {
+        for level in self.level() + 1..=S::lowest_level() {
+            let settings = Settings { level, ..self.settings.as_deref().unwrap_or(first).clone() };
+            self.raise_feature_level(self.applied, &settings);
+        }
+        self
+    }
+
     /// Applies `changes` atomically, with effect from slot `since`. Returns false and changes
     /// nothing if any of them is not allowed.
     pub(crate) fn change_settings(&mut self, since: Slot, changes: &[Change]) -> bool {

@@ -38,7 +38,7 @@ fn levels(cluster: &Cluster<'_>) -> Result<(), Broken> {
         RaiseRecorder::default().level(),
     );
     node.expect("the permissions of a machine without users", RaiseRecorder::default().permissions_version(), 0)?;
-    node.expect("the draft of a machine that names none", RaiseRecorder::draft(), 0)?;
+    node.expect("the lowest level of a machine that names none", RaiseRecorder::lowest_level(), 1)?;
     node.expect(
         "the highest level, and those of a command and a state, if a machine names none",
         default_levels,

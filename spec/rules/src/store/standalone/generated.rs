@@ -99,9 +99,10 @@ fn history_shares() -> Check {
     for key in (0..12).cycle().take(48) {
         store.apply(&txn([put(&key.to_string(), "x")]));
     }
-    for (has_retention, mut retention) in
-        [(false, HistoryTrimScheduler::default()), (true, HistoryTrimScheduler::by_size_only())]
-    {
+    for (has_retention, mut retention) in [
+        (false, HistoryTrimScheduler::keeping(paxos_model::mvcc::limits::HISTORY_BYTES)),
+        (true, HistoryTrimScheduler::by_size_only()),
+    ] {
         retention.observe(0, store.revision());
         for quota in (8..40).map(|kib| kib << 10) {
             let mut trimmed = store.clone();
@@ -124,7 +125,7 @@ fn history_shares() -> Check {
 fn samples() -> Check {
     for pace_ms in [7_001, 60_000, 299_999] {
         let after = |first: u64| {
-            let mut retention = HistoryTrimScheduler::default();
+            let mut retention = HistoryTrimScheduler::keeping(paxos_model::mvcc::limits::HISTORY_BYTES);
             (first..200).for_each(|tick| retention.observe(tick * pace_ms, tick as i64));
             retention
         };
@@ -196,7 +197,10 @@ impl Timeline {
 fn trims() -> Check {
     for pauses in lists(&[1, 99, 100, 900, 1000], 3) {
         let mut timeline = Timeline::new();
-        let mut schedulers = [HistoryTrimScheduler::default(), HistoryTrimScheduler::by_size_only()];
+        let mut schedulers = [
+            HistoryTrimScheduler::keeping(paxos_model::mvcc::limits::HISTORY_BYTES),
+            HistoryTrimScheduler::by_size_only(),
+        ];
         for pause_ms in &pauses {
             timeline.write_after(*pause_ms);
             let Timeline { store, now_ms, .. } = &timeline;

@@ -100,10 +100,13 @@ fn auto_compaction() -> Check {
     same!(due, [false, true, false], "the trims of an idle store");
     let value = "v".repeat(8 << 20);
     (0..10).for_each(|_| drop(store.apply(&txn([put("a", &value)]))));
-    let trims = [HistoryTrimScheduler::default(), HistoryTrimScheduler::by_size_only()].map(|mut retention| {
-        retention.observe(0, store.revision());
-        [(300_000, u64::MAX), (1000, 200 << 20)].map(|(ms, quota)| retention.due(ms, &store, quota, false).is_some())
-    });
+    let trims =
+        [HistoryTrimScheduler::keeping(paxos_model::mvcc::limits::HISTORY_BYTES), HistoryTrimScheduler::by_size_only()]
+            .map(|mut retention| {
+                retention.observe(0, store.revision());
+                [(300_000, u64::MAX), (1000, 200 << 20)]
+                    .map(|(ms, quota)| retention.due(ms, &store, quota, false).is_some())
+            });
     same!(trims, [[true; 2], [false; 2]], "whether revisions go by age and by size, without and with a retention");
     let wanted = [20, 21].map(|ms| {
         let mut compaction = AutoCompaction::new(HistoryRetention::Time(10));

@@ -33,7 +33,7 @@ pub(super) const CASES: [Case; 11] = [
     ("a reply is too large for a session", abridged_replies),
     ("a revision and a range have many pages", pages),
     ("time passes between writes and trims", retention),
-    ("old history stays in etcd's place", retention_like_etcd),
+    ("old history stays in etcd's place", retention_of_old_history),
     ("keys and history are measured in etcd's units", etcd_units),
     ("a write visits all keys of a large store", visits),
 ];
@@ -388,8 +388,12 @@ impl Timeline {
 fn retention() -> Check {
     let value = Bytes::from(vec![0; (8 << 20) - 185]);
     for (limit, writes) in [(RETAIN_BY_AGE, 1), (RETAIN_BY_AGE, 11), (16 << 20, 3), (1 << 40, 11)] {
-        let mut start =
-            Timeline { store: raised(), retention: HistoryTrimScheduler::default(), now_ms: 5, made_ms: Vec::new() };
+        let mut start = Timeline {
+            store: raised(),
+            retention: HistoryTrimScheduler::keeping(HISTORY_BYTES),
+            now_ms: 5,
+            made_ms: Vec::new(),
+        };
         start.store.apply(&call(Request::SetHistory(limit)));
         (0..writes).for_each(|_| start.write(&value));
         start.search(&value, 3)?;
@@ -397,7 +401,7 @@ fn retention() -> Check {
     // A deletion frees itself, too, and a key from before level 2 is history once it is replaced.
     let base = with_one_key();
     let mut store = Pair::raised(&base)?.machine;
-    let mut retention = HistoryTrimScheduler::default();
+    let mut retention = HistoryTrimScheduler::keeping(HISTORY_BYTES);
     [delete("a", ""), put("a", "x"), put("a", "x"), put("a", "x")]
         .into_iter()
         .for_each(|it| drop(store.apply(&txn([it]))));
@@ -416,13 +420,13 @@ fn retention() -> Check {
     Ok(())
 }
 
-fn retention_like_etcd() -> Check {
+fn retention_of_old_history() -> Check {
     // A value weighs 8 MiB in the history, and all writes share it.
     let value = Bytes::from(vec![0; (8 << 20) - 185]);
     let mut store = raised();
     store.apply(&call(Request::SetHistory(RETAIN_BY_AGE)));
-    let mut retention = HistoryTrimScheduler::like_etcd();
-    same!(retention.old_history_bytes(), 2 << 30, "the history that stays however old it is");
+    let mut retention = HistoryTrimScheduler::keeping(paxos_model::mvcc::OLD_HISTORY_BYTES);
+    same!(paxos_model::mvcc::OLD_HISTORY_BYTES, 2 << 30, "the history that stays however old it is");
     for (writes, quota, is_trimmed) in [(257, 1 << 40, false), (0, (8 << 30) - 4, true), (1, 1 << 40, true)] {
         (0..writes).for_each(|_| drop(store.apply(&txn([put_bytes("a", &value)]))));
         retention.observe(0, store.revision());

@@ -173,7 +173,7 @@ impl Stream {
             let watch = Watch {
                 key: random.percent(50).then(|| key(random.below(KEYS))),
                 start: *random.pick(&[0, 0, past, past, latest + 10]),
-                requested_after: if client.load.is_like_etcd { 0 } else { latest },
+                requested_after: 0,
                 shows_puts,
                 shows_deletes,
                 shows_previous: random.percent(50),

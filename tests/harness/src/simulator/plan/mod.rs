@@ -68,7 +68,7 @@ impl Focus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Binary {
     PaxosEtcd,
-    /// `node`, whose cluster may begin at an old feature level. It is upgraded during the faults.
+    /// `node`, whose cluster may begin at an old feature level. It raises itself during the faults.
     Node {
         initial_level: u32,
     },
@@ -146,7 +146,7 @@ impl Plan {
     fn draw_features(seed: u64, random: &mut Random) -> Plan {
         let binary = match random.percent(70) {
             true => Binary::PaxosEtcd,
-            false => Binary::Node { initial_level: *random.pick(&[0, 0, 1, 2, 3, 4]) },
+            false => Binary::Node { initial_level: *random.pick(&[1, 2, 3, 4, NEWEST_LEVEL, NEWEST_LEVEL]) },
         };
         let members = *random.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 5, 5]);
         let mut tuning = Tuning::draw(random);

@@ -79,7 +79,7 @@ async fn stream(
     let user = client.guest.as_ref().map(|guest| guest.user);
     let begin = load.now();
     let uses_grpc = client.random.percent(load.grpc_percent);
-    let is_linearizable = !(uses_grpc && load.is_like_etcd);
+    let is_linearizable = !uses_grpc;
     let mut watch = Watch {
         node,
         user,

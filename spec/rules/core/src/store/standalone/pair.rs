@@ -133,7 +133,7 @@ impl Pair {
         ensure!(rewritten.is_none(), "the raise rewrites `{}`", brief(&rewritten));
         ensure!(machine.permissions().0 > before.permissions().0, "the raise keeps the version of the users");
         same!([machine.level(), Mvcc::highest_level()], [level, 5], "the level, and the highest one");
-        same!(Mvcc::draft(), mvcc::FEATURE_LEVEL_DRAFT_VERSION, "the draft of the highest level");
+        same!(Mvcc::lowest_level(), 5, "the lowest level that serves");
         let mut raised_twice = machine.clone();
         raised_twice.raise_level(mvcc::LEVEL);
         ensure!(raised_twice == machine, "a second raise changes the machine");

@@ -13,22 +13,15 @@ fn config_json(nodes: &str, fields: &str) -> String {
 }
 
 fn parse_error(text: &str) -> String {
-    Config::parse(text).expect_err(text).to_string()
+    Options::parse(text).expect_err(text).to_string()
 }
 
 #[test]
 fn the_file_of_the_original_go_program_is_accepted() {
-    let config = Config::parse(GO_PROGRAM_CONFIG).unwrap();
+    let config = Options::parse(GO_PROGRAM_CONFIG).unwrap();
     assert_eq!(config.nodes[2].data, Path::new("data/acceptor2"));
-    assert_eq!(config.options().election, replica::Options::default().election);
-    assert_eq!(Config::parse(&config_json(GO_PROGRAM_CONFIG, "")).unwrap(), config);
-}
-
-#[test]
-fn a_pipeline_that_is_set_to_its_default_counts_as_set() {
-    let is_named =
-        |more| Options::from(&Config::parse(&config_json(GO_PROGRAM_CONFIG, more)).unwrap()).pipeline.is_some();
-    assert_eq!(["", r#", "pipeline": 1"#].map(is_named), [false, true]);
+    assert_eq!(config.replica_options().election, replica::Options::default().election);
+    assert_eq!(Options::parse(&config_json(GO_PROGRAM_CONFIG, "")).unwrap(), config);
 }
 
 #[test]
@@ -38,7 +31,7 @@ fn a_duration_may_have_units() {
             r#", "election_timeout_ms": [{election}, 2000], "resend_ms": {resend}, "request_timeout_ms": {request},
             "session_timeout_ms": {session}, "raise_level_after_ms": {raise}"#
         );
-        Config::parse(&config_json(GO_PROGRAM_CONFIG, &times)).unwrap()
+        Options::parse(&config_json(GO_PROGRAM_CONFIG, &times)).unwrap()
     };
     let counts = with(["1000", "100", "90000", "5400000", "86400000"]);
     assert_eq!(with([r#""1s""#, r#""100ms""#, r#""1m30s""#, r#""1.5h""#, r#""1d""#]), counts);
@@ -49,27 +42,15 @@ fn a_duration_may_have_units() {
 }
 
 #[test]
-fn a_new_cluster_starts_at_the_newest_feature_level_or_at_a_lower_one() {
-    let with = |level: &str| config_json(GO_PROGRAM_CONFIG, &format!(r#", "initial_feature_level": {level}"#));
-    let plain = Config::parse(GO_PROGRAM_CONFIG).unwrap();
-    let lower = Config::parse(&with("0")).unwrap();
-    assert_eq!((plain.initial_feature_level(), lower.initial_feature_level()), (5, 0));
-    assert_eq!(Config::parse(&serde_json::to_string(&lower).unwrap()).unwrap(), lower);
-    assert!(
-        !serde_json::to_string(&plain).unwrap().contains("initial_feature_level"),
-        "earlier releases refuse this option"
-    );
-    assert_eq!(plain.with_initial_feature_level(0), lower);
-    assert_eq!(parse_error(&with("6")), "initial_feature_level: must be between 0 and 5");
-    for wrong in ["-1", "null", "\"1\"", "[]"] {
-        assert!(parse_error(&with(wrong)).starts_with("initial_feature_level: "), "{wrong}");
-    }
+fn the_option_for_an_older_feature_level_is_refused_by_its_name() {
+    let text = config_json(GO_PROGRAM_CONFIG, r#", "initial_feature_level": 4"#);
+    assert!(parse_error(&text).contains("unknown field `initial_feature_level`"));
 }
 
 #[test]
 fn the_address_for_clients_may_be_called_http() {
     let renamed = GO_PROGRAM_CONFIG.replace("\"store\"", "\"http\"").replace("\"badger\"", "\"data\"");
-    assert_eq!(Config::parse(&renamed).unwrap(), Config::parse(GO_PROGRAM_CONFIG).unwrap());
+    assert_eq!(Options::parse(&renamed).unwrap(), Options::parse(GO_PROGRAM_CONFIG).unwrap());
     let wrong = parse_error(&renamed.replace("localhost:4001", "localhost"));
     assert!(wrong.contains("nodes[1].http: \"localhost\" is not host:port"), "{wrong}");
     for (name, other, value) in [("http", "store", "localhost:4001"), ("data", "badger", "data/acceptor1")] {
@@ -102,19 +83,22 @@ fn port_0_is_refused_where_peers_must_know_the_port() {
     }
     // Port 0 is allowed for the client address, which a node prints at startup. It is also allowed
     // for the peer address of a single node, which has no peers.
-    assert!(Config::parse(&GO_PROGRAM_CONFIG.replace("localhost:4001", "localhost:0").replace("4002", "0")).is_ok());
-    assert!(Config::parse(r#"[{"data": "d", "rpc": "localhost:0", "http": "localhost:0"}]"#).is_ok());
+    assert!(Options::parse(&GO_PROGRAM_CONFIG.replace("localhost:4001", "localhost:0").replace("4002", "0")).is_ok());
+    assert!(Options::parse(r#"[{"data": "d", "rpc": "localhost:0", "http": "localhost:0"}]"#).is_ok());
 }
 
 #[test]
 fn a_config_object_sets_cluster_wide_options() {
     let fields = r#", "cluster": "c", "transport": "udp", "window": 3, "pipeline": 2, "snapshot_every": 5, "tail": 0"#;
-    let config = Config::parse(&config_json(GO_PROGRAM_CONFIG, fields)).unwrap();
-    assert_eq!((config.cluster.as_str(), config.transport, config.options().window), ("c", Kind::Udp, 3));
-    assert_eq!((config.options().pipeline, config.options().snapshot_every, config.options().tail), (2, 5, 0));
-    assert_eq!(config.options().tail_bytes, replica::Options::default().tail_bytes);
-    let config = Config::parse(&config_json(GO_PROGRAM_CONFIG, r#", "store_max_mib": 8"#)).unwrap();
-    assert_eq!(config.options().tail_bytes, 1 << 20);
+    let config = Options::parse(&config_json(GO_PROGRAM_CONFIG, fields)).unwrap();
+    assert_eq!((config.cluster.as_str(), config.transport, config.replica_options().window), ("c", Kind::Udp, 3));
+    assert_eq!(
+        (config.replica_options().pipeline, config.replica_options().snapshot_every, config.replica_options().tail),
+        (2, 5, 0)
+    );
+    assert_eq!(config.replica_options().tail_bytes, replica::Options::default().tail_bytes);
+    let config = Options::parse(&config_json(GO_PROGRAM_CONFIG, r#", "store_max_mib": 8"#)).unwrap();
+    assert_eq!(config.replica_options().tail_bytes, 1 << 20);
 }
 
 #[test]
@@ -171,15 +155,15 @@ fn every_error_names_its_field() {
     }
     assert!(parse_error(&format!("{GO_PROGRAM_CONFIG} x")).contains("trailing"));
     assert!(parse_error("[]").contains("nodes"));
-    assert!(Config::parse(GO_PROGRAM_CONFIG).unwrap().node(3).unwrap_err().to_string().contains("no node 3"));
-    assert!(Config::read(Path::new("does/not/exist")).unwrap_err().to_string().contains("does/not/exist"));
+    assert!(Options::parse(GO_PROGRAM_CONFIG).unwrap().node(3).unwrap_err().to_string().contains("no node 3"));
+    assert!(Options::read(Path::new("does/not/exist")).unwrap_err().to_string().contains("does/not/exist"));
 }
 
 #[test]
 fn nodes_on_different_hosts_may_have_the_same_directory() {
     let node = |rpc: &str| format!(r#"{{"data": "/var/lib/kv", "rpc": "{rpc}:1", "http": "{rpc}:2"}}"#);
     let nodes = |hosts: [&str; 3]| format!("[{}]", hosts.map(node).join(","));
-    assert!(Config::parse(&nodes(["10.0.0.1", "10.0.0.2", "10.0.0.3"])).is_ok());
+    assert!(Options::parse(&nodes(["10.0.0.1", "10.0.0.2", "10.0.0.3"])).is_ok());
     let same = nodes(["a", "b", "a"]).replacen("a:1", "a:3", 1).replacen("a:2", "a:4", 1);
     let why = parse_error(&same);
     assert!(
@@ -193,11 +177,9 @@ fn the_listen_address_may_differ_from_the_advertised_one() {
     let listens = |listen: &str| {
         let text =
             format!(r#"[{{"data": "d", "rpc": "kv.example:3000", "http": "kv.example:4000", "listen": {listen}}}]"#);
-        let config = Config::parse(&text).map_err(|error| error.to_string())?;
+        let config = Options::parse(&text).map_err(|error| error.to_string())?;
         assert_eq!((&*config.nodes[0].rpc, &*config.nodes[0].store), ("kv.example:3000", "kv.example:4000"));
-        Ok::<_, String>(
-            ["rpc", "store"].map(|name| Options::from(&config).listen_option(0, name).map(|option| option.address)),
-        )
+        Ok::<_, String>(["rpc", "store"].map(|name| config.listen_option(0, name).map(|option| option.address)))
     };
     let both = |rpc: &str, http: &str| Ok::<_, String>([Some(rpc.to_owned()), Some(http.to_owned())]);
     assert_eq!(listens(r#""0.0.0.0""#), both("0.0.0.0:3000", "0.0.0.0:4000"));
@@ -241,21 +223,14 @@ fn common_json_mistakes_are_explained() {
 #[test]
 fn a_file_in_a_windows_encoding_is_read() {
     let file = tempfile::NamedTempFile::new().unwrap();
-    let expected = Config::parse(GO_PROGRAM_CONFIG).unwrap();
+    let expected = Options::parse(GO_PROGRAM_CONFIG).unwrap();
     let lines = GO_PROGRAM_CONFIG.replace('\n', "\r\n");
     let utf16: Vec<u8> = format!("\u{feff}{lines}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [format!("\u{feff}{lines}").into_bytes(), utf16] {
         std::fs::write(file.path(), bytes).unwrap();
-        assert_eq!(Config::read(file.path()).unwrap(), expected);
+        assert_eq!(Options::read(file.path()).unwrap(), expected);
     }
     std::fs::write(file.path(), b"{\"cluster\": \"Z\xfcrich\"}").unwrap();
-    let why = Config::read(file.path()).unwrap_err().to_string();
+    let why = Options::read(file.path()).unwrap_err().to_string();
     assert!(why.contains("line 1, column 15") && why.contains("Save the file with the encoding UTF-8"), "{why}");
-}
-
-#[test]
-fn options_without_a_released_field_pass_through_a_config() {
-    let options = Options { has_small_journal: true, tail: 7, ..Options::parse(GO_PROGRAM_CONFIG).unwrap() };
-    let edited = Config { window: 5, ..Config::from_options(options.clone()) };
-    assert_eq!(Options::from(&edited), Options { window: 5, ..options });
 }
