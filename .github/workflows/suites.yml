@@ -52,7 +52,7 @@ jobs:
       image: ${{ matrix.suite != 'containers' && 'rust:1-bookworm' || '' }}
       options: --init --privileged --shm-size 8g
     steps:
-      # The rolling upgrades build the releases from the history.
+      # The upgrades build the releases from the history.
       - uses: actions/checkout@v5
         with:
           fetch-depth: 0

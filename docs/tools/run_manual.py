@@ -77,8 +77,7 @@ def environment(page: Path, binaries: Path, release: Path | None) -> dict[str, s
         variables["PATH"] = f"{importlib.import_module('common').etcd_programs()}:{variables['PATH']}"
     if "previous_release" in needed:
         releases = importlib.import_module("releases")
-        # The last release from which an upgrade raises the feature level.
-        variables["RELEASE"] = str((release or releases.released_programs("620f5095")).resolve())
+        variables["RELEASE"] = str((release or releases.released_programs(releases.PREVIOUS)).resolve())
     return variables
 
 
@@ -99,7 +98,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("binaries", type=Path, help="the directory with node, kv, logcat and paxos-etcd")
     parser.add_argument("pages", nargs="+", metavar="PAGE", help="a file, or a name in docs/operate such as `backup`")
-    parser.add_argument("--release", type=Path, metavar="DIR", help="the binaries of 0.3.0; default: build them")
+    parser.add_argument("--release", type=Path, metavar="DIR", help="the previous release; default: build it")
     parser.add_argument("--update", action="store_true", help="write the real output into the page where it differs")
     parser.add_argument("--wait", type=float, default=45, metavar="SECONDS", help="how long a command is retried")
     parser.add_argument("--isolated", type=int, metavar="SCENARIO", help=argparse.SUPPRESS)

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from launcher import ROOT
-from releases import RELEASES, released_programs, released_sources
+from releases import PREVIOUS, released_programs, released_sources
 
 REPOSITORY = "localhost/paxos-test/etcd"
 
@@ -32,5 +32,4 @@ def current(binaries: Path, name: str, folder: Path) -> Image:
 
 def previous(name: str, folder: Path) -> Image:
     """It is made by the release's own script, so it lacks whatever the image has gained since."""
-    release = list(RELEASES)[-1]
-    return build(released_sources(release), released_programs(release), name, folder / "previous.tar")
+    return build(released_sources(PREVIOUS), released_programs(PREVIOUS), name, folder / "previous.tar")

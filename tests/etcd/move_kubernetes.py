@@ -121,7 +121,7 @@ def travel(j):
     j.stop(k.server, seconds=30)
 
     j.step("`kv import` copies every key with its revisions and its lease")
-    cluster = Cluster(j, flags=["--etcd-snapshots"]).start()
+    cluster = Cluster(j).start()
     ours = Etcdctl(j, cluster.endpoints[0])
     print("         ", cluster.kv("import", "--from-etcd", source, seconds=120).strip())
     keys = Etcdctl(j, source).keys()

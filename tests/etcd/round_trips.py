@@ -254,7 +254,7 @@ def measure(binaries: dict[str, Path], shaper: Path, folder: str, services: list
         processes.pause_s = 0.1
         processes.env["ETCD_BCRYPT_COST"] = "4"
         hosts = Hosts(processes, shaper, 5)
-        cluster = Cluster(hosts, Setup([binaries[run.store]] * 3, "tcp", None), None)
+        cluster = Cluster(hosts, Setup([binaries[run.store]] * 3, "tcp"), None)
         call = Caller(cluster, run.node, is_etcd=run.store == "etcd")
         call.members = asyncio.run(bootstrap(cluster))
         if run.has_users:

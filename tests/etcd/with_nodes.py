@@ -6,8 +6,11 @@
 The endpoints replace a word `{}` of the command, or are appended to it. The cluster listens on
 loopback only, and is removed when the command ends. The exit status is that of the command, or 1
 if a node has failed. See tests/launcher.py for the options.
+
+ETCD_USERS_PROGRESS=1   the nodes send progress notifications every second
 """
 
+import os
 import subprocess
 import sys
 
@@ -22,7 +25,8 @@ def main():
         return 2
     journey, child, code = common.Journey([]), None, 1
     try:
-        cluster = Cluster(journey).start()
+        flags = ["--watch-progress-ms=1000"] if os.environ.get("ETCD_USERS_PROGRESS") else []
+        cluster = Cluster(journey, flags=flags).start()
         command += [] if "{}" in command else ["{}"]
         command[command.index("{}")] = ",".join(cluster.endpoints)
         child = subprocess.Popen(command)

@@ -127,7 +127,7 @@ class Experiment:
         tempfile.tempdir = self.folder
         with Processes() as processes:
             hosts = Hosts(processes, self.shaper, self.voters)
-            return asyncio.run(self.play(Cluster(hosts, Setup([binary] * self.voters, "tcp", None), None)))
+            return asyncio.run(self.play(Cluster(hosts, Setup([binary] * self.voters, "tcp"), None)))
 
     def report(self, results: list[list[float]]) -> bool:
         """Prints a Markdown table, and returns whether the first result meets every goal."""

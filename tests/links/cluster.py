@@ -29,7 +29,6 @@ class Setup:
     # For each voter: `node`, `paxos-etcd`, `etcd` or `embedded`.
     binaries: list[Path]
     transport: str
-    level: int | None
 
 
 @dataclass
@@ -80,8 +79,6 @@ class Cluster:
             for it, ip in enumerate(map(peer_ip, self.nodes))
         ]
         config: dict[str, object] = {"nodes": nodes, "transport": self.setup.transport}
-        if self.setup.level is not None:
-            config["initial_feature_level"] = self.setup.level
         if times := self.timeouts:
             config["resend_ms"] = times.heartbeat_ms
             config["election_timeout_ms"] = [times.election_ms, 2 * times.election_ms]

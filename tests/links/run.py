@@ -78,13 +78,12 @@ def parse_arguments() -> argparse.Namespace:
     add("--list", action="store_true", help="describe the scenarios")
     add("--voters", type=int, choices=[3, 5], default=3)
     add("--transport", choices=["tcp", "tls", "udp"], default="tcp")
-    add("--program", choices=PROGRAMS, help="[default: paxos-etcd; node for UDP and --level]")
+    add("--program", choices=PROGRAMS, help="[default: paxos-etcd; node for UDP]")
     add("--member", nargs=2, action="append", default=[], metavar=("N", "DIR"), help="run member N from DIR")
-    add("--level", type=int, help="the initial feature level, for members of an older release")
     add("--jobs", type=int, default=1, metavar="N", help="scenarios that run at once")
     add("--logs", type=Path, metavar="DIR", help="keep the nodes' logs here")
     arguments = parser.parse_intermixed_args()
-    needs_node = arguments.transport == "udp" or arguments.level is not None
+    needs_node = arguments.transport == "udp"
     arguments.program = arguments.program or ("node" if needs_node else "paxos-etcd")
     if not arguments.bin and not arguments.list:
         parser.error("BINDIR is required")
@@ -99,7 +98,7 @@ def parse_arguments() -> argparse.Namespace:
             parser.error(f"{', '.join(named)} needs the program paxos-etcd")
         arguments.names = arguments.names or [name for name in SCENARIOS if name not in OF_PAXOS_ETCD]
     if arguments.transport == "tls" if arguments.program == "node" else needs_node:
-        parser.error("UDP and --level need the program node, and TLS needs one of the others")
+        parser.error("UDP needs the program node, and TLS needs one of the others")
     if set(dict(arguments.member)) - set(map(str, range(arguments.voters))):
         parser.error(f"members are numbered from 0 to {arguments.voters - 1}")
     if arguments.jobs < 1:
@@ -114,7 +113,7 @@ def main() -> int:
             print(f"{name:22}{scenario.body.__doc__}")
         return 0
     folders = [dict(arguments.member).get(str(node), arguments.bin) for node in range(arguments.voters)]
-    setup = Setup([Path(it).resolve() / arguments.program for it in folders], arguments.transport, arguments.level)
+    setup = Setup([Path(it).resolve() / arguments.program for it in folders], arguments.transport)
     for binary in setup.binaries:
         if not binary.exists():
             raise Untried(f"{binary} is missing")

@@ -17,6 +17,8 @@ __all__ = ["FAILURES", "PROGRAMS", "ROOT", "Cluster", "Node", "Processes", "requ
 
 # The commits that are released, oldest first, each with the newest feature level that it supports.
 RELEASES = {"06fb914": 0, "4200a16": 1, "d5599a87": 2, "620f5095": 3, "e40e13b5": 4, "e2cf0c4d": 4, "cef91487": 5}
+# The only release that runs in one cluster with the present version.
+PREVIOUS = list(RELEASES)[-1]
 
 
 def released_sources(commit: str) -> Path:

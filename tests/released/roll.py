@@ -1,19 +1,16 @@
 #!/usr/bin/env python3
-"""Rolls a cluster from each release to the present version and back, while clients write.
+"""Upgrades a cluster from each release to the present version, while clients write.
 
-There is a run for each feature level of each release. Each of three nodes is replaced by one of the
-present version, and then again by one of the release. After that, nodes are killed for a while, and
-each starts again with either version. The feature level must not change by that. At the end the
-upgrade is finished amid a kill, and nodes are killed and stopped once more. A release that lacks the
-new level must then refuse the data of a node; any other must run all nodes again. Every write must
-be done exactly once, every read must show the last write, and in the end all nodes must agree.
+There is a run for each feature level of each release. Every write must be done exactly once, also one
+that is retried across the upgrade. Every read must show the last write, and in the end all nodes must
+agree. A run from level 1 on also has users and idempotency keys. As soon as the cluster has level 2,
+a further client uses transactions, leases and a watch.
 
-Below level 3 the present version converts a store to a format that only 0.6 reads. An earlier release
-must then refuse it, and no node of such a run goes back.
+The previous release is upgraded node by node, and back. Then nodes are killed for a while, and each
+starts again with either version. Nodes of both versions compare their states, and none may stop.
 
-A run from level 1 on also has users and idempotency keys, and changes the members amid the raise.
-Nodes of both versions compare their states there, and none may stop. As soon as the cluster is at
-level 2, a further client uses transactions, leases and a watch.
+An older release is upgraded with all nodes stopped. Two nodes must raise the level without the third,
+although one of them is killed meanwhile. Afterwards the release must refuse the data.
 """
 
 from __future__ import annotations
@@ -26,12 +23,14 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
-from releases import PROGRAMS, RELEASES, ROOT, Cluster, Node, Processes, released_programs, request
+from releases import PREVIOUS, PROGRAMS, RELEASES, ROOT, Cluster, Node, Processes, released_programs, request
 from traffic import Client, RevisionsClient
 
 # The newest feature level of the present version.
 LEVEL = 5
 CLIENTS = 4
+# The writes of each client before all nodes are stopped.
+WRITES = 50
 # A request may wait for a new leader, on a busy computer.
 GAP_MAX = 5.0
 SNAPSHOT_EVERY = 64
@@ -66,19 +65,14 @@ def change_role(cluster: Cluster, node: int, role: str) -> None:
     cluster.processes.until(f"node {node} is a {role}", is_complete)
 
 
-def finish_upgrade(cluster: Cluster, has_members: bool) -> None:
-    """Raises the level while node 1 is killed, and while node 2 becomes a learner and a voter again."""
+def change_members(cluster: Cluster) -> None:
+    """Makes node 2 a learner while node 1 is killed, and then a voter again."""
     with ThreadPoolExecutor() as pool:
-        tasks = [pool.submit(raise_to, cluster, LEVEL)]
-        if has_members:
-            tasks.append(pool.submit(change_role, cluster, 2, "learner"))
+        task = pool.submit(change_role, cluster, 2, "learner")
         time.sleep(random.uniform(0, 0.05))
         restart(cluster.members[1], kill=True)
-        for task in tasks:
-            task.result()
-    if has_members:
-        change_role(cluster, 2, "voter")
-    require_level(cluster, LEVEL)
+        task.result()
+    change_role(cluster, 2, "voter")
 
 
 def refuse_to_go_back(node: Node, released: Path) -> None:
@@ -93,7 +87,6 @@ def refuse_to_go_back(node: Node, released: Path) -> None:
 
 
 def require_level(cluster: Cluster, level: int) -> None:
-    """No node may be of the first release, which knows no levels."""
     for node in cluster.members:
         answer = node.done("GET", "/config")
         assert answer["level"] == level, f"the feature level is not {level}: {answer}"
@@ -147,11 +140,6 @@ class Run:
         """Whether the release begins a cluster at `initial_feature_level`. Earlier ones begin at 0."""
         return RELEASES[self.release] >= 2
 
-    @property
-    def can_go_back(self) -> bool:
-        """Whether the release reads a store that the present version has opened."""
-        return self.level >= 3 or RELEASES[self.release] >= 5
-
     def check(self, processes: Processes, transport: str) -> None:
         print(f"from {self.release} at feature level {self.level}:", flush=True)
         options = {"transport": transport, "snapshot_every": SNAPSHOT_EVERY, "tail": 16, "store_max_mib": 256}
@@ -168,7 +156,10 @@ class Run:
         for client in clients:
             client.start()
         try:
-            self.roll(cluster, clients)
+            if self.release == PREVIOUS:
+                self.roll(cluster, clients)
+            else:
+                self.upgrade_stopped(cluster, clients)
         finally:
             for client in clients:
                 client.done.set()
@@ -176,7 +167,7 @@ class Run:
                 client.join()
         faults = [client.fault for client in clients if client.fault]
         longest = max(client.longest for client in clients)
-        if longest > GAP_MAX:
+        if longest > GAP_MAX and self.release == PREVIOUS:
             faults.append(f"a request took {longest:.2f} s, and a change of the leader takes less")
         contents = [content(node) for node in cluster.members]
         if contents[0] != contents[1] or contents[0] != contents[2]:
@@ -185,55 +176,62 @@ class Run:
             raise SystemExit("\n".join(faults))
         cluster.close()
 
+    def use_new_level(self, cluster: Cluster, clients: list[Client]) -> None:
+        """All nodes must have reached the present level, although nobody has asked for it."""
+        require_level(cluster, LEVEL)
+        if self.level < 2:
+            clients.append(RevisionsClient(cluster, self.seed))
+            clients[-1].start()
+        if cluster.headers:
+            status, _ = request(cluster.endpoints[0], "GET", "/kvstore/")
+            assert status == 401, f"a request without a token is answered with {status}"
+
     def roll(self, cluster: Cluster, clients: list[Client]) -> None:
-        draw, last = random.Random(self.seed), cluster.members[2]
-        if self.can_go_back:
-            for version, programs in [("present", self.present), ("released", self.released)]:
-                restart_all(cluster, programs)
-                tell(f"all nodes are of the {version} version", clients)
+        draw = random.Random(self.seed)
+        for version, programs in [("present", self.present), ("released", self.released)]:
+            restart_all(cluster, programs)
+            tell(f"all nodes are of the {version} version", clients)
+        self.use_new_level(cluster, clients)
         cluster.programs = self.present
         for upgraded in (1, 2):
             restart(cluster.members[upgraded - 1], self.present)
             require_versions(cluster, upgraded)
-            if self.level:
-                compare_states(cluster)
-                tell(f"{upgraded} present and {3 - upgraded} released nodes have compared their states", clients)
+            compare_states(cluster)
+            tell(f"{upgraded} present and {3 - upgraded} released nodes have compared their states", clients)
+        change_members(cluster)
         end = time.monotonic() + self.seconds
         kills = 0
         while time.monotonic() < end:
-            node = draw.choice(cluster.members)
-            kept = self.released if node is last else self.present
-            restart(node, draw.choice([self.released, self.present]) if self.can_go_back else kept, kill=True)
+            restart(draw.choice(cluster.members), draw.choice([self.released, self.present]), kill=True)
             kills += 1
         tell(f"{kills} nodes of either version were killed", clients)
-        for node in cluster.members[:2]:
-            restart(node, self.present)
-        is_left_behind = RELEASES[self.release] < LEVEL
-        if is_left_behind and self.level == RELEASES[self.release]:
-            restart(last, self.released)
-            status, answer = request(cluster.endpoints[0], "POST", "/upgrade", headers=cluster.headers)
-            assert status == 503 and answer["code"] == "not_upgraded", f"the release is left behind: {answer}"
-        restart(last, self.present)
-        require_level(cluster, self.level)
-        if not is_left_behind:
-            restart(last, self.released)
-        elif not self.can_go_back:
-            refuse_to_go_back(last, self.released)
-        finish_upgrade(cluster, has_members=self.level > 0)
-        if self.level < 2:
-            clients.append(RevisionsClient(cluster, self.seed))
-            clients[-1].start()
+        for version, programs in [("present", self.present), ("released", self.released)]:
+            restart_all(cluster, programs)
+            tell(f"all nodes are of the {version} version again", clients)
+
+    def upgrade_stopped(self, cluster: Cluster, clients: list[Client]) -> None:
+        draw = random.Random(self.seed)
+        cluster.processes.until("each client has written", lambda: all(client.writes > WRITES for client in clients))
+        late, *quorum = draw.sample(cluster.members, 3)
+        for node in [late, *quorum]:
+            (node.kill if draw.random() < 0.5 else node.stop)()
+        cluster.programs = self.present
+        for node in quorum:
+            node.start(self.present)
+        # The election and the raise take about this long.
+        time.sleep(draw.uniform(0, 1))
+        restart(quorum[0], kill=True)
+        quorum[1].ready()
+        tell(f"two nodes serve without {late.name}", clients)
+        late.start(self.present)
+        late.ready()
+        self.use_new_level(cluster, clients)
+        compare_states(cluster)
+        change_members(cluster)
         for node in cluster.members * 2:
             restart(node, kill=draw.random() < 0.5)
-        tell(f"the upgrade is finished at feature level {LEVEL}, and all nodes were started again", clients)
-        if cluster.headers:
-            status, _ = request(cluster.endpoints[0], "GET", "/kvstore/")
-            assert status == 401, f"a request without a token is answered with {status}"
-        if is_left_behind:
-            refuse_to_go_back(last, self.released)
-        else:
-            restart_all(cluster, self.released)
-            tell("all nodes are of the released version again", clients)
+        tell("all nodes have compared their states, and were started again", clients)
+        refuse_to_go_back(late, self.released)
 
 
 def main() -> None:

@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Upgrades a service on `paxos-embed` from release 0.5, node by node, while it stores floats.
+"""Upgrades a service on `paxos-embed` while it stores floats inside `Json`.
 
-That release misreads some floats inside `Json`. While one of its nodes is a member, exactly those
-must be refused, and no snapshot may have one. Afterwards all floats must work. The release must refuse
-a store that the present version has converted.
+The previous release is upgraded node by node, and both versions must read the same floats from
+commands and snapshots. Release 0.5, which refuses some floats, is upgraded with all nodes stopped.
+Each release must refuse a store that the present version has converted.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ import subprocess
 from collections.abc import Callable
 from pathlib import Path
 
-from releases import ROOT, Processes, released_sources
+from releases import PREVIOUS, ROOT, Processes, released_sources
 
-RELEASE = "e2cf0c4d"
+RELEASE_0_5 = "e2cf0c4d"
 MANIFEST = """
 [package]
 name = "roll-library"
@@ -78,7 +78,7 @@ class Service:
 
     def write(self, node: int, how: str, floats: list[int], refusal: str = "never") -> list[int]:
         """Returns the floats that are refused. Their message must contain `refusal`."""
-        refused = []
+        refused: list[int] = []
         for number in floats:
             answer = self.ask(node, f"{how} {number}")
             assert answer == "()" or refusal in answer, answer
@@ -101,41 +101,51 @@ class Service:
         self.processes.until("all nodes have exactly the stored floats", agree, 60)
 
 
-def check(service: Service, released: Path, present: Path) -> None:
+def sample_floats() -> list[int]:
     generator = random.Random(1)
     floats = [bits(math.sin(number)) for number in range(500)] + [bits(5e-324), bits(1.7976931348623157e308)]
-    floats += [generator.randrange(0x7FF << 52) >> generator.choice([0, 0, 0, 6, 12]) for _ in range(1500)]
-    for node in range(3):
-        service.start(node, released)
-    service.until_all_agree()
-    misread = service.write(0, "json", floats, "not done")
-    print(f"the release refuses {len(misread)} of {len(floats)} floats")
+    return floats + [generator.randrange(0x7FF << 52) >> generator.choice([0, 0, 0, 6, 12]) for _ in range(1500)]
 
+
+def upgrade_each_node(service: Service, present: Path, floats: list[int], released: Path) -> None:
     for node in range(2):
         service.start(node, present)
         service.until_all_agree()
-        assert service.write(node, "json", floats, "would misread") == misread
-    service.stop(2)
-    service.start(0, present)
-    service.until_all_agree()
-    assert service.write(0, "json", misread, "node 2 would misread") == misread
-    print("upgraded nodes refuse the same, also after a restart while the older node is down")
-
-    service.write_until("a warning", misread[:100], lambda: "node 2 would misread" in service.ask(0, "health"))
-    service.start(2, released)
-    service.until_all_agree()
-    print("with such floats in the state, the older node catches up")
-
-    service.start(2, present)
-    service.until_all_agree()
+        service.write(node, "json", floats)
+        service.write(2, "json", floats[:100])
     snapshot = int(service.ask(0, "snapshot"))
     service.stop(2)
     service.write(0, "json", floats)
-    service.write_until("a snapshot", misread[:100], lambda: int(service.ask(0, "snapshot")) > snapshot)
-    service.processes.until("no warning", lambda: "NoSnapshot" not in service.ask(0, "health"))
-    service.start(2, present)
+    service.write_until("a snapshot", floats[:100], lambda: int(service.ask(0, "snapshot")) > snapshot)
+    service.start(2, released)
     service.until_all_agree()
-    print("after the upgrade, all floats work in commands and snapshots")
+    print("a node of the release catches up from nodes of the present version")
+    service.start(2, present)
+
+
+def upgrade_stopped(service: Service, present: Path) -> None:
+    for node in range(3):
+        service.stop(node)
+    for node in range(3):
+        service.start(node, present)
+
+
+def check(service: Service, release: str, present: Path) -> None:
+    released, floats = build(release, released_sources(release)), sample_floats()
+    for node in range(3):
+        service.start(node, released)
+    service.until_all_agree()
+    if release == PREVIOUS:
+        service.write(0, "json", floats)
+        upgrade_each_node(service, present, floats, released)
+    else:
+        refused = service.write(0, "json", floats, "not done")
+        print(f"the release refuses {len(refused)} of {len(floats)} floats")
+        upgrade_stopped(service, present)
+    service.until_all_agree()
+    service.write(0, "json", floats)
+    service.until_all_agree()
+    print(f"after the upgrade from {release}, all floats work")
 
     service.stop(0)
     service.processes.run(released, 0, *service.addresses, fails="is in format 11")
@@ -145,14 +155,15 @@ def check(service: Service, released: Path, present: Path) -> None:
 
 
 def main() -> None:
-    released, present = build("released", released_sources(RELEASE)), build("present", ROOT)
-    with Processes() as processes:
-        service = Service(processes)
-        try:
-            check(service, released, present)
-        finally:
-            for node in list(service.nodes):
-                service.stop(node)
+    present = build("present", ROOT)
+    for release in (RELEASE_0_5, PREVIOUS):
+        with Processes() as processes:
+            service = Service(processes)
+            try:
+                check(service, release, present)
+            finally:
+                for node in list(service.nodes):
+                    service.stop(node)
 
 
 if __name__ == "__main__":

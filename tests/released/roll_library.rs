@@ -72,7 +72,7 @@ async fn answer(node: &Node<Floats>, request: &str) -> Result<String, Box<dyn Er
         Some(("plain", bits)) => format!("{:?}", node.write(Command::Plain(Float(bits.parse()?))).await?),
         _ if request == "read" => format!("{:?}", node.read(()).await?),
         _ if request == "snapshot" => node.status().borrow().snapshot.to_string(),
-        _ => format!("{:?}", node.handle().health().borrow().warnings),
+        _ => format!("unknown request: {request}"),
     })
 }
 

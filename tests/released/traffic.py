@@ -1,4 +1,4 @@
-"""The clients that work during a rolling upgrade, and check each answer."""
+"""The clients that work during an upgrade, and check each answer."""
 
 from __future__ import annotations
 

@@ -192,7 +192,7 @@ def run(shaper: Path, folder: str, commands: dict[str, list[object]], name: str,
     """Plays a scenario on a new cluster. It needs a process of its own."""
     tempfile.tempdir = folder
     with Processes() as processes:
-        cluster = Cluster(Hosts(processes, shaper, 3), Setup([binary] * 3, "tcp", None), None)
+        cluster = Cluster(Hosts(processes, shaper, 3), Setup([binary] * 3, "tcp"), None)
         return asyncio.run(Scenario(cluster).play(name, commands))
 
 
