@@ -6,7 +6,6 @@ use crate::http::{Connection, request};
 use crate::light::CONNECTIONS;
 use anyhow::{Context, Result, ensure};
 use etcd_client::{Certificate, Client, ConnectOptions, GetOptions, KvClient, ResponseHeader, TlsOptions, Txn, TxnOp};
-use serde_json::{Value, json};
 use std::ops::Range;
 use tonic::client::Grpc;
 use tonic::transport::{Channel, Endpoint};
@@ -27,14 +26,10 @@ pub(crate) enum Protocol {
     Http,
 }
 
-impl Protocol {
-    /// Returns how many values of `bytes` bytes fit into one call of [`Caller::put_all`].
-    pub(crate) fn bulk(self, bytes: usize) -> u64 {
-        // etcd allows 128 operations in a transaction, and our HTTP API allows 32 entries in a
-        // restore request.
-        let values_max = if self == Protocol::Grpc { 128 } else { 32 };
-        (BULK_BYTES / bytes.max(1)).clamp(1, values_max) as u64
-    }
+/// Returns how many values of `bytes` bytes fit into one call of [`Caller::put_all`].
+pub(crate) fn values_per_request(bytes: usize) -> u64 {
+    // etcd allows 128 operations in a transaction.
+    (BULK_BYTES / bytes.max(1)).clamp(1, 128) as u64
 }
 
 /// Returns the gRPC URL of the node at `address`, and the TLS options if `tls` is set.
@@ -116,16 +111,9 @@ impl Caller {
 
     /// Writes `val` to all `keys` in one request.
     pub(crate) async fn put_all(&mut self, keys: Range<u64>, val: &str) -> Result<()> {
-        match self {
-            Caller::Http(connection) => {
-                let entries: Vec<Value> = keys.map(|key| json!({ "key": name(key), "val": val, "ver": 1 })).collect();
-                exchange(connection, "POST", "/restore", &json!({ "entries": entries }).to_string()).await?;
-            }
-            Caller::Grpc(client) => {
-                let puts: Vec<TxnOp> = keys.map(|key| TxnOp::put(name(key), val, None)).collect();
-                client.txn(Txn::new().and_then(puts)).await?;
-            }
-        }
+        let Caller::Grpc(client) = self else { unreachable!("the store is filled over gRPC") };
+        let puts: Vec<TxnOp> = keys.map(|key| TxnOp::put(name(key), val, None)).collect();
+        client.txn(Txn::new().and_then(puts)).await?;
         Ok(())
     }
 

@@ -1,7 +1,6 @@
 //! Starts a three-node cluster, either ours or etcd's, on this machine. Each node is a process with
 //! a fresh directory.
 
-use crate::api::Protocol;
 use crate::credentials::credentials;
 use crate::http::Connection;
 use crate::launcher::Launcher;
@@ -28,8 +27,6 @@ const ETCD_AUTH: &str = "--etcd-auth";
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum System {
     Ours,
-    /// Our node at feature level 1, which has no revisions.
-    OursLevel1,
     /// Another binary of our node, such as that of a release.
     Baseline,
     Etcd,
@@ -40,7 +37,6 @@ impl System {
     pub(crate) fn name(self) -> &'static str {
         match self {
             System::Ours => "ours",
-            System::OursLevel1 => "level 1",
             System::Baseline => "baseline",
             System::Etcd => "etcd",
         }
@@ -97,7 +93,7 @@ impl Cluster {
         let clients: Vec<_> = (0..NODES).map(|_| launcher.address()).collect();
         let commands = match system {
             System::Etcd => etcd_commands(&paths.etcd, &launcher, &peers, &clients, tls)?,
-            _ => our_commands(paths.program(system), &launcher, &peers, &clients, system, tls)?,
+            _ => our_commands(paths.program(system), &launcher, &peers, &clients, tls)?,
         };
         let mut servers = Vec::new();
         for (index, mut command) in commands.into_iter().enumerate() {
@@ -129,11 +125,6 @@ impl Cluster {
 
     pub(crate) fn has_tls(&self) -> bool {
         self.tls
-    }
-
-    /// Returns the protocol for filling the store: gRPC if the nodes serve it, and otherwise HTTP.
-    pub(crate) fn protocol(&self) -> Protocol {
-        if self.system == System::OursLevel1 { Protocol::Http } else { Protocol::Grpc }
     }
 
     /// Returns the leader's index.
@@ -168,13 +159,9 @@ fn our_commands(
     launcher: &Launcher,
     peers: &[String],
     clients: &[String],
-    system: System,
     tls: bool,
 ) -> Result<Vec<Command>> {
     let mut options = vec![("store_max_mib", json!(STORE_MAX_MIB))];
-    if system == System::OursLevel1 {
-        options.push(("initial_feature_level", json!(1)));
-    }
     if tls {
         let file = |name| credentials().map(|credentials| credentials.file(name));
         let tls =

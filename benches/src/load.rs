@@ -2,7 +2,7 @@
 //! client sends its next request once the previous one is answered. These clients also fill the
 //! store before a measurement.
 
-use crate::api::{Caller, Protocol, callers, name};
+use crate::api::{Caller, Protocol, callers, name, values_per_request};
 use crate::cluster::Cluster;
 use crate::meter::{Measured, Meter};
 use anyhow::{Context, Result, ensure};
@@ -128,7 +128,7 @@ impl Load {
 
 /// Writes `val` to each key numbered below `keys`, with many keys in a request.
 pub(crate) async fn fill(cluster: &Cluster, keys: u64, val: &Arc<str>) -> Result<()> {
-    let keys_per_request = cluster.protocol().bulk(val.len());
+    let keys_per_request = values_per_request(val.len());
     write(cluster, FILLERS, keys, keys_per_request, val).await.context("filling the store")
 }
 
@@ -141,7 +141,7 @@ pub(crate) async fn put_each(cluster: &Cluster, clients: usize, keys: u64, val: 
 async fn write(cluster: &Cluster, clients: usize, keys: u64, keys_per_request: u64, val: &Arc<str>) -> Result<()> {
     let next = Arc::new(AtomicU64::new(0));
     let mut tasks = JoinSet::new();
-    for mut caller in callers(cluster.protocol(), cluster.has_tls(), cluster.address(), clients).await? {
+    for mut caller in callers(Protocol::Grpc, cluster.has_tls(), cluster.address(), clients).await? {
         let next = next.clone();
         let val = val.clone();
         tasks.spawn(async move {

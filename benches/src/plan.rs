@@ -83,7 +83,6 @@ impl Plan {
     fn supports(&self, system: System, row: Row) -> bool {
         match row.work {
             Work::Ordinary(_, Protocol::Http) => system != System::Etcd,
-            _ if system == System::OursLevel1 => false,
             Work::Secure => self.paths.has_etcd_users(system),
             _ => true,
         }

@@ -68,9 +68,6 @@ struct Arguments {
     /// Measure only our nodes, to see the effect of a change, or to run them under a profiler.
     #[arg(long)]
     without_etcd: bool,
-    /// Measure the rows over HTTP also at feature level 1, to see what revisions cost.
-    #[arg(long)]
-    level_1: bool,
     /// Number of keys that are written and read.
     #[arg(long, default_value_t = 10_000)]
     keys: u64,
@@ -146,7 +143,6 @@ impl Arguments {
             systems.push(System::Etcd);
         }
         systems.extend(self.baseline.is_some().then_some(System::Baseline));
-        systems.extend(self.level_1.then_some(System::OursLevel1));
         let paths = Paths {
             node: node_at(&self.node)?,
             baseline: self.baseline.as_deref().map(node_at).transpose()?,
