@@ -4,8 +4,8 @@ A value is anything that JSON can hold. Text that another client wrote and that 
 as JSON is returned as a string. An absent key has the value None, and writing None deletes a key,
 as in the client of the Go original.
 
-From feature level 2 on there are also records with revisions, transactions, watches of a prefix,
-leases and locks. There, a value of type `bytes` is stored as it is.
+There are also records with revisions, transactions, watches of a prefix, leases and locks. There, a
+value of type `bytes` is stored as it is.
 
 Every call that does not wait for a change or a lock ends within its `timeout`, and raises one of
 these:
@@ -392,7 +392,7 @@ class KVStoreDict:
     def __repr__(self) -> str:
         return repr(dict(self.items()))
 
-    # All that follows needs feature level 2. Its requests carry keys and values in base64.
+    # The requests of all that follows carry keys and values in base64.
 
     def _read(self, path: str, field: str, until: float | None = None) -> Any:
         """Returns the answer to a `GET`. A node's answer has `field`."""

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The console's key browser: at both feature levels, with any bytes, a million keys, and users."""
+"""The console's key browser: with any bytes, a million keys, and users."""
 
 import base64
 import json
@@ -119,15 +119,10 @@ class Reader:
 
 
 def travel(j):
-    cluster = Cluster(j, options={"initial_feature_level": 1, "election_timeout_ms": [2000, 3000]}).start()
+    cluster = Cluster(j, options={"election_timeout_ms": [2000, 3000]}).start()
     cluster.timeout_s = 60
     with window((1024, 768), dark=True) as browser:
         reader = Reader(browser, cluster.members[0])
-        j.step("a conflict at feature level 1")
-        reader.conflict("old")
-        shows(browser, "#summary", "an upgrade is unfinished")
-        cluster.kv("upgrade", "finish")
-        browser.open("about:blank")
         j.step("a conflict, and the history across a deletion")
         reader.conflict("new")
         reader.append("again")

@@ -82,7 +82,7 @@ export async function* lines(path, parameters, signal) {
 }
 
 /** Whether asking again would only be refused again, and fill the audit trail. */
-export const isFinal = (error) => ['unauthorized', 'forbidden', 'level_too_low'].includes(error.body?.code);
+export const isFinal = (error) => ['unauthorized', 'forbidden'].includes(error.body?.code);
 
 /** Repeats `step` while the page is visible, until it returns false or `signal` aborts. */
 export async function repeat(pauseMs, signal, step) {

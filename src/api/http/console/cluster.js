@@ -51,7 +51,7 @@ function memberRow(member, findings) {
     cell(status?.vitals?.sync_ms, duration, 'slow_disk'),
     cell(member.round_trip_ms, duration, 'slow_link'),
     cell(status, ({version, level, protocol}) =>
-      [version || 'first release', soft(`, level ${level.supported}, ${protocol.checked ? '' : 'not '}checked`)]),
+      [version, soft(`, level ${level.supported}, ${protocol.checked ? '' : 'not '}checked`)]),
     cell(status?.vitals, ({certificate}) => (certificate ? `in ${counted(certificate.days, 'day')}` : 'no TLS'),
       'certificate', 'no_tls'),
   ];

@@ -13,9 +13,8 @@ let shown = null;
 /** Unsaved text by key, with the record that it is based on. */
 const drafts = new Map();
 
-function facts({exists, val, ver, version, mod_revision, create_revision, lease}) {
+function facts({exists, val, version, mod_revision, create_revision, lease}) {
   if (!exists) return 'This key does not exist. Saving creates it.';
-  if (mod_revision === undefined) return `version ${ver} · ${counted(val.length, 'byte')}`;
   return [
     `version ${version} · revision ${mod_revision} · created at ${create_revision} · ${counted(val.length, 'byte')}`,
     lease !== 0 && [' · ', make('a', {href: href('leases', {lease})}, `lease ${leaseName(lease)}`)],

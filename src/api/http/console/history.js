@@ -30,7 +30,6 @@ function row({exists, mod_revision, version, val}) {
 }
 
 export function showHistory({key, at}, signal) {
-  if (at === undefined) return;
   const [rows, end] = [make('ul'), make('div')];
   const offer = (text) => fill(end, make('button', {class: 'quiet', onclick: () => more(true)}, text));
   /** A search reads the history of all keys, so it waits for a click. */
