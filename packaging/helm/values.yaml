@@ -65,7 +65,7 @@ backup:
   claim: ""
   size: 16Gi
   className: ""
-  # The default is image.tag. Release 0.5.0 cannot take these backups: set this when you roll back.
+  # The default is image.tag.
   imageTag: ""
 
 # Both objects need the Prometheus Operator.

@@ -4,7 +4,7 @@
 use super::pages;
 use paxos::model::kv::{FLOOR_MAX, VERSION_MAX};
 use paxos::model::mvcc::limits::RESTORE_BATCH_MAX;
-use paxos::{KEY_MAX, RESTORE_MAX, TIMEOUT_MS_MAX, VALUE_MAX, backup};
+use paxos::{KEY_MAX, TIMEOUT_MS_MAX, VALUE_MAX, backup};
 use paxos_harness::programs::workspace;
 use paxos_harness::text;
 use paxos_runtime::storage::identity;
@@ -19,13 +19,12 @@ fn every_documented_limit_matches_the_code() {
         ("docs/reference/http.md", format!("up to {KEY_MAX} bytes")),
         ("docs/reference/http.md", format!("up to {TIMEOUT_MS_MAX}")),
         ("docs/reference/http-admin.md", format!("up to {RESTORE_BATCH_MAX} entries")),
-        ("docs/reference/compatibility.md", format!("takes {RESTORE_MAX} entries")),
         ("docs/reference/http.md", format!("The highest version is {VERSION_MAX}")),
         ("docs/reference/http-admin.md", format!("N is at most {FLOOR_MAX}")),
         ("docs/reference/configuration.md", format!("up to {TIMEOUT_MS_MAX}")),
         ("docs/reference/compatibility.md", format!("| store | {} |", identity::FORMAT)),
-        ("docs/reference/compatibility.md", format!("| backup | {} |", backup::FORMAT)),
-        ("docs/reference/compatibility.md", format!("| backup at feature level 2 | {} |", backup::format2::FORMAT)),
+        ("docs/reference/compatibility.md", format!("| backup of keys only | {} |", backup::FORMAT)),
+        ("docs/reference/compatibility.md", format!("| backup with users and leases | {} |", backup::format2::FORMAT)),
         ("docs/reference/compatibility.md", format!("| protocol between nodes | {NEWEST} |")),
     ] {
         let page = fs::read_to_string(workspace().join(file)).expect("the page can be read");

@@ -34,6 +34,8 @@ const EXTERNAL_NAMES: &str = "ClientTLSInfo RESOURCE_EXHAUSTED INVALID_ARGUMENT 
     LLVM_PROFILE_FILE mem_limit OWNER/REPO ETCD_DATA_DIR member/fixtures member/paxos member/restore member/snap member/snap/db member/wal member/forced \
     member/before-swap member/paxos.new member/abandoned-recovery member.paxos/member/before-swap member/before-recovery \
     data/dev";
+/// Names that no longer exist. Only the changelog may have them.
+const REMOVED_NAMES: &str = "initial_feature_level --initial-feature-level";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
 const ROOTS: &str = "dev etc opt proc tmp usr var";
 
@@ -43,6 +45,10 @@ struct Page {
 }
 
 impl Page {
+    fn records_removal_of(&self, name: &str) -> bool {
+        self.file == "CHANGELOG.md" && is_one_of(name, REMOVED_NAMES)
+    }
+
     /// The lines outside of blocks of code.
     fn prose(&self) -> impl Iterator<Item = &str> {
         self.text.split("```").step_by(2).flat_map(str::lines)
@@ -251,6 +257,7 @@ fn every_identifier_that_a_page_names_is_in_the_sources() {
     };
     for page in pages() {
         let names = page.quoted().flat_map(|quoted| words(quoted, "_")).filter(is_joined);
+        let names = names.filter(|name| !page.records_removal_of(name));
         let unknown: Vec<&str> =
             names.filter(|name| !known.contains(name) && !is_one_of(name, EXTERNAL_NAMES)).collect();
         assert!(unknown.is_empty(), "{}: no source has {unknown:?}", page.file);
@@ -312,7 +319,7 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
         let options = words(&page.text, "-")
             .filter(|word| word.strip_prefix("--").is_some_and(|name| name.starts_with(char::is_alphabetic)));
         let unknown: Vec<&str> = options
-            .filter(|word| !known.contains(*word))
+            .filter(|word| !known.contains(*word) && !page.records_removal_of(word))
             .filter(|word| !of_others.iter().any(|list| is_one_of(word, list)))
             .collect();
         assert!(unknown.is_empty(), "{}: no program here takes {unknown:?}", page.file);
