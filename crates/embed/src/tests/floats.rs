@@ -1,4 +1,4 @@
-//! Tests floats inside `Json`. `tests/released/roll_library.py` tests them beside release 0.5.
+//! Tests floats inside `Json`. `tests/released/roll_library.py` tests them across upgrades.
 
 use super::cluster::{TestCluster, until_health, write};
 use super::machine::{Command, Shape, in_json};
