@@ -8,7 +8,6 @@ use super::requirements::RestoreRequirements;
 use super::restore_order::{RestoreOrder, RestoreStage, request_bodies};
 use super::resume::{self, EarlierRestoreState, RestoreSource};
 use super::{backup, output, process};
-use paxos::RESTORE_MAX;
 use paxos::backup::Head;
 use paxos::backup::format2::{Line, Reader, State, Users};
 use paxos::join_command::shell_quote;
@@ -271,26 +270,16 @@ struct RestoreSession<'a> {
     observer: &'a mut dyn RestoreObserver,
 }
 
-/// What a restore has learned from the cluster when all data is written.
-struct WrittenData {
-    /// The cluster's version floor: the version that absent keys report.
-    floor: u64,
-    /// Whether the cluster has recorded the beginning of the restore, and so awaits its end.
-    has_begun: bool,
-}
-
 impl RestoreSession<'_> {
     /// Restores the whole backup, and returns the cluster's resulting version floor: the version
     /// that absent keys report. The users are restored last, so that the credentials with which the
     /// restore began stay valid until its end.
     fn run(&mut self, input: &BackupInput, contents: &BackupContents, order: RestoreOrder) -> Result<u64, ErrorExit> {
-        let written = self.write_data(input, contents, order).map_err(|failure| self.explain(failure, contents))?;
+        let floor = self.write_data(input, contents, order).map_err(|failure| self.explain(failure, contents))?;
         self.observer.before_finish()?;
-        if written.has_begun {
-            self.finish_restore_and_add_users(&contents.users, contents.are_users_enforced())
-                .map_err(|failure| self.explain(failure, contents))?;
-        }
-        Ok(written.floor)
+        self.finish_restore_and_add_users(&contents.users, contents.are_users_enforced())
+            .map_err(|failure| self.explain(failure, contents))?;
+        Ok(floor)
     }
 
     /// Adds to `failure` how far the restore has come, and how to go on.
@@ -314,22 +303,15 @@ impl RestoreSession<'_> {
         with_access_control_hint(client, contents, failure)
     }
 
-    /// Begins the restore, and writes everything but the users.
+    /// Begins the restore, and writes everything but the users. Returns the version floor.
     fn write_data(
         &mut self,
         input: &BackupInput,
         BackupContents { head, state, .. }: &BackupContents,
         mut order: RestoreOrder,
-    ) -> Result<WrittenData, Failure> {
+    ) -> Result<u64, Failure> {
         let begin = json!({"begin": {"revision": state.as_ref().map_or(0, |state| state.revision)}});
-        let has_revisions = match self.send_restore_request(begin, |body| body["revision"].is_i64()) {
-            Ok(_) => true,
-            // Ignore a rejection of `begin` if the backup has format 1. A cluster below feature
-            // level 2 has no revisions and so rejects `begin`, but it can still restore such a
-            // backup. If the rejection has another cause, the next requests fail, too.
-            Err(Failure::Usage(_)) if state.is_none() => false,
-            Err(failure) => return Err(failure),
-        };
+        self.send_restore_request(begin, |body| body["revision"].is_i64())?;
         // No lease expires during a restore into an empty cluster.
         let status = self.client.read(self.client.request("GET", "/status", answer::is_status)).unwrap_or_default();
         let do_leases_wait = status["restoring"] == true;
@@ -337,8 +319,7 @@ impl RestoreSession<'_> {
             let (name, count_max) = match (stage, state) {
                 (RestoreStage::Leases, _) => ("leases", LEASE_BATCH_MAX),
                 (_, Some(_)) => ("records", RESTORE_BATCH_MAX),
-                (_, None) if has_revisions => ("entries", RESTORE_BATCH_MAX),
-                (_, None) => ("entries", RESTORE_MAX),
+                (_, None) => ("entries", RESTORE_BATCH_MAX),
             };
             self.write_stage(request_bodies(input, lines, name, count_max))?;
         }
@@ -346,7 +327,7 @@ impl RestoreSession<'_> {
         if let Some(state) = state {
             self.write_settings(&state.settings)?;
         }
-        Ok(WrittenData { floor: floor["floor"].as_u64().unwrap_or_default(), has_begun: has_revisions })
+        Ok(floor["floor"].as_u64().unwrap_or_default())
     }
 
     /// Sends the requests of one stage. A thread reads the next one from the backup while the

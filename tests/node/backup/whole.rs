@@ -200,30 +200,6 @@ fn a_cluster_with_keys_takes_users_only_from_its_administrator() {
 }
 
 #[test]
-fn kv_falls_back_to_format_1_only_if_the_node_lacks_format_2() {
-    use std::io::{BufRead, BufReader, Write};
-    for (status, code, why, expected) in [
-        (400, "bad_parameter", r#"there is no parameter "format" here"#, "asked for format 1"),
-        (403, "level_too_low", "this needs feature level 2: run `kv upgrade finish`", "asked for format 1"),
-        (401, "unauthenticated", "no user has this token", "no user has this token"),
-    ] {
-        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
-        let address = listener.local_addr().unwrap().to_string();
-        std::thread::spawn(move || {
-            for mut stream in listener.incoming().flatten() {
-                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
-                let head: String = lines.take_while(|line| !line.is_empty()).collect();
-                let error = if head.contains("format=2") { why } else { "asked for format 1" };
-                let body = json!({"error": error, "code": code});
-                let _ = write!(stream, "HTTP/1.1 {status} X\r\nconnection: close\r\n\r\n{body}");
-            }
-        });
-        let (_, _, output) = paxos_harness::kv(&[address], &["backup", "-"]);
-        assert!(output.contains(expected), "{why}: {output}");
-    }
-}
-
-#[test]
 fn format_1_is_written_without_a_parameter_and_restored() {
     let old = start_alone();
     let new = start_alone();

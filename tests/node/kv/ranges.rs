@@ -1,6 +1,5 @@
 //! Tests `kv` with keys that have empty values, with prefixes, and at earlier revisions.
 
-use super::proxy::{ProxyAction, start_proxy};
 use super::save_load::without_marks;
 use crate::levels::until_ready;
 use paxos_harness::{Cluster, kv};
@@ -58,26 +57,6 @@ fn a_listing_has_pages_also_if_its_keys_are_too_long_for_a_url() {
     put_all(&cluster, &Vec::from_iter(keys.iter().map(|key| (key.as_str(), ""))));
     assert!(run_kv(&cluster, &["keys"]).lines().eq(&keys));
     assert!(run_kv(&cluster, &["keys", "--limit=40"]).lines().eq(&keys[..40]));
-}
-
-#[test]
-fn keys_are_listed_at_a_cluster_without_ranges() {
-    let cluster = one_node();
-    put_all(&cluster, &[("a", "v")]);
-    for (status, body) in [
-        ("404 Not Found", r#"{"error": "there is no such path"}"#),
-        ("403 Forbidden", r#"{"error": "this needs feature level 2", "code": "level_too_low"}"#),
-    ] {
-        let refusal = format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        let legacy = start_proxy(&cluster.http_addresses[0], move |request| {
-            if request.starts_with(b"GET /range") {
-                ProxyAction::AnswerWith(refusal.clone())
-            } else {
-                ProxyAction::Forward
-            }
-        });
-        assert_eq!(kv(&[legacy], &["keys"]), (0, "a\n".into(), String::new()), "{status}");
-    }
 }
 
 #[test]

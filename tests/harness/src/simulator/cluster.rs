@@ -1,7 +1,7 @@
 //! The machines of a run, and the supervisor that keeps a node running on each.
 
 use super::invariants::{Invariants, MemberObserver};
-use super::plan::{Binary, LEVEL_OF_REVISIONS, Plan};
+use super::plan::{Binary, Plan};
 use super::{disk, journal, rules, system};
 use crate::random::Random;
 use futures_util::future::LocalBoxFuture;
@@ -118,11 +118,6 @@ impl Member {
     /// Returns the node's status, if it is running.
     pub(super) fn status(&self) -> Option<Status> {
         self.state().node.as_ref().map(|node| node.status().borrow().clone())
-    }
-
-    /// Whether the node runs, and has applied a feature level with revisions.
-    pub(super) fn has_revisions(&self) -> bool {
-        self.status().is_some_and(|status| status.level >= LEVEL_OF_REVISIONS)
     }
 
     /// Returns the node's first undecided slot, if it is running.

@@ -86,9 +86,6 @@ impl Operator {
     /// Carries out the plan's changes one after the other, spread over the time of the faults.
     pub(super) async fn run(mut self) {
         let plan = &self.cluster().plan;
-        if plan.features.keeps_level {
-            return;
-        }
         let pause_ms_max = plan.duration.as_millis() as u64 / (plan.features.changes.len() as u64 + 1) * 3 / 2;
         self.await_raise().await;
         for change in &plan.features.changes {

@@ -213,49 +213,39 @@ fn start_other_clients(
     if features.retries {
         tasks.push(host::spawn(clients::retries::run(client())));
     }
-    let mut with_revisions: Vec<futures_util::future::BoxFuture<'static, ()>> = Vec::new();
-    features.revisions.into_iter().for_each(|mix| with_revisions.push(Box::pin(workload.run(mix))));
+    features.revisions.into_iter().for_each(|mix| tasks.push(host::spawn(workload.run(mix))));
     let counter: &clients::locks::Counter = Box::leak(Box::default());
-    (0..features.lock_clients).for_each(|_| with_revisions.push(Box::pin(clients::locks::run(client(), counter))));
+    (0..features.lock_clients).for_each(|_| tasks.push(host::spawn(clients::locks::run(client(), counter))));
     if features.lock_clients > 0 {
-        with_revisions.push(Box::pin(clients::locks::observe(client(), counter)));
+        tasks.push(host::spawn(clients::locks::observe(client(), counter)));
     }
     if let Some(bulk) = features.bulk {
-        (0..bulk.clients).for_each(|_| with_revisions.push(Box::pin(clients::bulk::run(client(), bulk))));
+        (0..bulk.clients).for_each(|_| tasks.push(host::spawn(clients::bulk::run(client(), bulk))));
     }
     if features.new_watches {
-        with_revisions.push(Box::pin(clients::new_watches::run(client())));
+        tasks.push(host::spawn(clients::new_watches::run(client())));
     }
     if features.watch_streams {
-        with_revisions.push(Box::pin(clients::watch_streams::run(client(), client())));
+        tasks.push(host::spawn(clients::watch_streams::run(client(), client())));
     }
     if features.reference_model {
-        with_revisions.push(Box::pin(clients::reference_model::run(client())));
+        tasks.push(host::spawn(clients::reference_model::run(client())));
     }
     if features.sessions {
         for member in cluster.current_members() {
-            with_revisions.push(Box::pin(clients::sessions::run(client(), member)));
+            tasks.push(host::spawn(clients::sessions::run(client(), member)));
         }
     }
     if features.users {
-        with_revisions.push(Box::pin(clients::permissions::run(client(), client())));
+        tasks.push(host::spawn(clients::permissions::run(client(), client())));
     }
     if features.monitoring {
-        with_revisions.push(Box::pin(clients::monitoring::run(client())));
+        tasks.push(host::spawn(clients::monitoring::run(client())));
         tasks.push(host::spawn(clients::doctor::run(client())));
     }
     if features.backups {
-        with_revisions.push(Box::pin(clients::monitoring::take_snapshots(client())));
+        tasks.push(host::spawn(clients::monitoring::take_snapshots(client())));
     }
-    // A node that lags would refuse these clients' local reads for its feature level.
-    tasks.extend(with_revisions.into_iter().map(|client| {
-        host::spawn(async move {
-            until(|| load.has_ended() || cluster.current_members().all(Member::has_revisions)).await;
-            if !load.has_ended() {
-                client.await;
-            }
-        })
-    }));
     tasks
 }
 

@@ -3,7 +3,7 @@
 
 use super::Client;
 use crate::random::Random;
-use crate::simulator::plan::{Fault, FaultKind, LEVEL_OF_REVISIONS, Moment, Target};
+use crate::simulator::plan::{Fault, FaultKind, Moment, Target};
 use crate::simulator::{faults, journal, rules};
 use crate::workload::grpc::{Failure, LEASE_GRANT, LEASE_KEEP_ALIVE};
 use crate::workload::protobuf::message;
@@ -19,7 +19,7 @@ pub(in crate::simulator) async fn run(mut client: Client) {
     let plan = &client.cluster.plan;
     let end = Instant::now() + plan.duration;
     while plan.features.faults_at_expiry && Instant::now() < end {
-        if client.cluster.level() < LEVEL_OF_REVISIONS || race_once(&mut client).await.is_err() {
+        if race_once(&mut client).await.is_err() {
             client.pause(100..500).await;
         }
     }

@@ -3,7 +3,6 @@
 
 use super::Client;
 use crate::simulator::cluster::{Member, lock};
-use crate::simulator::plan::LEVEL_OF_REVISIONS;
 use crate::simulator::{journal, rules};
 use crate::workload::grpc::{RANGE, TXN};
 use crate::workload::http::{HttpRequest, Timeouts};
@@ -83,7 +82,7 @@ async fn write(client: &mut Client, member: &Member, counter: &Counter) -> bool 
 
 /// Reads the counter in one of the linearizable ways. The answer must show `written`.
 async fn read(mut client: Client, member: &Member, written: Write) {
-    let has_revisions = written.revision > 0 && client.cluster.level() >= LEVEL_OF_REVISIONS;
+    let has_revisions = written.revision > 0;
     let is_small = client.cluster.plan.features.bulk.is_none();
     let get = message().with(1, key());
     let shows_version = |entry: &Value| entry["ver"].as_u64() >= Some(written.version);

@@ -4,7 +4,6 @@
 use super::Client;
 use crate::simulator::cluster::Member;
 use crate::simulator::health::{self, Waited};
-use crate::simulator::plan::LEVEL_OF_REVISIONS;
 use crate::simulator::{journal, rules};
 use crate::workload::grpc::{Failure, PUT, TXN};
 use crate::workload::http::{Attempt, HttpRequest, Timeouts};
@@ -45,7 +44,7 @@ pub(in crate::simulator) async fn run(mut client: Client) -> Outcomes {
 
 async fn write(mut client: Client, member: &Member, key: String) -> (String, Outcome) {
     let cluster = client.cluster;
-    let uses_grpc = cluster.level() >= LEVEL_OF_REVISIONS && client.random.percent(60);
+    let uses_grpc = client.random.percent(60);
     let send = async {
         if uses_grpc { put_by_grpc(client, member, &key).await } else { put_by_http(client, member, &key).await }
     };
@@ -93,19 +92,16 @@ impl Outcomes {
     /// Compares the outcomes with the keys that the cluster has in the end.
     pub(in crate::simulator) async fn check(&self, client: &mut Client) {
         let member = client.any_member();
-        let has_revisions = client.cluster.level() >= LEVEL_OF_REVISIONS;
-        let path = format!("{}?prefix={FILLER_PREFIX}once-", if has_revisions { "/range" } else { "/kvstore/" });
+        let path = format!("/range?prefix={FILLER_PREFIX}once-");
         let listing = loop {
             match client.send(member, HttpRequest::new("GET", &path, ""), Duration::from_secs(5)).await {
                 Attempt::Answer(200, listing) => break listing,
                 _ => client.pause(100..200).await,
             }
         };
-        // Without revisions, a listing does not show how often a key was written.
-        let names = listing.as_array().into_iter().flatten().map(|key| (key.as_str(), 1));
         let records = listing["records"].as_array().into_iter().flatten();
         let writes = BTreeMap::from_iter(
-            names.chain(records.map(|it| (it["key"].as_str(), it["version"].as_u64().unwrap_or(0)))),
+            records.map(|it| (it["key"].as_str(), it["version"].as_u64().unwrap_or(0))),
         );
         for (key, outcome) in &self.0 {
             let count = writes.get(&Some(key)).copied().unwrap_or(0);

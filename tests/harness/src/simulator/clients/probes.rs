@@ -3,10 +3,8 @@
 use super::Client;
 use crate::simulator::cluster::Member;
 use crate::simulator::health::{self, Speed};
-use crate::simulator::plan::LEVEL_OF_REVISIONS;
 use crate::simulator::{journal, rules, system};
 use crate::workload::grpc::{DELETE_RANGE, Failure, LEASE_GRANT, PUT, RANGE};
-use crate::workload::http::{Attempt, HttpRequest};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
 
@@ -17,8 +15,6 @@ pub(in crate::simulator) async fn run(mut client: Client, member: &'static Membe
         client.pause(100..900).await;
         if !client.cluster.must_answer_at(member) {
             client.disconnect();
-        } else if client.cluster.level() < LEVEL_OF_REVISIONS {
-            probe_versioned_key(&mut client, member, &key).await;
         } else {
             let (path, request) = match client.random.below(4) {
                 0 => (PUT, message().with(1, &key).with(2, "x")),
@@ -56,16 +52,4 @@ pub(super) async fn call_in_time(
         journal::violate(rules::ANSWERED, why);
     }
     result
-}
-
-async fn probe_versioned_key(client: &mut Client, member: &Member, key: &str) {
-    let cluster = client.cluster;
-    let path = format!("/kvstore/{key}");
-    let method = *client.random.pick(&["GET", "DELETE"]);
-    let began = system::elapsed();
-    let answer = client.send(member, HttpRequest::new(method, &path, ""), cluster.recovery_time(Speed::Normal)).await;
-    if cluster.quiet_time() >= system::elapsed() - began && !matches!(answer, Attempt::Answer(200, _)) {
-        let why = format!("{method} at m{} ends with {answer:?}: {}", member.index, health::describe(cluster));
-        journal::violate(rules::ANSWERED, why);
-    }
 }

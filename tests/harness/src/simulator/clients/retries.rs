@@ -36,12 +36,11 @@ async fn write_key(client: &mut Client, key: &str) -> Option<()> {
             true => vec![("paxos-session", session.into()), ("paxos-sequence", number.to_string())],
             false => vec![("idempotency-key", format!("{key}-{number}"))],
         };
-        let has_revisions = client.cluster.current_members().all(Member::has_revisions);
         let value = json!({"val": number.to_string()}).to_string();
         let txn = json!({"success": [{"put": {"key": key, "val": "in a transaction"}}]}).to_string();
         let (request, raises_version) = match client.random.below(10) {
-            0 if has_revisions => (HttpRequest::new("POST", "/leases", r#"{"ttl": 2}"#), false),
-            1 | 2 if has_revisions => (HttpRequest::new("POST", "/txn", &txn), true),
+            0 => (HttpRequest::new("POST", "/leases", r#"{"ttl": 2}"#), false),
+            1 | 2 => (HttpRequest::new("POST", "/txn", &txn), true),
             _ => (HttpRequest::new("PUT", &path, &value), true),
         };
         let answer = send_until_answered(client, request, &headers).await?;

@@ -98,8 +98,6 @@ pub struct Features {
     pub bulk: Option<Bulk>,
     /// Whether snapshots are taken, and the run ends with a restore and a recovery.
     pub backups: bool,
-    /// Whether a cluster that begins at an old feature level stays there.
-    pub keeps_level: bool,
     pub changes: Vec<Change>,
     pub accident: Option<Accident>,
 }
@@ -155,7 +153,6 @@ impl Features {
             monitoring: random.percent(40),
             bulk,
             backups: random.percent(30),
-            keeps_level: false,
             changes,
             accident: Accident::draw(random),
         }
@@ -175,7 +172,6 @@ impl Features {
             long_polls: random.percent(20),
             watch_streams: random.percent(20),
             reference_model: random.percent(20),
-            keeps_level: random.percent(60),
             accident: Accident::draw(random),
             ..Features::default()
         }

@@ -21,8 +21,7 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-/// The lowest feature level that has revisions, and with them etcd's API.
-pub(super) const LEVEL_OF_REVISIONS: u32 = 2;
+
 
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
@@ -211,7 +210,6 @@ impl Plan {
             tuning: Tuning { store_mib: None, ..plan.tuning },
             features: Features {
                 key_clients: 0,
-                keeps_level: changes.is_empty(),
                 changes,
                 ..Features::draw_few(random)
             },
