@@ -111,7 +111,7 @@ pub const METRICS: &[Metric] = &[
         "paxos_revision",
         Kind::Gauge,
         "node",
-        "the latest revision that this node has applied; 0 below feature level 2",
+        "the latest revision that this node has applied",
     ),
     define_metric("paxos_compacted_revision", Kind::Gauge, "node", "oldest revision that can still be read or watched"),
     define_metric("paxos_history_bytes", Kind::Gauge, "node", "bytes used only by old revisions"),

@@ -215,9 +215,7 @@ fn get(client: &Client, key: &str, local: bool, raw: bool) -> Result<(), Failure
         }
         client.read_or_error(request, codes)
     };
-    // Ask for the value as text first, and as base64 only if it is not UTF-8. Text works with every
-    // server: earlier releases do not support base64, and clusters below feature level 2 store only
-    // text.
+    // Ask for the value as text first, and as base64 only if it is not UTF-8.
     let read_entry = || match read(client.key_request("GET", key), &["not_text"])? {
         entry if answer::is_entry(&entry) => Ok(entry),
         _ => Ok(decode_binary_entry(key, read(base64_key_request(client, "GET", key), &[])?)),

@@ -153,8 +153,7 @@ pub(super) fn check_earlier_restore(
     // shortly before, its revision was raised in the same way, and the difference may be small.
     let follows_clock = is_revision_raised
         && revision >= Some(RESTORE_REVISION_JUMP_MIN)
-        && has_unfinished_restore(client)?
-            .is_some_and(|has_unfinished_restore| has_unfinished_restore || input_kind == RestoreSource::File);
+        && (input_kind == RestoreSource::File || has_unfinished_restore(client)?);
     let jump_min = if follows_clock { 1 } else { RESTORE_REVISION_JUMP_MIN };
     // A restore begins by raising the revision, so only a raised revision shows that one began in
     // this cluster. Matching keys do not show that, since the cluster from which the backup was
@@ -179,7 +178,7 @@ pub(super) fn check_earlier_restore(
     // add keys that etcd has gained since: it has no users or settings to overwrite.
     let has_no_restore_running = input_kind == RestoreSource::File
         && cluster.revision().is_some()
-        && has_unfinished_restore(client)? == Some(false);
+        && !has_unfinished_restore(client)?;
     let has_ended = has_restored_users || has_no_restore_running && has_revisions && !never_begun;
     match first_missing {
         // A restore writes all keys without a lease before it raises the version floor (the version
@@ -206,11 +205,9 @@ pub(super) fn check_earlier_restore(
     }
 }
 
-/// Returns whether the cluster has an unfinished restore. Returns `None` for a node of version 0.2,
-/// which does not serve `GET /restore/status`.
-fn has_unfinished_restore(client: &Client) -> Result<Option<bool>, Failure> {
+fn has_unfinished_restore(client: &Client) -> Result<bool, Failure> {
     let request = client.request("GET", "/restore/status", |body| body["unfinished"].is_boolean());
-    Ok(client.read_or_error(request, &["not_found"])?["unfinished"].as_bool())
+    Ok(client.read(request)?["unfinished"] == true)
 }
 
 /// Returns whether the cluster's record `present` is the result of restoring `wanted`.

@@ -92,8 +92,7 @@ fn assert_restore_matches_original(format: u64) {
     assert_eq!((status, err.as_str()), (0, ""), "the second endpoint is asked");
     let answer: Value = serde_json::from_str(&out).expect("JSON");
     if format == 1 {
-        let text = until("a backup", || from.ask(0, "GET", "/backup", None).filter(|answer| answer.status == 200)).body;
-        fs::write(&file, text.as_str().expect("lines")).expect("the file can be written");
+        fs::write(&file, whole::Caller::new(&from, "").download("/backup")).expect("the file can be written");
     }
     let backup_lines = lines(&file);
     let head = &backup_lines[0];
@@ -141,7 +140,7 @@ fn assert_restore_matches_original(format: u64) {
     for body in [begin, part] {
         until("a write", || to.ask(0, "POST", "/restore", Some(body.clone())).filter(|answer| answer.status == 200));
     }
-    assert_restore_fails(&to, &[path(&file)], 1, "not empty");
+    assert_restore_fails(&to, &[path(&file)], 1, "is unfinished");
     let (status, out, err) = kv(&to.http_addresses, &["restore", "--resume", path(&file)]);
     assert!(status == 0 && if format == 1 { err.contains("open to everybody") } else { err.is_empty() }, "{err}");
     let answer: Value = serde_json::from_str(&out).expect("JSON");

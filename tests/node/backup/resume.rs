@@ -9,6 +9,11 @@ fn put(cluster: &Cluster, key: &str, val: &str) {
     Caller::new(cluster, "").expect_ok("PUT", &format!("/kvstore/{key}"), json!({"val": val}));
 }
 
+/// Writes a key in the only way that an unfinished restore allows.
+fn restore_entry(cluster: &Cluster, key: &str, val: &str, ver: u64) {
+    Caller::new(cluster, "").expect_ok("POST", "/restore", json!({"entries": [{"key": key, "val": val, "ver": ver}]}));
+}
+
 /// Returns a cluster whose keys `a` and `b` have version 5, and the lines of its backup.
 fn cluster_with_backup(format: u64) -> (Cluster, Vec<Value>) {
     let from = start_alone();
@@ -33,7 +38,8 @@ fn cluster_with_interrupted_restore(lines: &[Value]) -> Cluster {
 /// nor the revision. Returns its standard error.
 fn assert_changes_nothing(caller: &Caller, file: &str, status: i32) -> String {
     let state = || {
-        let lines = caller.backup();
+        let text = caller.download("/backup?format=2&unfinished=true");
+        let lines = Vec::from_iter(text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON")));
         (lines[0]["floor"].clone(), lines[1..lines.len() - 1].to_vec())
     };
     let before = state();
@@ -56,8 +62,8 @@ fn a_resume_is_refused_once_a_client_has_written() {
         refused(&never_begun, "other");
 
         let used_meanwhile = cluster_with_interrupted_restore(&lines);
-        for val in ["new", ""] {
-            put(&used_meanwhile, "b", val);
+        for (val, ver) in [("new", 1), ("", 2)] {
+            restore_entry(&used_meanwhile, "b", val, ver);
             refused(&used_meanwhile, "b");
         }
 
@@ -85,23 +91,6 @@ fn a_resume_brings_back_no_key_whose_tombstone_was_collected() {
     // This is all that remains of a client's put and delete of `b`.
     Caller::new(&to, "").expect_ok("POST", "/restore", json!({"floor": 2}));
     assert_changes_nothing(&Caller::new(&to, ""), &backup_path(&from), 1);
-}
-
-#[test]
-fn a_resume_continues_after_a_restored_lease_has_ended() {
-    let from = start_alone();
-    let to = start_alone();
-    Caller::new(&from, "").expect_ok("PUT", "/kvstore/a?ttl=3600", json!({"val": "old"}));
-    Caller::new(&from, "").expect_ok("PUT", "/kvstore/b?ttl=3600", json!({"val": "old"}));
-    let lines = Caller::new(&from, "").backup();
-    let caller = Caller::new(&to, "");
-    let a = &lines[4];
-    for part in [json!({"begin": {"revision": 3}}), json!({"leases": lines[2..4]}), json!({"records": [a]})] {
-        caller.expect_ok("POST", "/restore", part);
-    }
-    caller.kv(&["lease", "revoke", &a["lease"].to_string()], 0);
-    caller.kv(&["restore", "--resume", &backup_path(&from)], 0);
-    assert_eq!(caller.expect_ok("GET", "/kvstore/", Value::Null), json!(["b"]));
 }
 
 #[test]
@@ -174,7 +163,7 @@ fn records_that_are_sent_directly_replace_no_key_and_no_tombstone() {
     let (_from, lines) = cluster_with_backup(2);
     let to = cluster_with_interrupted_restore(&lines);
     for (val, ver) in [("new", 1), ("", 2)] {
-        put(&to, "b", val);
+        restore_entry(&to, "b", val, ver);
         let refused = Caller::new(&to, "").ask("POST", "/restore", json!({"records": [lines[3]]}));
         assert_eq!((refused.status, refused.body), (409, json!({"key": "b", "val": val, "ver": ver})));
     }

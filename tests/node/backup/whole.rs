@@ -34,6 +34,16 @@ impl<'a> Caller<'a> {
         body
     }
 
+    /// Returns the body of a streamed answer. HTTP/1.0 has no chunks that would have to be decoded.
+    pub(super) fn download(&self, path: &str) -> String {
+        let token = if self.token.is_empty() { String::new() } else { format!("authorization: Bearer {}\r\n", self.token) };
+        let request = format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n{token}\r\n");
+        let answer = paxos_harness::until(path, || {
+            paxos_harness::raw(&self.cluster.http_addresses[0], request.as_bytes()).filter(|it| it.status == 200)
+        });
+        answer.body.as_str().expect("lines").to_owned()
+    }
+
     /// Runs `kv`, which must end with `status`. Returns its standard error.
     pub(super) fn kv(&self, arguments: &[&str], status: i32) -> String {
         let mut kv = Command::new(program("kv"));
@@ -67,8 +77,7 @@ pub(super) fn save_backup(cluster: &Cluster, format: u64) -> Vec<Value> {
     if format == 2 {
         return Caller::new(cluster, "").backup();
     }
-    let text = Caller::new(cluster, "").expect_ok("GET", "/backup", Value::Null);
-    std::fs::write(backup_path(cluster), text.as_str().expect("lines")).expect("the file can be written");
+    std::fs::write(backup_path(cluster), Caller::new(cluster, "").download("/backup")).expect("it can be written");
     lines(backup_path(cluster).as_ref())
 }
 

@@ -47,6 +47,15 @@ impl AttackedCluster {
         (attacked, leader)
     }
 
+    /// Starts nodes 0 and 1, so that the test can play node 2. A peer that runs cannot be played
+    /// from its disk ID alone. Returns the cluster, its leader, and the handshake of node 2 to it.
+    pub(crate) fn start_with_played_peer(fields: &[(&str, Value)]) -> (AttackedCluster, usize, Hello) {
+        let attacked = AttackedCluster::new(&[0, 1], fields);
+        attacked.assert_serves("begin");
+        let leader = attacked.cluster.leader(0);
+        (attacked, leader, hello(2, leader as u64, 7))
+    }
+
     /// Returns the handshake message from node `from` to node `to`, with the real disk ID of
     /// `from`.
     pub(crate) fn hello(&self, from: usize, to: usize) -> Hello {

@@ -68,17 +68,13 @@ fn a_handshake_with_a_wrong_cluster_node_number_or_disk_id_is_refused() {
 
 #[test]
 fn replayed_handshakes_leave_one_connection_per_peer() {
-    let (attacked, leader) = AttackedCluster::start_serving(&[]);
-    let peers = [(leader + 1) % 3, (leader + 2) % 3];
-    let hellos = peers.map(|peer| attacked.hello(peer, leader));
+    let (attacked, leader, hello) = AttackedCluster::start_with_played_peer(&[]);
     let before = attacked.open_files(leader);
     let mut held = Vec::new();
-    for _ in 0..200 {
-        for hello in &hellos {
-            let (stream, answer) = send_handshake(attacked.rpc[leader], hello);
-            assert!(answer.is_ok(), "it equals the peer's own introduction");
-            held.push(stream);
-        }
+    for _ in 0..400 {
+        let (stream, answer) = send_handshake(attacked.rpc[leader], &hello);
+        assert!(answer.is_ok(), "it equals the peer's own introduction");
+        held.push(stream);
     }
     assert!(attacked.open_files(leader) < before + 8, "one connection for each peer");
     attacked.until_dropped(leader, "replaced", 390);
@@ -102,8 +98,7 @@ fn replayed_datagrams_change_nothing() {
         attacked.cluster.start(node);
         let (mut stream, _) = listener.accept().expect("a connection");
         read_frame(&mut stream, Seal::NONE);
-        let answer = Ok::<_, Rejection>(hello(2, node as u64, store.0));
-        let answer = postcard::to_vec(&answer).expect("bytes");
+        let answer = paxos_harness::peer::acceptance(&hello(2, node as u64, store.0));
         stream.write_all(&framed(Seal::NONE, &answer)).expect("the answer is sent");
         stream
     });

@@ -231,7 +231,7 @@ fn a_forwarded_write_with_an_invalid_key_is_dropped() {
     let peer = (leader + 1) % 3;
     let hello = attacked.hello(peer, leader);
     let socket = socket();
-    for (sequence, length) in (1..).zip([1, 511, 0, 512, 5000]) {
+    for (sequence, length) in (1..).zip([1, 511, 512, 513, 5000]) {
         let puts = vec![Put { key: "k".repeat(length).into(), val: "v".into(), ver: Some(1) }];
         let act = Act::Apply(Command::Write { puts, atomic: false });
         let id = OperationId { session, sequence };
@@ -240,13 +240,10 @@ fn a_forwarded_write_with_an_invalid_key_is_dropped() {
         let bytes = datagram(&hello, &codec::encode(&forward).expect("the message is small enough"));
         socket.send_to(&bytes, attacked.rpc[leader]).expect("the datagram is sent");
     }
-    until("the others to be written", || {
-        let keys = attacked.cluster.ask(leader, "GET", "/kvstore/?prefix=k", None)?.body;
-        (keys.as_array()?.len() >= 2).then_some(())
-    });
     // Enough writes for a snapshot. It could not hold such a key, if the log did.
     (0..8).for_each(|turn| attacked.assert_serves(&format!("turn {turn}")));
     attacked.until_dropped(leader, "undecodable", 3);
+    assert_eq!(attacked.dropped_count(leader, "undecodable"), 3, "the valid keys pass");
     attacked.assert_drop_logged_once(leader, "undecodable");
     attacked.assert_serves_and_stops_cleanly(MIB_MAX);
 }

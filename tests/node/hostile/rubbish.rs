@@ -24,10 +24,9 @@ fn stale_heartbeat() -> Vec<u8> {
 
 #[test]
 fn random_and_corrupted_handshakes_and_frames_are_dropped() {
-    let (attacked, leader) = AttackedCluster::start_serving(&[]);
-    let peer = (leader + 1) % 3;
+    let (attacked, leader, hello) = AttackedCluster::start_with_played_peer(&[]);
     let at = attacked.rpc[leader];
-    let hello = attacked.hello(peer, leader);
+    assert!(send_handshake(at, &hello).1.is_ok());
     let bytes = postcard::to_vec(&hello).expect("the value can be encoded");
     let mut random = Random::new(seed(), 1);
     for case in 0..1500 {

@@ -42,8 +42,7 @@ fn unfinished_handshakes_time_out() {
 
 #[test]
 fn frames_that_are_announced_but_never_sent_use_little_memory() {
-    let (attacked, leader) = AttackedCluster::start_serving(&[]);
-    let peers = [(leader + 1) % 3, (leader + 2) % 3];
+    let (attacked, leader, hello) = AttackedCluster::start_with_played_peer(&[]);
     let announce = |seal: Seal, length: usize| {
         let length = u32::try_from(length).expect("a length").to_le_bytes();
         [&length[..], &seal.checksum(&length).to_le_bytes(), &[0; 44]].concat()
@@ -51,15 +50,14 @@ fn frames_that_are_announced_but_never_sent_use_little_memory() {
     let before = attacked.cluster.memory_kib(leader, "VmRSS");
     let mut held = Vec::new();
     for _ in 0..50 {
-        for peer in peers {
+        for too_long in [MESSAGE_MAX + 1, u32::MAX as usize] {
             // The largest length that the node accepts, and larger ones.
-            let hello = attacked.hello(peer, leader);
             let seal = Seal::of(&hello);
             let (mut stream, _) = send_handshake(attacked.rpc[leader], &hello);
             stream.write_all(&announce(seal, MESSAGE_MAX)).expect("the connection takes all bytes");
             held.push(stream);
             let (mut stream, _) = send_handshake(attacked.rpc[leader], &hello);
-            let _ = stream.write_all(&announce(seal, [MESSAGE_MAX + 1, u32::MAX as usize][peer % 2]));
+            let _ = stream.write_all(&announce(seal, too_long));
             assert!(is_closed_by_node(&mut stream));
         }
         let mut stranger = connect(attacked.rpc[leader]);
@@ -183,8 +181,7 @@ fn an_unanswered_handshake_is_retried_soon_and_then_with_longer_timeouts() {
     let theirs: Hello = postcard::from_bytes(&read_frame(&mut third, Seal::NONE)).expect("an introduction");
     // The node has given up the first connection after a shorter time than this.
     std::thread::park_timeout(Duration::from_millis(700));
-    let answer: Result<Hello, Rejection> = Ok(hello(1, 0, 1));
-    let answer = postcard::to_vec(&answer).expect("the value can be encoded");
+    let answer = paxos_harness::peer::acceptance(&hello(1, 0, 1));
     third.write_all(&framed(Seal::NONE, &answer)).expect("the connection takes all bytes");
     assert!(codec::decode(&read_frame(&mut third, Seal::of(&theirs))).is_some(), "messages follow");
     attacked.assert_stops_cleanly(MIB_MAX);

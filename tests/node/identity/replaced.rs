@@ -95,39 +95,3 @@ fn one_of_two_nodes_is_replaced_although_the_log_has_its_old_disk_id() {
     let read = until("a read", || cluster.get(1, "k").filter(|answer| answer.status == 200));
     assert_eq!(read.body["val"], "yes");
 }
-
-/// Level 0 has no cluster ID, so the node with the foreign disk and its new peers refuse each
-/// other.
-#[test]
-fn a_disk_of_another_cluster_leaves_its_peers_ready_and_they_name_it() {
-    let [mut cluster, mut other] = ["yes", "other"].map(|value| {
-        let cluster = Cluster::started(3, &[]);
-        until("a write", || cluster.put(2, "k", value, None).filter(|answer| answer.status == 200));
-        for node in 0..2 {
-            until_disk_id_saved(&cluster, node, 2);
-            until_disk_id_saved(&cluster, 2, node);
-        }
-        cluster
-    });
-    // Without node 0, a write needs the vote of node 2.
-    other.kill(0);
-    until("a vote of node 2", || other.put(2, "k", "other", None).filter(|answer| answer.status == 200));
-    (1..3).for_each(|node| other.kill(node));
-    cluster.kill(2);
-    std::fs::remove_dir_all(cluster.data(2)).expect("the disk can be lost");
-    std::fs::rename(other.data(2), cluster.data(2)).expect("the disk can be moved");
-    assert!(cluster.terminate(1).success());
-    let (status, output) = replace(&cluster, &["1", "2"]);
-    assert_eq!(status, Some(0), "{output}");
-    cluster.start(1);
-    cluster.start(2);
-
-    until("node 2 to refuse both peers", || cluster.status(2).filter(|status| status["refuses"][1].is_object()));
-    for (node, advice) in [(0, "has another store than before"), (1, "move its data directory aside")] {
-        until("the advice", || cluster.status(node)?["refuses"][0]["why"].as_str()?.contains(advice).then_some(()));
-        until("the node to hear that it is refused", || {
-            std::fs::read_to_string(cluster.log(node)).ok()?.contains("this node was rejected").then_some(())
-        });
-        until_ready(&cluster, node);
-    }
-}

@@ -156,27 +156,6 @@ fn a_key_with_dot_segments_is_not_changed_on_the_way() {
         assert_eq!(kv(&cluster.http_addresses, &["delete", "--ver=1", key]).0, 3);
         assert_eq!(kv(&cluster.http_addresses, &["delete", "--ver=2", key]), (0, entry("", 2), String::new()));
     }
-    // A node of the first release knows no such parameter, and takes any path.
-    let legacy_node = |request: &[u8]| {
-        let answer = |status: &str, body: Value| {
-            let body = body.to_string();
-            ProxyAction::AnswerWith(format!("HTTP/1.1 {status}\r\ncontent-length: {}\r\n\r\n{body}", body.len()))
-        };
-        let line = text(request).lines().next().unwrap_or_default().to_owned();
-        if line.contains("/kvstore/a%2F%2E%2E%2Fb?") {
-            answer("200 OK", json!({"key": "a/../b", "val": "", "ver": 0}))
-        } else if line.starts_with("GET /kvstore/?key=") {
-            answer("400 Bad Request", json!({"error": "there is no parameter \"key\" here; there are: prefix"}))
-        } else if line.contains("/kvstore/?key=") {
-            answer("405 Method Not Allowed", json!({"error": "the method must be one of: GET"}))
-        } else {
-            ProxyAction::Forward
-        }
-    };
-    let legacy_node = [start_proxy(&cluster.http_addresses[0], legacy_node)];
-    for command in [&["put", "a/../b", ""][..], &["get", "a/../b"], &["delete", "a/../b"]] {
-        assert_eq!(kv(&legacy_node, command).0, 0, "{command:?}");
-    }
 }
 
 #[test]

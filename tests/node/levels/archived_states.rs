@@ -23,6 +23,12 @@ struct Archive {
 impl Archive {
     fn unpack(name: &str) -> Archive {
         let samples = samples_of(&format!("cb1b2054/{name}"));
+        // The upgrade step for an option that is gone.
+        let config = samples.path().join("nodes.json");
+        if let Ok(Value::Object(mut options)) = std::fs::read_to_string(&config).map(|text| parse(&text)) {
+            options.remove("initial_feature_level");
+            std::fs::write(config, Value::Object(options).to_string()).expect("the file can be written");
+        }
         let expected = parse(&read(&samples, "expected.json"));
         let ports = fixed_ports(expected["first_port"].as_u64().expect("a port") as u16, 11);
         let addresses = Vec::from_iter(elements(&expected["nodes"]).iter().map(|node| json!({"store": node["http"]})));
@@ -140,26 +146,25 @@ fn every_earlier_level_is_raised_without_each_member_and_despite_kills() {
 /// The checksums guard the rules by which old entries are applied, and the steps of the raise.
 #[test]
 fn the_raised_state_of_each_archive_stays_the_same() {
-    let pinned: [(&str, u32); 0] = [];
-    let names = [
-        "level-0-lagging",
-        "level-0-replaced",
-        "level-1-lagging",
-        "level-2-lagging",
-        "level-2-lease-revoked-by-another-user",
-        "level-2-unfinished-restore",
-        "level-3-lagging",
-        "level-4-lagging",
-        "level-5-raised-from-0",
+    let pinned = [
+        ("level-0-lagging", 2122322868),
+        ("level-0-replaced", 3580247402),
+        ("level-1-lagging", 2118698307),
+        ("level-2-lagging", 4151080886),
+        ("level-2-lease-revoked-by-another-user", 1636427558),
+        ("level-2-unfinished-restore", 3234500285),
+        ("level-3-lagging", 3094491872),
+        ("level-4-lagging", 3769624381),
+        ("level-5-raised-from-0", 2844682520),
     ];
-    let found = names.map(|name| {
+    let found = pinned.map(|(name, _)| {
         let samples = samples_of(&format!("cb1b2054/{name}"));
         let backup = paxos::backup_of_directory(&samples.path().join("data/0"), false).expect("a backup");
         let text = std::io::read_to_string(backup.stream).expect("text");
         assert!(!text.contains(r#""format":1"#), "{name}");
         (name, crc32fast::hash(text.as_bytes()))
     });
-    assert_eq!(found[..], pinned[..]);
+    assert_eq!(found, pinned);
 }
 
 #[test]

@@ -61,34 +61,3 @@ async fn other_floats_are_refused_by_name() {
     let why = node.handle().backup().await.unwrap().save(cluster.path("backup")).unwrap_err().to_string();
     assert!(why.contains("the item at Empty has the float NaN"), "{why}");
 }
-
-#[tokio::test]
-async fn a_member_counts_as_older_from_an_upgrade_until_it_is_heard() {
-    let cluster = TestCluster::new(3);
-    let [a, b, c] = cluster.start().await;
-    let put = || Command::Put(Shape::Empty, in_json(0.0, MISREAD));
-    c.stop().await.unwrap();
-    a.stop().await.unwrap();
-    let a = cluster.open(0).await;
-    a.write(put()).await.unwrap();
-    a.stop().await.unwrap();
-
-    // Release 0.5 does not write this file.
-    fs::remove_file(cluster.path("0/peer-releases.json")).unwrap();
-    let a = cluster.open(0).await;
-    write(&a, 0..1).await;
-    let refused = a.write(put()).await;
-    assert!(matches!(&refused, Err(Error::NotDone(why)) if why.contains("node 2 would misread")), "{refused:?}");
-    a.write(Command::Remove(Shape::Empty)).await.unwrap();
-    write(&a, 0..20).await;
-    a.write(Command::PutFloat(MISREAD.to_bits())).await.unwrap();
-    write(&a, 0..20).await;
-    let names_member = |it: &Warning| matches!(it, Warning::NoSnapshot(why) if why.contains("node 2 would misread"));
-    until_health(&a.handle(), |health| health.warnings.iter().any(names_member)).await;
-
-    let c = cluster.open(2).await;
-    while a.write(put()).await.is_err() || a.handle().health().borrow().warnings.iter().any(names_member) {
-        write(&c, 0..1).await;
-    }
-    assert_eq!(b.handle().state().await.unwrap().0[&Shape::Empty], in_json(0.0, MISREAD));
-}

@@ -107,7 +107,7 @@ fn every_error_names_its_field() {
         (r#", "windows": 1"#, "windows"),
         (r#", "window": 0"#, "window"),
         (r#", "window": 33"#, "window"),
-        (r#", "pipeline": 0"#, "pipeline"),
+        (r#", "pipeline": -1"#, "pipeline"),
         (r#", "window": "many""#, "window"),
         (r#", "batch_max": -1"#, "batch_max"),
         (r#", "request_timeout_ms": 1.5"#, "request_timeout_ms"),

@@ -690,4 +690,4 @@ async fn accept_handshake(
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

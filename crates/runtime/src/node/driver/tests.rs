@@ -96,6 +96,6 @@ fn a_write_that_peers_would_refuse_does_not_reach_the_replica() {
     assert!(!is_refused(register(TEXT_MAX)));
     assert!(is_refused(register(TEXT_MAX + 1)));
     assert!(!is_refused(put("k")));
-    assert!(is_refused(put("")));
+    assert!(is_refused(put(&"k".repeat(crate::KEY_MAX + 1))));
     assert!(is_refused(Act::ChangeSettings(vec![Change::Window(1); 17])));
 }

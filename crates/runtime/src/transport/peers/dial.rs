@@ -352,8 +352,7 @@ mod tests {
             for _ in 0..2 {
                 let (mut stream, _) = peer.accept().await.unwrap();
                 read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
-                let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
-                write_frame(&mut stream, &postcard::to_vec(&answer).unwrap()).await.unwrap();
+                write_frame(&mut stream, &crate::transport::tcp::tests::acceptance(hello(1, 0))).await.unwrap();
             }
         });
         let time_limit = Duration::from_millis(300);

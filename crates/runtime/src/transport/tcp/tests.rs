@@ -13,8 +13,15 @@ fn hello(from: u64, to: u64) -> Hello {
 async fn accept_and_close(listener: &TcpListener) {
     let (mut stream, _) = timeout(Duration::from_secs(20), listener.accept()).await.expect("it comes here").unwrap();
     read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await.unwrap();
-    let answer: Result<Hello, Rejection> = Ok(hello(1, 0));
-    write_frame(&mut stream, &postcard::to_vec(&answer).unwrap()).await.unwrap();
+    write_frame(&mut stream, &acceptance(hello(1, 0))).await.unwrap();
+}
+
+/// The answer with which a node that knows no other disk accepts a connection.
+pub(crate) fn acceptance(me: Hello) -> Vec<u8> {
+    let pins = Pins::load_from_directory(None, me.nodes, false, false).unwrap();
+    let to = me.to;
+    let handshake = AddressBook { me, addresses: BTreeMap::new() }.encoded_handshake(to, &pins);
+    [postcard::to_vec(&Ok::<(), Rejection>(())).unwrap(), handshake].concat()
 }
 
 #[tokio::test]

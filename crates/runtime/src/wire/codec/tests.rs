@@ -377,7 +377,7 @@ fn keys_and_values_that_no_client_may_write_are_not_accepted() {
     };
     assert_eq!(accept(1, 0), [true; 5]);
     assert_eq!(accept(KEY_MAX, VALUE_MAX), [true; 5]);
-    for (key, val) in [(0, 1), (KEY_MAX + 1, 1), (1, VALUE_MAX + 1)] {
+    for (key, val) in [(KEY_MAX + 1, 1), (1, VALUE_MAX + 1)] {
         assert_eq!(accept(key, val), [false; 5], "{key} {val}");
     }
 }
