@@ -25,7 +25,7 @@ jobs:
       image: rust:1-bookworm
       options: --init --privileged
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0
           persist-credentials: false
@@ -47,7 +47,7 @@ jobs:
           packaging/package-chart "ghcr.io/${GITHUB_REPOSITORY,,}/etcd" target/dist
           tar -czf target/dist/paxos-site.tar.gz -C target/site .
           cp target/*.deb target/packages/*.tar.gz target/dist
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: release
           path: |
@@ -68,14 +68,14 @@ jobs:
       PAXOS_IMAGE: localhost/paxos/etcd:${{ matrix.architecture }}
       ARCHIVE: dist/paxos-image-${{ matrix.architecture }}.tar.gz
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - run: docker build --tag "$PAXOS_IMAGE" --label "org.opencontainers.image.source=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" .
       - name: Three nodes start, which they do only if they are checked
         run: docker compose up --detach --wait --no-build
       - run: mkdir dist && docker save "$PAXOS_IMAGE" | gzip >"$ARCHIVE"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: image-${{ matrix.architecture }}
           path: dist
@@ -87,10 +87,10 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           name: release
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v8
         with:
           pattern: image-*
           merge-multiple: true
@@ -142,8 +142,8 @@ jobs:
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}
-      - uses: actions/upload-pages-artifact@v4
+      - uses: actions/upload-pages-artifact@v5
         with:
           path: site
       - id: deploy
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@v5
