@@ -15,7 +15,6 @@ struct BuildInfo {
     scopes_checked: String,
     /// The number of all scopes. Empty if unknown.
     scopes_total: String,
-    dependencies: String,
 }
 
 #[cfg(feature = "checked")]
@@ -28,14 +27,7 @@ fn build_info() -> BuildInfo {
         protocol::judge(&protocol::watched_packages(), record, std::env::var_os("RUSTC"));
     let (scopes_checked, scopes_total) =
         protocol::scopes(record).map(|it| (it.checked.to_string(), it.total.to_string())).unwrap_or_default();
-    BuildInfo {
-        digest,
-        checked,
-        verdict,
-        scopes_checked,
-        scopes_total,
-        dependencies: protocol::read_recorded_dependencies(record).join(","),
-    }
+    BuildInfo { digest, checked, verdict, scopes_checked, scopes_total }
 }
 
 #[cfg(not(feature = "checked"))]
@@ -46,13 +38,10 @@ fn build_info() -> BuildInfo {
 }
 
 fn main() {
-    let BuildInfo { digest, checked, verdict, scopes_checked, scopes_total, dependencies } = build_info();
-    let name = format!("protocol {}", digest.get(..16).unwrap_or(&digest));
+    let BuildInfo { digest, checked, verdict, scopes_checked, scopes_total } = build_info();
     println!("cargo::rustc-env=PAXOS_PROTOCOL_DIGEST={digest}");
     println!("cargo::rustc-env=PAXOS_PROTOCOL_CHECKED={checked}");
-    println!("cargo::rustc-env=PAXOS_PROTOCOL_NAME={name}");
-    println!("cargo::rustc-env=PAXOS_PROTOCOL_TOLD={name}: {verdict}");
+    println!("cargo::rustc-env=PAXOS_PROTOCOL_VERDICT={verdict}");
     println!("cargo::rustc-env=PAXOS_SCOPES_CHECKED={scopes_checked}");
     println!("cargo::rustc-env=PAXOS_SCOPES_TOTAL={scopes_total}");
-    println!("cargo::rustc-env=RECORDED_DEPENDENCIES={dependencies}");
 }

@@ -6,10 +6,9 @@ use paxos_digest::protocol::{Judged, RECORD, judge};
 use paxos_digest::{MODEL, protocol};
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
-use std::hint::black_box;
+use std::fs;
 use std::path::Path;
 use std::process::{Command, Output};
-use std::{fs, panic};
 
 /// Returns the verdict that the build script would reach for the workspace `root` and the record
 /// file `record`.
@@ -59,7 +58,7 @@ fn a_build_is_checked_only_if_the_record_matches_its_sources() {
         ("model/consensus/src/replica/paxos/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
         ("model/consensus/src/replica/paxos/acceptor.rs", "fn ", "const fn ", true),
         ("model/store/src/range.rs", "fn ", "const fn ", true),
-        ("model/src/lib.rs", "pub const ", "const ", true),
+        ("model/src/lib.rs", "pub use ", "use ", true),
         ("crates/step/src/lib.rs", "fn ", "const fn ", true),
     ] {
         let path = root.path().join(file);
@@ -133,12 +132,9 @@ fn another_compiler_is_named_and_the_build_stays_checked() {
 }
 
 #[test]
-fn a_crate_knows_whether_its_arithmetic_panics_at_an_overflow() {
-    let known = compiler_flags::overflow_checks!().expect("the compiler's flags can be read");
-    let panics = panic::catch_unwind(|| black_box(u8::MAX) + black_box(1)).is_err();
-    assert_eq!(known, panics);
-    assert_eq!(paxos::model::OVERFLOW_CHECKS, Some(true), "the profiles of this workspace say so");
-    assert_eq!(checked_build::CHECKED, verdict_here().checked);
+fn a_build_knows_whether_its_arithmetic_panics_at_an_overflow() {
+    assert!(paxos::model::has_overflow_checks(), "the profiles of this workspace say so");
+    assert_eq!(checked_build::is_checked(), verdict_here().checked);
 }
 
 fn run(arguments: &[&str]) -> Output {
@@ -154,7 +150,7 @@ fn the_node_reports_its_protocol_digest_and_whether_it_is_checked() {
     let said =
         scopes.map_or("NOT checked".into(), |(checked, total)| format!(": checked, {checked} of {total} scopes"));
     assert!(version.contains(&here.digest[..16]) && version.contains(&said), "{version}");
-    assert_eq!(checked_build::SCOPES_CHECKED.zip(checked_build::SCOPES_TOTAL), scopes);
+    assert_eq!(checked_build::scopes_checked().zip(checked_build::scopes_total()), scopes);
 
     let cluster = Cluster::started(1, &[]);
     let status = until("a status", || cluster.status(0));

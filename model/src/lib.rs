@@ -34,21 +34,8 @@
 #[doc(hidden)]
 pub use paxos_consensus::encoding;
 #[doc(inline)]
-pub use paxos_consensus::{coverage, identity, kv, machine, replica, trace};
+pub use paxos_consensus::{coverage, has_overflow_checks, identity, kv, machine, replica, trace};
 #[doc(hidden)]
 pub use paxos_storage as storage;
 #[doc(inline)]
 pub use paxos_store as mvcc;
-
-/// Whether integer overflow panics in the model, as it does during a model check. This depends on
-/// the build profile of each crate. `None` if the compiler's flags do not reveal the setting.
-pub const OVERFLOW_CHECKS: Option<bool> = match [
-    compiler_flags::overflow_checks!(),
-    paxos_consensus::OVERFLOW_CHECKS,
-    paxos_storage::OVERFLOW_CHECKS,
-    paxos_store::OVERFLOW_CHECKS,
-] {
-    [Some(true), Some(true), Some(true), Some(true)] => Some(true),
-    [Some(false), ..] | [_, Some(false), ..] | [.., Some(false), _] | [.., Some(false)] => Some(false),
-    _ => None,
-};

@@ -12,8 +12,7 @@
 //!
 //! There are two digests ([`Fingerprint`]). One covers the sources of the model, the engine, the
 //! rules and `paxos-agreement`. The other covers the model alone. Comments and layout count in
-//! neither. The record also names the checker's compiler and dependencies, but other ones do not
-//! make it stale.
+//! neither. The record also names the checker's compiler, but another one does not make it stale.
 //!
 //! The tools in this crate are in neither digest: they start a search and show its result, and
 //! `paxos-rules` decides whether it has passed.
@@ -90,9 +89,6 @@ struct StoredRecord {
     /// The digest of each crate of the model, so that a node can say which one was not checked.
     #[serde(default)]
     crates: BTreeMap<String, String>,
-    /// The crates that the checker's model was compiled with, each as `NAME VERSION`.
-    #[serde(default)]
-    dependencies: Vec<String>,
 }
 
 /// The contents of the file. The counts are for `--version` of a node, which does not know how each
@@ -190,8 +186,7 @@ pub(crate) fn write_with_names(
     let (mut kept, old_names) = old.map(|old| (old.record.larger, old.all_larger)).unwrap_or_default();
     kept.retain(|scope| all_larger.as_ref().is_none_or(|all| all.contains(&scope.name)));
     let record = Record { fingerprint, scopes: counts(scopes), larger: larger.map_or(kept, counts) };
-    let dependencies = built::DEPENDENCIES.split_terminator(',').map(String::from).collect();
-    store(root, &StoredRecord { record, all_larger: all_larger.or(old_names), crates, dependencies })
+    store(root, &StoredRecord { record, all_larger: all_larger.or(old_names), crates })
 }
 
 /// Adds the `larger` scopes to the record, after they and the default `scopes` have passed. Changes

@@ -316,7 +316,7 @@ fn register_series() {
         "version" => env!("CARGO_PKG_VERSION"),
         "protocol" => PROTOCOL.to_string(),
         "digest" => checked_build::DIGEST,
-        "checked" => checked_build::CHECKED.to_string()
+        "checked" => checked_build::is_checked().to_string()
     );
     build.set(1.0);
 }

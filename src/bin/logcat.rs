@@ -43,7 +43,7 @@ const FIXED_NAMES: [(&str, &str); 5] = [
 ///
 /// Exit status: 0 printed; 1 could not be read; 2 wrong usage.
 #[derive(Parser)]
-#[command(version = paxos::checked_build::VERSION)]
+#[command(version = paxos::checked_build::version())]
 struct Cli {
     /// The data directories of the nodes.
     #[arg(required = true)]

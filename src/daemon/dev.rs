@@ -236,7 +236,8 @@ impl DevCluster {
     fn suggest_first_steps(&self, first: SocketAddr, root: &Path) {
         let log = output::log();
         let url = self.url(first);
-        log.push(if checked_build::CHECKED { "The nodes run the checked protocol." } else { checked_build::TOLD });
+        let summary = checked_build::summary();
+        log.push(if checked_build::is_checked() { "The nodes run the checked protocol." } else { &summary });
         log.push("Ctrl-C stops the nodes, and --log-level info shows their log.");
         log.push(&match &self.data {
             Some(data) => format!("The data is kept in {}.", absolute_or_unchanged(data).display()),

@@ -72,12 +72,6 @@ pub fn scopes(record: &Path) -> Option<Scopes> {
     Some(Scopes { checked: default + count("larger")?, total: default + count("all_larger")? })
 }
 
-/// Returns the model's dependencies as listed in the file `record`, each as `NAME VERSION`.
-#[doc(hidden)]
-pub fn read_recorded_dependencies(record: &Path) -> Vec<String> {
-    serde_json::from_value(read_model_check_record(record)["dependencies"].clone()).unwrap_or_default()
-}
-
 /// Reads the JSON record of the last model check. Returns `null` if the file cannot be read, so
 /// that the protocol counts as unchecked.
 fn read_model_check_record(record: &Path) -> serde_json::Value {

@@ -11,7 +11,7 @@ use paxos_model::replica::executor::Executor;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::util::private_files::NewFile;
 use std::fs;
-use std::io::{self, BufWriter, ErrorKind, Write};
+use std::io::{self, BufWriter, ErrorKind, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -95,7 +95,7 @@ impl<M: Hosted> Backup<M> {
     pub fn load(path: impl AsRef<Path>) -> io::Result<Self> {
         with_path_in_error(
             path.as_ref(),
-            fs::read(&path).and_then(|bytes| Backup::decode(&bytes).map_err(invalid_data)),
+            read_if_backup(path.as_ref()).and_then(|bytes| Backup::decode(&bytes).map_err(invalid_data)),
         )
     }
 
@@ -136,4 +136,16 @@ fn invalid_data(why: impl ToString) -> io::Error {
 
 fn with_path_in_error<T>(path: &Path, result: io::Result<T>) -> io::Result<T> {
     result.map_err(|error| io::Error::new(error.kind(), format!("{}: {error}", path.display())))
+}
+
+/// Reads a file whole only if it begins like a backup, so that a wrong file cannot fill the memory.
+#[allow(clippy::disallowed_types, reason = "a backup is a file")]
+fn read_if_backup(path: &Path) -> io::Result<Vec<u8>> {
+    let mut file = fs::File::open(path)?;
+    let mut bytes = Vec::new();
+    (&file).take(FILE_MAGIC.len() as u64).read_to_end(&mut bytes)?;
+    if bytes == FILE_MAGIC {
+        file.read_to_end(&mut bytes)?;
+    }
+    Ok(bytes)
 }

@@ -40,9 +40,6 @@ use paxos_model::machine::StateMachine;
 pub use paxos_model::replica::message::{MessageOf, OutcomeOf};
 use std::sync::Arc;
 
-/// Whether arithmetic in this crate panics on overflow; `None` if that is unknown.
-pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
-
 /// The longest key, in bytes.
 pub const KEY_MAX: usize = 511;
 /// The longest value, in bytes.

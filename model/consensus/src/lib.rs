@@ -20,6 +20,18 @@ pub mod machine;
 pub mod replica;
 pub mod trace;
 
-/// Whether integer overflow panics in this crate: see `paxos_model::OVERFLOW_CHECKS`.
-#[doc(hidden)]
-pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
+/// Returns whether integer overflow panics in this build, as it must for a model check to find one.
+/// `cfg(overflow_checks)` needs a nightly compiler, so the first call overflows and catches the
+/// panic. A build with `panic = "abort"` cannot try that, and gets `false`.
+pub fn has_overflow_checks() -> bool {
+    use std::{hint::black_box, panic, sync::LazyLock};
+
+    static PANICS: LazyLock<bool> = LazyLock::new(|| {
+        let hook = panic::take_hook();
+        panic::set_hook(Box::new(|_| ()));
+        let sum = panic::catch_unwind(|| black_box(u8::MAX) + 1);
+        panic::set_hook(hook);
+        sum.is_err()
+    });
+    cfg!(panic = "unwind") && *PANICS
+}

@@ -45,7 +45,3 @@ pub use storage::Storage;
 
 /// A replica's whole durable state.
 pub type Stored<S> = std::sync::Arc<paxos_consensus::replica::durable::Durable<S>>;
-
-/// Whether integer overflow panics in this crate. `None` if the compiler's flags do not reveal the
-/// setting.
-pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();

@@ -156,9 +156,6 @@ pub const FEATURE_LEVEL_5: u32 = 5;
 pub const NEWEST_LEVEL: u32 = FEATURE_LEVEL_5;
 /// The lowest feature level at which the store serves clients. A quorum raises an older cluster.
 pub const LEVEL_MIN: u32 = FEATURE_LEVEL_5;
-/// Whether integer overflow panics in this crate. See `paxos_model::OVERFLOW_CHECKS`.
-#[doc(hidden)]
-pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
 /// The number of records that one compaction or [`Maintenance::Sweep`] visits in order to free the
 /// memory of compacted revisions. In addition, each write visits twice as many records as it adds,
 /// so that old records are freed at least as fast as new ones are written.

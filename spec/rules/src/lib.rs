@@ -28,10 +28,3 @@ pub use paxos_rules_core::{bounds, display, properties, recorded, refinement, ve
 
 use paxos_engine as engine;
 use paxos_rules_core::storage;
-
-/// Whether an overflow panics in both crates, which compile the model's generic code for the check.
-#[doc(hidden)]
-pub const OVERFLOW_CHECKS: Option<bool> = match compiler_flags::overflow_checks!() {
-    Some(true) => paxos_rules_core::OVERFLOW_CHECKS,
-    other => other,
-};

@@ -2,8 +2,10 @@
 
 use super::Events;
 use clap::Parser;
+use encoding_rs_io::DecodeReaderBytes;
 use paxos_rules::bounds::Bounds;
 use std::fs;
+use std::io::{ErrorKind, Read};
 use std::path::Path;
 
 /// The maximum size of a file with bounds, in bytes.
@@ -19,12 +21,19 @@ pub(crate) struct FileOptions {
     pub(crate) events: Events,
 }
 
+#[allow(clippy::disallowed_types, reason = "a pipe has no length, so the read itself is bounded")]
 pub(super) fn read(file: &Path) -> Result<(Bounds, Events), String> {
-    let length = fs::metadata(file).map_err(|error| error.to_string())?.len();
-    if length > FILE_MAX {
-        return Err(format!("the file has {length} bytes, but the limit is {FILE_MAX}"));
+    let mut input = fs::File::open(file).map_err(|error| error.to_string())?.take(FILE_MAX + 1);
+    let mut text = String::new();
+    let read = DecodeReaderBytes::new(&mut input).read_to_string(&mut text);
+    if input.limit() == 0 {
+        return Err(format!("the file is too long: the limit is {FILE_MAX} bytes"));
     }
-    let bounds = parse(&text_file::read(file)?)?;
+    if read.as_ref().is_err_and(|error| error.kind() == ErrorKind::InvalidData) || text.contains('\0') {
+        return Err("the file is neither UTF-8 nor UTF-16 with a byte order mark: save it as UTF-8".into());
+    }
+    read.map_err(|error| error.to_string())?;
+    let bounds = parse(&text)?;
     // A file that was saved empty by mistake must not pass as the default scope.
     if bounds == Default::default() {
         return Err("it has no bounds: write one NAME = VALUE per line, as in `replicas = 3`".into());
@@ -145,6 +154,7 @@ mod tests {
             fs::write(file.path(), empty).unwrap();
             assert!(read(file.path()).is_err_and(|error| error.contains("no bounds")), "{empty:?}");
         }
+        assert!(read(Path::new("/dev/zero")).is_err_and(|error| error.contains("the limit is")));
         for (text, why) in [
             ("slots", "line 1: it must be NAME = VALUE"),
             ("\nslots = many", "line 2: "),

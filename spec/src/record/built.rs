@@ -1,5 +1,5 @@
-//! The sources, compiler and dependencies that this checker was built from. A run is evidence only
-//! about these sources, even if the working tree has changed since.
+//! The sources and the compiler that this checker was built from. A run is evidence only about
+//! these sources, even if the working tree has changed since.
 
 use super::{Digests, PACKAGES};
 use paxos_digest::SourcesByCrate;
@@ -8,10 +8,6 @@ use std::{path::Path, sync::LazyLock};
 /// The sources of the model, the engine and the rules, by their paths in the workspace.
 pub(crate) static FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/sources.rs"));
 pub(super) const COMPILER: &str = env!("PAXOS_COMPILER");
-pub(super) const DEPENDENCIES: &str = compiler_flags::linked_crate_versions!(paxos_model);
-/// Whether integer overflow is known to panic in the model and in the rules.
-pub(crate) const HAS_OVERFLOW_CHECKS: bool =
-    matches!((paxos_model::OVERFLOW_CHECKS, paxos_rules::OVERFLOW_CHECKS), (Some(true), Some(true)));
 
 fn sources() -> SourcesByCrate {
     let mut sources = SourcesByCrate::new();

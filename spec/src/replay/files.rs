@@ -13,8 +13,11 @@ use serde::Deserialize;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
+
+/// The longest line that is read. It is generous, because one line can hold a node's whole state.
+const LINE_BYTES_MAX: u64 = 1 << 30;
 
 /// A trace file, with the facts from its first line.
 #[derive(Debug)]
@@ -95,9 +98,12 @@ impl Lines {
     /// step that the line records.
     fn read(&mut self) -> Result<bool, String> {
         self.text.clear();
-        let read = self.reader.read_until(b'\n', &mut self.text);
+        let read = self.reader.by_ref().take(LINE_BYTES_MAX + 1).read_until(b'\n', &mut self.text);
         self.number += 1;
         read.map_err(|error| format!("cannot read {}: {error}", self.path.display()))?;
+        if self.text.len() as u64 > LINE_BYTES_MAX {
+            return Err(format!("{}: the line is longer than {LINE_BYTES_MAX} bytes", self.place()));
+        }
         Ok(self.text.last() == Some(&b'\n'))
     }
 

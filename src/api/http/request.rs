@@ -17,6 +17,7 @@ use paxos_model::kv::VERSION_MAX;
 use paxos_model::mvcc::Bytes;
 use paxos_runtime::node::WaitMode;
 use paxos_runtime::util::strict_json::{Object, present};
+use paxos_runtime::util::text_file;
 use paxos_runtime::{TIMEOUT_MS_MAX, VALUE_MAX};
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
@@ -503,18 +504,17 @@ impl HttpRequest {
         Ok(![&b""[..], b"null", b"{}"].contains(&self.body()?.trim_ascii()))
     }
 
+    /// Returns the body, which must be UTF-8. A byte order mark is skipped, as RFC 8259 allows.
+    pub(super) fn body_text(&self) -> Result<&str, HttpError> {
+        let text = text_file::as_utf8(self.body()?)
+            .map_err(|why| HttpError::new(ErrorCode::BadBody, format!("the body must be JSON in UTF-8: {why}")))?;
+        Ok(text.strip_prefix('\u{feff}').unwrap_or(text))
+    }
+
     /// Parses the body as JSON. `expected_shape` describes a valid body, for the error message.
-    ///
-    /// Some Windows tools write UTF-16, or begin the text with a byte order mark. So if parsing
-    /// fails, the body is converted to plain UTF-8 and parsed again.
     pub(super) fn parse_json<T: DeserializeOwned>(&self, expected_shape: impl Display) -> Result<T, HttpError> {
-        let bytes = self.body()?;
-        let parsed = serde_json::from_slice(bytes).or_else(|error| match text_file::decode(bytes) {
-            Ok(text) if text.as_bytes() != bytes => serde_json::from_str(&text).map_err(|error| error.to_string()),
-            Ok(_) => Err(error.to_string()),
-            Err(why) => Err(why),
-        });
-        parsed.map_err(|why| HttpError::new(ErrorCode::BadBody, format!("the body must be {expected_shape}: {why}")))
+        serde_json::from_str(self.body_text()?)
+            .map_err(|why| HttpError::new(ErrorCode::BadBody, format!("the body must be {expected_shape}: {why}")))
     }
 
     /// Returns the value and the version from the body of a `PUT` to `key`.

@@ -174,8 +174,7 @@ fn parse_transaction(
     limits: RequestLimits,
 ) -> Result<Txn, HttpError> {
     let bad = |why| HttpError::new(ErrorCode::BadBody, why);
-    let text = text_file::decode(request.body()?).map_err(|why| bad(format!("the body must be JSON: {why}")))?;
-    check_object_count_and_depth(&text, limits).map_err(Error::from)?;
+    check_object_count_and_depth(request.body_text()?, limits).map_err(Error::from)?;
     let Object::<TxnBody>(body) = request.parse_json(r#"{"compare": […], "success": […], "failure": […]}"#)?;
     body.to_txn(encoding).map_err(bad)
 }

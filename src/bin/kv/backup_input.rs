@@ -11,13 +11,13 @@ use flate2::read::MultiGzDecoder;
 use paxos::backup::Head;
 use paxos::backup::format2::{Line, Reader, State};
 use paxos::etcd_snapshot;
+use paxos_runtime::util::text_file;
 use sha2::{Digest, Sha256};
 use std::cell::RefCell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
-use text_file::Utf8Reader;
 
 /// An etcd snapshot is padded to a multiple of this many bytes, before its hash is appended.
 const SNAPSHOT_ALIGNMENT_BYTES: u64 = 512;
@@ -134,6 +134,9 @@ impl BackupInput {
             let command = format.unpack_command;
             return Err(format!("is compressed, or an archive: run `{command} FILE | kv restore -`"));
         }
+        if let [b'{', 0, ..] | [0, b'{', ..] = beginning[..] {
+            return Err("is UTF-16 without a byte order mark: save it with the encoding UTF-8".into());
+        }
         if length % SNAPSHOT_ALIGNMENT_BYTES != SHA256_BYTES as u64 || !beginning.starts_with(b"{\"") {
             return Ok(file.into());
         }
@@ -179,7 +182,7 @@ impl BackupInput {
     /// and no carriage returns.
     pub(crate) fn text_reader(&mut self) -> Result<impl BufRead, String> {
         self.file.rewind().map_err(read_error_message)?;
-        Ok(BufReader::new(CarriageReturnFilter(Utf8Reader::new((&self.file).take(self.text_bytes)))))
+        Ok(BufReader::new(CarriageReturnFilter(text_file::utf8_reader((&self.file).take(self.text_bytes)))))
     }
 
     /// Reads and verifies the whole backup, and calls `each` for every line. Afterwards

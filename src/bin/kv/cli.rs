@@ -20,7 +20,7 @@ use std::path::PathBuf;
 /// to read is compacted.
 /// `kv lock` exits with the status of the command that it runs.
 #[derive(Parser)]
-#[command(version = paxos::checked_build::VERSION, after_help = EXAMPLES, verbatim_doc_comment)]
+#[command(version = paxos::checked_build::version(), after_help = EXAMPLES, verbatim_doc_comment)]
 pub(crate) struct Cli {
     #[command(flatten)]
     pub(crate) connection: ConnectionOptions,

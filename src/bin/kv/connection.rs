@@ -11,6 +11,7 @@ use paxos::typed::{self, MILLISECONDS, duration};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials};
 use paxos_runtime::tls;
+use paxos_runtime::util::text_file;
 use std::path::{Path, PathBuf};
 use ureq::tls::TlsConfig;
 

@@ -3,6 +3,7 @@
 use super::connection::{parse_endpoint_url, with_scheme};
 use clap::Args;
 use paxos_runtime::tls;
+use paxos_runtime::util::text_file;
 use std::path::PathBuf;
 use ureq::tls::TlsConfig;
 

@@ -13,21 +13,28 @@
 use super::output;
 use super::pages::KeyValueEntry;
 use super::records::set_bytes_field;
+use super::value::check_json_value_count;
+use paxos::model::mvcc::RequestLimits;
 use paxos::model::mvcc::limits::KEY_BYTES_MAX;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::from_base64;
+use paxos_runtime::util::text_file;
 use serde::de::{Deserialize, Deserializer, Error, MapAccess, Visitor};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use sha2::{Digest, Sha256};
 use std::fmt;
 use std::fs::File;
-use std::io::{self, BufRead, BufReader, Read};
+use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
-use text_file::Utf8Reader;
+use tempfile::SpooledTempFile;
 
 /// The maximum length of a line, in bytes. It allows for the largest value, 10 MiB, even if JSON
 /// escapes every byte as six characters (`\u0000`).
 const LINE_BYTES_MAX: u64 = 64 << 20;
+/// The maximum number of lines. The search for repeated keys takes 16 bytes of memory for each.
+const LINES_MAX: u32 = 10_000_000;
+/// The copy of a larger input goes to a temporary file.
+const COPY_IN_MEMORY_BYTES_MAX: usize = 32 << 20;
 const LOADED_FIELDS: [&str; 6] = ["key", "key_base64", "val", "val_base64", "lease", "exists"];
 /// Fields that `kv list` prints, but that a load does not write, since the cluster assigns them on
 /// each write.
@@ -83,7 +90,7 @@ impl LineFormatter {
 /// A key and its value, parsed from one line of the file.
 pub(crate) struct KeyValueLine {
     /// The number of the line, counted from 1.
-    pub(crate) number: usize,
+    pub(crate) number: u32,
     pub(crate) key: Vec<u8>,
     /// `None` if the line says that the key was absent.
     pub(crate) val: Option<Vec<u8>>,
@@ -103,9 +110,33 @@ pub(crate) fn display_name(file: &Path) -> String {
     if file == Path::new("-") { "the standard input".into() } else { file.display().to_string() }
 }
 
-/// Parses all lines of `file` into memory, so that an error in any line is found before `kv load`
-/// writes the first key.
-pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyValueLine>, Failure> {
+/// An input in which every line is valid. It is a copy, because a pipe can be read only once, and a
+/// file may change.
+pub(crate) struct CheckedInput {
+    copy: BufReader<SpooledTempFile>,
+    line_number: u32,
+}
+
+impl CheckedInput {
+    /// Returns the next line that has a key, or `None` at the end.
+    pub(crate) fn next_key_line(&mut self) -> io::Result<Option<KeyValueLine>> {
+        loop {
+            let mut bytes = Vec::new();
+            if self.copy.read_until(b'\n', &mut bytes)? == 0 {
+                return Ok(None);
+            }
+            self.line_number += 1;
+            let line = parse_line(self.line_number, &bytes).map_err(io::Error::other)?;
+            if let Some(entry) = line.and_then(|line| line.entry) {
+                return Ok(Some(entry));
+            }
+        }
+    }
+}
+
+/// Checks all lines of `file`, so that an error in any line is found before `kv load` writes the
+/// first key.
+pub(crate) fn check_file(file: &Path) -> Result<CheckedInput, Failure> {
     let name = display_name(file);
     let unreadable = |error: io::Error| Failure::Refused(format!("{name} cannot be read: {error}"));
     let mut input: Box<dyn Read> =
@@ -114,20 +145,27 @@ pub(crate) fn read_key_lines(file: &Path) -> Result<Vec<KeyValueLine>, Failure> 
     input.by_ref().take(2).read_to_end(&mut magic).map_err(unreadable)?;
     match magic[..] {
         [0x1f, 0x8b] => return Err(Failure::Usage(format!("{name} is compressed: use `gzip -dc FILE | kv load -`"))),
-        // These bytes begin UTF-16 text. Tell the user about the conversion, since some Windows
-        // shells garble non-ASCII characters when they write UTF-16.
-        [0xff, 0xfe] | [0xfe, 0xff] | [1..=255, 0] | [0, 1..=255] => {
+        // Tell the user about the conversion, since some Windows shells garble non-ASCII characters
+        // when they write UTF-16.
+        [0xff, 0xfe] | [0xfe, 0xff] => {
             output::print_to_stderr(&format!("{name} is in UTF-16, so its keys and values are converted to UTF-8"));
         }
         _ => {}
     }
-    parse_lines(BufReader::new(Utf8Reader::new(magic.as_slice().chain(input))), &name)
+    check_lines(BufReader::new(text_file::utf8_reader(magic.as_slice().chain(input))), &name)
 }
 
-/// Parses and checks all lines of the input that is called `name`.
-fn parse_lines(mut input: impl BufRead, name: &str) -> Result<Vec<KeyValueLine>, Failure> {
-    let wrong = |number: usize, why: &str| Failure::Usage(format!("{name}, line {number}: {why}. Nothing was written"));
-    let mut lines = Vec::new();
+/// Checks and copies all lines of the input that is called `name`.
+fn check_lines(mut input: impl BufRead, name: &str) -> Result<CheckedInput, Failure> {
+    let wrong = |number: u32, why: &str| Failure::Usage(format!("{name}, line {number}: {why}. Nothing was written"));
+    let not_copied = |error: io::Error| {
+        Failure::Refused(format!(
+            "{name} cannot be copied to a temporary file: {error}. Set TMPDIR to a directory with enough free space. \
+             Nothing was written"
+        ))
+    };
+    let mut copy = BufWriter::new(SpooledTempFile::new(COPY_IN_MEMORY_BYTES_MAX));
+    let mut keys = Vec::new();
     let mut is_empty = true;
     // The marks that have no partner yet. People join and sort files, so a last line may also come
     // before its first line.
@@ -137,15 +175,17 @@ fn parse_lines(mut input: impl BufRead, name: &str) -> Result<Vec<KeyValueLine>,
         let mut bytes = Vec::new();
         match input.by_ref().take(LINE_BYTES_MAX + 1).read_until(b'\n', &mut bytes) {
             Ok(0) => break,
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-                return Err(Failure::Usage(format!("{name} cannot be read: {error}. Save the file as UTF-8")));
+            Ok(_) if number > LINES_MAX => {
+                return Err(wrong(number, &format!("a file may have at most {LINES_MAX} lines: split it")));
             }
+            Ok(_) => {}
             Err(error) => return Err(Failure::Refused(format!("{name} cannot be read: {error}"))),
         }
-        let Some(line) = parse_line(number, &bytes).map_err(|why| wrong(number, &why))? else { continue };
+        let line = parse_line(number, &bytes).map_err(|why| wrong(number, &why))?;
+        copy.write_all(&bytes).map_err(not_copied)?;
+        let Some(line) = line else { continue };
         is_empty = false;
-        lines.extend(line.entry);
+        keys.extend(line.entry.as_ref().map(KeyOccurrence::of));
         first_lines.extend(line.is_first.then_some(number));
         last_line_count += usize::from(line.is_last);
         if last_line_count > 0 && first_lines.pop().is_some() {
@@ -166,23 +206,38 @@ fn parse_lines(mut input: impl BufRead, name: &str) -> Result<Vec<KeyValueLine>,
             ),
         ));
     }
-    let mut seen = BTreeMap::new();
-    for line in &lines {
-        if let Some(earlier) = seen.insert(&line.key, line.number) {
-            return Err(wrong(
-                line.number,
-                &format!("line {earlier} has the same key, but each key may occur only once in the file"),
-            ));
-        }
+    keys.sort_unstable();
+    let repetitions = keys.array_windows().filter(|[earlier, later]| earlier.digest == later.digest);
+    if let Some([earlier, later]) = repetitions.min_by_key(|[_, later]| later.line_number) {
+        let why =
+            format!("line {} has the same key, but each key may occur only once in the file", earlier.line_number);
+        return Err(wrong(later.line_number, &why));
     }
-    Ok(lines)
+    let mut copy = copy.into_inner().map_err(|error| not_copied(error.into_error()))?;
+    copy.rewind().map_err(not_copied)?;
+    Ok(CheckedInput { copy: BufReader::new(copy), line_number: 0 })
+}
+
+/// Where a key occurs. The key itself could take 511 bytes of memory.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct KeyOccurrence {
+    digest: [u8; 12],
+    line_number: u32,
+}
+
+impl KeyOccurrence {
+    fn of(line: &KeyValueLine) -> KeyOccurrence {
+        let digest = Sha256::digest(&line.key);
+        KeyOccurrence { digest: std::array::from_fn(|at| digest[at]), line_number: line.number }
+    }
 }
 
 /// Parses one line. Returns `None` if it is blank.
-fn parse_line(number: usize, bytes: &[u8]) -> Result<Option<ParsedLine>, String> {
+fn parse_line(number: u32, bytes: &[u8]) -> Result<Option<ParsedLine>, String> {
     if bytes.len() as u64 > LINE_BYTES_MAX {
         return Err(format!("the line is longer than {LINE_BYTES_MAX} bytes"));
     }
+    text_file::refuse_zero_bytes(bytes)?;
     let text = str::from_utf8(bytes).map_err(|error| {
         format!("the byte 0x{:02x} is not UTF-8. Save the file with the encoding UTF-8", bytes[error.valid_up_to()])
     })?;
@@ -191,6 +246,7 @@ fn parse_line(number: usize, bytes: &[u8]) -> Result<Option<ParsedLine>, String>
     if text.is_empty() {
         return Ok(None);
     }
+    check_json_value_count(text)?;
     let ObjectWithUniqueFields(mut fields) = serde_json::from_str(text).map_err(|error| describe_json_error(&error))?;
     let mut take_mark = |name| decode_boolean(fields.remove(name).as_ref(), name).map(|mark| mark == Some(true));
     let is_first = take_mark(FIRST_LINE_FIELD)?;
@@ -201,7 +257,7 @@ fn parse_line(number: usize, bytes: &[u8]) -> Result<Option<ParsedLine>, String>
     Ok(Some(ParsedLine { entry, is_first, is_last }))
 }
 
-fn parse_entry(number: usize, fields: &Map<String, Value>) -> Result<KeyValueLine, String> {
+fn parse_entry(number: u32, fields: &Map<String, Value>) -> Result<KeyValueLine, String> {
     if fields.contains_key("cluster") && fields.contains_key("slot") {
         return Err("this file was written by `kv backup`: use `kv restore` to read it, not `kv load`".into());
     }
@@ -215,6 +271,13 @@ fn parse_entry(number: usize, fields: &Map<String, Value>) -> Result<KeyValueLin
         return Err(format!("a key must have 1 to {KEY_BYTES_MAX} bytes, but this one has {}", key.len()));
     }
     let val = decode_bytes_field(fields, "val")?;
+    let bytes_max = RequestLimits::HARD_LIMITS.bytes;
+    if val.len() > bytes_max {
+        return Err(format!(
+            "no cluster accepts a value of more than {bytes_max} bytes, but this one has {}",
+            val.len()
+        ));
+    }
     let lease = fields.get("lease").map_or(Some(0), Value::as_i64).ok_or("\"lease\" must be a whole number")?;
     let was_never_written = val.is_empty() && fields.get("ver").is_some_and(|ver| ver == 0);
     let exists = decode_boolean(fields.get("exists"), "exists")?.unwrap_or(!was_never_written);
@@ -293,7 +356,35 @@ mod tests {
     }
 
     fn key_count(text: impl AsRef<[u8]>) -> Option<usize> {
-        parse_lines(text.as_ref(), "the file").ok().map(|lines| lines.len())
+        let mut input = check_lines(text.as_ref(), "the file").ok()?;
+        Some(std::iter::from_fn(|| input.next_key_line().unwrap()).count())
+    }
+
+    #[test]
+    fn an_input_that_is_too_large_for_the_memory_is_read_from_a_temporary_file() {
+        let val = "v".repeat(4 << 20);
+        let count = COPY_IN_MEMORY_BYTES_MAX / val.len() + 1;
+        let text = String::from_iter((0..count).map(|key| format!("\n{{\"key\":\"{key}\",\"val\":\"{val}\"}}\n")));
+        let Ok(mut input) = check_lines(text.as_bytes(), "the file") else { panic!("the input is valid") };
+        assert!(input.copy.get_ref().is_rolled());
+        let numbers = std::iter::from_fn(|| input.next_key_line().unwrap()).map(|line| line.number);
+        assert!(numbers.eq((1..=count as u32).map(|key| 2 * key)));
+    }
+
+    #[test]
+    fn a_refusal_names_the_limit_or_the_cause() {
+        let line = |val: String| format!(r#"{{"key":"a","val":{val}}}"#);
+        for (text, cause) in [
+            (line(format!("[{}0]", "0,".repeat(1 << 20))), "more than 300000 JSON values"),
+            (line(format!("\"{}\"", "v".repeat((10 << 20) + 1))), "more than 10485760 bytes"),
+            ("{\0}\0".into(), "UTF-16 without a byte order mark"),
+            (output("abcba"), "line 4: line 2 has the same key"),
+        ] {
+            let checked = check_lines(text.as_bytes(), "the file");
+            assert!(matches!(checked, Err(Failure::Usage(why)) if why.contains(cause)), "{cause}");
+        }
+        let endless = check_lines(BufReader::new(io::repeat(b' ')), "the file");
+        assert!(matches!(endless, Err(Failure::Usage(why)) if why.contains("the line is longer")));
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! finds out which of its keys exist. So a key that another client has just written is never
 //! replaced without `--overwrite`.
 
-use super::json_lines::{self, KeyValueLine};
+use super::json_lines::{self, CheckedInput, KeyValueLine};
 use super::lock_guard::{GuardedFailure, LockGuards};
 use super::output::{self, ErrorExit};
 use super::process::InterruptMessageGuard;
@@ -14,6 +14,7 @@ use paxos::model::mvcc::limits::OPERATIONS_MAX;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Request, to_base64};
 use serde_json::{Value, json};
+use std::io;
 use std::path::PathBuf;
 use std::thread;
 use std::time::Duration;
@@ -57,14 +58,12 @@ struct LoadCounts {
     deleted: u64,
     /// Keys that are absent both in the file and in the cluster.
     absent: u64,
+    /// Keys that have a lease in the file.
+    leased: u64,
 }
 
 pub(crate) fn run(client: &Client, guards: &LockGuards, task: &LoadArgs) -> Result<(), ErrorExit> {
-    let mut lines = json_lines::read_key_lines(&task.file)?;
-    let leased = lines.iter().filter(|line| line.has_lease).count() as u64;
-    // Skip leased keys by default. Such a key is typically a lock or a service registration, and
-    // its copy would have no lease, so it would never expire.
-    lines.retain(|line| task.ignore_leases || !line.has_lease);
+    let input = json_lines::check_file(&task.file)?;
 
     let _interrupt_message = InterruptMessageGuard::install(output::format_stderr_message(
         "the load was interrupted. Run `kv load` again to load the remaining keys",
@@ -75,15 +74,16 @@ pub(crate) fn run(client: &Client, guards: &LockGuards, task: &LoadArgs) -> Resu
         session: client.open_session()?,
         sequence: 0,
         overwrite: task.overwrite,
+        ignore_leases: task.ignore_leases,
         batch_key_limit: BATCH_KEYS_MAX,
         batch_byte_limit: BATCH_BYTES_MAX,
         counts: LoadCounts::default(),
     };
-    let loaded = loader.load_lines(&lines, &json_lines::display_name(&task.file));
+    let loaded = loader.load_lines(input, &json_lines::display_name(&task.file));
     client.end_session(&loader.session);
     loaded?;
 
-    let LoadCounts { created, overwritten, kept, detached, deleted, absent } = loader.counts;
+    let LoadCounts { created, overwritten, kept, detached, deleted, absent, leased } = loader.counts;
     let skipped = if task.ignore_leases { 0 } else { leased };
     output::print_write_result(
         &json!({"created": created, "overwritten": overwritten, "kept": kept, "skipped": skipped + absent}),
@@ -110,6 +110,7 @@ struct Loader<'a> {
     session: String,
     sequence: u64,
     overwrite: bool,
+    ignore_leases: bool,
     batch_key_limit: usize,
     batch_byte_limit: usize,
     counts: LoadCounts,
@@ -133,11 +134,20 @@ fn build_write_operation(line: &KeyValueLine) -> Value {
 }
 
 impl Loader<'_> {
-    fn load_lines(&mut self, mut rest: &[KeyValueLine], file_name: &str) -> Result<(), ErrorExit> {
-        while !rest.is_empty() {
-            let batch = self.next_batch(rest);
+    fn load_lines(&mut self, mut input: CheckedInput, file_name: &str) -> Result<(), ErrorExit> {
+        let mut unwritten = Vec::new();
+        loop {
+            self.read_ahead(&mut input, &mut unwritten).map_err(|error| {
+                Failure::Refused(format!(
+                    "the temporary copy of {file_name} cannot be read: {error}. It is safe to run the load again"
+                ))
+            })?;
+            if unwritten.is_empty() {
+                return Ok(());
+            }
+            let batch = self.next_batch(&unwritten);
             match self.write_batch(batch) {
-                Ok(()) => rest = &rest[batch.len()..],
+                Ok(()) => drop(unwritten.drain(..batch.len())),
                 // The node rejected the batch, so retry with half of it. `kv` cannot look up the
                 // request limits: they may differ between nodes, and not every user may read them.
                 // Halving finds a size that fits, and also isolates a single line that is invalid.
@@ -150,6 +160,23 @@ impl Loader<'_> {
                     self.batch_key_limit = batch.len() / 2
                 }
                 Err(failure) => return Err(self.interruption_error(failure, file_name, batch)),
+            }
+        }
+    }
+
+    /// Adds lines to `unwritten` until it has enough for a batch, or the input ends.
+    fn read_ahead(&mut self, input: &mut CheckedInput, unwritten: &mut Vec<KeyValueLine>) -> io::Result<()> {
+        let mut bytes: usize = unwritten.iter().map(estimate_request_bytes).sum();
+        while unwritten.len() < BATCH_KEYS_MAX
+            && bytes < BATCH_BYTES_MAX
+            && let Some(line) = input.next_key_line()?
+        {
+            self.counts.leased += u64::from(line.has_lease);
+            // Skip leased keys by default. Such a key is typically a lock or a service
+            // registration, and its copy would have no lease, so it would never expire.
+            if self.ignore_leases || !line.has_lease {
+                bytes += estimate_request_bytes(&line);
+                unwritten.push(line);
             }
         }
         Ok(())

@@ -3,6 +3,7 @@
 use super::output::ErrorExit;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Endpoint, Request};
+use paxos_runtime::util::text_file;
 use serde_json::{Value, json};
 use std::env::{self, VarError};
 use std::sync::mpsc::{self, RecvTimeoutError};

@@ -9,6 +9,7 @@ use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, to_base64};
 use paxos_client::{Error, Event, Record, Store};
 use paxos_runtime::util::strict_json::Once;
+use paxos_runtime::util::text_file;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::path::Path;
@@ -93,6 +94,7 @@ pub(crate) fn run_txn(client: &Client, guards: &LockGuards, file: &Path, base64:
         return Err(wrong(format!("the input is longer than {TXN_BYTES_MAX} bytes")).into());
     }
     let text = text_file::decode(&bytes).map_err(wrong)?;
+    value::check_json_value_count(&text).map_err(wrong)?;
     let txn: Value = serde_json::from_str(&text).map_err(|error| wrong(error.to_string()))?;
     let path = if base64 { "/txn?encoding=base64" } else { "/txn" };
     let mut request = client.request("POST", path, is_txn_answer);

@@ -32,6 +32,29 @@ pub(crate) fn read_input(path: &Path, limit: usize) -> Result<FileInput, Failure
     Ok(FileInput { name, bytes })
 }
 
+/// The most values that a JSON text may have. That is enough for 65,536 puts in one transaction.
+const JSON_VALUES_MAX: usize = 300_000;
+
+/// Fails if `json` has too many values to be parsed. A limit on its length is not enough: a few
+/// bytes of text can become an object that takes hundreds.
+pub(crate) fn check_json_value_count(json: &str) -> Result<(), String> {
+    if json.len() <= JSON_VALUES_MAX {
+        return Ok(());
+    }
+    let mut count = 0;
+    let mut is_in_string = false;
+    let mut bytes = json.bytes();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'"' => is_in_string = !is_in_string,
+            b'\\' => _ = bytes.next(),
+            b'{' | b'[' | b',' if !is_in_string => count += 1,
+            _ => {}
+        }
+    }
+    if count > JSON_VALUES_MAX { Err(format!("it has more than {JSON_VALUES_MAX} JSON values")) } else { Ok(()) }
+}
+
 /// Reads a file as a value that must be UTF-8. Line breaks and a byte order mark are kept as they
 /// are.
 pub(crate) fn read_text(path: &Path) -> Result<String, Failure> {
@@ -73,6 +96,15 @@ fn to_text_value(bytes: Vec<u8>) -> Result<String, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn json_values_are_counted_only_outside_of_strings() {
+        let list = |count: usize| format!("[{}]", vec!["0"; count].join(","));
+        assert_eq!(check_json_value_count(&list(JSON_VALUES_MAX)), Ok(()));
+        let too_long = list(JSON_VALUES_MAX + 1);
+        assert_eq!(check_json_value_count(&format!(r#"["\"{too_long}"]"#)), Ok(()));
+        assert!(check_json_value_count(&format!(r#"["\\",{too_long}]"#)).is_err());
+    }
 
     #[test]
     fn a_value_is_the_text_of_the_file_or_the_message_names_the_cause() {

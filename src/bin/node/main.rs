@@ -31,7 +31,7 @@ paxos::use_jemalloc!();
 /// Exit status: 0 if SIGTERM or SIGINT stopped the node; 1 if the node could not start or continue,
 /// or if a second signal ended it (one line of output says why); 2 for wrong usage.
 #[derive(Parser)]
-#[command(version = paxos::checked_build::VERSION, subcommand_negates_reqs = true)]
+#[command(version = paxos::checked_build::version(), subcommand_negates_reqs = true)]
 struct Cli {
     #[command(subcommand)]
     command: Option<NodeCommand>,
@@ -319,12 +319,12 @@ fn run(cli: Cli) -> Result<(), String> {
     let default_level = if is_quiet { "error" } else { "info" };
     log::start(cli.log.log_level.as_deref().unwrap_or(default_level), cli.log.log_json)?;
     if cli.require_checked {
-        checked_build::require(checked_build::CHECKED)?;
+        checked_build::require(checked_build::is_checked())?;
     }
-    if checked_build::CHECKED {
-        tracing::info!("{}", checked_build::TOLD);
+    if checked_build::is_checked() {
+        tracing::info!("{}", checked_build::summary());
     } else {
-        tracing::warn!("{}", checked_build::TOLD);
+        tracing::warn!("{}", checked_build::summary());
     }
     let watch_progress = Duration::from_millis(cli.watch_progress_ms.max(1));
     let memory = memory::Gauge::new(cli.limits.memory_max_mib.map(|mib| mib << 20));

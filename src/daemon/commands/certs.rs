@@ -8,6 +8,7 @@ use clap::Args;
 use paxos_runtime::options::Options;
 use paxos_runtime::options::split_host_port;
 use paxos_runtime::tls::authority::{Authority, Wanted};
+use paxos_runtime::util::text_file;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;

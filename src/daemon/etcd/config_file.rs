@@ -4,6 +4,7 @@
 use super::flags::{FlagValues, Ignored, resembles_member_flag};
 use super::table::{self, Flag, FlagHandling};
 use super::yaml::{self, Yaml};
+use paxos_runtime::util::text_file;
 
 /// The sections of the configuration file, that is, the keys whose values are nested maps. A dot
 /// separates the levels of nesting.

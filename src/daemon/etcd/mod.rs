@@ -57,7 +57,7 @@ pub fn main() -> ExitCode {
         Ok(ParsedArguments::Help) => return print(table::help_text()),
         Ok(ParsedArguments::Version) => {
             let api = crate::ETCD_VERSION;
-            let own = checked_build::VERSION;
+            let own = checked_build::version();
             return print(format!("etcd Version: {api}\nThis is paxos-etcd, which serves that API.\npaxos {own}\n"));
         }
         Err(why) => {
@@ -111,9 +111,9 @@ fn run(flags: &Flags) -> Result<(), String> {
     let level = if level.ends_with("panic") || level == "fatal" { "error" } else { level };
     log::start(level, flags.parse_choice("log-format", &["json", "console"])? == "json")?;
     if flags.is_true("require-checked") {
-        checked_build::require(checked_build::CHECKED)?;
+        checked_build::require(checked_build::is_checked())?;
     }
-    tracing::info!("{}", checked_build::TOLD);
+    tracing::info!("{}", checked_build::summary());
     flags.warnings.iter().for_each(|note| tracing::warn!("{note}"));
     let memory = validate_flags_and_read_memory_quota(flags)?;
     serve::block_on_with_memory_monitor(memory, async {

@@ -13,6 +13,7 @@ use paxos_model::mvcc::{PasswordHash, ROOT_NAME, RoleChange};
 use paxos_runtime::node::{Consistency, WaitMode};
 use paxos_runtime::options::ServingOptions;
 use paxos_runtime::telemetry::log_throttle;
+use paxos_runtime::util::text_file;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

@@ -47,7 +47,7 @@ fn a_member_starts_with_require_checked_exactly_if_it_is_checked() {
     let mut members = Members::new(1);
     let mut command = members.command(0, &members.list([0]), &[]);
     command.env("ETCD_REQUIRE_CHECKED", "true");
-    if paxos::checked_build::CHECKED {
+    if paxos::checked_build::is_checked() {
         members.cluster.start_as(0, &mut command);
         members.until_ready(0);
         assert!(!members.log(0).contains("ETCD_REQUIRE_CHECKED"));

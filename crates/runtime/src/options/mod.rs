@@ -36,6 +36,7 @@ use crate::storage::disk::DiskStoreOptions;
 use crate::storage::process_limits::{SmallerStore, largest_mappable_store, store_mib_max};
 use crate::storage::{EtcdQuota, STORE_MIB_MAX};
 use crate::util::strict_json::Object;
+use crate::util::text_file;
 use node::NodeInFile;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::{self, settings};

@@ -3,6 +3,7 @@
 pub(crate) mod mutex;
 pub mod private_files;
 pub mod strict_json;
+pub mod text_file;
 
 /// Returns this crate's `src` directory. Searches upwards from `CARGO_MANIFEST_DIR`, because the
 /// unit tests are also compiled as a part of the package `paxos-tests`, which has another

@@ -29,7 +29,3 @@ pub mod verdict;
 #[doc(hidden)]
 pub use paxos_agreement::actor_model;
 use paxos_engine as engine;
-
-/// Whether an overflow panics in this crate, which compiles the model's generic code for the check.
-#[doc(hidden)]
-pub const OVERFLOW_CHECKS: Option<bool> = compiler_flags::overflow_checks!();
