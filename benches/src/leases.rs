@@ -128,7 +128,12 @@ pub(crate) async fn saturate(cluster: &Cluster, leases: usize, time: Duration) -
             keeper.saturate(Instant::now()).await?;
         }
         let end = Instant::now() + time;
-        measure_streams(cluster, leases, keepers.into_iter().map(|mut keeper| async move { keeper.saturate(end).await })).await
+        measure_streams(
+            cluster,
+            leases,
+            keepers.into_iter().map(|mut keeper| async move { keeper.saturate(end).await }),
+        )
+        .await
     };
     timeout(time + 4 * REQUEST_TIME, renew).await.context("timed out granting and renewing the leases")?
 }

@@ -6,6 +6,8 @@ use crate::api::{Caller, Protocol, callers, name, values_per_request};
 use crate::cluster::Cluster;
 use crate::meter::{Measured, Meter};
 use anyhow::{Context, Result, ensure};
+use rand::rngs::SmallRng;
+use rand::{RngExt, SeedableRng};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -171,20 +173,16 @@ pub(crate) fn value(bytes: usize) -> Arc<str> {
     (0..bytes).map(letter).collect::<String>().into()
 }
 
-/// A pseudo-random number generator (xorshift64). The same seed gives the same numbers in every
-/// run.
-pub(crate) struct Rng(u64);
+/// A pseudo-random number generator. The same seed gives the same numbers in every run.
+pub(crate) struct Rng(SmallRng);
 
 impl Rng {
     pub(crate) fn from_seed(seed: u64) -> Rng {
-        Rng(seed.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15) | 1)
+        Rng(SmallRng::seed_from_u64(seed))
     }
 
     /// Returns the next pseudo-random number in `0..end`.
     pub(crate) fn below(&mut self, end: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 16) % end
+        self.0.random_range(0..end)
     }
 }

@@ -103,7 +103,7 @@ pub fn sha256_of_named_parts(parts: &BTreeMap<String, impl AsRef<[u8]>>) -> Stri
             digest.update(bytes);
         }
     }
-    digest.finalize().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest.finalize())
 }
 
 #[cfg(test)]

@@ -15,10 +15,11 @@
 
 use crate::api::http::HEAD_BYTES_MAX;
 use bytes::{Buf, BytesMut};
-use httlib_huffman::DecoderSpeed;
 use hyper::http::uri::Authority;
 use loona_hpack::decoder::{Decoder, DecoderError};
 use loona_hpack::encoder::encode_integer_into;
+use loona_hpack::huffman::HuffmanDecoder;
+use std::cell::RefCell;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -37,6 +38,9 @@ const HEADER_BLOCK_FRAMES_MAX: usize = HEAD_BYTES_MAX / FRAME_PAYLOAD_BYTES_MAX 
 /// Maximum decoded size of one header block, in bytes. `h2` closes the connection beyond this
 /// limit.
 const DECODED_HEADER_BLOCK_BYTES_MAX: usize = 4 * HEAD_BYTES_MAX;
+/// Maximum size of the Huffman-coded strings in one header block, in bytes. Their decoder works bit
+/// by bit, so a block of the largest size would hold up the other connections of its thread.
+const HUFFMAN_BYTES_MAX: usize = 16 << 10;
 /// The size that HTTP/2 counts for each header field in addition to its name and value, in bytes.
 const FIELD_OVERHEAD_BYTES: usize = 32;
 
@@ -183,15 +187,16 @@ impl HeaderTranscoder {
 
     /// Decodes the HPACK header block `fields`, replaces an invalid `:authority`, and re-encodes
     /// each field as a literal, without references to the HPACK table. Returns `None` if the block
-    /// is malformed or decodes to more than [`DECODED_HEADER_BLOCK_BYTES_MAX`] bytes.
+    /// is malformed, or exceeds [`DECODED_HEADER_BLOCK_BYTES_MAX`] or [`HUFFMAN_BYTES_MAX`].
     fn transcode(&mut self, mut fields: &[u8]) -> Option<Vec<u8>> {
         let mut literals = Vec::new();
         let mut field = Vec::new();
         let mut decoded = 0;
+        let mut huffman_bytes_left = HUFFMAN_BYTES_MAX;
         // Decode one field at a time, so that the size limit can be checked in between. The
         // decoder's callback cannot abort a whole block.
         while !fields.is_empty() {
-            take_hpack_field(&mut fields, &mut field)?;
+            take_hpack_field(&mut fields, &mut field, &mut huffman_bytes_left)?;
             let outcome = self.decoder.decode_with_cb(&field, |name, value| {
                 let is_refused = *name == *b":authority" && Authority::try_from(&*value).is_err();
                 self.has_replaced_authority |= is_refused;
@@ -322,9 +327,11 @@ fn take_padding_and_priority(payload: &mut &[u8], flags: u8) -> Option<Vec<u8>> 
 }
 
 /// Consumes one HPACK field or table size update (RFC 7541, section 6) from `fields`, and writes it
-/// to `field` with its Huffman-coded strings decoded. Huffman decoding is not left to
-/// `loona_hpack`, which rebuilds its table for each string and so can take seconds for one block.
-fn take_hpack_field(fields: &mut &[u8], field: &mut Vec<u8>) -> Option<()> {
+/// to `field` with its Huffman-coded strings decoded. That is not left to [`Decoder`], which builds
+/// a new [`HuffmanDecoder`] for each string, and so can take seconds for one block.
+fn take_hpack_field(fields: &mut &[u8], field: &mut Vec<u8>, huffman_bytes_left: &mut usize) -> Option<()> {
+    thread_local!(static HUFFMAN: RefCell<HuffmanDecoder> = RefCell::new(HuffmanDecoder::new()));
+
     let start = *fields;
     let (prefix_bits, is_literal) = match start.first()? {
         0x80.. => (7, false),
@@ -339,11 +346,12 @@ fn take_hpack_field(fields: &mut &[u8], field: &mut Vec<u8>) -> Option<()> {
         let is_huffman = fields.first()? & 0x80 != 0;
         let length = take_hpack_integer(fields, 7)?;
         let string = fields.split_off(..length)?;
-        let mut plain = Vec::new();
         if is_huffman {
-            httlib_huffman::decode(string, &mut plain, DecoderSpeed::FourBits).ok()?;
+            *huffman_bytes_left = huffman_bytes_left.checked_sub(length)?;
+            put_hpack_string(field, &HUFFMAN.with_borrow_mut(|decoder| decoder.decode(string)).ok()?);
+        } else {
+            put_hpack_string(field, string);
         }
-        put_hpack_string(field, if is_huffman { &plain } else { string });
     }
     Some(())
 }

@@ -8,7 +8,6 @@
 
 use super::browsers::refuse_unlisted_host;
 use super::errors::{ErrorCode, HttpError};
-use super::malformed::{self, HEAD_BYTES_MAX, HyperErrorFilter};
 use super::response::{HttpResponse, is_long_lived_response};
 use super::routes::{is_exempt_from_connection_limit, is_served_on_port, outcome_label};
 use crate::api::etcd::gateway::{self, ClientConnectionInfo};
@@ -34,6 +33,9 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 use warp::http::{Method, Request, StatusCode, Uri};
 use warp::{Filter, Rejection};
+
+/// Maximum size of a request's head (its request line and headers), in bytes.
+pub(in crate::api) const HEAD_BYTES_MAX: usize = 128 << 10;
 
 /// How long the node waits, when it closes a connection, for its last response to be sent and for
 /// the client to close its side.
@@ -166,7 +168,7 @@ pub(super) async fn serve_connection(
         .keep_alive(over_limit.is_none())
         // A client that has closed its sending half may still read, so its request is answered.
         .half_close(true)
-        .serve_connection(TokioIo::new(HyperErrorFilter::new(stream)), service);
+        .serve_connection(TokioIo::new(stream), service);
     // At shutdown, keep the connection open until it is at least `SHUTDOWN_GRACE_PERIOD` old. The
     // client's first request may still be on its way. If the connection closed earlier, the client
     // could not tell whether that request was carried out.
@@ -190,7 +192,7 @@ pub(super) async fn serve_connection(
     }
     let is_answering = activity.has_request_in_flight();
     let Parts { io, read_buf, .. } = connection.into_parts();
-    let (mut stream, suppressed_status) = io.into_inner().into_parts();
+    let mut stream = io.into_inner();
     let error = match end {
         CloseReason::Http(Err(_)) if read_buf.starts_with(grpc::HTTP2_PREFACE_PREFIX) => {
             let setup = grpc_setup(idle_timeout, None);
@@ -200,16 +202,21 @@ pub(super) async fn serve_connection(
         CloseReason::Http(Ok(())) | CloseReason::Shutdown => None,
         CloseReason::Http(Err(error)) => {
             tracing::debug!(%error, "a client's connection broke off");
-            malformed::response_for_hyper_error(&error, suppressed_status, &read_buf)
+            if error.is_parse() {
+                // hyper has answered with status 400, 414 or 431.
+                count_request_without_route(StatusCode::BAD_REQUEST.as_u16());
+                let _ = timeout(CLOSE_TIMEOUT, drain_and_close(stream)).await;
+                return;
+            }
+            (error.is_timeout() && !read_buf.is_empty()).then(headers_timeout_error)
         }
         CloseReason::Evicted if is_watching.load(Relaxed) => None,
         CloseReason::Evicted if is_answering => Some(evicted_error()),
-        CloseReason::Evicted => (!read_buf.is_empty()).then(malformed::headers_timeout_error),
+        CloseReason::Evicted => (!read_buf.is_empty()).then(headers_timeout_error),
     };
     match error {
         Some(error) => {
-            let outcome = outcome_label(error.code.status());
-            metrics::counter!("paxos_http_requests_total", "kind" => "other", "outcome" => outcome).increment(1);
+            count_request_without_route(error.code.status());
             let _ = timeout(CLOSE_TIMEOUT, send_error_and_close(stream, &error)).await;
         }
         None if over_limit.is_some() => {
@@ -224,6 +231,16 @@ pub(super) async fn serve_connection(
             let _ = stream.shutdown().await;
         }
     }
+}
+
+fn count_request_without_route(status: u16) {
+    metrics::counter!("paxos_http_requests_total", "kind" => "other", "outcome" => outcome_label(status)).increment(1);
+}
+
+/// Returns the 408 error for a request whose headers did not arrive completely in time.
+fn headers_timeout_error() -> HttpError {
+    let message = "the request's headers did not arrive in time; the request was not carried out";
+    HttpError::new(ErrorCode::RequestTimeout, message)
 }
 
 /// Returns the 404 error for a port that does not serve the requested API.

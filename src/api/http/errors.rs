@@ -56,7 +56,7 @@ macro_rules! error_codes {
 error_codes! {
     /// Why a request was not carried out or not answered. The name of a code never changes.
     ErrorCode:
-    /// The request is not valid HTTP/1.1, or its body is truncated.
+    /// The body is truncated, or its chunks are not valid HTTP/1.1.
     Malformed = 400 "malformed";
     /// A query parameter is unknown, is given twice, or has an invalid value.
     BadParameter = 400 "bad_parameter";
@@ -92,12 +92,8 @@ error_codes! {
     ConditionFailed = 412 "condition_failed";
     /// The body, the value or the number of entries is too large.
     TooLarge = 413 "too_large";
-    /// The request's path and query are too long.
-    TargetTooLong = 414 "target_too_long";
     /// The `Idempotency-Key` was already used for a different request.
     KeyReused = 422 "idempotency_key_reused";
-    /// The request's headers are too large.
-    HeadTooLarge = 431 "head_too_large";
     /// An internal error occurred, which indicates a bug in the node.
     Internal = 500 "internal";
     /// The node has reached its limit on concurrent requests, bodies, responses or backups.

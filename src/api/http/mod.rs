@@ -32,7 +32,6 @@ mod encoding;
 mod errors;
 mod keys;
 mod leases;
-mod malformed;
 mod members;
 mod operator;
 mod probes;
@@ -51,8 +50,8 @@ mod watches;
 
 pub use crate::service::{About, Service};
 pub(super) use browsers::refuse_cross_site_request;
+pub(super) use connection::HEAD_BYTES_MAX;
 pub use errors::{ErrorCode, StoreCode};
-pub(super) use malformed::HEAD_BYTES_MAX;
 pub use paxos_runtime::cluster::Member;
 pub(super) use response::{
     HttpResponse, add_content_length, long_lived_response, ndjson_response, streamed_json_response,

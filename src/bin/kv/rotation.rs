@@ -26,9 +26,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 const NAME_START_PATTERN: &str = "backup-00000000T000000.000Z";
 const NAME_END: &str = ".ndjson";
 const CLUSTER_ID_DIGITS: usize = 16;
-const SECONDS_PER_DAY: u64 = 86_400;
 /// A temporary file that has not changed for this long belongs to a run that was killed.
-const ABANDONED_FILE_AGE_MIN: Duration = Duration::from_secs(SECONDS_PER_DAY);
+const ABANDONED_FILE_AGE_MIN: Duration = Duration::from_hours(24);
 
 /// A file whose name is one that `kv backup --into` gives.
 struct BackupFile {
@@ -223,31 +222,13 @@ fn cluster_id_suffix(cluster_id: Option<u64>) -> String {
     cluster_id.map_or_default(|id| format!("-{id:0CLUSTER_ID_DIGITS$x}"))
 }
 
-/// Returns the file name for a backup that begins at `time`, counted from the Unix epoch.
-fn backup_file_name(time: Duration, cluster_id: Option<u64>) -> String {
-    let date = date_from_epoch_days(time.as_secs() / SECONDS_PER_DAY);
-    let hour = time.as_secs() / 3600 % 24;
-    let minute = time.as_secs() / 60 % 60;
-    let second = time.as_secs() % 60;
-    let millisecond = time.subsec_millis();
+/// Returns the file name for a backup that begins at `since_epoch`, counted from the Unix epoch.
+fn backup_file_name(since_epoch: Duration, cluster_id: Option<u64>) -> String {
+    let time = time::UtcDateTime::UNIX_EPOCH + since_epoch;
+    let date = format!("{:04}{:02}{:02}", time.year(), u8::from(time.month()), time.day());
+    let (hour, minute, second, millisecond) = time.as_hms_milli();
     let cluster = cluster_id_suffix(cluster_id);
     format!("backup-{date}T{hour:02}{minute:02}{second:02}.{millisecond:03}Z{cluster}{NAME_END}")
-}
-
-/// Returns the date that is `days` after 1 January 1970, as YYYYMMDD.
-fn date_from_epoch_days(mut days: u64) -> String {
-    let mut year: u64 = 1970;
-    loop {
-        let is_leap = year.is_multiple_of(4) && (!year.is_multiple_of(100) || year.is_multiple_of(400));
-        let february = if is_leap { 29 } else { 28 };
-        for (month, length) in (1..).zip([31, february, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31]) {
-            if days < length {
-                return format!("{year:04}{month:02}{:02}", days + 1);
-            }
-            days -= length;
-        }
-        year += 1;
-    }
 }
 
 #[cfg(test)]

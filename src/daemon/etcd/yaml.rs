@@ -1,15 +1,15 @@
-//! Parses YAML as etcd's library does, which accepts more than the standard allows.
+//! Loads YAML with libyaml, of which etcd's parser is a port, and resolves its aliases and merges.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use libyaml_safer::{EventData, Parser, ScalarStyle};
+use libyaml_safer::{Document, NodeData, Parser, ScalarStyle};
 use std::collections::BTreeMap;
 
-/// The maximum nesting depth of a YAML value. Values are parsed and dropped recursively, so deeper
-/// nesting could overflow the stack.
+/// The maximum nesting depth of a YAML value. Values are resolved recursively, and an alias may
+/// refer to a value that contains it.
 const YAML_DEPTH_MAX: usize = 64;
-/// The maximum memory for the copies that the anchors and aliases of a YAML file need. With
-/// aliases, even a short file can expand to gigabytes.
+/// The maximum memory for the resolved values. With aliases, even a short file can expand to
+/// gigabytes.
 const YAML_BYTES_MAX: usize = 32 << 20;
 
 /// A value, with all aliases and merges resolved.
@@ -30,106 +30,49 @@ pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
     let text = format!("{text}\n");
     let mut parser = Parser::new();
     parser.set_input(text.as_bytes());
-    let mut reader = YamlReader { parser, anchors: BTreeMap::new(), copied_bytes: 0 };
-    Ok(reader.next_value(0)?.unwrap_or(Yaml::Null))
+    let document = Document::load(&mut parser).map_err(|error| error.to_string())?;
+    // The nodes are numbered from 1, and the first is the root.
+    resolve(&document, 1, 0, &mut 0)
 }
 
-/// Builds [`Yaml`] values from the parser's events. The YAML library's own loader is not used,
-/// because it refuses an anchor that is defined twice, whereas etcd uses the anchor's latest
-/// definition.
-struct YamlReader<'a> {
-    parser: Parser<&'a [u8]>,
-    anchors: BTreeMap<String, Yaml>,
-    /// The approximate memory of the copies that anchors and aliases have needed so far.
-    copied_bytes: usize,
-}
-
-impl YamlReader<'_> {
-    /// Returns the next value, or `None` at the end of the enclosing list, map or file.
-    fn next_value(&mut self, depth: usize) -> Result<Option<Yaml>, String> {
-        check_depth(depth)?;
-        let (anchor, value) = match self.parser.parse().map_err(|error| error.to_string())?.data {
-            EventData::StreamStart { .. } | EventData::DocumentStart { .. } => return self.next_value(depth),
-            EventData::SequenceEnd | EventData::MappingEnd | EventData::DocumentEnd { .. } | EventData::StreamEnd => {
-                return Ok(None);
-            }
-            EventData::Alias { anchor } => {
-                let value = self.anchors.get(&anchor).cloned();
-                let value = value.ok_or_else(|| {
-                    format!("the alias *{anchor} refers to an anchor that is not completely defined before it")
-                })?;
-                self.count_copy(&value, depth)?;
-                (None, value)
-            }
-            EventData::Scalar { anchor, tag, value, style, .. } => {
-                (anchor, parse_scalar(value, style, tag.as_deref())?)
-            }
-            EventData::SequenceStart { anchor, .. } => (anchor, self.read_list_elements(depth + 1)?),
-            EventData::MappingStart { anchor, .. } => (anchor, self.read_map_entries(depth + 1)?),
-        };
-        if let Some(anchor) = anchor {
-            self.count_copy(&value, depth)?;
-            self.anchors.insert(anchor, value.clone());
-        }
-        Ok(Some(value))
+/// Returns the value of the node `index`, and adds the memory that it takes to `bytes`.
+fn resolve(document: &Document, index: i32, depth: usize, bytes: &mut usize) -> Result<Yaml, String> {
+    let Some(node) = document.get_node(index) else { return Ok(Yaml::Null) };
+    *bytes += size_of::<Yaml>();
+    if *bytes > YAML_BYTES_MAX {
+        return Err(format!("the YAML expands to more than {} MiB: check its aliases", YAML_BYTES_MAX >> 20));
     }
-
-    fn read_list_elements(&mut self, depth: usize) -> Result<Yaml, String> {
-        let mut elements = Vec::new();
-        while let Some(element) = self.next_value(depth)? {
-            elements.push(element);
-        }
-        Ok(Yaml::List(elements))
-    }
-
-    fn read_map_entries(&mut self, depth: usize) -> Result<Yaml, String> {
-        let mut map = BTreeMap::new();
-        while let Some(key) = self.next_value(depth)? {
-            let Yaml::Scalar(key) = key else {
-                return Err("each key of a YAML map must be a non-empty scalar, not a list or a map".into());
-            };
-            let value = self.next_value(depth)?.unwrap_or(Yaml::Null);
-            if key == "<<" {
-                apply_merge_key(value, &mut map)?;
-            } else {
-                map.insert(key.to_lowercase(), value);
-            }
-        }
-        Ok(Yaml::Map(map))
-    }
-
-    /// Counts the memory for a copy of `value` that is placed at `depth`. Fails if the file then
-    /// exceeds `YAML_BYTES_MAX` or `YAML_DEPTH_MAX`.
-    fn count_copy(&mut self, value: &Yaml, depth: usize) -> Result<(), String> {
-        check_depth(depth)?;
-        self.copied_bytes += size_of::<Yaml>();
-        match value {
-            Yaml::Null => {}
-            Yaml::Scalar(text) => self.copied_bytes += text.len(),
-            Yaml::List(elements) => {
-                for element in elements {
-                    self.count_copy(element, depth + 1)?;
-                }
-            }
-            Yaml::Map(entries) => {
-                for (key, entry) in entries {
-                    self.copied_bytes += size_of::<String>() + key.len();
-                    self.count_copy(entry, depth + 1)?;
-                }
-            }
-        }
-        if self.copied_bytes > YAML_BYTES_MAX {
-            return Err(format!("the YAML expands to more than {} MiB: check its aliases", YAML_BYTES_MAX >> 20));
-        }
-        Ok(())
-    }
-}
-
-fn check_depth(depth: usize) -> Result<(), String> {
     if depth > YAML_DEPTH_MAX {
         return Err(format!("the YAML has more than {YAML_DEPTH_MAX} levels of nesting"));
     }
-    Ok(())
+    match &node.data {
+        NodeData::NoNode => Ok(Yaml::Null),
+        NodeData::Scalar { value, style } => {
+            *bytes += value.len();
+            parse_scalar(value.clone(), *style, node.tag.as_deref())
+        }
+        NodeData::Sequence { items, .. } => {
+            let elements = items.iter().map(|item| resolve(document, *item, depth + 1, bytes));
+            elements.collect::<Result<_, _>>().map(Yaml::List)
+        }
+        NodeData::Mapping { pairs, .. } => {
+            // A `BTreeMap` allocates space for 11 entries at once.
+            *bytes += 11 * size_of::<(String, Yaml)>();
+            let mut map = BTreeMap::new();
+            for pair in pairs {
+                let Yaml::Scalar(key) = resolve(document, pair.key, depth + 1, bytes)? else {
+                    return Err("each key of a YAML map must be a non-empty scalar, not a list or a map".into());
+                };
+                let value = resolve(document, pair.value, depth + 1, bytes)?;
+                if key == "<<" {
+                    apply_merge_key(value, &mut map)?;
+                } else {
+                    map.insert(key.to_lowercase(), value);
+                }
+            }
+            Ok(Yaml::Map(map))
+        }
+    }
 }
 
 fn parse_scalar(text: String, style: ScalarStyle, tag: Option<&str>) -> Result<Yaml, String> {

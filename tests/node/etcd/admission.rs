@@ -222,8 +222,8 @@ fn a_request_without_tls_must_name_a_host_of_the_whitelist() {
 fn a_configuration_file_is_read_by_the_rules_of_etcds_yaml() {
     let mut member = Member::new("http", "http");
     let url = format!("{}/v3/kv/txn", member.url);
-    for eight in ["010", "0o10", "0b1000", "!!binary OA==", "*twice"] {
-        member.serve_file(&format!("a: &twice 1\nb: &twice 8\nsnapshot: {{schedule: daily}}\nmax-txn-ops: {eight}"));
+    for eight in ["010", "0o10", "0b1000", "!!binary OA==", "*eight"] {
+        member.serve_file(&format!("a: &eight 8\nsnapshot: {{schedule: daily}}\nmax-txn-ops: {eight}"));
         let is_accepted = |operations: usize| {
             let reads = vec![r#"{"requestRange": {"key": "aw=="}}"#; operations].join(",");
             member.curl("own", &url, &["-d", &format!(r#"{{"success": [{reads}]}}"#)]).contains("succeeded")
@@ -273,14 +273,16 @@ fn a_file_may_use_all_of_the_yaml_that_etcd_accepts() {
 fn a_configuration_file_with_invalid_yaml_is_refused() {
     let members = super::swap::Members::new(1);
     // Each line has ten times as many values as the one before.
-    let line = |n: usize| format!("a{n}: &a [{}]\n", ["*a"; 10].join(","));
-    let multiplying = format!("a: &a 1\n{}", String::from_iter((0..9).map(line)));
+    let line = |n: usize| format!("a{0}: &a{0} [{1}]\n", n + 1, vec![format!("*a{n}"); 10].join(","));
+    let multiplying = format!("a0: &a0 1\n{}", String::from_iter((0..9).map(line)));
     // Few values, but each is long.
     let repeating = format!("a: &a {}\nb: [{}]\n", "x".repeat(50_000), ["*a"; 1_000].join(","));
     for (yaml, why) in [
         (&*multiplying, "check its aliases"),
         (&*repeating, "check its aliases"),
-        ("a: &a [*a]", "not completely defined"),
+        ("a: &a [*a]", "levels of nesting"),
+        ("a: &a 1\nb: &a 2", "duplicate anchor"),
+        (&format!("a: [{}1]", "1,".repeat(1 << 20)), "more than 1048576 bytes"),
         ("name: \"m\\", "not valid YAML"),
         ("- m", "must consist"),
     ] {

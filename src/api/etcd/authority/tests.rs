@@ -219,6 +219,19 @@ fn large_and_malformed_blocks_are_treated_as_without_the_transcoder() {
     }
 }
 
+/// The empty string, and `302`, `no-cache` and `www.example.com` from RFC 7541, appendix C.
+const HUFFMAN_STRINGS: [&[u8]; 4] =
+    [b"", b"\x64\x02", b"\xa8\xeb\x10\x64\x9c\xbf", b"\xf1\xe3\xc2\xe5\xf2\x3a\x6b\xa0\xab\x90\xf4\xff"];
+
+#[test]
+fn the_huffman_code_of_one_block_is_limited() {
+    // A literal field with the name `a`, and `302` as its value.
+    let field = [0x10, 1, b'a', 0x82, 0x64, 0x02];
+    let mut bytes_left = 3;
+    assert_eq!(take_hpack_field(&mut &field[..], &mut Vec::new(), &mut bytes_left), Some(()));
+    assert_eq!(take_hpack_field(&mut &field[..], &mut Vec::new(), &mut bytes_left), None);
+}
+
 /// Generates the HTTP/2 frames of random valid calls, with bodies and trailers. Apart from the
 /// `:authority` header, their content depends only on `seed`.
 fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
@@ -240,11 +253,8 @@ fn random_calls(authority: &[u8], seed: u64) -> Vec<u8> {
         for _ in 0..random.random_range(0..4) {
             let name = random.random_range(b'a'..b'h');
             fields.extend(encoder.encode([(&[name][..], &vec![name; name.into()][..])]));
-            let last = if random.random() { b'z' } else { 0xff };
-            let value = (0..random.random_range(0..20)).map(|_| random.random_range(b' '..=last));
-            let mut coded = Vec::new();
-            httlib_huffman::encode(&value.filter(|&byte| byte != 0x7f).collect::<Vec<_>>(), &mut coded).unwrap();
-            fields.extend([0x10, 1, name, 0x80 | coded.len() as u8].iter().chain(&coded));
+            let coded = HUFFMAN_STRINGS[random.random_range(0..HUFFMAN_STRINGS.len())];
+            fields.extend([0x10, 1, name, 0x80 | coded.len() as u8].iter().chain(coded));
         }
         calls.extend(random_frames(&fields, flags, stream, &mut framing));
         if flags == 0 {

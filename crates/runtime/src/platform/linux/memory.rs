@@ -1,6 +1,8 @@
 //! The memory of the machine and of this process.
 
 use crate::platform::ProcessMemory;
+use procfs::process::StatM;
+use procfs::{Current, FromRead, Meminfo};
 use std::path::{Path, PathBuf};
 
 /// Version 1 of cgroups reports the absence of a limit as a number above this one.
@@ -55,22 +57,16 @@ fn free_bytes_in_cgroups(limits: Vec<(PathBuf, Option<u64>)>) -> Option<u64> {
     limits.into_iter().filter_map(free_below).min()
 }
 
-/// Returns a field of `/proc/meminfo`, in bytes.
-fn machine_memory_field(name: &str) -> Option<u64> {
-    let text = std::fs::read_to_string("/proc/meminfo").ok()?;
-    let kib: u64 = text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()?.parse().ok()?;
-    Some(kib << 10)
-}
-
 /// Returns the total memory of the machine, in bytes.
 pub(crate) fn machine_memory_bytes() -> Option<u64> {
-    machine_memory_field("MemTotal:")
+    Some(Meminfo::current().ok()?.mem_total)
 }
 
 /// Returns the bytes that this process and its neighbours can together still allocate before the
 /// kernel kills one of them.
 pub(crate) fn free_memory_bytes() -> Option<u64> {
-    machine_memory_field("MemAvailable:").into_iter().chain(free_bytes_in_cgroups(cgroup_limits())).min()
+    let available = Meminfo::current().ok().and_then(|memory| memory.mem_available);
+    available.into_iter().chain(free_bytes_in_cgroups(cgroup_limits())).min()
 }
 
 /// Returns each file that may limit the memory of this process, with its limit in bytes if it can
@@ -80,13 +76,13 @@ pub(crate) fn cgroup_limits() -> Vec<(PathBuf, Option<u64>)> {
 }
 
 pub(crate) fn process_memory() -> Option<ProcessMemory> {
-    let text = std::fs::read_to_string("/proc/self/statm").ok()?;
+    let StatM { size, resident, shared, data, .. } = StatM::from_file("/proc/self/statm").ok()?;
     let page = rustix::param::page_size() as u64;
-    let mut bytes = text.split(' ').map_while(|pages| Some(pages.parse::<u64>().ok()? * page));
-    let address_space = bytes.next()?;
-    let resident = bytes.next()?;
-    let of_files = bytes.next()?;
-    Some(ProcessMemory { anonymous: resident.saturating_sub(of_files), data: bytes.nth(2)?, address_space })
+    Some(ProcessMemory {
+        anonymous: resident.saturating_sub(shared) * page,
+        data: data * page,
+        address_space: size * page,
+    })
 }
 
 /// Turns transparent huge pages off for this process. With huge pages, each thread's allocator

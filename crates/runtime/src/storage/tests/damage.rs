@@ -17,6 +17,8 @@ use paxos_model::kv::{Kv, Versioned};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Done;
 use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf};
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -243,12 +245,8 @@ fn a_store_with_many_commits_is_never_reported_as_damaged() {
     let mut store = open_lmdb(directory.path());
     store.load().unwrap();
     let mut stored = Durable::clone(&value(300, 1));
-    // A seeded pseudo-random generator, so that the test is deterministic.
-    let mut state = 1u64;
-    let mut next = |below: u64| {
-        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (state >> 33) % below
-    };
+    let mut random = StdRng::seed_from_u64(1);
+    let mut next = |below: u64| random.random_range(0..below);
     for round in 2..700u64 {
         for _ in 0..next(12) {
             let slot = next(900);
