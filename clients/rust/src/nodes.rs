@@ -225,7 +225,7 @@ impl Endpoint {
             no_answer::in_words(cause, timeout)
         };
         let uri = self.address.parse::<Uri>().unwrap_or_default();
-        let is_direct = proxies::is_direct(uri.host().unwrap_or_default());
+        let is_direct = proxies::is_direct(&uri);
         Failure::Refused(match proxies::ignored_variable() {
             Some(variable) if !is_direct => format!("{description}; {variable} was ignored: it is not a proxy's URL"),
             _ => description,
@@ -441,7 +441,7 @@ impl Client {
     pub fn endpoint(&self, address: &str) -> Endpoint {
         let uri = address.parse::<Uri>().unwrap_or_default();
         let host = uri.host().unwrap_or_default();
-        let agent = if proxies::is_direct(host) { &self.direct } else { &self.proxied };
+        let agent = if proxies::is_direct(&uri) { &self.direct } else { &self.proxied };
         Endpoint {
             address: address.to_owned(),
             is_forbidden: self.is_plain_text_local && uri.scheme_str() == Some("http") && !proxies::is_loopback(host),

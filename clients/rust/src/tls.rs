@@ -2,28 +2,13 @@
 //! another node.
 
 use crate::pem;
+use paxos_certificates::system_roots;
 pub use paxos_certificates::{check_key_matches_certificate, load_key, provider, root_store};
 use rustls::pki_types::CertificateDer;
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::path::Path;
 
 use ureq::tls::{Certificate, ClientCert, PrivateKey, RootCerts, TlsConfig};
-
-/// Loads the CA certificates that the operating system trusts. Fails if the system has no such
-/// list.
-fn system_roots() -> Result<Vec<CertificateDer<'static>>, String> {
-    let file = paxos_certificates::system_ca_file();
-    let file = file.ok_or("this system has no trusted CAs: name the cluster's CA with --ca")?;
-    // The user cannot fix the system's file, so skip anything in it that is not a readable
-    // certificate.
-    let blocks = pem::parse_pem_blocks(pem::read_pem(file)?.as_bytes())?;
-    Ok(blocks
-        .iter()
-        .filter(|part| part.is_certificate())
-        .filter_map(|part| part.decode_der().ok())
-        .map(Into::into)
-        .collect())
-}
 
 /// Builds the TLS client configuration with which a node sends requests to other nodes. It presents
 /// the certificate `chain` with the PEM private key `key`. It trusts `roots`, or the system's CAs
@@ -40,7 +25,7 @@ pub fn of_node(
 /// The certificate chain and the private key with which a client authenticates itself.
 struct ClientIdentity<'a> {
     chain: &'a [CertificateDer<'static>],
-    /// The private key, as PEM text.
+    /// The private key, as [`pem::read_pem`] returns it.
     key: &'a str,
 }
 
@@ -48,7 +33,6 @@ struct ClientIdentity<'a> {
 fn config(roots: &[CertificateDer<'static>], identity: Option<ClientIdentity<'_>>) -> Result<TlsConfig, String> {
     let certificate = |der: &CertificateDer<'static>| Certificate::from_der(der).to_owned();
     let client_cert = identity.map(|ClientIdentity { chain, key }| {
-        let key = pem::private_key_pem(key).map_err(|why| format!("key: {why}"))?;
         let key = PrivateKey::from_pem(key.as_bytes()).map_err(|error| format!("key: {error}"))?;
         Ok::<_, String>(ClientCert::new_with_certs(&chain.iter().map(certificate).collect::<Vec<_>>(), key))
     });
@@ -74,7 +58,10 @@ pub fn of_files(ca: Option<&Path>, own: Option<(&Path, &Path)>) -> Result<TlsCon
         let all = pem::certificates(&texts[file]).and_then(|all| root_store(&all).map(|_| all));
         all.map_err(|why| file_error(file, why))
     };
-    let roots = ca.map_or_else(system_roots, certificates)?;
+    let roots = match ca {
+        Some(file) => certificates(file)?,
+        None => system_roots().map_err(|why| format!("{why}: name the cluster's CA with --ca"))?,
+    };
     let Some((certificate, key)) = own else { return config(&roots, None) };
     let chain = certificates(certificate)?;
     let parsed = pem::key(&texts[key]).map_err(|why| file_error(key, why))?;

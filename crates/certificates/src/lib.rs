@@ -15,18 +15,24 @@ use std::path::Path;
 use std::sync::Arc;
 use tls_errors::{SUPPORTED_KEY_TYPES, describe_certificate_rejection};
 
-/// Returns the crypto provider, `ring`. The alternative, `aws-lc-rs`, adds post-quantum algorithms
-/// but takes minutes to build.
-#[allow(deprecated, reason = "see above")]
+/// Returns the crypto provider, `ring`. The alternative, `aws-lc-rs`, adds post-quantum algorithms,
+/// but takes 48 s to build where `ring` takes 13 s.
+#[allow(deprecated, reason = "the alternative would add 35 s to the first build")]
 pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// Returns the path of the operating system's bundle of trusted CAs, if it has one.
+/// Loads the CAs that the operating system trusts, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR`
+/// name. The user cannot fix the system's list, so unusable certificates are left out.
 #[doc(hidden)]
-pub fn system_ca_file() -> Option<&'static Path> {
-    let candidates = ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
-    candidates.into_iter().map(Path::new).find(|file| file.exists())
+pub fn system_roots() -> Result<Vec<CertificateDer<'static>>, String> {
+    let rustls_native_certs::CertificateResult { mut certs, errors, .. } = rustls_native_certs::load_native_certs();
+    certs.retain(|root| webpki::anchor_from_trusted_cert(root).is_ok());
+    if certs.is_empty() {
+        let cause = errors.first().map_or_default(|error| format!(" ({error})"));
+        return Err(format!("this system has no trusted CAs{cause}"));
+    }
+    Ok(certs)
 }
 
 /// Builds a store that trusts all of `roots`. Fails if one of them is unusable.

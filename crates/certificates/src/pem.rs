@@ -1,10 +1,9 @@
 //! Reads PEM files with certificates and keys, and reports problems in plain language.
 //!
 //! A file is either used completely or rejected. The PEM reader of rustls silently skips what it
-//! does not recognise, such as a block whose first line begins with a byte order mark. So this
-//! module finds the blocks itself, and uses rustls only to decode them.
+//! does not recognise, so this module checks that it has decoded as many blocks as the text begins.
 
-use rustls::pki_types::pem::{PemObject, SectionKind};
+use rustls::pki_types::pem::{self, PemObject, SectionKind};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs;
 use std::io::Read;
@@ -12,72 +11,42 @@ use std::path::Path;
 
 /// The maximum file size, in bytes. The CA bundle of an operating system takes about 300 KB.
 const PEM_FILE_BYTES_MAX: u64 = 4 << 20;
-const BEGIN_MARKER: &str = "-----BEGIN ";
-const PEM_BOUNDARY_DASHES: &str = "-----";
 /// The bytes with which an attribute of an X.509 name begins in the binary DER format. A file that
 /// contains them holds a binary certificate or revocation list, rather than PEM text.
 const DER_X509_ATTRIBUTE_PREFIX: [u8; 4] = [0x06, 0x03, 0x55, 0x04];
-const ENCRYPTED_KEY_LABEL: &str = "ENCRYPTED PRIVATE KEY";
+const ENCRYPTED_KEY_ERROR: &str = "the key is encrypted: remove the passphrase with `openssl pkey -in FILE`, and make \
+                                   the file readable only by its owner";
 
-/// A PEM block: the text from a `-----BEGIN` line to its `-----END` line.
+/// A decoded PEM block.
 #[doc(hidden)]
-#[derive(Clone)]
 pub struct PemBlock {
-    label: String,
-    base64: String,
+    kind: SectionKind,
+    /// The content of the block.
+    pub der: Vec<u8>,
 }
 
 impl PemBlock {
-    /// Returns whether the block's label marks it as an X.509 certificate.
-    pub fn is_certificate(&self) -> bool {
-        self.label == "CERTIFICATE"
-    }
-
     /// Returns whether the block's label marks it as a certificate revocation list (CRL).
     pub fn is_revocation_list(&self) -> bool {
-        self.label == "X509 CRL"
-    }
-
-    fn is_private_key(&self) -> bool {
-        self.label.ends_with("PRIVATE KEY")
-    }
-
-    /// Returns the block in the strict format of RFC 7468.
-    pub fn text(&self) -> String {
-        let PemBlock { label, base64 } = self;
-        let lines: Vec<_> = base64.as_bytes().chunks(64).map(String::from_utf8_lossy).collect();
-        format!(
-            "{BEGIN_MARKER}{label}{PEM_BOUNDARY_DASHES}\n{}\n-----END {label}{PEM_BOUNDARY_DASHES}\n",
-            lines.join("\n")
-        )
-    }
-
-    /// Decodes the block's base64 content.
-    pub fn decode_der(&self) -> Result<Vec<u8>, String> {
-        let decoded = <(SectionKind, Vec<u8>)>::from_pem_slice(self.text().as_bytes());
-        decoded
-            .map(|(_, der)| der)
-            .map_err(|_| format!("the PEM block `{}` is damaged: copy the file again", self.label))
+        self.kind == SectionKind::Crl
     }
 
     /// Returns the error message for a block of this type in a file where it does not belong.
     pub fn unexpected_block_error(&self) -> String {
-        let remedy = match &*self.label {
-            "CERTIFICATE" => "a certificate must be revoked by its CA, for example with `node certs --revoke`",
-            "X509 CRL" => "a revocation list belongs in the file that the node's option `revoked` names",
-            "TRUSTED CERTIFICATE" | "X509 CERTIFICATE" => "convert the certificate with `openssl x509 -in FILE`",
-            "PKCS7" | "CMS" => "convert the PKCS #7 bundle with `openssl pkcs7 -print_certs -in FILE`",
-            "CERTIFICATE REQUEST" | "NEW CERTIFICATE REQUEST" => {
-                "use the certificate that the CA issues for this signing request"
+        let (what, remedy) = match self.kind {
+            SectionKind::Certificate => {
+                ("a certificate", "a certificate must be revoked by its CA, for example with `node certs --revoke`")
             }
-            _ => "remove it",
+            SectionKind::Crl => ("a revocation list", "put it into the file that the node's option `revoked` names"),
+            SectionKind::Csr => ("a signing request", "use the certificate that the CA issues for it"),
+            _ => ("a key", "remove it"),
         };
-        format!("the file has a PEM block `{}`, which does not belong in this file: {remedy}", self.label)
+        format!("the file has {what}, which does not belong in this file: {remedy}")
     }
 }
 
-/// Reads a PEM file with certificates or a key. The file may be a pipe. Returns the file's PEM
-/// blocks in the strict format of RFC 7468, without the text between the blocks.
+/// Reads a PEM file with certificates or a key. The file may be a pipe. Returns the file's text
+/// as ASCII, with the beginning and the end of each block on lines of their own.
 #[allow(clippy::disallowed_types, reason = "a pipe has no length, so the read itself is bounded")]
 pub fn read_pem(file: &Path) -> Result<String, String> {
     let file_error = |why: String| format!("{}: {why}", file.display());
@@ -94,115 +63,89 @@ pub fn read_pem(file: &Path) -> Result<String, String> {
     if bytes.len() as u64 > PEM_FILE_BYTES_MAX {
         return Err(file_error(format!("the file is too large: at most {PEM_FILE_BYTES_MAX} bytes are read")));
     }
-    let blocks = parse_pem_blocks(&bytes).map_err(file_error)?;
-    if blocks.is_empty() {
-        return Err(file_error(not_pem_error("it")));
+    let text = normalize(&bytes);
+    if !text.contains("-----") || bytes.array_windows().any(|window| *window == DER_X509_ATTRIBUTE_PREFIX) {
+        return Err(file_error(
+            "it is not in PEM format, which begins with `-----BEGIN`, or a part of it is not. `openssl x509 -inform der` \
+             converts a certificate, `openssl crl -inform der` a revocation list, and `openssl pkcs12 -nodes` a .p12 \
+             or .pfx file"
+                .into(),
+        ));
     }
-    Ok(blocks.iter().map(PemBlock::text).collect())
+    parse_pem_blocks(&text).map_err(file_error)?;
+    Ok(text)
 }
 
-fn not_pem_error(what: &str) -> String {
-    format!(
-        "{what} is not in PEM format, which begins with `-----BEGIN`. `openssl x509 -inform der` converts a \
-         certificate, `openssl crl -inform der` a revocation list, and `openssl pkcs12 -nodes` a .p12 or .pfx file"
-    )
-}
-
-/// Splits a file into its PEM blocks. Text between blocks is ignored as a comment, unless it looks
-/// like a fragment of a damaged block.
-#[doc(hidden)]
-pub fn parse_pem_blocks(bytes: &[u8]) -> Result<Vec<PemBlock>, String> {
-    // PEM is ASCII. Dropping zero bytes and non-ASCII bytes turns UTF-8 and UTF-16, with or without
-    // byte order marks, into the same text. This also works for concatenated files with different
-    // encodings.
+/// Undoes what editors, templates and `cat` do to PEM files.
+fn normalize(bytes: &[u8]) -> String {
+    // Concatenated files may differ in their encodings, so the first byte order mark cannot decide.
+    // But PEM is ASCII, which is what remains of UTF-8 and UTF-16 without zero and non-ASCII bytes.
     let text: String = bytes.iter().filter(|byte| (1..0x80).contains(*byte)).map(|byte| char::from(*byte)).collect();
-    if bytes.windows(DER_X509_ATTRIBUTE_PREFIX.len()).any(|window| window == DER_X509_ATTRIBUTE_PREFIX) {
-        return Err(not_pem_error(if text.contains(BEGIN_MARKER) { "a part of the file" } else { "it" }));
-    }
-    let line_error = |offset: usize, why: &str| format!("line {}: {why}", 1 + text[..offset].matches('\n').count());
-    let mut blocks = Vec::new();
-    let mut offset = 0;
-    loop {
-        let comment = text[offset..].split(BEGIN_MARKER).next().unwrap_or_default();
-        if let Some(found) = find_damaged_block_fragment(comment) {
-            return Err(line_error(
-                offset + found,
-                "a PEM block is damaged, or has no beginning (`-----BEGIN`): copy the file again",
-            ));
-        }
-        offset += comment.len();
-        let Some(rest) = text[offset..].strip_prefix(BEGIN_MARKER) else { return Ok(blocks) };
-        if comment.rsplit(['\n', '\r']).next().is_some_and(|line| line.contains('#')) {
-            return Err(line_error(offset, "a PEM block begins in a comment: remove the block, or the `#`"));
-        }
-        let no_end = || line_error(offset, "a PEM block is damaged, or has no end (`-----END`): copy the file again");
-        let (label, rest) = rest.split_once(PEM_BOUNDARY_DASHES).ok_or_else(no_end)?;
-        let (body, rest) = rest.split_once(&format!("-----END {label}{PEM_BOUNDARY_DASHES}")).ok_or_else(no_end)?;
-        if body.contains(PEM_BOUNDARY_DASHES) || label.contains(|char: char| char.is_ascii_control()) {
-            return Err(no_end());
-        }
-        let base64: String = body.split_ascii_whitespace().collect();
-        if base64.starts_with("Proc-Type:4,ENCRYPTED") {
-            blocks.push(PemBlock { label: ENCRYPTED_KEY_LABEL.into(), base64: String::new() });
-        } else if base64.chars().all(is_base64) {
-            blocks.push(PemBlock { label: label.into(), base64 });
-        } else {
-            return Err(line_error(offset, "a PEM block contains characters that are not base64: copy the file again"));
-        }
-        offset = text.len() - rest.len();
-    }
+    let text = text.replace("----------BEGIN", "-----\n-----BEGIN").replace("----- ", "-----\n");
+    let text = text.replace("-----END", "\n-----END");
+    text.split(['\r', '\n']).map(str::trim).filter(|line| !line.is_empty()).flat_map(|line| [line, "\n"]).collect()
 }
 
-fn is_base64(char: char) -> bool {
-    char.is_ascii_alphanumeric() || matches!(char, '+' | '/' | '=')
-}
-
-/// Searches `comment`, the text between two PEM blocks, for the remains of a damaged block: a piece
-/// of a `-----BEGIN` or `-----END` line, or a line of base64. Returns the offset of the first one
-/// found.
-fn find_damaged_block_fragment(comment: &str) -> Option<usize> {
-    let marks = ["-----BEG", "-----END", "BEGIN CERTIFICATE", "END CERTIFICATE", "BEGIN X509", "END X509", "KEY---"];
-    let capitals = comment.to_ascii_uppercase();
-    let marked = marks.iter().filter_map(|mark| if mark.contains('-') { &capitals } else { comment }.find(mark));
-    // Recognise the first line of a certificate or key: a long DER sequence (over 127 bytes) begins
-    // with `MI` when it is encoded in base64.
-    let is_content = |line: &&str| line.starts_with("MI") && line.len() >= 60 && line.chars().all(is_base64);
-    let content = comment.lines().map(str::trim).find(is_content).and_then(|line| comment.find(line));
-    marked.chain(content).min()
+/// Decodes the PEM blocks in `text`. Text between blocks is ignored, and so are the blocks that
+/// OpenSSL writes beside others: parameters, and an encrypted key.
+#[doc(hidden)]
+pub fn parse_pem_blocks(text: &str) -> Result<Vec<PemBlock>, String> {
+    let text = normalize(text.as_bytes());
+    let blocks: Result<Vec<_>, _> = <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()).collect();
+    let blocks = blocks.map_err(|error| match error {
+        pem::Error::MissingSectionEnd { .. } => {
+            "a PEM block is damaged, or has no end (`-----END`): copy the file again"
+        }
+        pem::Error::Base64Decode(_) if text.contains("Proc-Type: 4,ENCRYPTED") => ENCRYPTED_KEY_ERROR,
+        _ => "a PEM block is damaged, or its content is not base64: copy the file again",
+    })?;
+    // A damaged block may have lost its first line, or its dashes.
+    let count = |marks: [&str; 3]| text.lines().filter(|line| marks.iter().any(|mark| line.contains(mark))).count();
+    let begun = count(["-----BEGIN", "BEGIN CERTIFICATE", "BEGIN X509"]);
+    let ended = count(["-----END", "END CERTIFICATE", "END X509"]);
+    let is_ignored = |line: &&str| line.ends_with(" PARAMETERS-----") || line.ends_with(" ENCRYPTED PRIVATE KEY-----");
+    let ignored = text.lines().filter(|line| line.starts_with("-----BEGIN")).filter(is_ignored).count();
+    let expected = begun.max(ended) - ignored;
+    if blocks.len() != expected {
+        return Err(format!(
+            "only {} of {expected} PEM blocks can be read: a block is damaged, is in a comment, or has a type that is \
+             not supported. `openssl x509 -in FILE` converts a `TRUSTED CERTIFICATE`, and `openssl pkcs7 -print_certs \
+             -in FILE` a `PKCS7` bundle",
+            blocks.len()
+        ));
+    }
+    Ok(blocks.into_iter().map(|(kind, der)| PemBlock { kind, der }).collect())
 }
 
 /// Returns the certificates in the PEM `text`, or an error if there are none. A private key in
 /// `text` is ignored.
 pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    certificates_among(parse_pem_blocks(text)?)
+}
+
+/// Like [`certificates`], for blocks that are already decoded.
+#[doc(hidden)]
+pub fn certificates_among(blocks: Vec<PemBlock>) -> Result<Vec<CertificateDer<'static>>, String> {
     let mut found = Vec::new();
-    for block in parse_pem_blocks(text.as_bytes())? {
-        if block.is_certificate() {
-            found.push(block.decode_der()?.into());
-        } else if !block.is_private_key() && !block.label.ends_with("PARAMETERS") {
-            return Err(block.unexpected_block_error());
+    for block in blocks {
+        match block.kind {
+            SectionKind::Certificate => found.push(block.der.into()),
+            SectionKind::PrivateKey | SectionKind::RsaPrivateKey | SectionKind::EcPrivateKey => {}
+            _ => return Err(block.unexpected_block_error()),
         }
     }
     if found.is_empty() { Err("the PEM text has no certificate (`BEGIN CERTIFICATE`)".into()) } else { Ok(found) }
 }
 
-/// Returns the private key in a PEM text, which may also hold certificates.
+/// Returns the private key in a PEM text, which may also hold certificates. Fails unless `text` has
+/// exactly one key, which must not be encrypted.
 pub fn key(text: &str) -> Result<PrivateKeyDer<'static>, String> {
-    PrivateKeyDer::from_pem_slice(private_key_pem(text)?.as_bytes())
-        .map_err(|_| "the key is damaged, or has an unknown format: convert it with `openssl pkey -in FILE`".into())
-}
-
-/// Returns the PEM block with the private key. Fails unless `text` has exactly one key, which must
-/// not be encrypted.
-#[doc(hidden)]
-pub fn private_key_pem(text: &str) -> Result<String, String> {
-    let keys: Vec<PemBlock> = parse_pem_blocks(text.as_bytes())?.into_iter().filter(PemBlock::is_private_key).collect();
-    match &keys[..] {
-        [] => Err("the PEM text has no private key (`BEGIN PRIVATE KEY`)".into()),
-        [key] if key.label == ENCRYPTED_KEY_LABEL => Err("the key is encrypted: remove the passphrase with \
-                                                    `openssl pkey -in FILE`, and make the file \
-                                                    readable only by its owner"
-            .into()),
-        [key] => Ok(key.text()),
-        _ => Err(format!("the PEM text has {} private keys: keep only the certificate's key", keys.len())),
+    let blocks = parse_pem_blocks(text)?.into_iter();
+    let mut keys = Vec::from_iter(blocks.filter_map(|block| PrivateKeyDer::from_pem(block.kind, block.der)));
+    match keys.len() {
+        0 if text.contains("BEGIN ENCRYPTED PRIVATE KEY") => Err(ENCRYPTED_KEY_ERROR.into()),
+        0 => Err("the PEM text has no private key (`BEGIN PRIVATE KEY`)".into()),
+        1 => Ok(keys.remove(0)),
+        count => Err(format!("the PEM text has {count} private keys: keep only the certificate's key")),
     }
 }

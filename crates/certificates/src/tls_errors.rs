@@ -1,8 +1,8 @@
 //! Turns TLS errors into messages with a cause and a remedy. Nodes and clients share these
 //! messages.
 
+use rustls::pki_types::ServerName;
 use rustls::{AlertDescription, CertificateError, Error, InvalidMessage};
-use std::fmt::Debug;
 use std::io;
 
 /// The key types that `ring` supports, for use in error messages.
@@ -11,20 +11,6 @@ pub(crate) const SUPPORTED_KEY_TYPES: &str = "P-256, P-384, Ed25519, or RSA of 2
 /// The phrase that says that a certificate is revoked. It is part of the error message both at the
 /// side that rejects the certificate and at the side that presented it.
 pub const CERTIFICATE_REVOKED_MESSAGE: &str = "it was revoked";
-
-/// Converts the name of an error's variant to lowercase words: `BadDer` becomes "bad der".
-fn variant_name_in_words(error: &dyn Debug) -> String {
-    let mut words = String::new();
-    let mut in_word = false;
-    for char in format!("{error:?}").chars().take_while(char::is_ascii_alphanumeric) {
-        if in_word && char.is_ascii_uppercase() {
-            words.push(' ');
-        }
-        in_word = !char.is_ascii_uppercase();
-        words.push(char.to_ascii_lowercase());
-    }
-    words
-}
 
 /// Explains why this side of the connection rejected a certificate.
 fn describe_certificate_error(error: &CertificateError) -> String {
@@ -45,24 +31,16 @@ fn describe_certificate_error(error: &CertificateError) -> String {
              key, or the CA's RSA key has less than 2048 bits. Trust the right CA, or issue the certificate again"
                 .into()
         }
-        CertificateError::BadEncoding => {
-            "the certificate is damaged, or is not an X.509 certificate: copy the file again".into()
-        }
         CertificateError::UnsupportedSignatureAlgorithmContext { .. }
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => format!(
             "the certificate was signed with an algorithm that is not supported, such as P-521, Ed448 or SHA-1: issue \
              it with SHA-256 or SHA-384, from a CA whose key is {SUPPORTED_KEY_TYPES}"
         ),
         CertificateError::NotValidForNameContext { expected, presented } => {
-            // rustls formats each name like `DnsName("db-1")`, so extract the quoted part.
-            let plain = |name: &String| name.split(['(', ')', '"']).rfind(|part| !part.is_empty()).map(str::to_owned);
-            let presented: Vec<String> = presented.iter().filter_map(plain).collect();
             let name = expected.to_str();
-            let kind = if name.parse::<std::net::IpAddr>().is_ok() { "IP" } else { "DNS" };
+            let kind = if matches!(expected, ServerName::IpAddress(_)) { "IP" } else { "DNS" };
             let cause = if presented.is_empty() {
                 "the certificate has no subject alternative names, and the common name is ignored".into()
-            } else if presented.iter().any(|other| *other == name) {
-                format!("the certificate lists {name}, but not as a name of type {kind}")
             } else {
                 format!("the certificate belongs to {}, and not to {name}", presented.join(", "))
             };
@@ -73,38 +51,21 @@ fn describe_certificate_error(error: &CertificateError) -> String {
              `extendedKeyUsage=serverAuth,clientAuth`, and a user `clientAuth`"
                 .into()
         }
-        CertificateError::Other(other) => describe_webpki_error(&variant_name_in_words(&other.0)),
-        other => describe_webpki_error(&variant_name_in_words(other)),
+        CertificateError::Other(other) => match other.0.downcast_ref() {
+            Some(webpki::Error::CaUsedAsEndEntity) => {
+                "it is the certificate of a CA (CA:TRUE), as the self-signed ones of `openssl req -x509` are: issue \
+                 one with `basicConstraints=CA:FALSE` from a CA, as `node certs` does, and put it first in its file"
+                    .into()
+            }
+            Some(webpki::Error::UnsupportedCertVersion) => {
+                "the certificate is of X.509 version 1, and version 3 is needed: issue it with extensions, as by \
+                 `openssl x509 -req -extfile FILE`"
+                    .into()
+            }
+            _ => format!("the certificate cannot be used ({other}): issue it again"),
+        },
+        other => format!("the certificate cannot be used ({other}): issue it again"),
     }
-}
-
-/// Explains a certificate error that `describe_certificate_error` has no message for. `name` is the
-/// name of the `webpki` or rustls error in lowercase words, such as "ca used as end entity".
-fn describe_webpki_error(name: &str) -> String {
-    match name {
-        "ca used as end entity" => {
-            "it is the certificate of a CA (CA:TRUE), as the self-signed ones of `openssl req -x509` are: issue one \
-             with `basicConstraints=CA:FALSE` from a CA, as `node certs` does, and put it first in its file"
-        }
-        "unsupported cert version" => {
-            "the certificate is of X.509 version 1, and version 3 is needed: issue it with extensions, as by `openssl \
-             x509 -req -extfile FILE` with `extendedKeyUsage=serverAuth,clientAuth` and a node's `subjectAltName` in \
-             FILE"
-        }
-        "end entity used as ca" => "its issuer is not a CA: give the issuer's certificate `basicConstraints=CA:TRUE`",
-        "path len constraint violated" => {
-            "the certificate's chain is longer than a CA allows (pathlen): issue it from a CA closer to the root"
-        }
-        "name constraint violation" => {
-            "the certificate has a name that its CA may not certify (name constraints): issue it with permitted names \
-             only"
-        }
-        "unsupported critical extension" | "unhandled critical extension" => {
-            "the certificate has a critical extension that is not supported: issue it without that extension"
-        }
-        _ => return format!("the certificate cannot be used ({name}): issue it again"),
-    }
-    .into()
 }
 
 /// Explains why this side rejected a certificate. The message does not say which certificate, so
@@ -128,27 +89,17 @@ fn describe_alert(alert: AlertDescription) -> String {
              the intermediate certificates to this side's certificate file"
         }
         AlertDescription::CertificateRequired => "no certificate was sent",
-        AlertDescription::UnsupportedCertificate => {
-            "the certificate is not meant for this side of a connection: issue it with the right `extendedKeyUsage`"
-        }
-        AlertDescription::DecryptError => {
-            "the certificate's signature is wrong, or has an algorithm that is not supported, such as P-521: see the \
-             other side's log"
-        }
-        AlertDescription::BadCertificate | AlertDescription::CertificateUnknown => {
-            "the certificate may be self-signed, or lack a name or an extension: see the other side's log"
-        }
-        other => {
-            return format!("the other side ended the TLS handshake ({}): see its log", variant_name_in_words(&other));
-        }
+        AlertDescription::BadCertificate
+        | AlertDescription::CertificateUnknown
+        | AlertDescription::DecryptError
+        | AlertDescription::UnsupportedCertificate => "the other side's log says why",
+        other => return format!("the other side ended the TLS handshake ({other:?}): see its log"),
     };
     format!("the other side refused this side's certificate: {why}")
 }
 
 /// Explains why a TLS connection failed.
 pub fn describe_tls_error(error: &Error) -> String {
-    let protocol_violation =
-        |how: &dyn Debug| format!("the other side does not follow the TLS protocol ({})", variant_name_in_words(how));
     match error {
         Error::InvalidCertificate(error) => {
             format!("the certificate of the other side: {}", describe_certificate_error(error))
@@ -158,15 +109,8 @@ pub fn describe_tls_error(error: &Error) -> String {
         Error::InvalidMessage(InvalidMessage::InvalidContentType | InvalidMessage::UnknownProtocolVersion) => {
             "the other side does not speak TLS: turn on TLS there, or use http:// in place of https://".into()
         }
-        Error::InvalidMessage(how) => protocol_violation(how),
-        Error::PeerMisbehaved(how) => protocol_violation(how),
-        Error::InappropriateMessage { .. } | Error::InappropriateHandshakeMessage { .. } => protocol_violation(error),
-        Error::PeerIncompatible(how) => format!(
-            "the two sides have no TLS version or algorithm in common ({}): use TLS 1.3, and keys that are {SUPPORTED_KEY_TYPES}",
-            variant_name_in_words(how)
-        ),
         Error::General(why) => why.clone(),
-        other => format!("TLS failed ({})", variant_name_in_words(other)),
+        other => format!("TLS failed: {other}"),
     }
 }
 

@@ -10,6 +10,7 @@ use paxos_runtime::options::{
 use paxos_runtime::tls::authority::{Authority, Wanted};
 use std::fs;
 use std::path::{Path, PathBuf};
+use tokio_rustls::rustls::pki_types::CertificateDer;
 
 /// The certificates and rules for either peer or client connections. `None` without TLS.
 pub(crate) type TlsSettings = Option<(TlsOptions, TlsRules)>;
@@ -127,15 +128,9 @@ fn allowed_certificate_names(flags: &Flags, flag: &str, has_ca: bool) -> Vec<Str
     names
 }
 
-/// Returns the system's file of trusted CAs, for use when the CA flag `flag` is absent.
-pub(crate) fn system_ca_bundle_path(flag: &str) -> Result<PathBuf, String> {
-    // Go's TLS library reads `SSL_CERT_FILE`, so operators of etcd may rely on that variable.
-    let chosen = std::env::var_os("SSL_CERT_FILE").filter(|file| !file.is_empty()).map(PathBuf::from);
-    if std::env::var_os("SSL_CERT_DIR").is_some_and(|directory| !directory.is_empty()) {
-        tracing::warn!("SSL_CERT_DIR has no effect: name one file with all CAs in --{flag}, or in SSL_CERT_FILE");
-    }
-    let file = chosen.or_else(|| paxos_certificates::system_ca_file().map(Path::to_owned));
-    file.ok_or_else(|| format!("--{flag} is missing, and this system has no list of trusted CAs"))
+/// Returns the CAs that the system trusts, for use when the CA flag `flag` is absent.
+pub(crate) fn system_cas(flag: &str) -> Result<Vec<CertificateDer<'static>>, String> {
+    paxos_certificates::system_roots().map_err(|why| format!("--{flag} is missing, and {why}"))
 }
 
 /// Returns the flags among `names` that differ from their defaults.
@@ -190,15 +185,15 @@ fn read_tls_flags(
         }
         _ => return Err(format!("a URL with https:// needs --{certificate} and --{key}, or --{auto_tls} alone")),
     };
-    let mut options = TlsOptions { revoked: path(revoked), ..options };
+    let options = TlsOptions { revoked: path(revoked), ..options };
     if let Some(name) = restrictions.first().filter(|_| options.ca.is_none()) {
         flags.fail_or_warn_if_config_file(format!(
             "--{name} needs --{ca}: without that flag, every CA in the system's trust store would be accepted"
         ))?;
-        options.ca = Some(system_ca_bundle_path(ca)?);
+        system_cas(ca)?;
         rules.has_system_cas = true;
     }
-    let has_ca = options.ca.is_some();
+    let has_ca = options.ca.is_some() || rules.has_system_cas;
     rules.allowed_hosts = allowed_certificate_names(flags, hosts, has_ca);
     rules.allowed_names = allowed_certificate_names(flags, common_names, has_ca);
     rules.outgoing = outgoing_certificate_files(flags, names)?;
@@ -222,7 +217,7 @@ pub(crate) fn client_tls_settings(
     Ok(read_tls_flags(flags, &CLIENT_TLS_FLAGS, has_https, self_signed)?.map(|(options, rules)| {
         // The CA of a self-signed certificate must not be used to verify clients.
         let client_ca = options.ca.clone().filter(|_| !rules.skips_verification);
-        let requires_client_certificate = client_ca.is_some();
+        let requires_client_certificate = client_ca.is_some() || (rules.has_system_cas && !rules.skips_verification);
         let logs_in = requires_client_certificate && flags.is_true(CLIENT_TLS_FLAGS.client_cert_auth);
         let login = if logs_in { CertificateLogin::On } else { CertificateLogin::Off };
         let rules = TlsRules { requires_client_certificate, login, tls12_suites, disables_tls13, ..rules };
@@ -236,12 +231,12 @@ pub(crate) fn peer_tls_settings(
     self_signed: SelfSignedCertificateOptions,
 ) -> Result<TlsSettings, String> {
     let has_https = ports.iter().any(|port| port.audience == EndpointTraffic::Peers && !port.is_plain);
-    let Some((mut options, mut rules)) = read_tls_flags(flags, &PEER_TLS_FLAGS, has_https, self_signed)? else {
+    let Some((options, mut rules)) = read_tls_flags(flags, &PEER_TLS_FLAGS, has_https, self_signed)? else {
         return Ok(None);
     };
-    if options.ca.is_none() {
+    if options.ca.is_none() && !rules.has_system_cas {
         tracing::warn!("--{} is absent, so peers may have a certificate from any CA of this system", PEER_TLS_FLAGS.ca);
-        options.ca = Some(system_ca_bundle_path(PEER_TLS_FLAGS.ca)?);
+        system_cas(PEER_TLS_FLAGS.ca)?;
         rules.has_system_cas = true;
         // Accept a server certificate from a connecting peer. Without a CA flag, etcd does not ask
         // a connecting peer for a certificate, so the peer may have only a certificate from a

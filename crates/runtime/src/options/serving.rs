@@ -222,8 +222,8 @@ pub struct TlsRules {
     pub queries_peers_without_tls: bool,
     /// The certificate that the node presents when it connects to others, if it has a separate one.
     pub outgoing: Option<CertificateFiles>,
-    /// Whether the trusted CAs come from the operating system's trust store. If so, the node does
-    /// not warn when one of them expires.
+    /// Whether the trusted CAs come from the operating system's trust store, in place of the
+    /// options `ca` and `client_ca`. If so, the node does not warn when one of them expires.
     pub has_system_cas: bool,
     /// Whether a peer that connects may present a certificate that is only valid for servers.
     pub accepts_server_certificates: bool,

@@ -8,7 +8,7 @@ use super::rules;
 use super::server_cert_as_client::ServerCertAsClientVerifier;
 use crate::options::{TlsMode, TlsOptions, TlsRules};
 use paxos_certificates::tls_errors::describe_certificate_rejection;
-use paxos_certificates::{provider, root_store};
+use paxos_certificates::{provider, root_store, system_roots};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -122,8 +122,12 @@ impl Credentials {
             if node.rules.outgoing.is_some() { OUTGOING_CERTIFICATE_OPTIONS } else { INCOMING_CERTIFICATE_OPTIONS };
         let outgoing = texts.chain_and_key(outgoing_options)?;
         let outgoing_chain = node.rules.outgoing.is_some().then(|| outgoing.chain.clone());
-        let roots = texts.certificates("ca")?;
-        let client_roots = texts.certificates("client_ca")?;
+        let roots = if node.rules.has_system_cas { system_roots()? } else { texts.certificates("ca")? };
+        let client_roots = if node.rules.has_system_cas && node.rules.requires_client_certificate {
+            roots.clone()
+        } else {
+            texts.certificates("client_ca")?
+        };
         let mut certificates = Vec::new();
         let mut monitored = vec![(INCOMING_CERTIFICATE_OPTIONS.certificate, &incoming.chain)];
         monitored.extend(outgoing_chain.iter().map(|chain| (OUTGOING_CERTIFICATE_OPTIONS.certificate, chain)));

@@ -17,9 +17,9 @@ fn sample(name: &str) -> String {
 
 /// Returns the certificates in the named sample files, without their keys.
 fn chain(names: &[&str]) -> String {
-    let blocks =
-        names.iter().flat_map(|name| pem::parse_pem_blocks(sample(&format!("{name}.pem")).as_bytes()).unwrap());
-    blocks.filter(pem::PemBlock::is_certificate).map(|block| block.text()).collect()
+    let certificates = names.iter().flat_map(|name| pem::certificates(&sample(&format!("{name}.pem"))).unwrap());
+    let blocks = certificates.map(|der| ::pem::encode(&::pem::Pem::new("CERTIFICATE", der.to_vec())));
+    blocks.map(|block| block.replace('\r', "")).collect()
 }
 
 /// A temporary directory with the TLS files of node 0.
@@ -112,14 +112,17 @@ fn a_file_with_several_cas_is_either_read_completely_or_refused() {
             assert_eq!(read(&[&one[..], &other[..]].concat()).as_ref(), Ok(&both));
         }
     }
+    for label in ["EC PARAMETERS", "ENCRYPTED PRIVATE KEY"] {
+        let text = format!("{first}-----BEGIN {label}-----\nAAAA\n-----END {label}-----\n{second}");
+        assert_eq!(read(text.as_bytes()).as_ref(), Ok(&both), "{label}");
+    }
     for (damaged, expected) in [
-        (second[1..].into(), "no beginning"),
-        (second.replace("-----", "\u{2014}").into(), "no beginning"),
-        (second.lines().filter(|line| !line.contains('-')).collect::<Vec<_>>().join("\n").into(), "no beginning"),
-        (second[..100].into(), "no end"),
-        (second.replace("-----END CERTIFICATE-----", "").into(), "no end"),
+        (second[1..].into(), "damaged"),
+        (second.replace("-----", "\u{2014}").into(), "damaged"),
+        (second[..100].into(), "damaged"),
+        (second.replace("-----END CERTIFICATE-----", "").into(), "damaged"),
         (format!("# {second}").into(), "in a comment"),
-        (second.replace('\n', "\\n").into(), "not base64"),
+        (second.replace('\n', "\\n").into(), "damaged"),
         (second.replace("CERTIFICATE", "TRUSTED CERTIFICATE").into(), "openssl x509"),
         (sample("empty.crl").into(), "`revoked`"),
         (both[1].to_vec(), "not in PEM format"),

@@ -3,7 +3,7 @@
 use super::revocation::RevocationList;
 use crate::options::{TlsOptions, TlsRules};
 use paxos_certificates::check_key_matches_certificate;
-use paxos_certificates::pem::{self, PemBlock, certificates, key, read_pem};
+use paxos_certificates::pem::{self, PemBlock, certificates_among, key, read_pem};
 use std::collections::BTreeMap;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
@@ -102,30 +102,24 @@ impl TlsFiles {
         format!("{option}: {}: {}", self.path(option).display(), why.as_ref())
     }
 
-    /// Returns the text of the file that `option` names. One file may hold both certificates and
-    /// revocation lists. In that case, the option `revoked` gets only the revocation lists, and the
-    /// other options get the remaining PEM blocks.
-    fn pem_text_for_option(&self, option: &'static str) -> Result<Option<String>, String> {
+    /// Returns the PEM blocks of the file that `option` names. One file may hold both certificates
+    /// and revocation lists. In that case, the option `revoked` gets only the revocation lists, and
+    /// the other options get the remaining blocks.
+    fn blocks_for_option(&self, option: &'static str) -> Result<Option<Vec<PemBlock>>, String> {
         let Some(file) = self.0.get(option) else { return Ok(None) };
+        let mut blocks = pem::parse_pem_blocks(&file.text).map_err(|why| self.option_error(option, why))?;
         let options_with_path = self.0.values().filter(|other| other.path == file.path).count();
-        if options_with_path == 1 || self.path("revoked") != file.path {
-            return Ok(Some(file.text.clone()));
+        if options_with_path > 1 && self.path("revoked") == file.path {
+            blocks.retain(|block| block.is_revocation_list() == (option == "revoked"));
         }
-        let blocks = pem::parse_pem_blocks(file.text.as_bytes()).map_err(|why| self.option_error(option, why))?;
-        Ok(Some(
-            blocks
-                .iter()
-                .filter(|part| part.is_revocation_list() == (option == "revoked"))
-                .map(PemBlock::text)
-                .collect(),
-        ))
+        Ok(Some(blocks))
     }
 
     /// Returns the certificates in the file that `option` names, or an empty vector if the option
     /// is not set.
     pub(super) fn certificates(&self, option: &'static str) -> Result<Vec<CertificateDer<'static>>, String> {
-        self.pem_text_for_option(option)?
-            .map_or(Ok(Vec::new()), |text| certificates(&text))
+        self.blocks_for_option(option)?
+            .map_or(Ok(Vec::new()), certificates_among)
             .map_err(|why| self.option_error(option, why))
     }
 
@@ -155,8 +149,8 @@ impl TlsFiles {
     }
 
     pub(super) fn revocation_lists(&self) -> Result<Vec<RevocationList>, String> {
-        self.pem_text_for_option("revoked")?
-            .map_or(Ok(Vec::new()), |text| RevocationList::parse_all(&text))
+        self.blocks_for_option("revoked")?
+            .map_or(Ok(Vec::new()), |blocks| RevocationList::from_pem_blocks(&blocks))
             .map_err(|why| self.option_error("revoked", why))
     }
 

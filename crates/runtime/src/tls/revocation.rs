@@ -31,7 +31,10 @@ impl RevocationList {
     /// Parses the revocation lists in a PEM text. Fails if the text has no revocation list, or also
     /// has other kinds of PEM blocks.
     pub(super) fn parse_all(text: &str) -> Result<Vec<RevocationList>, String> {
-        let blocks = pem::parse_pem_blocks(text.as_bytes())?;
+        RevocationList::from_pem_blocks(&pem::parse_pem_blocks(text)?)
+    }
+
+    pub(super) fn from_pem_blocks(blocks: &[pem::PemBlock]) -> Result<Vec<RevocationList>, String> {
         if !blocks.iter().any(pem::PemBlock::is_revocation_list) {
             return Err("the file has no revocation list (`BEGIN X509 CRL`)".into());
         }
@@ -49,7 +52,7 @@ impl RevocationList {
 
     fn from_pem_block(block: &pem::PemBlock) -> Result<RevocationList, String> {
         let damaged = |_: der::Error| "a revocation list is damaged: copy the file again".to_owned();
-        let signed = SignedDer::from_der(&block.decode_der()?).map_err(damaged)?;
+        let signed = SignedDer::from_der(&block.der).map_err(damaged)?;
         let issuer = signed.issuer().map_err(damaged)?;
         let mut serials = BTreeSet::new();
         for (serial, extensions) in signed.revoked_entries().map_err(damaged)? {

@@ -2,7 +2,7 @@
 //! flags.
 
 use crate::daemon::etcd::flags::Flags;
-use crate::daemon::etcd::security::system_ca_bundle_path;
+use crate::daemon::etcd::security::system_cas;
 use paxos_certificates::tls_errors::describe_io_error;
 use paxos_certificates::{check_key_matches_certificate, pem, provider, root_store};
 use paxos_runtime::options::split_host_port;
@@ -44,8 +44,11 @@ impl DiscoveryTlsConnector {
             let verifier = AcceptAnyCertificate(provider().signature_verification_algorithms);
             builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier))
         } else {
-            let file = path("discovery-cacert").map_or_else(|| system_ca_bundle_path("discovery-cacert"), Ok)?;
-            builder.with_root_certificates(root_store(&parse_pem_file(&file, pem::certificates)?)?)
+            let roots = match path("discovery-cacert") {
+                Some(file) => parse_pem_file(&file, pem::certificates)?,
+                None => system_cas("discovery-cacert")?,
+            };
+            builder.with_root_certificates(root_store(&roots)?)
         };
         let mut config = match (path("discovery-cert"), path("discovery-key")) {
             (None, None) => builder.with_no_client_auth(),
