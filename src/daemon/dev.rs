@@ -17,6 +17,7 @@ use paxos_runtime::options::{NodeConfig, Options, TlsMode, TlsOptions};
 use paxos_runtime::storage::is_in_use;
 use paxos_runtime::tls::authority::{Authority, Wanted};
 use paxos_runtime::util::private_files::create_directory;
+use paxos_runtime::util::text_file;
 use std::future::pending;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -192,7 +193,7 @@ impl DevCluster {
 
     /// Fails if `root` has the data of a cluster with another number of nodes.
     fn check_node_count(&self, root: &Path) -> Result<(), String> {
-        let recorded = std::fs::read_to_string(root.join(NODE_COUNT_FILE))
+        let recorded = text_file::read_to_string(root.join(NODE_COUNT_FILE))
             .ok()
             .and_then(|text| text.parse::<u8>().ok().map(usize::from));
         match recorded.filter(|count| (0..*count).any(|index| has_store(&root.join(format!("node{index}"))))) {

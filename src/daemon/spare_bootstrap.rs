@@ -3,7 +3,7 @@
 
 use super::files;
 use paxos_runtime::storage::{BOOTSTRAP_BACKUP_FILE, BOOTSTRAP_FILE};
-use std::fs;
+use paxos_runtime::util::text_file;
 use std::path::Path;
 
 fn checksum(bytes: &[u8]) -> [u8; 4] {
@@ -25,7 +25,7 @@ fn write_file_if_different(path: &Path, bytes: &[u8]) -> bool {
 /// Updates the spare copy of `bootstrap.json` in `data`, if that file exists. Call this after the
 /// store in `data` has been opened successfully.
 pub(crate) fn update_spare_copy(data: &Path) {
-    if let Ok(bytes) = fs::read(data.join(BOOTSTRAP_FILE)) {
+    if let Ok(bytes) = text_file::read_bytes(data.join(BOOTSTRAP_FILE)) {
         write_file_if_different(&data.join(BOOTSTRAP_BACKUP_FILE), &[&bytes[..], &checksum(&bytes)].concat());
     }
 }
@@ -33,7 +33,7 @@ pub(crate) fn update_spare_copy(data: &Path) {
 /// Restores `bootstrap.json` in `data` from the spare copy, if the copy is intact and the two
 /// differ.
 pub fn restore(data: &Path) {
-    let spare = fs::read(data.join(BOOTSTRAP_BACKUP_FILE)).unwrap_or_default();
+    let spare = text_file::read_bytes(data.join(BOOTSTRAP_BACKUP_FILE)).unwrap_or_default();
     let intact = spare.split_last_chunk().filter(|(bytes, sum)| !bytes.is_empty() && checksum(bytes) == **sum);
     if intact.is_some_and(|(bytes, _)| write_file_if_different(&data.join(BOOTSTRAP_FILE), bytes)) {
         tracing::warn!(

@@ -3,6 +3,7 @@
 
 use paxos_runtime::options::{Listen, Options, ServingOptions};
 use paxos_runtime::util::private_files::NewFile;
+use paxos_runtime::util::text_file;
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -60,7 +61,7 @@ impl LastStartOptions {
     /// the recorded path of the configuration file.
     pub(crate) fn read(data: &Path, config: Option<&Path>) -> Result<LastStartOptions, String> {
         let path = data.join(LAST_START_OPTIONS_FILE);
-        let recorded: Result<LastStartOptions, String> = match std::fs::read(&path) {
+        let recorded: Result<LastStartOptions, String> = match text_file::read_bytes(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(LastStartOptions::default()),
             Err(error) => Err(error.to_string()),
             Ok(bytes) => serde_json::from_slice(&bytes).map_err(|error| error.to_string()),

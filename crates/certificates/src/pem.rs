@@ -66,9 +66,9 @@ pub fn read_pem(file: &Path) -> Result<String, String> {
     let text = normalize(&bytes);
     if !text.contains("-----") || bytes.array_windows().any(|window| *window == DER_X509_ATTRIBUTE_PREFIX) {
         return Err(file_error(
-            "it is not in PEM format, which begins with `-----BEGIN`, or a part of it is not. `openssl x509 -inform der` \
-             converts a certificate, `openssl crl -inform der` a revocation list, and `openssl pkcs12 -nodes` a .p12 \
-             or .pfx file"
+            "it is not in PEM format, which begins with `-----BEGIN`, or a part of it is not. `openssl x509 -inform \
+             der` converts a certificate, `openssl crl -inform der` a revocation list, and `openssl pkcs12 -nodes` a \
+             .p12 or .pfx file"
                 .into(),
         ));
     }

@@ -5,12 +5,13 @@ use crate::StartError;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use paxos_runtime::util::private_files::NewFile;
+use paxos_runtime::util::text_file;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::collections::BTreeMap;
+use std::fmt;
 use std::io::{self, ErrorKind, Write};
 use std::path::Path;
 use std::str::FromStr;
-use std::{fmt, fs};
 
 /// The name of the ticket's file in the node's data directory.
 const TICKET_FILE: &str = "ticket";
@@ -39,7 +40,7 @@ impl Ticket {
 
     pub(crate) fn read(directory: &Path) -> Result<Option<Ticket>, String> {
         let path = directory.join(TICKET_FILE);
-        let read = match fs::read_to_string(&path) {
+        let read = match text_file::read_to_string(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             Err(error) => Err(error.to_string()),
             Ok(text) => text.parse().map_err(|error: StartError| error.to_string()),

@@ -154,7 +154,7 @@ mod tests {
             fs::write(file.path(), empty).unwrap();
             assert!(read(file.path()).is_err_and(|error| error.contains("no bounds")), "{empty:?}");
         }
-        assert!(read(Path::new("/dev/zero")).is_err_and(|error| error.contains("the limit is")));
+        assert!(read("/dev/zero".as_ref()).is_err_and(|error| error.contains("the limit is")));
         for (text, why) in [
             ("slots", "line 1: it must be NAME = VALUE"),
             ("\nslots = many", "line 2: "),

@@ -5,6 +5,7 @@ use crate::daemon::output::print_line;
 use crate::join_command::{guess_client_address, option, shell_quote, with_installed_binary_names};
 use paxos_runtime::options::{Options, check_advertised_address, split_host_port};
 use paxos_runtime::tls::authority::{Authority, Wanted};
+use paxos_runtime::util::text_file;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -70,7 +71,7 @@ pub fn host(address: &str) -> &str {
 /// Whether `directory` has a CA that this process may read, and can take new certificates. The new
 /// store is complete by now, so a read-only directory must not make the recovery fail.
 fn can_issue_certificates(directory: &Path) -> bool {
-    ["ca.key", "ca.pem"].iter().all(|name| std::fs::read(directory.join(name)).is_ok())
+    ["ca.key", "ca.pem"].iter().all(|name| text_file::read_bytes(directory.join(name)).is_ok())
         && paxos_runtime::storage::location::check_writable_directory(directory).is_ok()
 }
 

@@ -13,6 +13,7 @@ use crate::etcd_snapshot::{RestoredCluster, wal_files};
 use paxos_model::storage::planner::EtcdFilesState;
 use paxos_runtime::options::BootstrapSnapshot;
 use paxos_runtime::storage::location::{check_no_broken_link, is_same_file};
+use paxos_runtime::util::text_file;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use std::fs::{self, File, TryLockError};
@@ -130,8 +131,9 @@ impl EtcdDirectory {
     /// Locks the etcd `db` file that an earlier start has moved to `member/restore`, and reads the
     /// initial members that belong to it.
     pub fn open_moved_etcd_db(&self) -> Result<EtcdData, String> {
-        let recorded =
-            fs::read(self.member.join(INITIAL_MEMBERS_FILE)).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let recorded = text_file::read_bytes(self.member.join(INITIAL_MEMBERS_FILE))
+            .ok()
+            .and_then(|bytes| serde_json::from_slice(&bytes).ok());
         let cluster = recorded.or_else(|| read_cluster_from_restored_wal(&self.wal));
         let cluster = cluster
             .ok_or_else(|| self.migration_refusal_message(&format!("member/{INITIAL_MEMBERS_FILE} cannot be read")))?;

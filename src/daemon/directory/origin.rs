@@ -17,6 +17,7 @@ use paxos_runtime::cluster::retirement::{Successor, directory_in_marker};
 use paxos_runtime::storage::location::is_same_file;
 use paxos_runtime::storage::{ETCD_SUBDIRECTORY, resolve_data_directory};
 use paxos_runtime::transport::pins::{last_configured_peer_address, was_ever_started};
+use paxos_runtime::util::text_file;
 use serde::{Deserialize, Serialize};
 use std::fs;
 use std::io;
@@ -50,7 +51,7 @@ impl RecoveryOrigin {
     /// Reads the origin file in the data directory `data`. Returns `None` if it is missing or
     /// unreadable, since a node can run without it.
     pub(super) fn read(data: &Path) -> Option<RecoveryOrigin> {
-        let read = || io::Result::Ok(serde_json::from_slice(&fs::read(data.join(ORIGIN_FILE))?)?);
+        let read = || io::Result::Ok(serde_json::from_slice(&text_file::read_bytes(data.join(ORIGIN_FILE))?)?);
         let warn = |error: &io::Error| {
             if data.join(ORIGIN_FILE).exists() {
                 tracing::warn!(%error, "{ORIGIN_FILE} cannot be read, so the data directory from which this node was \

@@ -9,7 +9,7 @@ use paxos_runtime::image_paths;
 use paxos_runtime::storage::identity_in;
 use paxos_runtime::storage::{BOOTSTRAP_FILE as FILE, ETCD_SUBDIRECTORY, STORE_FILE};
 use paxos_runtime::transport::pins::joined_existing_cluster;
-use std::fs;
+use paxos_runtime::util::text_file;
 use std::io::ErrorKind;
 use std::path::Path;
 
@@ -54,7 +54,7 @@ pub(crate) fn read_bootstrap(store: &Path, flags: &Flags) -> Result<Option<Boots
     if !has_store(store) {
         return Ok(None);
     }
-    match fs::read(&path) {
+    match text_file::read_bytes(&path) {
         Ok(bytes) => serde_json::from_slice(&bytes).map(Some).map_err(|error| unusable(error.to_string())),
         Err(error) if error.kind() != ErrorKind::NotFound => Err(unusable(error.to_string())),
         Err(_) if !store.join(STORE_FILE).exists() => Ok(None),

@@ -8,8 +8,9 @@ use paxos_runtime::options::{
     CertificateFiles, CertificateLogin, EndpointTraffic, ListenEndpoint, TlsMode, TlsOptions, TlsRules,
 };
 use paxos_runtime::tls::authority::{Authority, Wanted};
+use paxos_runtime::util::text_file;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 /// The certificates and rules for either peer or client connections. `None` without TLS.
@@ -105,7 +106,7 @@ pub(crate) fn copy_self_signed_certificates_to_etcd_paths(directory: &EtcdDirect
         let from = directory.member.join(side);
         let to = directory.path.join(side);
         let publish = || {
-            let [certificate, key, ca] = SELF_SIGNED_FILES.map(|file| fs::read(from.join(file)));
+            let [certificate, key, ca] = SELF_SIGNED_FILES.map(|file| text_file::read_bytes(from.join(file)));
             files::create_directory_durably(&to)?;
             files::write(&to.join("key.pem"), &key?)?;
             files::write(&to.join("cert.pem"), &[certificate?, ca?].concat())

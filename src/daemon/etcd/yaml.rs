@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use libyaml_safer::{Document, NodeData, Parser, ScalarStyle};
+use libyaml_safer::{Document, EventData, NodeData, Parser, ScalarStyle};
 use std::collections::BTreeMap;
 
 /// The maximum nesting depth of a YAML value. Values are resolved recursively, and an alias may
@@ -28,11 +28,37 @@ pub(crate) enum Yaml {
 pub(crate) fn parse(text: &str) -> Result<Yaml, String> {
     // Append a newline, because the parser panics if the input ends directly after certain tokens.
     let text = format!("{text}\n");
-    let mut parser = Parser::new();
-    parser.set_input(text.as_bytes());
-    let document = Document::load(&mut parser).map_err(|error| error.to_string())?;
+    let parser = || {
+        let mut parser = Parser::new();
+        parser.set_input(text.as_bytes());
+        parser
+    };
+    check_written_depth(parser())?;
+    let document = Document::load(&mut parser()).map_err(|error| error.to_string())?;
     // The nodes are numbered from 1, and the first is the root.
     resolve(&document, 1, 0, &mut 0)
+}
+
+/// Fails if the first document is nested too deeply. The loader has no such limit, and its time
+/// grows with the square of the depth.
+fn check_written_depth(mut parser: Parser<&[u8]>) -> Result<(), String> {
+    let mut depth = 0;
+    loop {
+        match parser.parse().map_err(|error| error.to_string())?.data {
+            EventData::SequenceStart { .. } | EventData::MappingStart { .. } => depth += 1,
+            EventData::SequenceEnd | EventData::MappingEnd => depth -= 1,
+            EventData::DocumentEnd { .. } | EventData::StreamEnd => return Ok(()),
+            _ => {}
+        }
+        check_depth(depth)?;
+    }
+}
+
+fn check_depth(depth: usize) -> Result<(), String> {
+    if depth > YAML_DEPTH_MAX {
+        return Err(format!("the YAML has more than {YAML_DEPTH_MAX} levels of nesting"));
+    }
+    Ok(())
 }
 
 /// Returns the value of the node `index`, and adds the memory that it takes to `bytes`.
@@ -42,9 +68,7 @@ fn resolve(document: &Document, index: i32, depth: usize, bytes: &mut usize) -> 
     if *bytes > YAML_BYTES_MAX {
         return Err(format!("the YAML expands to more than {} MiB: check its aliases", YAML_BYTES_MAX >> 20));
     }
-    if depth > YAML_DEPTH_MAX {
-        return Err(format!("the YAML has more than {YAML_DEPTH_MAX} levels of nesting"));
-    }
+    check_depth(depth)?;
     match &node.data {
         NodeData::NoNode => Ok(Yaml::Null),
         NodeData::Scalar { value, style } => {

@@ -22,6 +22,7 @@ use paxos_runtime::telemetry::log_throttle;
 use paxos_runtime::transport::pins::fence_in;
 use paxos_runtime::util::private_files::NewFile;
 use paxos_runtime::util::strict_json::Object;
+use paxos_runtime::util::text_file;
 use serde::{Deserialize, Serialize};
 use std::fmt::Debug;
 use std::fs;
@@ -86,7 +87,7 @@ fn write_token_file(data: &Path, user: &str, prepare: bool) -> Result<String, St
 }
 
 fn read_token_file(file: &Path) -> io::Result<TokenFileContents> {
-    let Object(content) = serde_json::from_slice(&fs::read(file)?)?;
+    let Object(content) = serde_json::from_slice(&text_file::read_bytes(file)?)?;
     Ok(content)
 }
 

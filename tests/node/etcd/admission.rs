@@ -281,6 +281,7 @@ fn a_configuration_file_with_invalid_yaml_is_refused() {
         (&*multiplying, "check its aliases"),
         (&*repeating, "check its aliases"),
         ("a: &a [*a]", "levels of nesting"),
+        (&"[".repeat(500_000), "levels of nesting"),
         ("a: &a 1\nb: &a 2", "duplicate anchor"),
         (&format!("a: [{}1]", "1,".repeat(1 << 20)), "more than 1048576 bytes"),
         ("name: \"m\\", "not valid YAML"),

@@ -10,6 +10,7 @@ use crate::options::Options;
 use crate::storage::disk::peek_with_optional_lock;
 use crate::storage::identity::Identity;
 use crate::storage::{Lock, OpenError, lock_for_reading};
+use crate::util::text_file;
 use paxos_model::identity::History;
 use paxos_model::identity::succession::{Predecessor, Predecessors};
 use paxos_model::replica::Replica;
@@ -17,7 +18,6 @@ use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
 use paxos_model::storage::planner::{Source, SurvivingStore};
 use stateright::actor::{Actor, Id, Out};
-use std::fs;
 use std::path::{Path, PathBuf};
 
 /// The file that marks a data directory as retired, which means that a new node has taken over its
@@ -34,7 +34,7 @@ pub fn digest(command: &[u8]) -> u32 {
 /// that file, which starts the node that has taken over the data.
 pub fn retirement_marker_checksum(data: &Path) -> Option<u32> {
     let path = data.join(RETIREMENT_MARKER_FILE);
-    path.exists().then(|| digest(&fs::read(path).unwrap_or_default()))
+    path.exists().then(|| digest(&text_file::read_bytes(path).unwrap_or_default()))
 }
 
 /// The contents of the data directory of a surviving node, from which a recovery creates a new

@@ -15,6 +15,7 @@ use crate::storage::disk::DiskStore;
 use crate::storage::identity::{Identity as StoreIdentity, StoreId};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{OpenError, Store, set_aside};
+use crate::util::text_file;
 use paxos_model::identity::repair::{Damage, RepairObstacle};
 use paxos_model::identity::{Identity, Record};
 use stateright::actor::Id;
@@ -78,7 +79,7 @@ impl Repair {
         let damage_in_disk_ids = match failure {
             Failure::Damaged(_) => None,
             Failure::DamagedDiskIds(_) => {
-                identity_files::find_identity_file_damage(|name| std::fs::read(data.join(name)))
+                identity_files::find_identity_file_damage(|name| text_file::read_bytes(data.join(name)))
             }
             Failure::NeedsReplacement(_) => return Err(advise_replacement("")),
             Failure::OutOfMemory(_) | Failure::Other(_) => return Err(error),

@@ -13,8 +13,9 @@ use crate::storage::space::full_disk::is_disk_full_error;
 use crate::storage::space::reserve;
 use crate::storage::{BOOTSTRAP_FILE, STORE_FILE, identity_in, resolve_data_directory};
 use crate::util::private_files::{self, NewFile};
+use crate::util::text_file;
 use std::fmt;
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -26,7 +27,7 @@ pub const REPLACED_STORE_DIRECTORY_PREFIX: &str = "before-recovery";
 /// is a common reason to recover to another disk.
 pub fn write_retirement_marker(data: &Path, text: &str) -> io::Result<()> {
     let path = data.join(RETIREMENT_MARKER_FILE);
-    if fs::read(&path).is_ok_and(|present| present == text.as_bytes()) {
+    if text_file::read_bytes(&path).is_ok_and(|present| present == text.as_bytes()) {
         return Ok(());
     }
     let write = || {
@@ -120,7 +121,7 @@ impl Successor {
     fn next_after(store: &Path) -> Option<(Option<PathBuf>, Option<String>)> {
         let marker = store.join(RETIREMENT_MARKER_FILE);
         if marker.exists() {
-            let text = fs::read_to_string(marker).ok().filter(|text| !text.is_empty());
+            let text = text_file::read_to_string(marker).ok().filter(|text| !text.is_empty());
             return Some((text.as_deref().and_then(directory_in_marker), text));
         }
         // `--force-new-cluster` writes no marker. It renames the store that it replaces.

@@ -14,10 +14,10 @@ use crate::errors::Failure;
 use crate::storage::identity::StoreId;
 use crate::util::private_files::NewFile;
 use crate::util::strict_json::{Object, present};
+use crate::util::text_file;
 use paxos_model::identity::{Abandoned, Holder, Origin, Pin, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use std::fs;
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
@@ -172,7 +172,7 @@ impl IdentityFiles {
     pub(crate) fn open(&mut self, nodes: u64, used: bool, in_log: bool) -> Result<IdentityContent, Failure> {
         let file = self.directory.join(FILE);
         let path = file.display();
-        match fs::read(&file) {
+        match text_file::read_bytes(&file) {
             Ok(bytes) => {
                 self.peers = PeersFile::parse_and_verify(&bytes)
                     .map_err(|why| Failure::DamagedDiskIds(format!("{path} is damaged: {why}. {PEERS_FILE_REMEDY}")))?
@@ -220,7 +220,7 @@ impl IdentityFiles {
     pub(crate) fn read_recorded_cluster_size(&self) -> Result<u64, String> {
         let file = self.directory.join(FILE);
         let path = file.display();
-        let bytes = fs::read(&file).map_err(|error| format!("{path} cannot be read: {error}"))?;
+        let bytes = text_file::read_bytes(&file).map_err(|error| format!("{path} cannot be read: {error}"))?;
         Ok(PeersFile::parse_and_verify(&bytes)
             .map_err(|why| format!("{path} is damaged: {why}. {PEERS_FILE_REMEDY}"))?
             .nodes)
@@ -231,7 +231,7 @@ impl IdentityFiles {
     pub(crate) fn read_identity_file(&self) -> Result<Option<IdentityContent>, Failure> {
         let file = self.directory.join(RECORD_FILE);
         let path = file.display();
-        let bytes = match fs::read(&file) {
+        let bytes = match text_file::read_bytes(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             read => read.map_err(|error| Failure::from_read_error(&path, &error, Failure::NeedsReplacement))?,
         };

@@ -5,9 +5,9 @@
 
 use super::identity_files::{checksum, verify_checksum};
 use crate::util::private_files::NewFile;
+use crate::util::text_file;
 use paxos_model::identity::{RunEnds, SeenPositions};
 use serde::{Deserialize, Serialize};
-use std::fs;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 
@@ -39,7 +39,7 @@ impl PositionsFile {
     pub(crate) fn open(directory: &Path) -> PositionsFile {
         let path = directory.join(POSITIONS_FILE);
         let read = || -> io::Result<Positions> {
-            let Content { positions, checksum } = serde_json::from_slice(&fs::read(&path)?)?;
+            let Content { positions, checksum } = serde_json::from_slice(&text_file::read_bytes(&path)?)?;
             verify_checksum(&checksum, &positions).map_err(io::Error::other)?;
             Ok(positions)
         };
@@ -74,6 +74,7 @@ impl PositionsFile {
 mod tests {
     use super::*;
     use paxos_model::identity::{Position, SeenPosition};
+    use std::fs;
 
     #[test]
     fn positions_survive_a_restart_and_are_dropped_if_they_are_altered() {

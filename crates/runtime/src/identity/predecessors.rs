@@ -6,6 +6,7 @@
 
 use crate::util::mutex::Mutex;
 use crate::util::private_files::NewFile;
+use crate::util::text_file;
 use paxos_model::identity::succession::Predecessors;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -25,7 +26,8 @@ impl PredecessorFile {
     /// list, because the list is needed only to shut out nodes that still run in a replaced
     /// cluster.
     pub fn open(directory: &Path) -> PredecessorFile {
-        let read = || io::Result::Ok(serde_json::from_slice(&std::fs::read(directory.join(PREDECESSORS_FILE))?)?);
+        let read =
+            || io::Result::Ok(serde_json::from_slice(&text_file::read_bytes(directory.join(PREDECESSORS_FILE))?)?);
         let known = read().unwrap_or_else(|error| {
             if error.kind() != ErrorKind::NotFound {
                 tracing::warn!(%error, "{PREDECESSORS_FILE} cannot be read, so this node cannot shut out nodes that still \

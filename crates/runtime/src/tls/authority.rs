@@ -5,7 +5,7 @@
 //! nodes can switch certificates one at a time. These two files may also come from another tool,
 //! such as OpenSSL.
 
-use super::issuer::{CaKey, Issuer};
+use super::issuer::{CaKey, Issuer, encode_pem};
 use super::revocation::RevocationList;
 use super::{credentials, names};
 use crate::util::private_files::{NewFile, create_directory};
@@ -381,7 +381,11 @@ impl Authority {
             }
         }
         for list in self.read_revocation_lists()? {
-            if list.issuer == issuer { serials.extend(list.serials) } else { other_lists += &list.text }
+            if list.issuer == issuer {
+                serials.extend(list.serials)
+            } else {
+                other_lists += &encode_pem("X509 CRL", list.der)
+            }
         }
         serials.sort();
         serials.dedup();

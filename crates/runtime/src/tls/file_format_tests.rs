@@ -18,8 +18,7 @@ fn sample(name: &str) -> String {
 /// Returns the certificates in the named sample files, without their keys.
 fn chain(names: &[&str]) -> String {
     let certificates = names.iter().flat_map(|name| pem::certificates(&sample(&format!("{name}.pem"))).unwrap());
-    let blocks = certificates.map(|der| ::pem::encode(&::pem::Pem::new("CERTIFICATE", der.to_vec())));
-    blocks.map(|block| block.replace('\r', "")).collect()
+    certificates.map(|der| issuer::encode_pem("CERTIFICATE", der.to_vec())).collect()
 }
 
 /// A temporary directory with the TLS files of node 0.

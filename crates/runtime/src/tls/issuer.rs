@@ -184,6 +184,6 @@ impl Issuer {
     }
 }
 
-fn encode_pem(label: &str, der: Vec<u8>) -> String {
+pub(super) fn encode_pem(label: &str, der: Vec<u8>) -> String {
     pem::encode_config(&pem::Pem::new(label, der), pem::EncodeConfig::new().set_line_ending(pem::LineEnding::LF))
 }

@@ -21,9 +21,9 @@ use x509_cert::name::Name;
 pub(super) struct RevocationList {
     pub(super) issuer: Name,
     pub(super) serials: BTreeSet<Vec<u8>>,
-    /// The list in PEM format.
+    /// The list in DER format.
     #[cfg_attr(not(feature = "server"), allow(dead_code, reason = "only the CA needs it"))]
-    pub(super) text: String,
+    pub(super) der: Vec<u8>,
     signed: SignedDer,
 }
 
@@ -65,7 +65,7 @@ impl RevocationList {
             }
             serials.insert(serial);
         }
-        Ok(RevocationList { issuer, serials, text: block.text(), signed })
+        Ok(RevocationList { issuer, serials, der: block.der.clone(), signed })
     }
 }
 

@@ -11,7 +11,9 @@ use std::fs::File;
 use std::io::{self, ErrorKind, Read};
 use std::path::Path;
 
-/// The size limit of a configuration, and of each record that a node keeps beside its database.
+/// The size limit of the records that a node keeps beside its database. They take a few kilobytes.
+const RECORD_BYTES_MAX: u64 = 16 << 20;
+/// The size limit of a configuration. Parsed, it can take a hundred times as much memory.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 /// The size limit of a secret's file.
 const SECRET_FILE_BYTES_MAX: u64 = 64 << 10;
@@ -24,9 +26,14 @@ pub fn utf8_reader(input: impl Read) -> impl Read {
     DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input)
 }
 
-/// Like [`std::fs::read`], but fails if the file is too large to be one that a node reads whole.
+/// Like [`std::fs::read`], with a size limit. It is for files that a program has written.
 pub fn read_bytes(file: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-    read_at_most(file.as_ref(), FILE_BYTES_MAX)
+    read_at_most(file.as_ref(), RECORD_BYTES_MAX)
+}
+
+/// Like [`std::fs::read_to_string`], with the limit of [`read_bytes`].
+pub fn read_to_string(file: impl AsRef<Path>) -> io::Result<String> {
+    io::read_to_string(read_bytes(file)?.as_slice())
 }
 
 /// Limits the read itself, because a device or a pipe has no length, and may never end.
@@ -39,9 +46,9 @@ fn read_at_most(file: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-/// Reads a text file.
+/// Reads a text file that people edit.
 pub fn read(file: &Path) -> Result<String, String> {
-    decode(&read_bytes(file).map_err(|error| error.to_string())?)
+    decode(&read_at_most(file, FILE_BYTES_MAX).map_err(|error| error.to_string())?)
 }
 
 /// Reads the password or token in a file, by the rules of [`secret`].

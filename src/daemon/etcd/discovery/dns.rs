@@ -6,6 +6,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "discovery is not simulated")]
 
+use paxos_runtime::util::text_file;
 use resolv_conf::Config;
 use simple_dns::rdata::RData;
 use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE};
@@ -29,7 +30,7 @@ pub(super) struct SrvRecords {
 /// Returns all SRV records of `name`, or `None` if it has none. Fails if that is unknown.
 pub(super) async fn lookup_srv_records(name: &str) -> Result<Option<SrvRecords>, String> {
     // As in the C library, the defaults apply if the file is missing or a line is invalid.
-    let (config, _) = Config::parse_with_errors(&std::fs::read("/etc/resolv.conf").unwrap_or_default());
+    let (config, _) = Config::parse_with_errors(&text_file::read_bytes("/etc/resolv.conf").unwrap_or_default());
     for candidate in with_search_domains(name, &config) {
         // A failure ends the search. A later candidate may have other records than the one that the
         // other members have found.

@@ -7,6 +7,7 @@ use crate::errors::Failure;
 use crate::machine::Hosted;
 use crate::telemetry::log_throttle;
 use crate::util::private_files::NewFile;
+use crate::util::text_file;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::snapshot_items::SnapshotKeyOf;
 use paxos_model::replica::{Role, State};
@@ -42,7 +43,7 @@ pub(crate) fn write_state_differs_marker(directory: &Path, slot: Slot) {
 /// Fails if the data directory is marked as holding a state that differs from the majority's. Such
 /// a node has to be replaced.
 pub(crate) fn check_no_state_differs_marker(directory: &Path) -> Result<(), Failure> {
-    match std::fs::read_to_string(directory.join(STATE_DIFFERS_MARKER_FILE)) {
+    match text_file::read_to_string(directory.join(STATE_DIFFERS_MARKER_FILE)) {
         Ok(why) => Err(Failure::NeedsReplacement(format!(
             "this node stopped before and must not start again, because {}",
             why.trim_end()
