@@ -60,8 +60,6 @@ impl StateMachine for Names {
 
 impl Hosted for Names {
     const NAME: &'static str = "names";
-
-    fn probe() {}
 }
 
 #[derive(Default)]

@@ -29,7 +29,7 @@ def excerpt(source: str, first: str, last: str | None = None) -> str:
     """The lines of `source` from the one with `first` to the one with `last`, and on until all
     braces are closed. So the first line of a function or of an `if` selects all of it."""
     # A coverage point with a condition would distract from the rule.
-    source = re.sub(r"(?m)^ *AddedCoveragePoint::[^;]*;\n", "", source)
+    source = re.sub(r"(?m)^ *CoveragePoint::\w+\s*\.hit_if\([^;]*;\n", "", source)
     lines = source.splitlines()
     begin, end = (source.count("\n", 0, only_place(snippet, source)) for snippet in (first, last or first))
     if end < begin:

@@ -35,7 +35,6 @@ pub mod scopes;
 
 /// The model checker, which knows nothing of this protocol.
 pub use paxos_engine as engine;
-pub use paxos_model::replica::Mode;
 /// The Go original, which is a crate of its own.
 pub use paxos_original as original;
 pub use paxos_rules::{display, properties, refinement};

@@ -3,7 +3,6 @@
 //! This module only re-exports. [`paxos_rules::scopes`] defines and searches the scopes; the
 //! modules below add the tools that work on them.
 
-pub(crate) use paxos_rules::scopes::ScopeInMode;
 pub use paxos_rules::scopes::{
     Losses, Scope, ScopeOf, SystemOf, Timers, Variation, anywhere, arrives_once, catalogue, comparisons, display,
     explanation, laws, machine, prefix, referee, standalone, witness,

@@ -30,7 +30,6 @@ const CALLED_THROUGH: &[(&str, &str)] = &[
     ("journal_records_and_bytes", "`Storage::commit`"),
     ("members_from", "the raise of a feature level"),
     ("require_permission", "`Users::authorize`"),
-    ("set_latency_allowance_ms", "`LeaseTimers::advance`"),
     ("snapshot_every", "every applied slot"),
     ("total_operations_max", "`validate_with_limits`"),
     ("update_free_space", "`renew_after_commit`"),

@@ -132,8 +132,8 @@ fn every_property_has_its_row_and_every_row_its_property() {
 
 /// Returns the scopes that a cell in the third column of the table of guarantees describes.
 fn scopes_of(checked_in: &str) -> BTreeSet<String> {
-    let those = |which: &dyn Fn(&paxos_rules::scopes::ScopeInMode) -> bool| {
-        set(catalogue::in_modes().iter().filter(|s| which(s)).map(|s| s.name))
+    let those = |which: &dyn Fn(&paxos_rules::scopes::Scope) -> bool| {
+        set(catalogue::scopes().iter().filter(|s| which(s)).map(|s| s.name))
     };
     let first = checked_in.split([',', ':', ';']).next().unwrap_or_default();
     let of_store = paxos_rules::store::messages::scopes();

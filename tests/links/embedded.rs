@@ -60,10 +60,6 @@ impl StateMachine for Texts {
 
 impl Hosted for Texts {
     const NAME: &'static str = "texts";
-
-    fn probe() -> String {
-        String::new()
-    }
 }
 
 struct Program {

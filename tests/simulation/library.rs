@@ -37,8 +37,6 @@ impl StateMachine for Sum {
 
 impl Hosted for Sum {
     const NAME: &'static str = "sum";
-
-    fn probe() {}
 }
 
 const ELECTION_TIME: Duration = Duration::from_secs(5);

@@ -42,8 +42,6 @@ impl StateMachine for Counter {
 
 impl Hosted for Counter {
     const NAME: &'static str = "counter";
-
-    fn probe() {}
 }
 
 /// Writes once per `period`, until the task is aborted.

@@ -7,7 +7,7 @@ use crate::shared::{Answer, ProcessLocal, Query, SharedMachine, SizedCommand};
 use crate::{Error, Health, NodeState, Session};
 use paxos_model::identity::Participation;
 use paxos_model::machine::StateMachine;
-use paxos_model::replica::message::{Act, Outcome, Request};
+use paxos_model::replica::message::{Act, Outcome, OutcomeOf, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::Members;
 use paxos_runtime::host::Home;
@@ -182,13 +182,28 @@ impl<M: Hosted> Handle<M> {
         Ok(Act::Apply(command.into()))
     }
 
-    async fn submit_read(&self, request: RequestOf<SharedMachine<M>>) -> Result<Answer<M::Answer>, Error> {
-        // A read has no effect, so it can always be retried, and its outcome is never unknown.
-        match self.submit_with_retries(request, |_| true).await {
-            Ok(Outcome::Answer { answer, .. }) => Ok(answer),
-            Ok(other) => Err(Error::NotDone(format!("unexpected outcome of a read: {other:?}"))),
-            Err(Error::Unknown(why) | Error::NotDone(why)) => Err(Error::NotDone(why)),
+    /// Waits until this node has applied every write that was answered before the call.
+    pub(crate) async fn barrier(&self) -> Result<(), Error> {
+        match self.outcome_of_read(Request::Barrier).await? {
+            Outcome::Passed { .. } => Ok(()),
+            other => Err(Error::NotDone(format!("unexpected outcome of a barrier: {other:?}"))),
         }
+    }
+
+    async fn submit_read(&self, request: RequestOf<SharedMachine<M>>) -> Result<Answer<M::Answer>, Error> {
+        match self.outcome_of_read(request).await? {
+            Outcome::Answer { answer, .. } => Ok(answer),
+            other => Err(Error::NotDone(format!("unexpected outcome of a read: {other:?}"))),
+        }
+    }
+
+    async fn outcome_of_read(
+        &self,
+        request: RequestOf<SharedMachine<M>>,
+    ) -> Result<OutcomeOf<SharedMachine<M>>, Error> {
+        // A read has no effect, so it can always be retried, and its outcome is never unknown.
+        let outcome = self.submit_with_retries(request, |_| true).await;
+        outcome.map_err(|(Error::Unknown(why) | Error::NotDone(why))| Error::NotDone(why))
     }
 
     pub(crate) fn node_ended_message(&self) -> String {

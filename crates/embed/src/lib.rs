@@ -29,9 +29,6 @@
 //!
 //! impl Hosted for Counters {
 //!     const NAME: &'static str = "counters";
-//!     fn probe() -> String {
-//!         String::new() // Any cheap query.
-//!     }
 //! }
 //!
 //! #[tokio::main]

@@ -93,8 +93,8 @@ impl<M: Hosted> Handle<M> {
     /// Returns the new leader. Call this at the leader: at another member it fails, and names the
     /// leader, unless `to` leads already.
     pub async fn move_leader(&self, to: Option<u64>) -> Result<u64, Error> {
-        // A read confirms who leads, and shows the latest members.
-        self.read(M::probe()).await?;
+        // A barrier confirms who leads, and shows the latest members.
+        self.barrier().await?;
         let leader = self.status().borrow().leader.map(|leader| usize::from(leader) as u64);
         let is_successor =
             |it: &Member| it.is_voter && it.number != self.number() && to.is_none_or(|to| to == it.number);
@@ -173,7 +173,7 @@ impl<M: Hosted> Handle<M> {
 
     /// Fails if adding a member would give a vote to one that stays a learner.
     async fn refuse_accidental_promotion(&self, address: &str, promotion: Promotion) -> Result<(), Error> {
-        self.read(M::probe()).await?;
+        self.barrier().await?;
         let members = self.members();
         let gives_vote = match promotion {
             Promotion::Never => false,
@@ -194,7 +194,7 @@ impl<M: Hosted> Handle<M> {
     async fn change_members(&self, desired: &Desired) -> Result<(Id, Arc<Settings>), Error> {
         // Catch up with a linearizable read first. Otherwise this node's outdated view of the
         // membership could suggest that the change is already complete.
-        self.read(M::probe()).await?;
+        self.barrier().await?;
         let time_max = MEMBERSHIP_CHANGE_TIMEOUT_FACTOR * self.timeout.for_admin_change(self.node.timeouts());
         let mut has_begun = false;
         let result = timeout(time_max, self.home.run(self.run_membership_change_steps(desired, &mut has_begun))).await;

@@ -265,7 +265,6 @@ impl<M: Hosted> Hosted for SharedMachine<M> {
     }
 
     forward! {
-        fn probe() -> Self::Query = Query::Of(M::probe());
         fn brings_values(sized: &Self::Command) -> bool = M::brings_values(&sized.command);
         fn is_urgent(sized: &Self::Command) -> bool = M::is_urgent(&sized.command);
         fn is_allowed(sized: &Self::Command) -> bool = M::is_allowed(&sized.command);

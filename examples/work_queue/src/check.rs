@@ -2,9 +2,9 @@
 //! a scope with two clients.
 
 use crate::{Command, WorkQueue};
+use paxos_spec::Checkable;
 use paxos_spec::cli::{Ballots, Bounds};
 use paxos_spec::scopes::ScopeOf;
-use paxos_spec::{Checkable, Mode};
 
 impl Checkable for WorkQueue {
     fn commands() -> Vec<Command> {
@@ -43,10 +43,6 @@ impl Checkable for WorkQueue {
         let scope = ScopeOf::own(&bounds).expect("the bounds are consistent");
         let description = "One client adds a job while another one, at another node, asks for one.";
         vec![ScopeOf { name: "add-and-take", description, ..scope }]
-    }
-
-    fn mode_of_scopes() -> Mode {
-        Mode::CURRENT
     }
 }
 

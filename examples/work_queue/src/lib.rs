@@ -114,6 +114,4 @@ impl StateMachine for WorkQueue {
 
 impl Hosted for WorkQueue {
     const NAME: &'static str = "work-queue";
-
-    fn probe() {}
 }

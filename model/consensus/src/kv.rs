@@ -338,14 +338,14 @@ impl StateMachine for Kv {
         }
     }
 
-    /// Returns the version of the key `""`, whose value holds the users and their permissions.
-    /// Returns 0 if there are no users, because the version of an absent key rises whenever
-    /// tombstones are collected.
     /// The check searches the confirmation of a raise with this machine, which has only one level.
     fn lowest_level() -> u32 {
         0
     }
 
+    /// Returns the version of the key `""`, whose value holds the users and their permissions.
+    /// Returns 0 if there are no users, because the version of an absent key rises whenever
+    /// tombstones are collected.
     fn permissions_version(&self) -> u64 {
         let users = self.get(&Arc::default());
         if users.val.is_empty() { 0 } else { users.ver }

@@ -128,6 +128,8 @@ fn the_default_options_are_the_documented_ones() {
         kept_bytes,
         patience,
         source_patience,
+        shortcuts,
+        flow_control,
     } = Options::default();
     assert_eq!((election.start.as_millis(), election.end.as_millis(), resend.as_millis()), (300, 600, 50));
     assert_eq!(
@@ -137,6 +139,7 @@ fn the_default_options_are_the_documented_ones() {
     assert_eq!((requests_max, fetch_max, pre_vote), (4096, 256, true));
     assert_eq!((snapshot_every, tail, tail_bytes, kept_bytes), (256, 1024, 64 << 20, 512 << 20));
     assert_eq!((patience, source_patience), (40, 20));
+    assert_eq!((shortcuts, flow_control), (true, true));
     let Configuration { members, sessions_max, replies_max } = Configuration::of_voters(3);
     assert_eq!((members.len(), sessions_max, replies_max), (3, 4096, 1024));
 }

@@ -12,7 +12,7 @@ use paxos_consensus::kv::{Command, Kv, Put};
 use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::message::{Act, Entry, Message, MessageOf, Operation, OperationId, SessionId};
-use paxos_consensus::replica::{Mode, Options, Replica, Role, State, Timer};
+use paxos_consensus::replica::{Options, Replica, Role, State, Timer};
 use stateright::Expectation::{Always, Sometimes};
 use stateright::actor::{Actor, ActorModel, Command as Output, Envelope, Id, Network, Out, model_timeout};
 use std::borrow::Cow;
@@ -43,7 +43,7 @@ pub struct Bounds {
 /// Builds the model and its properties.
 pub fn model(bounds: Bounds) -> ActorModel<BoundedReplica, Bounds, History> {
     let options = Options { pre_vote: false, pipeline: bounds.slots, ..Options::default() };
-    let replica = Replica::new(Configuration::of_voters(bounds.elections.len()), options).in_mode(Mode::CURRENT);
+    let replica = Replica::new(Configuration::of_voters(bounds.elections.len()), options);
     let model = ActorModel::new(bounds, History::default())
         .actors(bounds.elections.iter().map(|_| BoundedReplica { replica: replica.clone(), bounds }))
         .init_network(Network::new_unordered_nonduplicating([]))

@@ -15,7 +15,7 @@ use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::durable::Durable;
 use paxos_consensus::replica::executor::Session;
 use paxos_consensus::replica::message::{Act, Message, OperationId, Outcome, Request, SessionId};
-use paxos_consensus::replica::{Mode, Options, Replica, Role, State, Timer};
+use paxos_consensus::replica::{Options, Replica, Role, State, Timer};
 use stateright::Expectation::{Always, Sometimes};
 use stateright::actor::register::{RegisterActor, RegisterActorState, RegisterMsg};
 use stateright::actor::{Actor, ActorModel, Command as Output, Id, Network, Out, model_timeout};
@@ -47,7 +47,7 @@ pub type Cluster = ActorModel<RegisterActor<Server>, (), LinearizabilityTester<I
 pub fn model(bounds: Bounds) -> Cluster {
     let options = Options { pre_vote: false, ..Options::default() };
     let server_count = bounds.rivals.len();
-    let replica = Replica::new(Configuration::of_voters(server_count), options).in_mode(Mode::CURRENT);
+    let replica = Replica::new(Configuration::of_voters(server_count), options);
     ActorModel::new((), LinearizabilityTester::new(Register(INITIAL_VALUE)))
         .actors(bounds.rivals.iter().map(|_| RegisterActor::Server(Server { replica: replica.clone(), bounds })))
         .actors((0..bounds.clients).map(|_| RegisterActor::Client { put_count: 1, server_count }))

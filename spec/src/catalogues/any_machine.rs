@@ -6,7 +6,6 @@ use super::own::{self, CustomScope};
 use super::single::Single;
 use crate::cli::{Bounds, Catalogue, Events};
 use crate::properties::specified::Checkable;
-use paxos_model::replica::Mode;
 use paxos_rules::scopes::{for_machine, laws};
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
@@ -34,16 +33,13 @@ impl<M: Checkable> Collection for ScopesOf<M> {
     const IS_KEY_VALUE_STORE: bool = false;
 
     fn all() -> impl Iterator<Item = Box<dyn Catalogue>> {
-        let standard = for_machine().into_iter().map(|scope| scope.in_mode(Mode::CURRENT));
-        let of_replicas = standard.chain(M::scopes().into_iter().map(|scope| scope.in_mode(M::mode_of_scopes())));
+        let of_replicas = for_machine().into_iter().chain(M::scopes());
         boxed([laws::scope::<M>()]).chain(boxed(of_replicas.map(|scope| Single { scope, search: |scope| scope })))
     }
 
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
         match own::scope::<M>(bounds, events)? {
-            CustomScope::Replicas(scope) => {
-                Ok(Box::new(Single { scope: scope.in_mode(Mode::CURRENT), search: |scope| scope }))
-            }
+            CustomScope::Replicas(scope) => Ok(Box::new(Single { scope: *scope, search: |scope| scope })),
             CustomScope::Identity(_) => {
                 Err("--wipe of a voter can only be checked with the key-value store, not with this state machine"
                     .into())

@@ -4,8 +4,7 @@ use super::collection::{Collection, boxed};
 use super::own::{self, CustomScope};
 use super::single::Single;
 use crate::cli::{Bounds, Catalogue, Events};
-use paxos_model::replica::Mode;
-use paxos_rules::scopes::run::compiled_in_mode;
+use paxos_rules::scopes::run::compiled;
 use paxos_rules::scopes::{catalogue, identity, level_2, standalone};
 use paxos_rules::store::messages;
 
@@ -21,7 +20,7 @@ impl Collection for Scopes {
         let mut core = standalone::all();
         let others = core.split_off(standalone::PLAIN_COUNT);
         boxed(core)
-            .chain(boxed(catalogue::in_modes().into_iter().map(|scope| Single { scope, search: compiled_in_mode })))
+            .chain(boxed(catalogue::scopes().into_iter().map(|scope| Single { scope, search: compiled })))
             .chain(boxed(identity::scopes()))
             .chain(boxed(identity::replacement::scopes()))
             .chain(boxed(level_2::scopes()))
@@ -31,9 +30,7 @@ impl Collection for Scopes {
 
     fn user_defined(bounds: &Bounds, events: &Events) -> Result<Box<dyn Catalogue>, String> {
         Ok(match own::scope(bounds, events)? {
-            CustomScope::Replicas(scope) => {
-                Box::new(Single { scope: scope.in_mode(Mode::CURRENT), search: compiled_in_mode })
-            }
+            CustomScope::Replicas(scope) => Box::new(Single { scope: *scope, search: compiled }),
             CustomScope::Identity(scope) => Box::new(scope),
         })
     }

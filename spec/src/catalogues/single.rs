@@ -10,21 +10,21 @@ use paxos_rules::properties::specified::Specified;
 use paxos_rules::scopes::prefix::BEGINNING;
 use paxos_rules::scopes::run::Search;
 use paxos_rules::scopes::standalone::Alone;
-use paxos_rules::scopes::{Losses, ScopeInMode, ScopeOf};
+use paxos_rules::scopes::{Losses, ScopeOf};
 use std::path::Path;
 use std::time::Duration;
 
 /// A catalogue of one scope with replicas.
 pub(super) struct Single<M: Specified> {
-    pub(super) scope: ScopeInMode<M>,
+    pub(super) scope: ScopeOf<M>,
     /// Returns the scope's search. This is a function pointer because the generic search must be
     /// compiled in an optimised crate.
-    pub(super) search: fn(&ScopeInMode<M>) -> &dyn Search,
+    pub(super) search: fn(&ScopeOf<M>) -> &dyn Search,
 }
 
 impl<M: Specified> Catalogue for Single<M> {
     fn scopes(&self) -> Vec<ScopeInfo> {
-        let ScopeOf { name, description, default, small, .. } = *self.scope;
+        let ScopeOf { name, description, default, small, .. } = self.scope;
         vec![ScopeInfo { name: name.into(), description: description.into(), default, small }]
     }
 
@@ -131,6 +131,7 @@ mod tests {
     #[test]
     fn a_list_of_cases_runs_in_full_when_simulated_and_cannot_be_explored() {
         let alone = Alone {
+            method: paxos_rules::scopes::standalone::Method::SingleSteps,
             name: "toy",
             description: "",
             bounds: "",

@@ -7,7 +7,7 @@ use crate::report::folding::{Cause, fold};
 use crate::report::{
     Counterexample, StepKind, StoryStep, exact_steps::Replay, files, story, svg, violations::Violation,
 };
-use crate::scopes::ScopeInMode;
+use crate::scopes::ScopeOf;
 use serde::Serialize;
 use serde_json::Value;
 use std::path::Path;
@@ -16,11 +16,11 @@ use std::path::Path;
 /// JSON keeps the exact steps, so that they can be replayed.
 pub(crate) fn write_folded<M: Specified>(
     directory: &Path,
-    scope: &ScopeInMode<M>,
+    scope: &ScopeOf<M>,
     exact: &Counterexample,
 ) -> Result<Violation, String> {
     let data = super::data_of(scope, exact);
-    let files = write(directory, exact, Replay::in_mode(scope, exact), data.as_ref())?;
+    let files = write(directory, exact, Replay::of_scope(scope, exact), data.as_ref())?;
     let words = Vocabulary::new(scope);
     let cause = Cause::of(exact);
     let mut example = exact.clone();

@@ -52,8 +52,7 @@ use crate::report::svg::sequence_diagram;
 use crate::report::{Counterexample, StoryStep};
 use crate::scopes::SystemOf;
 use crate::scopes::prefix::BEGINNING;
-use crate::scopes::{ScopeInMode, ScopeOf, Variation};
-use paxos_model::replica::Mode;
+use crate::scopes::{ScopeOf, Variation};
 use paxos_rules::scopes::story;
 use serde_json::Value;
 use stateright::Model;
@@ -69,7 +68,7 @@ const DATA: &str = "/*DATA*/null";
 pub(crate) const ADDRESS: &str = "127.0.0.1:8300";
 
 /// Builds the system that the Explorer steps through for `scope`. An error is a one-line message.
-pub(crate) fn system<M: Specified>(scope: &ScopeInMode<M>) -> Result<SystemOf<M>, String> {
+pub(crate) fn system<M: Specified>(scope: &ScopeOf<M>) -> Result<SystemOf<M>, String> {
     // The Explorer URL of a counterexample encodes a path of steps. That path may lead through
     // states that violate other properties, so the served system must not stop at a violation.
     let variation = Variation { sought: Some(BEGINNING), ..Variation::default() };
@@ -97,16 +96,11 @@ pub(crate) fn both_pages<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>) 
 /// Returns the page with the steps of a counterexample embedded, or `None` if they cannot be
 /// replayed.
 pub fn page_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<String> {
-    // A counterexample does not say in which mode it was found.
-    [Mode::V0_3, Mode::CURRENT]
-        .into_iter()
-        .find_map(|mode| data_of(&scope.clone().in_mode(mode), example))
-        .as_ref()
-        .map(page_with)
+    data_of(scope, example).as_ref().map(page_with)
 }
 
 /// Returns the data that [`page_of`] embeds.
-pub(crate) fn data_of<M: Specified>(scope: &ScopeInMode<M>, example: &Counterexample) -> Option<Value> {
+pub(crate) fn data_of<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Value> {
     let walked = |reduce| {
         let variation = Variation { sought: Some(BEGINNING), reduce, ..Variation::default() };
         Walk::new(scope, scope.system(variation).ok()?.past_violations()).of_example(example)

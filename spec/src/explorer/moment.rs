@@ -8,7 +8,7 @@ use crate::properties::participants::{MsgOf, ParticipantStateOf, Stored};
 use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StepKind, StoryStep};
-use crate::scopes::{ScopeInMode, display as states};
+use crate::scopes::{ScopeOf, display as states};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Role as Membership;
 use paxos_model::replica::message::Entry;
@@ -61,7 +61,7 @@ pub(crate) fn replica<S: display::Words>(state: &Replica<S>) -> Value {
 
 /// Returns the data of one state: its nodes, and the values that are chosen.
 pub(super) fn state<M: Specified>(
-    scope: &ScopeInMode<M>,
+    scope: &ScopeOf<M>,
     words: &Vocabulary<M>,
     parties: &[ParticipantView<'_, M>],
     record: &RecordOf<M>,
@@ -89,7 +89,7 @@ pub(super) fn state<M: Specified>(
 
 /// Returns the membership role of `node` in the next slot of the most advanced replica. The node
 /// itself may not know that role yet.
-fn member<M: Specified>(scope: &ScopeInMode<M>, parties: &[ParticipantView<'_, M>], node: usize) -> &'static str {
+fn member<M: Specified>(scope: &ScopeOf<M>, parties: &[ParticipantView<'_, M>], node: usize) -> &'static str {
     let executors = parties.iter().filter_map(|party| Some(&party.state.replica()?.executor));
     let furthest = executors.max_by_key(|executor| executor.applied);
     let configuration =
@@ -135,7 +135,7 @@ pub(super) fn add_step<'a, M: Specified>(
 }
 
 /// The name and the bounds of a scope, the names of its `nodes`, and the legend of its values.
-pub(super) fn about<M: Specified>(scope: &ScopeInMode<M>, words: &Vocabulary<M>, nodes: Vec<String>) -> Value {
+pub(super) fn about<M: Specified>(scope: &ScopeOf<M>, words: &Vocabulary<M>, nodes: Vec<String>) -> Value {
     // Systematic mutation testing writes thousands of pages that nobody reads. It sets this
     // variable to save the time for computing the digest.
     let built = std::env::var_os("CHECK_NO_PAGE_DIGEST").is_none().then(crate::record::built::digests);

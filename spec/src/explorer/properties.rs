@@ -166,13 +166,13 @@ mod tests {
     use crate::cli::Catalogue;
     use crate::scopes::run::Scopes;
     use crate::scopes::{catalogue, standalone};
-    use paxos_rules::scopes::{identity, level_2, run::compiled_in_mode};
+    use paxos_rules::scopes::{identity, level_2, run::compiled};
     use std::collections::BTreeSet;
 
     #[test]
     fn every_property_of_every_scope_has_one_sentence() {
         let mut names: BTreeSet<String> =
-            catalogue::in_modes().iter().flat_map(|scope| compiled_in_mode(scope).properties(true)).collect();
+            catalogue::scopes().iter().flat_map(|scope| compiled(scope).properties(true)).collect();
         names.extend(identity::scopes().iter().flat_map(|scope| Scopes.properties(scope.name, true)));
         names.extend(level_2::scopes().iter().flat_map(|scope| Scopes.properties(scope.name, true)));
         names.extend(standalone::all().iter().map(|scope| scope.property.into()));

@@ -13,7 +13,7 @@ use crate::properties::judge::Rule;
 use crate::properties::specified::Specified;
 use crate::report::Counterexample;
 use crate::scopes::prefix::{self, BEGINNING, Beginning, Broken};
-use crate::scopes::{ScopeInMode, story};
+use crate::scopes::{ScopeOf, story};
 use paxos_model::trace::Input;
 use serde_json::{Value, json};
 use stateright::actor::Actor;
@@ -31,7 +31,7 @@ pub(super) struct Script<M: Specified> {
 impl<M: Specified> Script<M> {
     /// The whole script of `scope`, with a badge for each of the properties `names`. A script that
     /// cannot be played has no moments.
-    pub(super) fn of(scope: &ScopeInMode<M>, names: &[&str]) -> Self {
+    pub(super) fn of(scope: &ScopeOf<M>, names: &[&str]) -> Self {
         let steps = scope.begin(Some(BEGINNING)).ok().map(|beginning| beginning.steps);
         let script = steps.and_then(|steps| Self::played(scope, &Broken { properties: Vec::new(), steps }, names));
         script.unwrap_or_else(|| Script { moments: Vec::new(), asked: 0, words: Vocabulary::new(scope) })
@@ -39,7 +39,7 @@ impl<M: Specified> Script<M> {
 
     /// Builds the moments for the steps of `played`. The last step violates the properties that
     /// `played` lists.
-    fn played(scope: &ScopeInMode<M>, played: &Broken<M>, names: &[&str]) -> Option<Self> {
+    fn played(scope: &ScopeOf<M>, played: &Broken<M>, names: &[&str]) -> Option<Self> {
         let parties = scope.parties();
         let checker = scope.judge();
         let mut now = prefix::play(&parties, &checker, Some(BEGINNING), &[]).ok()?;
@@ -101,7 +101,7 @@ impl<M: Specified> Script<M> {
 
 /// Returns the page's data for a violation that occurs in the script, before the search starts.
 /// Returns `None` if playing the script of `scope` does not lead to that violation.
-pub(super) fn of_example<M: Specified>(scope: &ScopeInMode<M>, example: &Counterexample) -> Option<Value> {
+pub(super) fn of_example<M: Specified>(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Value> {
     let parties = scope.parties();
     // The run that found the violation asked for all properties, or for this one alone.
     let mut violations = [None, Some(example.property.as_str())].into_iter().filter_map(|it| scope.begin(it).err());
@@ -153,7 +153,7 @@ mod tests {
         let steps = story::played(&scope.parties(), &broken);
         let example = &Counterexample { steps, explore: String::new(), ..samples::counterexample() };
 
-        let data = super::of_example(&scope.bare(), example).unwrap();
+        let data = super::of_example(&scope, example).unwrap();
         let moments = data["moments"].as_array().unwrap();
         assert_eq!(moments.len(), example.steps.len() + 1);
         let first = &moments[0];

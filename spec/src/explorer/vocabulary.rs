@@ -260,6 +260,7 @@ impl<M: Specified> Vocabulary<M> {
                     Outcome::Done(Done::Set { allowed: false, .. }) => "reply(not allowed)".into(),
                     Outcome::Done(_) => format!("reply({asked}done)"),
                     Outcome::Answer { answer, .. } => format!("reply({})", M::tell_answer(answer)),
+                    Outcome::Passed { .. } => "reply(passed)".into(),
                     Outcome::Refused(_) => format!("reply({asked}refused)"),
                     Outcome::Unknown(_) => format!("reply({asked}outcome unknown)"),
                 }

@@ -17,7 +17,7 @@ use crate::properties::participants::{MsgOf, ParticipantOf};
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StoryStep};
 use crate::scopes::referee::Referee;
-use crate::scopes::{ScopeInMode, ScopeOf, SystemOf, story};
+use crate::scopes::{ScopeOf, SystemOf, story};
 use paxos_model::kv::Kv;
 use paxos_model::replica::Timer;
 use paxos_model::trace::{Input, step};
@@ -32,7 +32,7 @@ const STEPS_MAX: usize = 2000;
 pub struct Walk<M: Specified = Kv> {
     /// Boxed, like `script`, so that `Walk` is `Unpin` for every state machine. The released API
     /// promises that.
-    scope: Box<ScopeInMode<M>>,
+    scope: Box<ScopeOf<M>>,
     system: SystemOf<M>,
     /// What the page shows of the scope as a whole.
     about: Value,
@@ -55,7 +55,6 @@ fn exercised_by<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> u32 {
 impl<M: Specified> Walk<M> {
     /// Walks through `scope`, which is explored as `system`.
     pub fn new(scope: &ScopeOf<M>, system: SystemOf<M>) -> Walk<M> {
-        let scope = &ScopeInMode { scope: scope.clone(), ..system.universe().ghost().scope().clone() };
         let names = system.violations_named();
         let script = Box::new(Script::of(scope, &names));
         let nodes = (0..system.universe().actors().len()).map(|node| system.who(node)).collect();

@@ -113,7 +113,7 @@ fn sessions_and_timers_are_shown_only_if_relevant_to_the_violation() {
         ("It has no timer.", false, true),
     ] {
         let example = Counterexample { explanation: why.into(), ..example.clone() };
-        let written = super::files::write_folded(root.path(), &scope.bare(), &example).unwrap();
+        let written = super::files::write_folded(root.path(), &scope, &example).unwrap();
         let text = std::fs::read_to_string(root.path().join(&written.files[0])).unwrap();
         assert_eq!((text.contains("A as s1000.0#1"), text.contains("| timers")), (has_ids, has_timers), "{text}");
         assert!(text.contains("A = put k=v") && text.contains("node 0, node 1 and node 2"), "{text}");

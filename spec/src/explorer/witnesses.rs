@@ -6,7 +6,7 @@ use crate::engine::{self, Limits, Stop};
 use crate::properties::participants::{ClientOf, WantOf};
 use crate::properties::specified::Specified;
 use crate::report::table::thousands;
-use crate::scopes::ScopeInMode;
+use crate::scopes::ScopeOf;
 use crate::scopes::referee::Referee;
 use crate::scopes::witness::{self, Witness};
 use paxos_rules::scopes::shortest;
@@ -32,12 +32,12 @@ pub(super) struct Witnesses(Mutex<BTreeMap<&'static str, Path>>);
 
 impl Witnesses {
     /// The page's `about.witnesses`.
-    pub(super) fn listed<M: Specified>(scope: &ScopeInMode<M>) -> Value {
+    pub(super) fn listed<M: Specified>(scope: &ScopeOf<M>) -> Value {
         offered(scope).into_iter().map(|witness| json!({"name": name::<M>(witness), "text": event(witness)})).collect()
     }
 
     /// A shortest path to the witness called `wanted`. The error is one sentence for the reader.
-    pub(super) fn path<M: Specified>(&self, scope: &ScopeInMode<M>, wanted: &str) -> Result<Path, String> {
+    pub(super) fn path<M: Specified>(&self, scope: &ScopeOf<M>, wanted: &str) -> Result<Path, String> {
         let witness = offered(scope).into_iter().find(|witness| name::<M>(*witness) == wanted);
         let witness = witness.ok_or_else(|| format!("The scope {} has no such witness.", scope.name))?;
         let found = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -58,7 +58,7 @@ fn name<M: Specified>(witness: Witness) -> &'static str {
 
 /// The witnesses of `scope`. A scope of `check run` has none, and gets those that its bounds
 /// suggest.
-fn offered<M: Specified>(scope: &ScopeInMode<M>) -> Vec<Witness> {
+fn offered<M: Specified>(scope: &ScopeOf<M>) -> Vec<Witness> {
     if !scope.witnesses.is_empty() {
         return scope.witnesses.clone();
     }
@@ -79,7 +79,7 @@ fn offered<M: Specified>(scope: &ScopeInMode<M>) -> Vec<Witness> {
     all.into_iter().filter_map(|(witness, is_likely)| is_likely.then_some(witness)).collect()
 }
 
-fn search<M: Specified>(scope: &ScopeInMode<M>, witness: Witness, time: Duration) -> Result<Path, String> {
+fn search<M: Specified>(scope: &ScopeOf<M>, witness: Witness, time: Duration) -> Result<Path, String> {
     let limits = Limits { time: Some(time), unique: None, memory: Some(engine::resident_bytes() + (MEMORY_MAX << 20)) };
     let sought = shortest::to_witness(scope, witness, limits).ok_or("The scope's script cannot be played.")?;
     let states = thousands(sought.states as u64);
@@ -102,10 +102,10 @@ mod tests {
 
     #[test]
     fn a_search_without_a_path_says_whether_there_is_none_or_it_gave_up() {
-        let small = catalogue::find_in_mode("busy").unwrap();
+        let small = catalogue::find("busy").unwrap();
         let said = search(&small, Witness::Left, 10 * TIME_MAX).unwrap_err();
         assert!(said.starts_with("This never happens within the bounds"), "{said}");
-        let large = catalogue::find_in_mode("two-slots-three-ballots").unwrap();
+        let large = catalogue::find("two-slots-three-ballots").unwrap();
         let said = search(&large, Witness::Left, Duration::ZERO).unwrap_err();
         assert!(said.contains("gave up at its limit of 0 seconds"), "{said}");
     }

@@ -115,6 +115,7 @@ impl<M: Specified> NarratedStep<'_, M> {
             Outcome::Done(Done::Applied(reply)) if M::is_conflict(reply) => "that its write met a conflict".into(),
             Outcome::Done(_) => "that its request is done, which no crash can undo".into(),
             Outcome::Answer { answer, .. } => format!("the answer to its read ({})", M::tell_answer(answer)),
+            Outcome::Passed { .. } => "that its barrier has passed".into(),
             Outcome::Refused(_) => "that its request was refused and will never take effect".into(),
             Outcome::Unknown(Uncertainty::SessionExpired) => NO_SESSION.into(),
             Outcome::Unknown(_) => "that its request may or may not take effect".into(),
@@ -126,8 +127,8 @@ impl<M: Specified> NarratedStep<'_, M> {
             Request::Write { act: Act::Apply(command), .. } => format!("write {}", self.words.command(command, None)),
             Request::Write { act: Act::ChangeMembers { .. }, .. } => "change the members".into(),
             Request::Write { act, .. } => display::act::<AuditOf<M>>(act),
-            Request::Read(_) => "read".into(),
-            Request::LocalRead(_) => "read its own copy".into(),
+            Request::Read(_) | Request::Barrier => "read".into(),
+            Request::LocalRead(_) | Request::LocalBarrier => "read its own copy".into(),
         }
     }
 
@@ -556,7 +557,7 @@ impl<M: Specified> ReplicaStep<'_, M> {
                 format!("{asks}, and must wait until a majority has voted for it")
             }
             (_, Request::Write { .. }) => format!("{asks}, but only a leader may propose, so the request waits there"),
-            (_, Request::Read(_) | Request::LocalRead(_)) => {
+            (_, Request::Read(_) | Request::LocalRead(_) | Request::Barrier | Request::LocalBarrier) => {
                 format!("{asks}, but {me} may have missed a write, so it must not answer from its own copy yet")
             }
         }

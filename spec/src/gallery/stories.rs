@@ -14,13 +14,13 @@ use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::client_requests::ReadStage;
 use paxos_model::replica::configuration::Role as MemberRole;
 use paxos_model::replica::message::{Act, OperationId, SessionId};
-use paxos_model::replica::{Mode, Options, Role, State, Timer};
+use paxos_model::replica::{Options, Role, State, Timer};
 use stateright::actor::Id;
 
 /// A path through a model that makes one point.
 pub(super) struct Story {
-    /// The stories teach plain Paxos first, and the shortcuts of the current mode later.
-    pub(super) mode: Mode,
+    /// The stories teach plain Paxos first, and the shortcuts later.
+    pub(super) is_plain: bool,
     /// Its name in addresses and files.
     pub(super) name: &'static str,
     pub(super) title: &'static str,
@@ -56,7 +56,7 @@ pub(super) struct Sequel {
 pub(super) const STORIES: &[Story] = &[
     Story {
         name: "chosen",
-        mode: Mode::V0_3,
+        is_plain: true,
         title: "A value is chosen",
         summary: "One leader, no faults: the two phases of Paxos, from the first promise to the decision.",
         intro: "Three nodes must agree on the value of each slot of a log, and any two of them are a majority. A \
@@ -69,7 +69,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "duel",
-        mode: Mode::V0_3,
+        is_plain: true,
         title: "Two leaders duel",
         summary: "Why the second leader must propose the first one's value, although it has one of its own.",
         intro: "One client asks node 0 to write A, and another asks node 2 to write B. Both nodes will lead, they \
@@ -82,7 +82,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "too-late",
-        mode: Mode::V0_3,
+        is_plain: true,
         title: "The first leader is too late",
         summary: "The same duel the other way round: why a leader that hears of no vote is free to choose.",
         intro: "Again node 0 wants A and node 2 wants B, and again A gets a vote. But this time node 2 reaches \
@@ -94,7 +94,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "crash",
-        mode: Mode::V0_3,
+        is_plain: true,
         title: "The leader crashes",
         summary: "The only node that knows of a decision forgets it, and the value survives all the same.",
         intro: "Node 0 leads. It will decide A and crash before anybody hears of that. A crash wipes out a node's \
@@ -106,7 +106,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "read",
-        mode: Mode::V0_3,
+        is_plain: true,
         title: "A read must wait",
         summary: "A client writes at one node and reads at another, which has not heard of the write.",
         intro: "Node 0 leads, and slots 0 and 1 have opened the client's session. The client will write A and then \
@@ -119,7 +119,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "shortcuts",
-        mode: Mode::CURRENT,
+        is_plain: false,
         title: "One round trip",
         summary: "A follower answers a write and a read before its leader knows that the write is chosen.",
         intro: "Node 0 leads, and the client writes and reads at node 1. The usual way takes two round trips between \
@@ -132,7 +132,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "snapshot",
-        mode: Mode::V0_3,
+        is_plain: true,
         title: "A snapshot replaces the log",
         summary: "A node returns and asks for slots that the leader has already thrown away.",
         intro: "A log cannot grow for ever, so here a node replaces it by a snapshot of its state after three slots. \
@@ -145,7 +145,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "members",
-        mode: Mode::V0_3,
+        is_plain: true,
         title: "The members change",
         summary: "Node 3 takes the place of node 2 while the cluster runs, and no two majorities miss each other.",
         intro: "Nodes 0, 1 and 2 vote, and node 3 is a learner, which only copies the log. An operator wants node 3 \
@@ -158,7 +158,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "original",
-        mode: Mode::V0_3,
+        is_plain: true,
         title: "The Go original chooses two values",
         summary: "The program that this store replaces bends one rule of Paxos, and the checker breaks it.",
         intro: "This is a model of the Go program that this project began as. Its acceptors keep one ballot number \
@@ -171,7 +171,7 @@ pub(super) const STORIES: &[Story] = &[
     },
     Story {
         name: "bug",
-        mode: Mode::V0_3,
+        is_plain: true,
         title: "A real bug that the check found",
         summary: "In release 0.2.0, one lost message could stop a healthy majority for good.",
         intro: "Random runs of the checker found this bug in release 0.2.0 of this store. It is put back here from \

@@ -42,7 +42,8 @@ impl StoryWalk {
         let (model, steps, sentences): (Box<dyn Source>, _, _) = match story.plot {
             Plot::Goals(plot) => {
                 let (scope, goals) = plot(story.base());
-                let system = system(&scope.clone().in_mode(story.mode))?;
+                let scope = if story.is_plain { scope.plain() } else { scope };
+                let system = system(&scope)?;
                 let GoalPath { steps, sentences } = search::path(&system, &goals)?;
                 (Box::new(Walk::new(&scope, system)), steps, sentences)
             }
@@ -56,7 +57,8 @@ impl StoryWalk {
                 let progress = Progress::take(&mut scope);
                 let checker = Arc::clone(&progress);
                 goals.push(until(move |seen| checker.violation(seen).is_some()).saying(say));
-                let system = system(&scope.clone().in_mode(story.mode))?;
+                let scope = if story.is_plain { scope.plain() } else { scope };
+                let system = system(&scope)?;
                 let GoalPath { mut steps, mut sentences } = search::path(&system, &goals)?;
                 let model = Box::new(Walk::new(&scope, system.clone()));
                 for sequel in sequels {

@@ -6,6 +6,7 @@ use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::durable::Durable;
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::trace::file::FileName;
 use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, StepTraceLine, Taken};
 use rustc_hash::FxHashSet;
@@ -129,9 +130,9 @@ impl Lines {
         line.map(Some).map_err(|error| format!("{}: no line of a trace: {error}", self.place()))
     }
 
-    /// Parses the mode or the measurements of the step from the line that was read last.
-    pub(super) fn parse_step_input<T: serde::de::DeserializeOwned + Default>(&self) -> T {
-        serde_json::from_slice::<StepTraceLine<T>>(&self.text).map(|line| line.step).unwrap_or_default()
+    /// Parses the measurements of the step from the line that was read last.
+    pub(super) fn parse_measurements(&self) -> RuntimeMeasurements {
+        serde_json::from_slice::<StepTraceLine<_>>(&self.text).map(|line| line.step).unwrap_or_default()
     }
 }
 

@@ -294,10 +294,8 @@ impl Replayer {
         let began = player.began();
         let bytes = player.bytes();
         let follows = !std::mem::take(&mut player.has_gap);
-        let mode = player.mode;
         let measured = player.measured;
         let incarnation = player.incarnation()?;
-        incarnation.replica = incarnation.replica.clone().in_mode(mode);
         incarnation.replica.set_measurements(measured);
         self.steps += 1;
         let stored = incarnation.saved.clone();

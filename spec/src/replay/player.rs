@@ -4,7 +4,7 @@ use super::files::{Lines, TraceFile};
 use super::incarnation::Incarnation;
 use super::timeline::Absence;
 use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::inputs::{Mode, RuntimeMeasurements};
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::trace::line::Line;
 use stateright::actor::Id;
 use std::collections::VecDeque;
@@ -17,8 +17,7 @@ pub(super) struct Player {
     lines: Option<Lines>,
     /// The next line; `None` at the end.
     pub(super) next: Option<Line<Mvcc>>,
-    /// The mode and the measurements with which the step in that line was taken.
-    pub(super) mode: Mode,
+    /// The measurements with which the step in that line was taken.
     pub(super) measured: RuntimeMeasurements,
     pub(super) incarnation: Option<Incarnation>,
     /// Whether the present file continues where the one before ends.
@@ -43,8 +42,7 @@ impl Player {
             if let Some(lines) = &mut self.lines {
                 if let Some(line) = lines.next()? {
                     self.place = lines.place();
-                    self.mode = lines.parse_step_input();
-                    self.measured = lines.parse_step_input();
+                    self.measured = lines.parse_measurements();
                     self.next = Some(line);
                     return Ok(());
                 }

@@ -10,11 +10,11 @@ use crate::properties::participants::{MsgOf, ParticipantOf, ParticipantStateOf, 
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StoryStep};
 use crate::scopes::prefix::{Play, Played};
-use crate::scopes::{ScopeInMode, ScopeOf, SystemOf, Variation, catalogue, story};
+use crate::scopes::{ScopeOf, SystemOf, Variation, catalogue, story};
 use paxos_model::kv::Kv;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Mode, Options, Replica, Role, Timer};
+use paxos_model::replica::{Options, Replica, Role, Timer};
 use paxos_model::trace::Input;
 use serde::Serialize;
 use stateright::actor::Id;
@@ -37,15 +37,6 @@ pub struct Replay<M: Specified = Kv> {
     pub beginning: usize,
     /// The steps, without the first start of each node.
     pub steps: Vec<Step<M>>,
-}
-
-/// A [`Replay`] as the file of a counterexample has it.
-#[derive(Serialize)]
-#[serde(bound = "")]
-pub(crate) struct ReplayInMode<M: Specified> {
-    mode: Mode,
-    #[serde(flatten)]
-    replay: Replay<M>,
 }
 
 /// One step of a node: its input and all its outputs.
@@ -150,23 +141,15 @@ impl Replay {
     /// scope has no replicas, if it has no such URL, or if the URL leads to other steps than
     /// `example` describes.
     pub fn of(example: &Counterexample) -> Option<Replay> {
-        Some(Replay::in_mode(&catalogue::find_in_mode(&example.scope)?, example)?.replay)
+        Replay::of_scope(&catalogue::find(&example.scope)?, example)
     }
 }
 
 impl<M: Specified> Replay<M> {
     /// Like [`Replay::of`], for a scope that need not be in the catalogue.
     pub fn of_scope(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Replay<M>> {
-        Some(Replay::in_mode(&scope.bare(), example)?.replay)
-    }
-
-    pub(crate) fn in_mode(scope: &ScopeInMode<M>, example: &Counterexample) -> Option<ReplayInMode<M>> {
-        let mode = *scope.modes.first()?;
-        // A `Step` cannot express a lost disk, a node's measurements, or a mix of modes.
-        if !scope.measured.is_empty()
-            || scope.modes.iter().any(|other| *other != mode)
-            || scope.prefix.iter().any(|play| matches!(play, Play::ReplaceDisk(..)))
-        {
+        // A `Step` cannot express a lost disk or a node's measurements.
+        if !scope.measured.is_empty() || scope.prefix.iter().any(|play| matches!(play, Play::ReplaceDisk(..))) {
             return None;
         }
         let mut steps = Vec::new();
@@ -191,10 +174,7 @@ impl<M: Specified> Replay<M> {
         }
         let Replica { options, .. } = scope.nodes().into_iter().next()?;
         let configuration = scope.judge().configuration;
-        Some(ReplayInMode {
-            mode,
-            replay: Replay { replicas: scope.replicas, configuration, options, beginning, steps },
-        })
+        Some(Replay { replicas: scope.replicas, configuration, options, beginning, steps })
     }
 }
 
@@ -238,7 +218,7 @@ mod tests {
     /// state. Returns the run as a counterexample, and its exact steps.
     fn walk(scope: &str, steps: usize, reduce: bool) -> (Counterexample, Vec<super::Step>) {
         let variation = Variation { reduce, ..Variation::default() };
-        let system = catalogue::find_in_mode(scope).unwrap().system(variation).unwrap();
+        let system = catalogue::find(scope).unwrap().system(variation).unwrap();
         let last = |state: &engine::State| system.next_steps(state).pop();
         let taken = std::iter::successors(last(system.start()), |(_, state)| last(state));
         let path: Vec<Action> = taken.map(|(action, _)| action).take(steps).collect();
@@ -267,7 +247,7 @@ mod tests {
 
     #[test]
     fn the_replay_includes_the_steps_of_the_script() {
-        let scopes = catalogue::in_modes();
+        let scopes = catalogue::scopes();
         let scope = scopes.iter().find(|scope| scope.prefix.len() > 2).expect("some have one");
         let (replay, steps) = example(scope.name, 2);
         assert_eq!(replay.steps[replay.beginning..], steps[..]);

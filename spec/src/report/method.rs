@@ -1,7 +1,6 @@
 //! Finds out how a scope is checked, and counts scopes by their methods.
 //!
-//! [`ScopeReport`] is released and cannot gain a field, so the method is looked up by the scope's
-//! name.
+//! A [`ScopeReport`] does not have the method, so it is looked up by the scope's name.
 
 use super::ScopeReport;
 use crate::cli::{Catalogue, ScopeInfo};
@@ -13,7 +12,7 @@ use std::sync::LazyLock;
 
 /// The method of each of this project's scopes that the engine does not run, by name.
 static METHODS: LazyLock<BTreeMap<&str, Method>> = LazyLock::new(|| {
-    let standalone = standalone::listed().into_iter().map(|listed| (listed.scope.name, listed.method));
+    let standalone = standalone::all().into_iter().map(|scope| (scope.name, scope.method));
     let identity = identity::scopes().into_iter().map(|scope| scope.name);
     let replicated_store = level_2::scopes().into_iter().map(|scope| scope.name);
     let coarse = identity.chain(replicated_store).map(|name| (name, Method::CoarseSteps));

@@ -10,7 +10,7 @@ use super::method::{Method, count_by_method, exhaustive, method_of, using};
 use super::table::{GREEN, PLAIN, RED, duration, odds, thousands};
 use super::{OWN, RunReport, ScopeReport, Verdict, is_violated, properties_with, ranges};
 use paxos_rules::collections::collect;
-use paxos_rules::scopes::{OLDER_MODE, level_2};
+use paxos_rules::scopes::{PLAIN_PAXOS, level_2};
 use paxos_rules::store::messages;
 use std::collections::BTreeSet;
 
@@ -198,13 +198,6 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
     if ended.len() > 1 {
         runs_left_out(text, ended);
     }
-    if context.is_other_machine && ended.iter().any(|scope| scope.bounds.contains(OLDER_MODE)) {
-        text.say(
-            "- ",
-            "Shortcuts (answers in one round trip) and flow control in your own scopes. To check them, \
-             return `Mode::CURRENT` from `Checkable::mode_of_scopes`.",
-        );
-    }
     text.say("- ", "The code around the replica: codecs, LMDB, sockets, TLS and HTTP are tested, not model checked.");
     text.say("- ", "Not proved: copied disks, and `node replace` at level 0, in a pair or with --accept-lost-writes.");
     text.say(
@@ -221,7 +214,7 @@ fn runs_left_out(text: &mut Text, ended: &[&ScopeReport]) {
         ("starts from a prepared state", count(ranges::is_scripted)),
         ("never delivers some messages", count(ranges::loses_messages)),
         ("keeps messages in order", using(Method::CoarseSteps, ended).len()),
-        ("has no shortcuts or flow control", count(|scope| scope.bounds.contains(OLDER_MODE))),
+        ("has no shortcuts or flow control", count(|scope| scope.bounds.contains(PLAIN_PAXOS))),
     ];
     let mut parts: Vec<String> = Vec::new();
     for (restriction, count) in restrictions.into_iter().filter(|(_, count)| *count > 0) {

@@ -1,24 +1,23 @@
 //! Tests that a scope exercises a main property only if it reaches that property's event.
 
-use paxos_model::replica::Mode;
 use paxos_rules::bounds::{Ballots, Bounds};
 use paxos_rules::scopes::identity::{Action, Founding, IdentityScope};
-use paxos_rules::scopes::run::{RunOptions, compiled_in_mode};
+use paxos_rules::scopes::run::{RunOptions, compiled};
 use paxos_rules::scopes::sequences::Commands;
 use paxos_rules::scopes::standalone::Alone;
-use paxos_rules::scopes::{Scope, ScopeInMode, catalogue, identity, level_2, machine};
+use paxos_rules::scopes::{Scope, catalogue, identity, level_2, machine};
 use paxos_rules::verdict::{ScopeReport, Verdict};
 
 fn options() -> RunOptions {
     RunOptions { threads: 1, ..RunOptions::default() }
 }
 
-fn search(scope: &ScopeInMode) -> ScopeReport {
-    compiled_in_mode(scope).search(&options(), None, &mut |_| {}).report
+fn search(scope: &Scope) -> ScopeReport {
+    compiled(scope).search(&options(), None, &mut |_| {}).report
 }
 
 fn own(bounds: Bounds) -> ScopeReport {
-    search(&Scope::own(&bounds).unwrap().in_mode(Mode::CURRENT))
+    search(&Scope::own(&bounds).unwrap())
 }
 
 /// Whether `property` holds in the scope because of its event, and not vacuously.
@@ -69,7 +68,7 @@ fn the_scope_that_was_written_for_a_property_exercises_it() {
         ("level-not-supported", "level-is-supported"),
         ("recovered-amid-a-change", "recovery"),
     ] {
-        assert!(is_exercised(&search(&catalogue::find_in_mode(name).unwrap()), property), "{name}");
+        assert!(is_exercised(&search(&catalogue::find(name).unwrap()), property), "{name}");
     }
 }
 

@@ -9,7 +9,7 @@ mod history;
 mod invariant;
 mod laws;
 mod machine;
-mod modes;
+mod options;
 mod prefix;
 mod progress;
 mod referee;

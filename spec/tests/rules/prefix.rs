@@ -18,7 +18,7 @@ fn broken(scope: &Scope) -> Box<Broken> {
 
 #[test]
 fn every_scope_of_the_catalogue_can_begin() {
-    for scope in catalogue::in_modes() {
+    for scope in catalogue::scopes() {
         assert!(scope.begin(None).is_ok(), "{}: {}", scope.name, broken(&scope).why());
     }
 }

@@ -7,7 +7,7 @@
 
 use paxos_engine::Ghost;
 use paxos_rules::properties::effect::digest;
-use paxos_rules::scopes::{ScopeInMode, Variation, catalogue};
+use paxos_rules::scopes::{Scope, Variation, catalogue};
 use stateright::{Expectation, Model};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +33,7 @@ struct Exploration {
     witnessed: BTreeSet<&'static str>,
 }
 
-fn visit(scope: &ScopeInMode, reduce: bool) -> Exploration {
+fn visit(scope: &Scope, reduce: bool) -> Exploration {
     let system =
         scope.system(Variation { reduce, ..Variation::default() }).unwrap_or_else(|broken| panic!("{}", broken.why()));
     let predicates = system.universe().ghost().predicates();
@@ -77,9 +77,9 @@ fn visit(scope: &ScopeInMode, reduce: bool) -> Exploration {
 #[test]
 #[ignore = "slow without optimisation: `.ci/run slow`"]
 fn the_reductions_hide_nothing_in_small_scopes() {
-    let small = |scope: &ScopeInMode| scope.small || ALSO_SMALL.contains(&scope.name);
+    let small = |scope: &Scope| scope.small || ALSO_SMALL.contains(&scope.name);
     let mut reduced_at_all = false;
-    for scope in catalogue::in_modes().iter().filter(|scope| small(scope)) {
+    for scope in catalogue::scopes().iter().filter(|scope| small(scope)) {
         let whole = visit(scope, false);
         let reduced = visit(scope, true);
         let name = scope.name;

@@ -9,7 +9,7 @@ use hyper_util::service::TowerToHyperService;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use paxos_model::kv::{Answer, Command, Kv, Put, Query};
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{self, Mvcc};
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Outcome, Request, Uncertainty};
@@ -71,10 +71,9 @@ fn fake_one_read(node: &Arc<FakeLoop>, applied: u64, executor: Executor<Mvcc>) -
     let node = node.clone();
     thread::spawn(move || {
         let (number, operation) = node.asked.recv().expect("a request");
-        let answer = mvcc::Answer::Outdated;
         let settings = Settings::of_file(&Configuration::of_voters(1), &Default::default());
         node.publish_applied_state(executor.raised_to_lowest_level(&settings));
-        node.answer(number, ClientAnswer::Outcome(Outcome::Answer { applied, answer }));
+        node.answer(number, ClientAnswer::Outcome(Outcome::Passed { applied }));
         operation
     })
 }
@@ -120,7 +119,7 @@ async fn a_read_never_shows_an_older_state_than_an_earlier_read() {
         let (status, body) = send(&node, "GET", path, "").await;
         assert!(status == 503 && body["error"].to_string().contains("has restarted"), "{path}: {status}: {body}");
         let asked = loop_thread.join().expect("the loop was asked");
-        assert_eq!(matches!(asked, Request::LocalRead(_)), path.ends_with("local"), "{asked:?}");
+        assert_eq!(asked == Request::LocalBarrier, path.ends_with("local"), "{asked:?}");
     }
 }
 
@@ -142,6 +141,6 @@ async fn a_long_listing_is_built_outside_the_node_loop_and_matches_the_state_mac
         let Answer::Keys(expected) = machine.query(&query) else { panic!("{query:?} is answered with keys") };
         assert_eq!((status, body), (200, json!(expected)), "from {start:?} on, up to {limit}");
         let asked = loop_thread.join().expect("the loop was asked");
-        assert!(matches!(asked, Request::Read(_)), "{asked:?}");
+        assert_eq!(asked, Request::Barrier);
     }
 }

@@ -154,7 +154,9 @@ impl Node {
                 Err(Error::unknown_write_outcome("the node cannot determine whether the write was executed"))
             }
             Some(ClientAnswer::Outcome(Outcome::Unknown(uncertainty))) => Err(uncertainty.into()),
-            Some(ClientAnswer::Outcome(outcome @ (Outcome::Done(_) | Outcome::Answer { .. }))) => Ok(outcome),
+            Some(ClientAnswer::Outcome(
+                outcome @ (Outcome::Done(_) | Outcome::Answer { .. } | Outcome::Passed { .. }),
+            )) => Ok(outcome),
             Some(ClientAnswer::Full) => {
                 Err(if self.is_out_of_memory() { memory_quota_exhausted_error() } else { store_full_error() })
             }

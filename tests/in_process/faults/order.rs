@@ -39,7 +39,8 @@ struct Expected {
 /// Runs the replica alone, without the loop around it. Returns what it sends for each input, and
 /// all its saves.
 fn expected(store: &ControlledStore, inputs: &[(usize, Msg)]) -> (Vec<Expected>, Vec<Stored>) {
-    let replica = Replica::<Machine>::new(Configuration::of_voters(3), without_timers());
+    // The network of these tests measures no links, so its nodes run plain Paxos.
+    let replica = Replica::<Machine>::new(Configuration::of_voters(3), without_timers().plain());
     let first = Some(store.identity().first_value());
     let mut state: State<Machine> =
         trace::step(&replica, Id::from(0), None, &first, &Input::Start).state.expect("the node starts");

@@ -165,8 +165,6 @@ impl Hosted for Shapes {
     const NAME: &'static str = "shapes";
     const NESTING_MAX: usize = 64;
 
-    fn probe() {}
-
     fn brings_values(command: &Command) -> bool {
         !matches!(command, Command::Remove(_))
     }

@@ -7,7 +7,7 @@ use crate::{Backup, Hosted, StateMachine};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::{Act, Arrived, Entry, Message, MessageOf, Operation, OperationId, SessionId};
-use paxos_model::replica::{Mode, Options, Replica, State};
+use paxos_model::replica::{Options, Replica, State};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::disk::{DiskStore, peek_of};
 use stateright::actor::{Actor, Command as Output, Out};
@@ -34,7 +34,7 @@ pub(super) struct Follower {
 impl Follower {
     pub(super) fn empty(snapshot_every: u64) -> Follower {
         let options = Options { snapshot_every, tail: 0, ..Options::default() };
-        let replica = Replica::new(Configuration::of_voters(3), options).in_mode(Mode::CURRENT);
+        let replica = Replica::new(Configuration::of_voters(3), options);
         let state = replica.on_start(1.into(), &None, &mut Out::new());
         Follower { replica, state }
     }
@@ -136,7 +136,6 @@ fn a_state_that_deleted_a_default_item_cannot_be_backed_up() {
     }
     impl Hosted for Admin {
         const NAME: &'static str = "admin";
-        fn probe() {}
     }
 
     let data = tempfile::tempdir().unwrap();

@@ -36,10 +36,6 @@ impl StateMachine for Owners {
 
 impl Hosted for Owners {
     const NAME: &'static str = "owners";
-
-    fn probe() -> u8 {
-        0
-    }
 }
 
 #[test]

@@ -9,9 +9,7 @@ use crate::util::mutex::Mutex;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture, join_all};
 use paxos_model::mvcc::lease_quorum::Question;
-use paxos_model::mvcc::{
-    Call, Caller, Command, Contact, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc,
-};
+use paxos_model::mvcc::{Call, Caller, Command, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::Act;
@@ -169,29 +167,6 @@ impl Ticker {
             allowance_ms: timeouts.add_request_latency_ms(0),
         };
         self.timers.timers.lock().advance(input, state);
-    }
-
-    /// Advances the timers for programs written against releases 0.3 to 0.5. After contact with a
-    /// quorum, they must also call [`Ticker::set_timeouts`].
-    pub fn observe(&mut self, now: std::time::Instant, status: &Status, has_passed: bool, state: &Executor<Mvcc>) {
-        let contact =
-            status.leader.map_or(Contact::NoLeader, |_| if has_passed { Contact::Quorum } else { Contact::Leader });
-        let elapsed_ms = self.take_elapsed_ms(now);
-        self.timers.timers.lock().observe(elapsed_ms, contact, state);
-    }
-
-    /// Tells the timers by how much the node currently extends its timeouts for slow links and
-    /// disks. Call this only after contact with a quorum: timeouts grow during an outage, and the
-    /// timers would then count the outage against the leases.
-    pub fn set_timeouts(&self, timeouts: Timeouts) {
-        self.timers.timers.lock().set_latency_allowance_ms(timeouts.add_request_latency_ms(0));
-    }
-
-    /// Advances the timers in the way of release 0.2: knowing a leader counts as contact with a
-    /// quorum, without a read barrier.
-    pub fn tick(&mut self, now: std::time::Instant, status: &Status, store: &Mvcc) {
-        let elapsed_ms = self.take_elapsed_ms(now);
-        self.timers.timers.lock().tick(elapsed_ms, status.leader.is_some(), store);
     }
 
     /// Whether the timers need a read barrier to confirm contact with a quorum: see

@@ -256,7 +256,9 @@ async fn submit_in_session<M: Hosted>(
         .ok()?;
     match answer.await {
         Ok(ClientAnswer::Outcome(Outcome::Done(done))) => Some(done),
-        Ok(ClientAnswer::Outcome(Outcome::Answer { .. } | Outcome::Refused(_) | Outcome::Unknown(_)))
+        Ok(ClientAnswer::Outcome(
+            Outcome::Answer { .. } | Outcome::Passed { .. } | Outcome::Refused(_) | Outcome::Unknown(_),
+        ))
         | Ok(ClientAnswer::Full | ClientAnswer::Interrupted)
         | Err(_) => None,
     }

@@ -6,7 +6,7 @@
 
 use super::{Hosted, append_encoded, decode_exact};
 use crate::{KEY_MAX, VALUE_MAX};
-use paxos_model::kv::{Command, Kv, Put, Query, StoreKey, Versioned};
+use paxos_model::kv::{Command, Kv, Put, StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -28,10 +28,6 @@ pub(super) fn key_on_disk(key: &str) -> &[u8] {
 impl Hosted for Kv {
     const NAME: &'static str = "kv";
     const IS_BUILT_IN: bool = true;
-
-    fn probe() -> Query {
-        Query::Get(Arc::default())
-    }
 
     fn changes<'a>(&'a self, before: &'a Kv) -> impl Iterator<Item = (StoreKey, Option<Versioned>)> + 'a {
         Kv::changes(self, before)

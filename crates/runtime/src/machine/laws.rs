@@ -186,8 +186,6 @@ mod tests {
     impl<const FAULT: u8> Hosted for FaultyMachine<FAULT> {
         const NAME: &'static str = "pair";
 
-        fn probe() {}
-
         fn changes<'a>(&'a self, before: &'a Self) -> impl Iterator<Item = (bool, Option<u64>)> + 'a {
             changed_items(before.items(None), self.items(None)).filter(|_| FAULT != HIDES_CHANGES)
         }

@@ -27,7 +27,6 @@
 //! # }
 //! impl Hosted for Counter {
 //!     const NAME: &'static str = "counter";
-//!     fn probe() {}
 //! }
 //! ```
 
@@ -104,7 +103,7 @@ pub struct DataSummary {
 
 /// A state machine that nodes run.
 ///
-/// Only `NAME` and `probe` are required. A machine that tracks its own changes can also implement
+/// Only `NAME` is required. A machine that tracks its own changes can also implement
 /// [`Hosted::changes`], so that the node pauses for less time when it saves a snapshot.
 pub trait Hosted: StateMachine {
     /// The name of the machine. A node refuses data directories and peers that belong to a machine
@@ -130,9 +129,11 @@ pub trait Hosted: StateMachine {
     /// can overflow the decoder's stack. The replica's own types take fewer than 16 levels.
     const NESTING_MAX: usize = usize::MAX;
 
-    /// Returns a query that is cheap to answer; its content does not matter. Nodes submit this
-    /// query to find out whether the cluster responds.
-    fn probe() -> Self::Query;
+    /// Has no effect, because no node calls it. A machine need not define it.
+    #[deprecated = "no node calls it"]
+    fn probe() -> Self::Query {
+        unimplemented!("the machine does not define `Hosted::probe`")
+    }
 
     /// The snapshot items that changed since `before`, ordered by their keys (`Place`). Each key
     /// comes with the new item, or `None` if the item was removed. The store saves a snapshot by
@@ -414,7 +415,6 @@ mod tests {
 
     impl Hosted for WordCounts {
         const NAME: &'static str = "words";
-        fn probe() {}
     }
 
     #[test]

@@ -12,7 +12,7 @@ use paxos_model::kv::{Kv, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
 use paxos_model::mvcc::{
-    AlarmKind, Command, Item, ItemKey, LEASE_AGES_PER_REPORT_MAX, Maintenance, Mvcc, Position, Query,
+    AlarmKind, Command, Item, ItemKey, LEASE_AGES_PER_REPORT_MAX, Maintenance, Mvcc, Position,
     REQUEST_OVERHEAD_BYTES_MAX, RequestLimits, TableItem, Users,
 };
 use paxos_model::replica::executor::Executor;
@@ -50,10 +50,6 @@ impl Hosted for Mvcc {
     const IS_BUILT_IN: bool = true;
     /// Each nested transaction adds three levels of nesting to the encoded message.
     const NESTING_MAX: usize = 32 + 3 * DEPTH_MAX;
-
-    fn probe() -> Query {
-        Kv::probe().into()
-    }
 
     fn changes<'a>(&'a self, before: &'a Mvcc) -> impl Iterator<Item = (ItemKey, Option<Item>)> + 'a {
         Mvcc::changes(self, before)

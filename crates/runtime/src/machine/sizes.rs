@@ -44,7 +44,7 @@ impl RequestSize {
 pub(crate) fn request_memory_bytes<M: Hosted>(request: &RequestOf<M>) -> usize {
     match request {
         Request::Write { act, .. } => act_memory_bytes::<M>(act),
-        Request::Read(_) | Request::LocalRead(_) => MEMORY_OVERHEAD_BYTES,
+        Request::Read(_) | Request::LocalRead(_) | Request::Barrier | Request::LocalBarrier => MEMORY_OVERHEAD_BYTES,
     }
 }
 

@@ -10,7 +10,7 @@
 //! that dial them. The moved node also waits to be dialed before it dials the addresses in its log.
 
 use super::History;
-use crate::coverage::AddedCoveragePoint;
+use crate::coverage::CoveragePoint;
 use crate::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
@@ -105,7 +105,7 @@ impl Calling {
     /// node was in that wait; the caller must then save the node's new address.
     #[doc(hidden)]
     pub fn end_wait_for_incoming_dial(&mut self) -> bool {
-        AddedCoveragePoint::MovedNodeCalled.hit_if(self.only_dial_ends_wait && self.awaits_dial);
+        CoveragePoint::MovedNodeCalled.hit_if(self.only_dial_ends_wait && self.awaits_dial);
         self.only_dial_ends_wait && std::mem::take(&mut self.awaits_dial)
     }
 

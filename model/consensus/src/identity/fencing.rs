@@ -15,7 +15,7 @@
 
 use super::legacy::LegacyEvidence;
 use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, Testimony, View};
-use crate::coverage::AddedCoveragePoint;
+use crate::coverage::CoveragePoint;
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -203,7 +203,7 @@ impl Identity {
         } else if self.record.is_at_feature_level_0() {
             self.handle_legacy_evidence(LegacyEvidence::Witness(peer, evidence, dial), view);
         } else {
-            AddedCoveragePoint::OtherClusterOnlyRefused.hit();
+            CoveragePoint::OtherClusterOnlyRefused.hit();
             self.pause_if_likely_wiped_member(peer, evidence, dial, view);
         }
     }

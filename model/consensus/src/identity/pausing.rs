@@ -15,7 +15,7 @@
 
 use super::fencing::DialKind;
 use super::{Fence, Greeting, Identity, Known, Origin, Testimony, View};
-use crate::coverage::AddedCoveragePoint;
+use crate::coverage::CoveragePoint;
 use crate::replica::configuration::Configuration;
 use stateright::actor::Id;
 
@@ -23,7 +23,7 @@ impl Identity {
     /// Pauses this node, whose disk was restored from a snapshot, because the peer `witness` has
     /// reported that this node's number belongs to another disk, or was removed.
     pub(super) fn pause_restored_disk(&mut self, witness: Id) {
-        AddedCoveragePoint::RestoredDiskWaits.hit();
+        CoveragePoint::RestoredDiskWaits.hit();
         self.paused_by_peer = Some(witness);
         self.is_pause_renewed = true;
     }
@@ -57,7 +57,7 @@ impl Identity {
         if own_digest == peer_digest {
             self.record.member_restored_alone.take_if(|member| *member == dialed || has_voted);
         } else if peer_digest != 0 && view.is_restored && self.may_have_lost_disk(view) {
-            AddedCoveragePoint::FounderRestoredAlone.hit();
+            CoveragePoint::FounderRestoredAlone.hit();
             self.record.member_restored_alone = Some(dialed);
         }
     }
@@ -82,12 +82,12 @@ impl Identity {
         dial: DialKind,
         view: &View,
     ) {
-        AddedCoveragePoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
+        CoveragePoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
         let is_address_proven = !matches!(dial, DialKind::Misdirected { is_address_proven: false });
         let is_its_member = evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
         if self.may_be_wiped_member(view) && is_address_proven && is_its_member && !peer.lacks_quorum {
             self.set_fence(Some(Fence::SecondCluster { witness: peer.node }));
-            AddedCoveragePoint::WipedMemberPauses.hit();
+            CoveragePoint::WipedMemberPauses.hit();
             self.is_pause_renewed = true;
         }
     }
@@ -107,7 +107,7 @@ impl Identity {
         if !std::mem::take(&mut self.is_pause_renewed) {
             self.paused_by_peer = None;
             if self.is_paused(view) {
-                AddedCoveragePoint::PauseEnds.hit();
+                CoveragePoint::PauseEnds.hit();
                 self.record.fence = None;
             }
         }
@@ -119,7 +119,7 @@ impl Identity {
     #[doc(hidden)]
     pub fn handle_address_change(&mut self, view: &View) {
         if self.may_be_wiped_member(view) && !self.may_have_lost_disk(view) {
-            AddedCoveragePoint::MovedOnPurpose.hit();
+            CoveragePoint::MovedOnPurpose.hit();
             let is_paused = self.is_paused(view);
             self.record.init(is_paused);
         }

@@ -1,10 +1,8 @@
 //! The additional inputs that affect how a replica handles a message or timer (one *step*).
 //!
-//! - The [`Mode`] holds the protocol features that a release enables. Nodes and the model checker
-//!   both use [`Mode::CURRENT`].
-//! - The [`RuntimeMeasurements`] need clocks and gauges, which a replica does not have. So the node passes
-//!   them in with each step. Safety does not depend on their values: the model checker varies them
-//!   from step to step.
+//! The [`RuntimeMeasurements`] need clocks and gauges, which a replica does not have. So the node
+//! passes them in with each step. Safety does not depend on their values: the model checker varies
+//! them from step to step.
 
 use super::ballot::Slot;
 use super::{Handler, Replica, Role, State};
@@ -12,61 +10,6 @@ use crate::machine::StateMachine;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::time::Duration;
-
-/// The protocol features that a release enables in every replica. Replicas of different modes work
-/// together, so a cluster can be upgraded node by node.
-///
-/// The default is [`Mode::V0_3`]. Only the fields that recorded traces need are serialized, so a
-/// deserialized mode may differ from the original.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Mode {
-    /// Whether a follower may answer its clients after a single round trip to the leader, if the
-    /// two nodes form a quorum. See `paxos/shortcuts.rs`.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
-    pub takes_shortcuts: bool,
-    /// Whether the replica saves a decided entry that changes users' permissions at once, before it
-    /// answers any client.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
-    pub saves_permissions: bool,
-    /// Whether flow control ([`SendLimits`] and [`Window`]) limits what the replica sends. Without
-    /// flow control, the replica repeats every unanswered message, to every member, each time the
-    /// resend timer fires.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    #[doc(hidden)]
-    pub controls_flow: bool,
-    /// Whether a node promptly writes to disk the decided entries that it learned from a peer, and
-    /// did not vote for: see [`super::unsaved`].
-    ///
-    /// This field is not serialized in execution traces, which record its effect in
-    /// [`RuntimeMeasurements::saves_decisions`].
-    #[serde(skip)]
-    #[doc(hidden)]
-    pub saves_learned_entries: bool,
-}
-
-impl Mode {
-    /// The mode of the nodes of this release.
-    pub const CURRENT: Mode =
-        Mode { takes_shortcuts: true, saves_permissions: true, controls_flow: true, saves_learned_entries: true };
-
-    /// The mode of the releases up to 0.3.0, and of [`Replica::new`].
-    pub const V0_3: Mode =
-        Mode { takes_shortcuts: false, saves_permissions: false, controls_flow: false, saves_learned_entries: false };
-
-    /// The mode of a node whose transport is supplied by the application, and provides no
-    /// measurements of the network links.
-    #[doc(hidden)]
-    pub const WITHOUT_LINK_MEASUREMENTS: Mode = Mode { takes_shortcuts: false, controls_flow: false, ..Mode::CURRENT };
-}
-
-impl Default for Mode {
-    fn default() -> Mode {
-        Mode::V0_3
-    }
-}
 
 /// Limits on the next step, derived from the node's disks, memory and network links. The default
 /// sets no limit.
@@ -205,17 +148,6 @@ pub struct Window {
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Returns this replica with its mode set to `mode`.
-    #[must_use]
-    pub fn in_mode(self, mode: Mode) -> Self {
-        Replica { mode, ..self }
-    }
-
-    #[doc(hidden)]
-    pub fn mode(&self) -> Mode {
-        self.mode
-    }
-
     /// Sets the measurements that apply when the replica handles subsequent messages and timers.
     #[doc(hidden)]
     pub fn set_measurements(&mut self, measured: RuntimeMeasurements) {
@@ -229,11 +161,11 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns the flow control limits for handling the next message or timer. These are the limits
     /// that the node has supplied, if any. Otherwise they are defaults that assume that all peers
-    /// are reachable, or `None` if the mode disables flow control. The route never leads to a node
+    /// are reachable, or `None` without flow control. The route never leads to a node
     /// that the log does not list.
     #[doc(hidden)]
     pub fn send_limits(&self, id: Id, state: &State<S>) -> Option<SendLimits> {
-        let defaults = || self.mode.controls_flow.then(|| self.send_limits_for_reachable_peers(id, state, &|_| true));
+        let defaults = || self.options.flow_control.then(|| self.send_limits_for_reachable_peers(id, state, &|_| true));
         let limits = self.measured.flow.or_else(defaults)?;
         Some(SendLimits { route: limits.route.filter(|peer| self.lists(state, *peer)), ..limits })
     }
@@ -264,11 +196,11 @@ impl<S: StateMachine> Replica<S> {
     }
 
     /// Returns how many chunks may be sent to a member that is catching up. This is the window that
-    /// the node has supplied, if any. Otherwise it is a single chunk, or `None` if the mode
-    /// disables flow control.
+    /// the node has supplied, if any. Otherwise it is a single chunk, or `None` without flow
+    /// control.
     #[doc(hidden)]
     pub fn window(&self) -> Option<Window> {
-        self.measured.window.or_else(|| self.mode.controls_flow.then(|| self.single_chunk_window()))
+        self.measured.window.or_else(|| self.options.flow_control.then(|| self.single_chunk_window()))
     }
 
     fn single_chunk_window(&self) -> Window {

@@ -42,6 +42,11 @@ pub enum Request<C: Value, Q: Value> {
     /// A read of what this node has applied. It may miss recent writes, but never shows an older
     /// state than an earlier answer of the same node.
     LocalRead(Q),
+    /// Like [`Request::Read`], but without a query. Its outcome tells how much of the log a state
+    /// must have applied to answer a linearizable read.
+    Barrier,
+    /// Like [`Request::LocalRead`], but without a query.
+    LocalBarrier,
 }
 
 /// The reason why a node refused a request. A refused attempt was not carried out, and never will
@@ -94,6 +99,11 @@ pub enum Outcome<R: Value, A: Value> {
     /// The node cannot tell whether the request was or will be carried out. It is never carried out
     /// twice.
     Unknown(Uncertainty),
+    /// The barrier has passed.
+    Passed {
+        /// The node had applied all slots below this one.
+        applied: Slot,
+    },
 }
 
 /// An acceptor's latest vote in a slot, as its promise reports it.

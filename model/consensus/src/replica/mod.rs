@@ -7,7 +7,7 @@
 //! | `log/` | what is stored and applied, snapshots, and catching up |
 //! | `membership/` | who the members are, and how that changes |
 //! | `clients/` | requests, from their arrival to the leader's batches |
-//! | `inputs.rs` | the [`Mode`], and what the node has measured |
+//! | `inputs.rs` | what the node has measured |
 //!
 //! Only [`State::durable`] survives a crash, as it was last saved. Everything else in [`State`] is
 //! lost and is rebuilt in `on_start`. A handler saves at most once, and the runtime lets none of
@@ -65,7 +65,6 @@ pub use paxos::{acceptor, ballot, election, handover, leader, learner, proposer}
 pub use paxos::{backoff, preference};
 
 #[doc(inline)]
-pub use inputs::Mode;
 pub use options::Options;
 
 use crate::coverage::CoveragePoint;
@@ -111,15 +110,12 @@ pub struct Replica<S: StateMachine> {
     pub level: u32,
     /// The feature level that every admitted peer supports: see [`StateMachine::lowest_level`].
     pub lowest_level: u32,
-    mode: Mode,
     measured: inputs::RuntimeMeasurements,
     machine: PhantomData<S>,
 }
 
 impl<S: StateMachine> Replica<S> {
-    /// Creates a replica for a cluster whose initial members are in `configuration`. The replica
-    /// has only the protocol features of release 0.3 ([`Mode::V0_3`]). Call
-    /// `.in_mode(Mode::CURRENT)` on it to enable the newer features, as real nodes do.
+    /// Creates a replica for a cluster whose initial members are in `configuration`.
     pub fn new(configuration: Configuration, options: Options) -> Self {
         let configurations = Configurations::new(configuration);
         Replica {
@@ -127,7 +123,6 @@ impl<S: StateMachine> Replica<S> {
             options,
             level: S::highest_level(),
             lowest_level: S::lowest_level(),
-            mode: Mode::V0_3,
             measured: inputs::RuntimeMeasurements::default(),
             machine: PhantomData,
         }

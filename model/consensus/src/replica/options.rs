@@ -85,6 +85,13 @@ pub struct Options {
     /// A later snapshot is accepted without this wait if it comes from the same sender, or if the
     /// replica does not know the sender of the partial snapshot, as after a restart.
     pub source_patience: u32,
+    /// Whether a follower may answer its clients after a single round trip to the leader, if the
+    /// two nodes form a quorum. See `paxos/shortcuts.rs`.
+    pub shortcuts: bool,
+    /// Whether [`SendLimits`](super::inputs::SendLimits) and a [`Window`](super::inputs::Window)
+    /// limit what the replica sends. Without flow control, the replica repeats every unanswered
+    /// message, to every member, on each resend tick.
+    pub flow_control: bool,
 }
 
 impl Default for Options {
@@ -107,11 +114,19 @@ impl Default for Options {
             kept_bytes: 512 << 20,
             patience: 40,
             source_patience: 20,
+            shortcuts: true,
+            flow_control: true,
         }
     }
 }
 
 impl Options {
+    /// Returns these options for plain Paxos: without shortcuts and without flow control.
+    #[must_use]
+    pub fn plain(self) -> Options {
+        Options { shortcuts: false, flow_control: false, ..self }
+    }
+
     /// Checks that a replica can work with these options. The error names the field and the values
     /// that it may have.
     pub fn validate(&self) -> Result<(), String> {

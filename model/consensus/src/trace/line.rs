@@ -13,7 +13,7 @@ use crate::encoding::in_trace;
 use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::Configuration;
 use crate::replica::durable::Durable;
-use crate::replica::inputs::{Mode, RuntimeMeasurements};
+use crate::replica::inputs::RuntimeMeasurements;
 use crate::replica::message::{Message, MessageOf};
 use crate::replica::{Options, Replica, State, Timer};
 use imbl::ordmap::DiffItem;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// The version of the trace format. It changes whenever the encoding of a line, a message or a
 /// replica's state changes. A trace is a diagnostic, so `check replay` reads only this version.
-pub const FORMAT: u32 = 6;
+pub const FORMAT: u32 = 7;
 
 /// A digest, to tell whether two values are equal. It can be compared only between binaries from
 /// the same compiler, and does not protect against forgery.
@@ -164,16 +164,12 @@ pub struct StepTraceLine<T> {
     pub step: T,
 }
 
-/// A recorded step, together with two further inputs on which it depended: the protocol features
-/// that were enabled ([`Mode`]), and the values that the node had measured
-/// ([`RuntimeMeasurements`]).
+/// A recorded step, together with the values that the node had measured for it.
 #[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepWithInputs<T> {
     #[serde(flatten)]
     pub taken: T,
-    #[serde(flatten)]
-    pub mode: Mode,
     #[serde(flatten)]
     pub measured: RuntimeMeasurements,
 }

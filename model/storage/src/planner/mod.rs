@@ -28,7 +28,7 @@ use Step::{
     ActivateNewStore, BlockEtcd, Check, ClearEtcd, CreateNewStore, DeleteNewStore, DiscardSeed, FillNewStore,
     ForgetSurvivor, LinkSeed, MoveNewStoreAside, MoveOldStoreAside, RecordFlag, RecordMember, Retire,
 };
-use paxos_consensus::coverage::AddedCoveragePoint;
+use paxos_consensus::coverage::CoveragePoint;
 
 impl Request {
     /// Whether the store has to be opened and read in order to plan this request. `had_force_flag`
@@ -39,7 +39,7 @@ impl Request {
     /// a damaged store can still be repaired as usual.
     pub fn needs_to_read_store(self, had_force_flag: bool) -> bool {
         let Request::Start { force_new_cluster } = self else { return true };
-        AddedCoveragePoint::ForceFlagForgotten.hit_if(force_new_cluster && had_force_flag);
+        CoveragePoint::ForceFlagForgotten.hit_if(force_new_cluster && had_force_flag);
         force_new_cluster && !had_force_flag
     }
 }
@@ -100,7 +100,7 @@ fn plan_first_start_after_recovery(facts: &DataDirectoryState) -> Result<DataDir
         NewStoreContents::Absent | NewStoreContents::Unfinished => return Err(Refusal::NewStoreIsUnfinished),
         NewStoreContents::Built { from, command, .. } => {
             if recovered_store_may_lack_writes(facts, from, *command) {
-                AddedCoveragePoint::AttemptOutdated.hit();
+                CoveragePoint::AttemptOutdated.hit();
                 return Err(Refusal::NewStoreIsOutdated);
             }
             Some(from.disk)
@@ -230,7 +230,7 @@ fn plan_start_without_store(
         (EtcdFilesState::Data, Some(true)) => Err(Refusal::StoreAndEtcdData),
         (EtcdFilesState::Data, _) => Ok((seeded, vec![LinkSeed, BlockEtcd, ClearEtcd])),
         (_, Some(true)) => {
-            AddedCoveragePoint::OperationFinished.hit();
+            CoveragePoint::OperationFinished.hit();
             Ok((Outcome::Resumed, vec![ActivateNewStore]))
         }
         (_, Some(false)) => Err(Refusal::NewStoreIsOutdated),

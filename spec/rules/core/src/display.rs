@@ -332,6 +332,8 @@ pub fn request<S: Words>(request: &Request<S::Command, S::Query>) -> String {
             format!("{}{name}", act::<S>(what))
         }
         Request::Read(what) => format!("read {}", S::tell_query(what)),
+        Request::Barrier => "barrier".into(),
+        Request::LocalBarrier => "local barrier".into(),
         Request::LocalRead(what) => format!("local read {}", S::tell_query(what)),
     }
 }
@@ -389,6 +391,7 @@ pub fn done_of<S: Words>(done: &Done<S::Reply>) -> String {
 pub fn outcome_of<S: Words>(outcome: &OutcomeOf<S>) -> String {
     match outcome {
         Outcome::Done(what) => done_of::<S>(what),
+        Outcome::Passed { applied } => format!("passed, applied below {applied}"),
         Outcome::Answer { applied, answer: shown } => format!("{}, applied below {applied}", S::tell_answer(shown)),
         Outcome::Refused(why) => format!("refused: {}", lower(why)),
         Outcome::Unknown(why) => format!("unknown: {}", lower(why)),

@@ -3,7 +3,7 @@
 //! [`crate::scopes::run`] gives each property its [`Verdict`], and [`conclude`] decides from the
 //! verdicts. How the results are shown is left to the caller.
 
-use paxos_model::coverage::{AddedCoveragePoint, CoveragePoint};
+use paxos_model::coverage::CoveragePoint;
 use paxos_model::mvcc::StoreCoveragePoint;
 use serde::{Deserialize, Serialize};
 
@@ -223,7 +223,6 @@ pub fn coverage_points() -> Vec<(String, String, bool)> {
     let point =
         |name: &dyn std::fmt::Debug, meaning: &str, reached| (format!("{name:?}"), meaning.trim().to_owned(), reached);
     let mut all: Vec<_> = CoveragePoint::ALL.iter().map(|it| point(it, it.meaning(), it.reached())).collect();
-    all.extend(AddedCoveragePoint::ALL.iter().map(|it| point(it, it.meaning(), it.reached())));
     all.extend(StoreCoveragePoint::ALL.iter().map(|it| point(it, it.meaning(), it.reached())));
     all
 }

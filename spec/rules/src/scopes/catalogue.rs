@@ -2,6 +2,7 @@
 //! most scopes start from the same base scope.
 
 mod absences;
+mod adjustments;
 pub(super) mod any_machine;
 mod attempts;
 mod ballots;
@@ -18,7 +19,6 @@ mod leadership;
 mod levels;
 mod measured;
 mod members;
-mod modes;
 mod partitions;
 mod reads;
 mod recovery;
@@ -28,8 +28,8 @@ mod short;
 mod shortcuts;
 mod snapshots;
 
+use super::Scope;
 use super::blocks::{CORE, base, elect, forwarded, item, options, put};
-use super::{Scope, ScopeInMode};
 use crate::properties::participants::{Client, Item, Msg, Want};
 use crate::properties::progress::Links;
 use paxos_model::kv::{Kv, Query};
@@ -105,15 +105,8 @@ const LONG: &[&str] = &[
     "two-slots-three-ballots",
 ];
 
-/// Returns every scope in the order in which `check` visits them, without the mode in which `check`
-/// runs it.
+/// Returns every scope, in the order in which `check` visits them.
 pub fn scopes() -> Vec<Scope> {
-    in_modes().into_iter().map(|paired| paired.scope).collect()
-}
-
-/// Returns every scope with the mode in which `check` runs it.
-#[doc(hidden)]
-pub fn in_modes() -> Vec<ScopeInMode> {
     let mut all = ballots::scopes();
     all.extend(decisions::scopes());
     all.extend(reads::scopes());
@@ -140,12 +133,7 @@ pub fn in_modes() -> Vec<ScopeInMode> {
     for scope in all.iter_mut().filter(|scope| LONG.contains(&scope.name)) {
         scope.default = false;
     }
-    short::with_short_versions(all).into_iter().map(modes::assign_mode).chain(measured).collect()
-}
-
-#[doc(hidden)]
-pub fn find_in_mode(name: &str) -> Option<ScopeInMode> {
-    in_modes().into_iter().find(|scope| scope.name == name)
+    short::with_short_versions(all).into_iter().map(adjustments::adjusted).chain(measured).collect()
 }
 
 /// The scope called `name`.

@@ -15,9 +15,9 @@ use super::standalone::scope::{Alone, Found};
 use crate::display;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, Next, Space, SpaceModel, Start, salted};
+use crate::scopes::standalone::Method;
 use paxos_model::kv::{StoreKey, Versioned};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::configuration::Configuration;
@@ -36,6 +36,7 @@ pub const SCOPE: Alone = Alone {
     description: "When states diverge, exactly the replicas that differ from a majority stop.",
     bounds: "3 and 5 replicas, each with one of two states or with none yet, and one comparison in any order; \
              then a fault in each of 3 ranges of a state, with successive comparisons and late messages",
+    method: Method::SingleSteps,
     default: true,
     property: "differing-state-stops",
     explore,
@@ -149,10 +150,7 @@ impl ComparisonState {
 }
 
 fn replica(nodes: usize) -> Replica<Audit> {
-    current_replica(
-        Configuration::of_voters(nodes),
-        Options { pre_vote: false, snapshot_every: 1, ..Options::default() },
-    )
+    Replica::new(Configuration::of_voters(nodes), Options { pre_vote: false, snapshot_every: 1, ..Options::default() })
 }
 
 /// The state space of one comparison.

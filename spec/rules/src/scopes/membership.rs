@@ -8,12 +8,7 @@ mod reports;
 mod roles;
 mod settings;
 
-use super::standalone::{ListedScope, Method};
+use super::standalone::Alone;
 
 /// The scopes of this module, each with the method by which it is checked.
-pub(super) const SCOPES: [ListedScope; 4] = [
-    ListedScope { method: Method::SingleSteps, scope: settings::SCOPE },
-    ListedScope { method: Method::Cases, scope: roles::SCOPE },
-    ListedScope { method: Method::Cases, scope: reports::PROMOTIONS },
-    ListedScope { method: Method::Cases, scope: reports::UPGRADES },
-];
+pub(super) const SCOPES: [Alone; 4] = [settings::SCOPE, roles::SCOPE, reports::PROMOTIONS, reports::UPGRADES];

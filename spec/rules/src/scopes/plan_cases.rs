@@ -3,7 +3,7 @@
 //! another node's disk.
 
 use super::probe::{Broken, Tally};
-use super::standalone::Alone;
+use super::standalone::{Alone, Method};
 use paxos_model::identity::StoreNumber;
 use paxos_model::storage::planner::{
     DataDirectoryPlan, DataDirectoryState, NewStoreContents, Outcome, Refusal, Request, Source, Step, SurvivingStore,
@@ -15,6 +15,7 @@ pub(crate) const SCOPE: Alone = Alone {
     name: "storage-plan-cases",
     description: "A recovery or a forced start distinguishes its own files from others, and skips only steps that tidy up.",
     bounds: "no replicas; fixed cases of single calls",
+    method: Method::Cases,
     default: true,
     property: "storage-as-specified",
     explore: || Tally::run(|tally| [successors, starts, failures].iter().try_for_each(|cases| cases(tally))),

@@ -7,7 +7,7 @@ mod old_cluster;
 
 use super::law::{Law, check_laws};
 use super::probe::Tally;
-use super::standalone::Alone;
+use super::standalone::{Alone, Method};
 use crate::store::standalone::generator::Choices;
 use Step::{
     ActivateNewStore, BlockEtcd, Check, ClearEtcd, CreateNewStore, DeleteNewStore, DiscardSeed, FillNewStore, LinkSeed,
@@ -26,6 +26,7 @@ pub(crate) const SCOPE: Alone = Alone {
     name: "storage-plan-laws",
     description: "Whatever files the planner finds, it checks first, destroys no data, and uses no outdated store.",
     bounds: "no replicas; not every set of files, but 40,000 seeded ones, with up to 3 votes in a store; every state of 4 other members",
+    method: Method::Seeded,
     default: true,
     property: "storage-as-specified",
     explore: || {

@@ -11,7 +11,7 @@ use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::{Mode, RuntimeMeasurements};
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId};
 use paxos_model::replica::settings::Settings;
 use paxos_model::replica::{Replica, Role, State, Timer};
@@ -82,7 +82,8 @@ pub(super) struct Probe<'a> {
     inputs: Vec<Input<Msg, Timer>>,
     /// The measurements that the replica receives in its next steps.
     pub(super) measured: RuntimeMeasurements,
-    pub(super) mode: Mode,
+    /// Overrides the option `shortcuts` in its next steps.
+    pub(super) shortcuts: bool,
     pub(super) will_flush: bool,
     /// The timers that its last step has set, in order.
     pub(super) timers: Vec<Timer>,
@@ -111,7 +112,7 @@ impl<'a> Probe<'a> {
             situation,
             inputs,
             measured,
-            mode: replica.mode(),
+            shortcuts: replica.options.shortcuts,
             will_flush: false,
             timers,
             saved: None,
@@ -122,8 +123,8 @@ impl<'a> Probe<'a> {
     pub(super) fn take(&mut self, input: Input<Msg, Timer>) -> Sends {
         self.tally.step(self.inputs.len() + 1);
         let mut replica = Cow::Borrowed(self.replica);
-        if (self.mode, self.measured) != (replica.mode(), replica.measurements()) {
-            replica = Cow::Owned(replica.into_owned().in_mode(self.mode));
+        if (self.shortcuts, self.measured) != (replica.options.shortcuts, replica.measurements()) {
+            replica.to_mut().options.shortcuts = self.shortcuts;
             replica.to_mut().set_measurements(self.measured);
         }
         let taken = step(&*replica, self.node.into(), Some(&self.state), &None, &input);

@@ -10,7 +10,6 @@ pub fn scope_names() -> Vec<&'static str> {
         .iter()
         .chain(standalone::LEASE_QUORUM)
         .chain(crate::storage::SCOPES)
-        .map(|listed| &listed.scope)
         .chain(&crate::storage::OPERATOR)
         .chain([&crate::scopes::plan_cases::SCOPE, &crate::scopes::plan_laws::SCOPE])
         .chain(&LOST_MAJORITY)

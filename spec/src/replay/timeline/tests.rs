@@ -78,11 +78,7 @@ impl Cluster {
             node.sent += out.sends.len() as u64;
             let lines = [
                 json!(StepTraceLine {
-                    step: StepWithInputs {
-                        taken: Taken::<Mvcc> { n, us, input, out },
-                        mode: replica.mode(),
-                        measured: self.measured
-                    }
+                    step: StepWithInputs { taken: Taken::<Mvcc> { n, us, input, out }, measured: self.measured }
                 }),
                 json!(Line::<Mvcc>::Committed { step: n, us }),
                 json!(Line::<Mvcc>::Released { messages: node.sent, us }),

@@ -35,8 +35,6 @@ pub struct Replay {
     pub replicas: usize,
     pub configuration: Configuration,
     pub options: Options,
-    #[serde(default)]
-    pub mode: paxos_model::replica::Mode,
     /// How many of the first steps were given by a script, and not found by the search.
     pub beginning: usize,
     pub steps: Vec<ReplayStep>,

@@ -45,7 +45,6 @@ struct ReplayNode {
 pub struct Nodes {
     nodes: Vec<ReplayNode>,
     settings: Settings,
-    mode: paxos_model::replica::Mode,
     began: Instant,
     in_flight: BTreeSet<(Id, Id, Msg)>,
     /// The number of messages from a node to itself that were reordered, repeated, or delivered
@@ -111,7 +110,7 @@ impl Nodes {
             Ok(node)
         };
         let nodes = (0..replay.replicas).map(start).collect::<Result<_, String>>()?;
-        Ok(Nodes { nodes, settings, mode: replay.mode, began, in_flight: BTreeSet::new(), irregular_deliveries: 0 })
+        Ok(Nodes { nodes, settings, began, in_flight: BTreeSet::new(), irregular_deliveries: 0 })
     }
 
     /// Gives a node the input of a step. Returns its outputs, or an error if the node cannot take
@@ -120,7 +119,7 @@ impl Nodes {
         let now = self.began;
         let id = Id::from(step.node);
         let node = &mut self.nodes[step.node];
-        node.driver.set_protocol_mode(self.mode);
+        node.driver.set_replica_options(self.settings.options.clone());
         let mut own: Vec<Msg> = node.driver.own().cloned().collect();
         match &step.input {
             Input::Start => {

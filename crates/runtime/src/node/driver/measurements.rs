@@ -59,8 +59,7 @@ impl<M: Hosted> ReplicaDriver<M> {
                 let health_samples = &self.router.health_samples;
                 measured.flow =
                     self.flow.as_mut().map(|flow| flow.tick(&self.replica, state, admitted, health_samples, now));
-                measured.saves_decisions |=
-                    self.unsaved.must_save_on_tick(self.replica.mode(), &self.stored, &state.durable);
+                measured.saves_decisions |= self.unsaved.must_save_on_tick(&self.stored, &state.durable);
                 measured.takes_snapshot = std::mem::take(&mut self.is_snapshot_requested);
                 // Sending or receiving a snapshot keeps a whole old state in memory. So while
                 // memory is exhausted, do not wait longer than usual for a slow transfer.

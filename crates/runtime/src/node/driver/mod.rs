@@ -35,7 +35,6 @@ use own_messages::SelfMessageQueue;
 use paxos_model::identity::Participation;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::inputs::Mode;
 use paxos_model::replica::message::{Message, Request};
 use paxos_model::replica::retained::RetainedState;
 use paxos_model::replica::room::{self, SpaceReports};
@@ -161,9 +160,10 @@ impl<M: Hosted> ReplicaDriver<M> {
             let outbound = router.outbound.clone();
             FlowControl::new(settings.id, settings.options.clone(), links, outbound, router.memory, seed, now)
         });
-        let mode = if flow.is_some() { Mode::CURRENT } else { Mode::WITHOUT_LINK_MEASUREMENTS };
+        // Flow control needs measurements of the links, and a transport need not provide them.
+        let options = if flow.is_some() { settings.options.clone() } else { settings.options.clone().plain() };
         let mut driver = ReplicaDriver {
-            replica: Replica::new(settings.configuration.clone(), settings.options.clone()).in_mode(mode),
+            replica: Replica::new(settings.configuration.clone(), options),
             id: settings.id,
             state: None,
             timers: Timers::new(seed),
@@ -225,12 +225,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.start_replica(stored, now);
         self.router.clients().fail_admitted_as_unknown();
         // A restarted replica must save a new incarnation number before it answers any request,
-        // even a read. It does so on its first request. Trigger that save now with a dummy read,
+        // even a read. It does so on its first request. Trigger that save now with a barrier,
         // while nothing else has changed and the save is small. A later save would also include
         // everything learned since the restart. It might not fit in the full store, and the replica
-        // could then serve no reads. The dummy read has request number 0, for which no client
-        // waits.
-        let request = Request::Read(M::probe());
+        // could then serve no reads. The barrier has request number 0, for which no client waits.
+        let request = Request::Barrier;
         self.step(
             ReplicaInput::Message(Id::from(CLIENT_SENDER_ID), Message::Request { number: 0, timeout_ms: 1, request }),
             now,
@@ -315,11 +314,11 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.health_samples.set_disk_space(usage, &self.space.space_credit);
     }
 
-    /// Sets the replica's `mode`, which selects the protocol variant. Tests use this to reproduce a
-    /// counterexample that the model checker found in that mode.
+    /// Replaces the replica's options. Tests use this to reproduce a counterexample of the model
+    /// checker, which takes shortcuts although no link is measured.
     #[doc(hidden)]
-    pub fn set_protocol_mode(&mut self, mode: Mode) {
-        self.replica = self.replica.clone().in_mode(mode);
+    pub fn set_replica_options(&mut self, options: Options) {
+        self.replica.options = options;
     }
 
     /// Makes the replica take a snapshot when its periodic resend timer next fires.
@@ -344,10 +343,11 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// keeps and proposes may differ from the current options. Changing those is safe, because a
     /// restart may change them too.
     pub(super) fn set_options(&mut self, options: &Options) {
-        self.replica.options = options.clone();
+        let Options { shortcuts, flow_control, .. } = self.replica.options;
+        self.replica.options = Options { shortcuts, flow_control, ..options.clone() };
         self.flow.iter_mut().for_each(|flow| flow.set_options(options));
         if let Some(trace) = self.router.trace() {
-            trace.record_options_change(options, self.state());
+            trace.record_options_change(&self.replica.options, self.state());
         }
     }
 
@@ -453,7 +453,7 @@ impl<M: Hosted> ReplicaDriver<M> {
         self.router.outbound.lock().is_closed = true;
         let durable = self.state().durable.clone();
         let is_full = self.space.is_full();
-        if let Some(timer) = self.unsaved.timer_before_stop(self.replica.mode(), &self.stored, &durable, is_full) {
+        if let Some(timer) = self.unsaved.timer_before_stop(&self.stored, &durable, is_full) {
             self.step(ReplicaInput::Timer(timer), now);
         }
     }

@@ -30,10 +30,13 @@ impl<M: Hosted> ReplicaDriver<M> {
     /// peers would refuse it, or if it writes a value for which this node or a quorum has no space.
     pub fn take_request(&mut self, (number, request): NumberedRequest<M>, now: Instant) {
         let Some(time_left) = self.router.clients().try_admit(number, now) else { return };
-        if let Request::LocalRead(query) = &request
-            && self.participation != Participation::Excluded
-            && let Some(outcome) = self.retained.answer(self.state(), query)
-        {
+        let retained = match &request {
+            _ if self.participation == Participation::Excluded => None,
+            Request::LocalRead(query) => self.retained.answer(self.state(), Some(query)),
+            Request::LocalBarrier => self.retained.answer(self.state(), None),
+            Request::Write { .. } | Request::Read(_) | Request::Barrier => None,
+        };
+        if let Some(outcome) = retained {
             self.router.clients().answer(number, ClientAnswer::Outcome(outcome));
             return;
         }

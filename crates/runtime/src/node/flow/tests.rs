@@ -144,8 +144,7 @@ fn only_a_chunk_that_the_peer_has_dropped_slows_its_catch_up() {
 fn the_first_repeat_of_a_read_does_not_wait_for_large_values() {
     let replica = Replica::<Kv>::new(Configuration::of_voters(2), Options::default());
     let mut state = replica.on_start(0.into(), &None, &mut Out::new());
-    let read =
-        PendingRead { client: Client { id: 9.into(), number: 0 }, query: Kv::probe(), stage: ReadStage::Asked(0) };
+    let read = PendingRead { client: Client { id: 9.into(), number: 0 }, query: None, stage: ReadStage::Asked(0) };
     state.gateway.reads.insert(0, read);
     let timeouts = Timeouts { round: Duration::ZERO, backlog: 100 * TICK, ..Timeouts::default() };
     let first_repeat = |bytes_of_writes| {

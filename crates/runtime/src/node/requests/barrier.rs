@@ -3,10 +3,6 @@
 //! A barrier passes once this node has applied everything that the read must see. It returns the
 //! first slot that was unapplied at that moment. Any applied state that has reached this slot may
 //! answer the read.
-//!
-//! The replica's `Request` type is public API, so it cannot get a variant for barriers, and each of
-//! its reads needs a query. So a barrier is sent as a read of [`Hosted::probe`], the state
-//! machine's cheapest query, and the query's answer is discarded.
 
 use super::pending_requests::{ClientAnswer, Overloaded};
 use crate::machine::Hosted;
@@ -47,18 +43,20 @@ impl<M: Hosted> NodeHandle<M> {
         timeout_ms: u32,
     ) -> Result<impl Future<Output = Result<Slot, BarrierError>> + Send + use<M>, Overloaded> {
         let request = match consistency {
-            Consistency::Linearizable => Request::Read(M::probe()),
-            Consistency::Local => Request::LocalRead(M::probe()),
+            Consistency::Linearizable => Request::Barrier,
+            Consistency::Local => Request::LocalBarrier,
         };
         let answer = self.queue_with_wait_mode(super::waiter::WaitMode::Detached, true, request, timeout_ms)?;
         Ok(async move {
             match answer.await {
-                Ok(ClientAnswer::Outcome(Outcome::Answer { applied, .. })) => Ok(applied),
+                Ok(ClientAnswer::Outcome(Outcome::Passed { applied })) => Ok(applied),
                 Ok(ClientAnswer::Outcome(Outcome::Refused(refusal))) => Err(BarrierError::Refused(refusal)),
                 Ok(ClientAnswer::Full) => Err(BarrierError::Full),
-                // `Done` and `Unknown` cannot occur, because the replica reports them only for
-                // writes.
-                Ok(ClientAnswer::Outcome(Outcome::Done(_) | Outcome::Unknown(_)) | ClientAnswer::Interrupted)
+                // These outcomes belong to writes and queries, so they cannot occur.
+                Ok(
+                    ClientAnswer::Outcome(Outcome::Done(_) | Outcome::Unknown(_) | Outcome::Answer { .. })
+                    | ClientAnswer::Interrupted,
+                )
                 | Err(_) => Err(BarrierError::Interrupted),
             }
         })
@@ -70,12 +68,11 @@ mod tests {
     use super::*;
     use crate::node::fake::FakeLoop;
     use futures_util::FutureExt;
-    use paxos_model::kv::Answer;
 
     #[test]
     fn a_barrier_requests_its_consistency_and_returns_a_slot_or_an_error() {
         let node = <FakeLoop>::default();
-        let passed = ClientAnswer::Outcome(Outcome::Answer { applied: 7, answer: Answer::Keys(Vec::new()) });
+        let passed = ClientAnswer::Outcome(Outcome::Passed { applied: 7 });
         let refused = ClientAnswer::Outcome(Outcome::Refused(Refusal::Deadline));
         for (consistency, answer, expected) in [
             (Consistency::Linearizable, passed.clone(), Ok(7)),
@@ -85,8 +82,8 @@ mod tests {
             (Consistency::Local, ClientAnswer::Interrupted, Err(BarrierError::Interrupted)),
         ] {
             let barrier = node.handle.queue_read_barrier(consistency, 1000).expect("the queue has space");
-            let (number, request) = node.asked.try_recv().expect("the barrier's read is queued");
-            assert_eq!(matches!(request, Request::Read(_)), consistency == Consistency::Linearizable);
+            let (number, request) = node.asked.try_recv().expect("the barrier is queued");
+            assert_eq!(request == Request::Barrier, consistency == Consistency::Linearizable);
             node.answer(number, answer);
             assert_eq!(barrier.now_or_never(), Some(expected));
         }

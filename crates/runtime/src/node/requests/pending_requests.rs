@@ -514,7 +514,7 @@ impl<M: Hosted> PendingRequests<M> {
         }
         let deadline = now + table.timeouts.failover_timeout(BARRIER_TIMEOUT_MIN);
         drop(table);
-        let read = Request::Read(M::probe());
+        let read = Request::Barrier;
         let (number, _) = self.insert(WaitMode::Detached, deadline, None, RequestSize::of::<M>(&read)).ok()?;
         self.table.lock().barrier = Some((number, now));
         Some((number, read))

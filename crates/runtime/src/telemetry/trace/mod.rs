@@ -233,12 +233,8 @@ impl<M: Hosted> TraceWriter<M> {
         }
         let taken = Taken::<M> { n: self.step, us: self.elapsed_us(), input, out };
         self.step += 1;
-        let mut mode = replica.mode();
         let measured = replica.measurements();
-        // A replica whose disk is full does not save permission changes at once. A trace records
-        // this only through `saves_permissions`, so clear that flag while the disk is full.
-        mode.saves_permissions &= !measured.is_full;
-        self.write_json_line(&StepTraceLine { step: StepWithInputs { taken, mode, measured } });
+        self.write_json_line(&StepTraceLine { step: StepWithInputs { taken, measured } });
         if self.buffer.len() >= WRITE_BUFFER_BYTES || self.files.is_full() {
             self.flush();
         }

@@ -1,6 +1,6 @@
 //! The leader's queue: it gathers operations into batches, and decides when each is proposed.
 
-use crate::coverage::{AddedCoveragePoint, CoveragePoint};
+use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::inputs::SendLimits;
 use crate::replica::operation::{Entry, Operation, count_within_byte_limit, operation_bytes};
@@ -75,18 +75,18 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             let is_due = is_full || next_batch == Some(Duration::ZERO);
             if !is_due && leader.proposals.len() as u64 >= self.replica.options.pipeline {
                 CoveragePoint::BatchWaits.hit();
-                AddedCoveragePoint::BatchWaitsForTime.hit_if(next_batch.is_some());
+                CoveragePoint::BatchWaitsForTime.hit_if(next_batch.is_some());
                 batch_delay = next_batch;
                 break;
             }
-            AddedCoveragePoint::BatchOverlaps
+            CoveragePoint::BatchOverlaps
                 .hit_if(!is_full && leader.proposals.len() as u64 >= self.replica.options.pipeline);
-            AddedCoveragePoint::BatchFullByFlow.hit_if(is_full && count == waiting && count < batch_max);
+            CoveragePoint::BatchFullByFlow.hit_if(is_full && count == waiting && count < batch_max);
             if count < gathered {
                 CoveragePoint::BatchFullOfBytes.hit();
             }
             let Some(count) = self.count_operations_within_reserved_space(count, credit) else {
-                AddedCoveragePoint::ValueLacksCredit.hit();
+                CoveragePoint::ValueLacksCredit.hit();
                 self.request_space_reports();
                 break;
             };

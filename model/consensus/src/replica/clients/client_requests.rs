@@ -17,7 +17,7 @@
 use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
-use crate::replica::executor::Verdict;
+use crate::replica::executor::{Executor, Verdict};
 use crate::replica::message::{Message, Outcome, OutcomeOf, ReadId, Refusal, Request, Uncertainty};
 use crate::replica::operation::{Act, Done, OperationId, OperationKey, SessionId};
 use crate::replica::{Handler, Timer, pairs};
@@ -92,8 +92,8 @@ pub enum ReadStage {
 pub struct PendingRead<S: StateMachine> {
     /// The client that waits for the answer.
     pub client: Client,
-    /// The query.
-    pub query: S::Query,
+    /// The query, or `None` for a barrier.
+    pub query: Option<S::Query>,
     /// Whether the read index has been requested from the leader, and whether it has arrived.
     pub stage: ReadStage,
 }
@@ -170,15 +170,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// deadline passes.
     pub(crate) fn on_request(&mut self, client: Client, timeout: Duration, request: Request<S::Command, S::Query>) {
         match request {
-            Request::LocalRead(query) if self.state.gateway.current => {
-                CoveragePoint::LocalRead.hit();
-                self.answer_query(client, &query);
-            }
-            Request::Read(query) => self.add_read(client, timeout, query),
-            Request::LocalRead(query) => {
-                CoveragePoint::LocalReadConfirmed.hit();
-                self.add_read(client, timeout, query);
-            }
+            Request::Read(query) => self.add_read(client, timeout, Some(query)),
+            Request::Barrier => self.add_read(client, timeout, None),
+            Request::LocalRead(query) => self.read_locally(client, timeout, Some(query)),
+            Request::LocalBarrier => self.read_locally(client, timeout, None),
             Request::Write { session, act } => self.add_write(client, timeout, session, act),
         }
     }
@@ -233,7 +228,17 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         busy
     }
 
-    fn add_read(&mut self, client: Client, timeout: Duration, query: S::Query) {
+    fn read_locally(&mut self, client: Client, timeout: Duration, query: Option<S::Query>) {
+        if self.state.gateway.current {
+            CoveragePoint::LocalRead.hit();
+            self.answer_read(client, query.as_ref());
+        } else {
+            CoveragePoint::LocalReadConfirmed.hit();
+            self.add_read(client, timeout, query);
+        }
+    }
+
+    fn add_read(&mut self, client: Client, timeout: Duration, query: Option<S::Query>) {
         if self.refuse_if_busy(client) {
             return;
         }
@@ -339,7 +344,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             gateway.current = true;
             if let Some(read) = gateway.reads.remove(&number) {
                 self.out.cancel_timer(Timer::Deadline(number));
-                self.answer_query(read.client, &read.query);
+                self.answer_read(read.client, read.query.as_ref());
             }
         }
     }
@@ -432,13 +437,21 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         self.set_flush_timer_if_needed();
     }
 
-    fn answer_query(&mut self, client: Client, query: &S::Query) {
-        let applied = self.state.executor.applied;
-        let answer = self.state.executor.machine.query(query);
-        self.reply_to_client(client, Outcome::Answer { applied, answer });
+    fn answer_read(&mut self, client: Client, query: Option<&S::Query>) {
+        let outcome = outcome_of_read(&self.state.executor, query);
+        self.reply_to_client(client, outcome);
     }
 
     fn reply_to_client(&mut self, client: Client, outcome: OutcomeOf<S>) {
         self.out.send(client.id, Message::Reply { number: client.number, outcome });
+    }
+}
+
+/// Answers a read from the applied state `executor`. A read without a query is a barrier.
+pub(crate) fn outcome_of_read<S: StateMachine>(executor: &Executor<S>, query: Option<&S::Query>) -> OutcomeOf<S> {
+    let applied = executor.applied;
+    match query {
+        Some(query) => Outcome::Answer { applied, answer: executor.machine.query(query) },
+        None => Outcome::Passed { applied },
     }
 }

@@ -4,7 +4,7 @@
 //! can circulate.
 
 use super::client_requests::{NodeSession, PendingWrite, ReadStage};
-use crate::coverage::{AddedCoveragePoint, CoveragePoint};
+use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::inputs::SendLimits;
 use crate::replica::message::{Message, ReadId};
@@ -46,7 +46,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// Whether flow control allows a request to be forwarded again when the resend timer fires.
     /// `number` is the number that this node gave the request.
     fn is_due_for_resend(&self, number: u64) -> bool {
-        AddedCoveragePoint::RequestNotDue
+        CoveragePoint::RequestNotDue
             .hit_if(self.forwarding_send_limits().is_some_and(|flow| number >= flow.requests_below));
         self.forwarding_send_limits().is_none_or(|flow| number < flow.requests_below)
     }
@@ -68,13 +68,13 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             return;
         }
         if let Some(flow) = self.forwarding_send_limits() {
-            AddedCoveragePoint::RequestsLackRoute.hit_if(flow.route.is_none());
+            CoveragePoint::RequestsLackRoute.hit_if(flow.route.is_none());
             let Some(route) = flow.route else { return };
             let operations = self.operations_to_forward(true, usize::MAX);
             let reads = self.read_index_rounds_to_request(true);
             self.forward_requests_to_peer(route, operations, reads);
             if self.state.following.is_none_or(|leader| leader.node != route) {
-                AddedCoveragePoint::RequestsTakeDetour.hit();
+                CoveragePoint::RequestsTakeDetour.hit();
                 self.fetch_missing_entries(route);
             }
             return;
@@ -158,7 +158,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             gateway.writes.iter().filter(|(number, write)| repeats(**number, write) || !write.handed_on)
         {
             if let Some((id, acknowledged_below)) = write.id {
-                AddedCoveragePoint::PollRepeated.hit_if(write.handed_on && !self.is_due_for_resend(*number));
+                CoveragePoint::PollRepeated.hit_if(write.handed_on && !self.is_due_for_resend(*number));
                 let by_node = write.by_node;
                 let act = write.act.clone();
                 operations.push((Some(*number), Operation::InSession { id, by_node, acknowledged_below, act }));

@@ -1,7 +1,7 @@
 //! Handles a decided entry: applies it, answers the waiting clients, and saves it if necessary.
 
 use super::operation::Entry;
-use crate::coverage::{AddedCoveragePoint, CoveragePoint};
+use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::Handler;
 use crate::replica::ballot::Slot;
@@ -22,12 +22,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         self.add_entry_to_transfer_backlogs(slot, &entry);
         let (effective_from, _) = self.all_configurations().latest();
-        let saves_permissions = self.replica.mode.saves_permissions && !self.replica.measured.is_full;
+        let saves_permissions = !self.replica.measured.is_full;
         let permissions = saves_permissions.then(|| self.permissions_version());
         let verdicts = self.state.to_mut().executor.apply(slot, &entry, self.replica.configurations.at(slot));
         self.take_snapshot();
         if permissions.is_some_and(|before| before != self.permissions_version()) {
-            AddedCoveragePoint::PermissionsSaved.hit();
+            CoveragePoint::PermissionsSaved.hit();
             self.request_save();
         }
         self.forget_proposal(slot);

@@ -1,7 +1,7 @@
 //! Sends decided entries to a member that lacks them, and handles those that a peer sends.
 
 use super::operation::{Entry, count_within_byte_limit, entry_bytes};
-use crate::coverage::{AddedCoveragePoint, CoveragePoint};
+use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
 use crate::replica::leader::Leader;
@@ -15,11 +15,11 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// chunk of a snapshot instead. `arriving` says how much of a snapshot `dst` has received.
     pub(crate) fn send_decided_entries(&mut self, dst: Id, from: Slot, arriving: Option<Arrived<S::Place>>) {
         let window = self.catch_up_send_window();
-        AddedCoveragePoint::WindowClosed.hit_if(window.chunks == 0);
+        CoveragePoint::WindowClosed.hit_if(window.chunks == 0);
         if dst == self.id || window.chunks == 0 {
             return;
         }
-        AddedCoveragePoint::EntriesUnderWay.hit_if(window.next > from);
+        CoveragePoint::EntriesUnderWay.hit_if(window.next > from);
         let durable = &self.state.durable;
         let mut from = from.max(window.next);
         if from < self.first_sendable_slot(dst) {

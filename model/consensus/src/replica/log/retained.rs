@@ -9,7 +9,8 @@
 use super::executor::Executor;
 use crate::machine::StateMachine;
 use crate::replica::State;
-use crate::replica::message::{Outcome, OutcomeOf};
+use crate::replica::client_requests::outcome_of_read;
+use crate::replica::message::OutcomeOf;
 
 /// Holds the applied state in memory while the replica restarts after a failed commit, so that the
 /// node can keep serving local reads.
@@ -44,10 +45,10 @@ impl<S: StateMachine> RetainedState<S> {
             .unwrap_or(&state.executor)
     }
 
-    /// Answers a local read from the retained state. Returns `None` if the replica must answer it.
-    pub fn answer(&self, state: &State<S>, query: &S::Query) -> Option<OutcomeOf<S>> {
-        let Executor { applied, machine, .. } = self.latest_state(state);
+    /// Answers a local read from the retained state, or a local barrier if there is no `query`.
+    /// Returns `None` if the replica must answer it.
+    pub fn answer(&self, state: &State<S>, query: Option<&S::Query>) -> Option<OutcomeOf<S>> {
         let is_waiting = self.has_served_local_reads && !state.gateway.current;
-        is_waiting.then(|| Outcome::Answer { applied: *applied, answer: machine.query(query) })
+        is_waiting.then(|| outcome_of_read(self.latest_state(state), query))
     }
 }

@@ -22,7 +22,7 @@
 use super::executor::{Executor, OwnedSession, Verdict};
 use super::operation::{Done, Entry, OperationId, OperationKey, entry_bytes};
 use super::snapshot_items::{SnapshotItemOf, SnapshotKeyOf};
-use crate::coverage::{AddedCoveragePoint, CoveragePoint};
+use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::ballot::Slot;
 use crate::replica::client_requests::NodeSession;
@@ -106,7 +106,7 @@ fn build_chunk_messages<S: StateMachine>(
     let mut sent = rest.by_ref().take(in_flight).last().map(|(key, _)| key).or_else(|| received.cloned());
     let mut chunks = Vec::new();
     let mut last = in_flight > 0 && rest.peek().is_none();
-    AddedCoveragePoint::ItemsUnderWay.hit_if(in_flight > 0);
+    CoveragePoint::ItemsUnderWay.hit_if(in_flight > 0);
     while !last && chunks.len() < window.chunks {
         let mut pieces = Vec::new();
         let mut bytes = 0usize;
@@ -120,7 +120,7 @@ fn build_chunk_messages<S: StateMachine>(
         }
         last = rest.peek().is_none();
         let after = std::mem::replace(&mut sent, pieces.last().map(|(key, _)| key.clone()));
-        AddedCoveragePoint::ThirdChunk.hit_if(chunks.len() == 2);
+        CoveragePoint::ThirdChunk.hit_if(chunks.len() == 2);
         chunks.push(Message::Part { slot: snapshot.applied, after, pieces, last });
     }
     chunks
@@ -184,8 +184,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         let needed = self.state.serving.values().map(OutgoingTransfer::needs).min();
         let slots_max = self.replica.measured.tail.unwrap_or(self.replica.options.tail);
         let bytes_max = self.replica.measured.tail_bytes.unwrap_or(self.replica.options.tail_bytes);
-        AddedCoveragePoint::TailMeasured.hit_if(self.replica.measured.tail.is_some());
-        AddedCoveragePoint::TailBytesMeasured.hit_if(self.replica.measured.tail_bytes.is_some());
+        CoveragePoint::TailMeasured.hit_if(self.replica.measured.tail.is_some());
+        CoveragePoint::TailBytesMeasured.hit_if(self.replica.measured.tail_bytes.is_some());
         let tail = self.first_retained_slot(slots_max, bytes_max);
         if needed.is_some_and(|slot| slot < tail) {
             CoveragePoint::LogKeptForOther.hit();
@@ -298,7 +298,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// [`Options::patience`] ticks. The flag `fetching` is cleared, so that a lost `Fetch` can be
     /// repeated.
     pub(crate) fn tick_transfer_timeouts(&mut self) {
-        AddedCoveragePoint::ChunkAwaited
+        CoveragePoint::ChunkAwaited
             .hit_if(!self.state.serving.is_empty() && self.replica.measured.flow.is_some_and(|flow| flow.awaits_chunk));
         let Options { patience, source_patience, .. } = self.replica.options;
         let patience = if self.replica.measured.lacks_memory { patience.min(source_patience) } else { patience };
@@ -487,7 +487,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
             CoveragePoint::PartTaken.hit();
             durable.arriving = Some(arriving);
         }
-        AddedCoveragePoint::ChunkUnsaved.hit_if(self.replica.measured.is_full);
+        CoveragePoint::ChunkUnsaved.hit_if(self.replica.measured.is_full);
         if !self.replica.measured.is_full {
             self.request_save();
         }

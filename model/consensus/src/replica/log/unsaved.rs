@@ -9,10 +9,10 @@
 //! the entry is saved at the second firing of the resend timer, or just before a clean shutdown.
 
 use super::durable::Durable;
-use crate::coverage::AddedCoveragePoint;
+use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
+use crate::replica::Timer;
 use crate::replica::ballot::Slot;
-use crate::replica::{Mode, Timer};
 
 /// Tracks whether there are decided entries that the disk lacks, from one firing of the resend
 /// timer to the next. It is reset whenever the replica starts.
@@ -30,17 +30,12 @@ impl UnsavedDecisions {
     /// previous call is still not on disk. Call this each time the resend timer fires. `stored` is
     /// the state on disk, and `durable` is the state in memory. The result goes into
     /// [`Measurements::saves_decisions`](crate::replica::inputs::RuntimeMeasurements).
-    pub fn must_save_on_tick<S: StateMachine>(
-        &mut self,
-        mode: Mode,
-        stored: &Durable<S>,
-        durable: &Durable<S>,
-    ) -> bool {
+    pub fn must_save_on_tick<S: StateMachine>(&mut self, stored: &Durable<S>, durable: &Durable<S>) -> bool {
         let due = std::mem::replace(&mut self.due, durable.decided);
         let is_implied = |slot| stored.log.get(&slot).is_some_and(|voted| durable.log.get(&slot) == Some(voted));
         self.stored_below = (self.stored_below.max(stored.decided)..due).find(|slot| !is_implied(*slot)).unwrap_or(due);
-        let saves = mode.saves_learned_entries && self.stored_below < due;
-        AddedCoveragePoint::LearnedSaved.hit_if(saves);
+        let saves = self.stored_below < due;
+        CoveragePoint::LearnedSaved.hit_if(saves);
         saves
     }
 
@@ -49,22 +44,16 @@ impl UnsavedDecisions {
     /// or if the disk is full (`is_full`), so that the save would fail.
     pub fn timer_before_stop<S: StateMachine>(
         &mut self,
-        mode: Mode,
         stored: &Durable<S>,
         durable: &Durable<S>,
         is_full: bool,
     ) -> Option<Timer> {
-        (self.must_save_before_stop(mode, stored, durable) && !is_full).then_some(Timer::Resend)
+        (self.must_save_before_stop(stored, durable) && !is_full).then_some(Timer::Resend)
     }
 
     /// Returns whether a node that is shutting down has decided entries that are not on disk.
-    fn must_save_before_stop<S: StateMachine>(
-        &mut self,
-        mode: Mode,
-        stored: &Durable<S>,
-        durable: &Durable<S>,
-    ) -> bool {
+    fn must_save_before_stop<S: StateMachine>(&mut self, stored: &Durable<S>, durable: &Durable<S>) -> bool {
         self.due = durable.decided;
-        self.must_save_on_tick(mode, stored, durable)
+        self.must_save_on_tick(stored, durable)
     }
 }

@@ -9,7 +9,7 @@
 //! timers owns it.
 
 use super::ballot::Ballot;
-use crate::coverage::AddedCoveragePoint;
+use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::{Replica, Role, State};
 use stateright::actor::Id;
@@ -31,7 +31,7 @@ impl ElectionBackoff {
             Role::Leading(leader) => !leader.heard_quorum(id, state.executor.configurations(&replica.configurations)),
             _ => state.following.is_some() || state.durable.promised > self.promised,
         };
-        AddedCoveragePoint::TimeoutDoubled.hit_if(gives_up);
+        CoveragePoint::TimeoutDoubled.hit_if(gives_up);
         self.promised = state.durable.promised;
         self.doublings = self.doublings.saturating_add(u32::from(gives_up));
     }
@@ -39,7 +39,7 @@ impl ElectionBackoff {
     /// Shortens the election timeout, by halving the number of doublings. Call this when the
     /// replica has had the same leader for several timeouts.
     pub fn on_stable_leader(&mut self) {
-        AddedCoveragePoint::TimeoutShortened.hit_if(self.doublings > 0);
+        CoveragePoint::TimeoutShortened.hit_if(self.doublings > 0);
         self.doublings /= 2;
     }
 

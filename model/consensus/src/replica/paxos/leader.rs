@@ -2,7 +2,7 @@
 //! proposals and heartbeats. [`super::learner`] counts the votes.
 
 use super::ballot::{Ballot, Slot};
-use crate::coverage::{AddedCoveragePoint, CoveragePoint};
+use crate::coverage::CoveragePoint;
 use crate::machine::{StateMachine, Value};
 use crate::replica::configuration::{Configuration, Configurations};
 use crate::replica::inputs::ProposalsToResend;
@@ -180,7 +180,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                         _ => index < count,
                     };
                     if is_due && !proposal.votes.contains(&voter) {
-                        AddedCoveragePoint::ProposalDue.hit_if(voter != self.id && self.send_limits().is_some());
+                        CoveragePoint::ProposalDue.hit_if(voter != self.id && self.send_limits().is_some());
                         let message = Message::Accept { ballot, slot: *slot, entry: proposal.entry.clone() };
                         self.out.send(voter, message);
                     }

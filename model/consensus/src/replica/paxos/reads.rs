@@ -10,7 +10,7 @@
 //! below that index is applied, so it sees all those entries.
 
 use super::ballot::Ballot;
-use crate::coverage::{AddedCoveragePoint, CoveragePoint};
+use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::message::{Message, ReadId};
 use crate::replica::{Handler, Role, Timer};
@@ -44,16 +44,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// which the caller should try again.
     pub(crate) fn begin_read_index_round(&mut self, wait: Option<Duration>) -> Option<Duration> {
         let Role::Leading(leader) = &self.state.role else { return None };
-        AddedCoveragePoint::RoundsFull
+        CoveragePoint::RoundsFull
             .hit_if(leader.rounds.len() as u64 >= self.state.executor.window(&self.replica.options));
         if leader.reads.is_empty() || leader.rounds.len() as u64 >= self.state.executor.window(&self.replica.options) {
             return None;
         }
         if !leader.rounds.is_empty() && wait != Some(Duration::ZERO) {
-            AddedCoveragePoint::RoundWaitsForTime.hit_if(wait.is_some());
+            CoveragePoint::RoundWaitsForTime.hit_if(wait.is_some());
             return wait;
         }
-        AddedCoveragePoint::ThirdRoundOverlaps.hit_if(leader.rounds.len() >= 2);
+        CoveragePoint::ThirdRoundOverlaps.hit_if(leader.rounds.len() >= 2);
         let leader = self.leader_mut();
         leader.round += 1;
         let reads = std::mem::take(&mut leader.reads);

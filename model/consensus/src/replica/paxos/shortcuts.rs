@@ -23,7 +23,7 @@
 
 use super::ballot::{Ballot, Slot};
 use super::leader::Leader;
-use crate::coverage::AddedCoveragePoint;
+use crate::coverage::CoveragePoint;
 use crate::machine::StateMachine;
 use crate::replica::message::{Message, ReadId};
 use crate::replica::operation::{Act, Operation};
@@ -39,7 +39,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
         }
         for voter in self.all_configurations().clone().at(slot).voters() {
             if voter != self.id && self.forms_quorum_with_peer(voter, slot) {
-                AddedCoveragePoint::VoteShared.hit();
+                CoveragePoint::VoteShared.hit();
                 self.out.send(voter, Message::Accepted { ballot, slot });
             }
         }
@@ -49,9 +49,9 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// decide early. The message arrives twice. It comes first from the leader, and this node then
     /// forwards it to itself. The forwarded copy arrives only after this node's own vote is synced.
     pub(crate) fn on_leader_vote(&mut self, src: Id, ballot: Ballot, slot: Slot) {
-        let follows = self.replica.mode.takes_shortcuts && self.state.following == Some(ballot);
+        let follows = self.replica.options.shortcuts && self.state.following == Some(ballot);
         let has_voted = self.state.durable.accepted.get(&slot) == Some(&ballot);
-        AddedCoveragePoint::SharedVoteOfSecondBallot.hit_if(
+        CoveragePoint::SharedVoteOfSecondBallot.hit_if(
             follows
                 && self
                     .state
@@ -60,16 +60,16 @@ impl<S: StateMachine> Handler<'_, '_, S> {
                     .get(&slot)
                     .is_some_and(|voted| voted.node == ballot.node && *voted < ballot),
         );
-        AddedCoveragePoint::SharedVoteUnfollowed.hit_if(has_voted && !follows);
+        CoveragePoint::SharedVoteUnfollowed.hit_if(has_voted && !follows);
         if !(follows && has_voted && self.forms_quorum_with_peer(ballot.node, slot)) {
             return;
         }
-        AddedCoveragePoint::SharedVoteOutOfOrder.hit_if(slot > self.state.durable.decided);
+        CoveragePoint::SharedVoteOutOfOrder.hit_if(slot > self.state.durable.decided);
         if src == ballot.node {
-            AddedCoveragePoint::SharedVoteAwaitsSync.hit();
+            CoveragePoint::SharedVoteAwaitsSync.hit();
             self.out.send(self.id, Message::Accepted { ballot, slot });
         } else if src == self.id && slot == self.state.durable.decided {
-            AddedCoveragePoint::DecidedByShortcut.hit();
+            CoveragePoint::DecidedByShortcut.hit();
             self.learn(slot, self.state.durable.log[&slot].clone());
         }
     }
@@ -78,7 +78,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// leader. They do if this node follows `peer`, and the one-round-trip optimisations are
     /// enabled.
     pub(crate) fn read_index_confirms_leader(&self, peer: Id) -> bool {
-        self.replica.mode.takes_shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
+        self.replica.options.shortcuts && self.state.following.is_some_and(|leader| leader.node == peer)
     }
 
     /// Answers `read` with a read index at once, without a round of heartbeats. Call this only if
@@ -88,10 +88,10 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     pub(crate) fn try_answer_read_without_heartbeats(&mut self, src: Id, read: ReadId) -> bool {
         let Some(slot) = self.leader_if_fast_path_allowed().map(|leader| leader.next) else { return false };
         let is_confirmed = src == read.origin && self.forms_quorum_with_peer(src, slot);
-        AddedCoveragePoint::VouchedWithoutQuorum.hit_if(src == read.origin && !is_confirmed);
-        AddedCoveragePoint::VouchedForDemotedLeader.hit_if(!is_confirmed && !self.is_voter());
+        CoveragePoint::VouchedWithoutQuorum.hit_if(src == read.origin && !is_confirmed);
+        CoveragePoint::VouchedForDemotedLeader.hit_if(!is_confirmed && !self.is_voter());
         if is_confirmed {
-            AddedCoveragePoint::ReadVouchedFor.hit();
+            CoveragePoint::ReadVouchedFor.hit();
             self.out.send(src, Message::ReadSlot { read, slot });
         }
         is_confirmed
@@ -107,12 +107,12 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// to the leader, or be switched off.
     fn leader_if_fast_path_allowed(&self) -> Option<&Leader<S::Command>> {
         let Role::Leading(leader) = &self.state.role else { return None };
-        AddedCoveragePoint::ShortcutAwaitsMembers
-            .hit_if(self.replica.mode.takes_shortcuts && self.is_leading_membership_change());
+        CoveragePoint::ShortcutAwaitsMembers
+            .hit_if(self.replica.options.shortcuts && self.is_leading_membership_change());
         let mut proposed = leader.proposals.values().flat_map(|proposal| proposal.entry.operations());
         let is_change =
             |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. });
-        (self.replica.mode.takes_shortcuts && !self.is_leading_membership_change() && !proposed.any(is_change))
+        (self.replica.options.shortcuts && !self.is_leading_membership_change() && !proposed.any(is_change))
             .then_some(leader)
     }
 }

@@ -214,7 +214,14 @@ pub fn misfit<M: Specified>(
         (WantOf::Read(query) | WantOf::LocalRead(query), Outcome::Answer { applied, answer }, None) => {
             answer_at(rules, record, before, after, *applied, query).as_ref() == Some(answer)
         }
-        (WantOf::Read(_) | WantOf::LocalRead(_), Outcome::Refused(why), None) => *why != Refusal::SessionExpired,
+        (WantOf::Barrier | WantOf::LocalBarrier, Outcome::Passed { applied }, None) => {
+            (before.executor.applied..=after.executor.applied).contains(applied)
+        }
+        (
+            WantOf::Read(_) | WantOf::LocalRead(_) | WantOf::Barrier | WantOf::LocalBarrier,
+            Outcome::Refused(why),
+            None,
+        ) => *why != Refusal::SessionExpired,
         (
             WantOf::Session
             | WantOf::Expire(_)
@@ -252,7 +259,7 @@ pub fn misfit<M: Specified>(
                     let may_be = !by_node || *why == Uncertainty::Deadline || is_skipped_by_snapshot(seen, after, name);
                     may_be && !name.is_some_and(answered)
                 }
-                Outcome::Answer { .. } => false,
+                Outcome::Answer { .. } | Outcome::Passed { .. } => false,
             }
         }
         _ => false,
@@ -284,7 +291,7 @@ fn is_caused<M: Specified>(
         _ => None,
     };
     match outcome {
-        Outcome::Done(_) | Outcome::Answer { .. } => true,
+        Outcome::Done(_) | Outcome::Answer { .. } | Outcome::Passed { .. } => true,
         // A node may refuse a request as `Busy` only when the request arrives, and only if the node
         // does not know the operation yet. A retry of a known operation needs no free capacity:
         // either the session already holds the answer, or the retry replaces the pending attempt.

@@ -111,6 +111,11 @@ impl<M: Specified> StateMachine for AuditOf<M> {
     type Place = AuditKeyOf<M::Place>;
     type Item = ItemOf<M::Item>;
 
+    /// The check searches the confirmation of every raise, unless a scope sets a level of its own.
+    fn lowest_level() -> u32 {
+        0
+    }
+
     const ENCODING_FORMAT: EncodingFormat = M::COMPARED_AS;
 
     fn apply(&mut self, command: &Tagged<M::Command>) -> M::Reply {

@@ -1,23 +1,23 @@
-//! Checks that a step does exactly what the replica's mode and measurements require. The checks of
+//! Checks that a step does exactly what the replica's measurements require. The checks of
 //! its messages belong to the rule `bounded`, and those of its saves to `promises-kept`.
 
 use super::judged::Judged;
 use super::seen::Seen;
 use paxos_model::replica::client_requests::ReadStage;
-use paxos_model::replica::inputs::{HandoverTarget, Mode, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
+use paxos_model::replica::inputs::{HandoverTarget, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
 use paxos_model::replica::message::{Act, Message, Operation, operation_bytes};
 use paxos_model::replica::{Role, Timer};
 use paxos_model::trace::Input;
 
 /// Reports a step that is required to save its decisions, but does not.
-pub(super) fn unsaved<S: Judged>(mode: Mode, measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
+pub(super) fn unsaved<S: Judged>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
     let stored = seen.stored_after.as_ref().map_or(0, |stored| stored.decided);
     if measured.is_full || stored == seen.after.durable.decided {
         return None;
     }
     let before = &seen.before.executor.machine;
     let after = &seen.after.executor.machine;
-    if mode.saves_permissions && before.permissions_version() != after.permissions_version() {
+    if before.permissions_version() != after.permissions_version() {
         return Some("applies a change of permissions, and does not save it".into());
     }
     (measured.saves_decisions && *seen.input == Input::Timeout(Timer::Resend) && seen.before.differs.is_none())

@@ -192,7 +192,7 @@ impl<M: Specified> Judge<M> {
             record.propose(*slot, *ballot, entry);
             // A quorum suffices for the bootstrap entry, which `founded-if-new` checks.
             if !founding::founds(*slot, entry)
-                && let Some((level, member)) = settings::unsupported(&self.levels, entry)
+                && let Some((level, member)) = settings::unsupported(&self.levels, self.replica.lowest_level, entry)
             {
                 let member = usize::from(member);
                 let why = format!(
@@ -384,20 +384,12 @@ impl<M: Specified> Judge<M> {
             Outcome::Done(Done::Opened(session)) => Some(RetOf::Session(*session)),
             Outcome::Done(Done::Expired | Done::Set { .. }) => None,
             Outcome::Answer { applied, answer } => {
-                // A node must not answer a read from an older state than it did before. Track this
-                // only if some client asks for local reads: in other scopes it would only add
-                // states.
-                if self.reads_locally {
-                    let shown = record.shown.entry(seen.node).or_default();
-                    if applied < shown {
-                        let node = usize::from(seen.node);
-                        let why =
-                            format!("node {node} answers a read from {applied} applied slots, after one from {shown}");
-                        broken.push((Rule::LocalReadsNeverGoBack, why));
-                    }
-                    *shown = *applied;
-                }
+                self.observe_shown(record, seen.node, *applied, broken);
                 Some(RetOf::Answer(answer.clone()))
+            }
+            Outcome::Passed { applied } => {
+                self.observe_shown(record, seen.node, *applied, broken);
+                None
             }
             Outcome::Refused(_) => {
                 let progress = record.operations.entry((client, index)).or_default();
@@ -441,13 +433,28 @@ impl<M: Specified> Judge<M> {
         }
     }
 
+    /// Checks that a node does not answer a read from an older state than it did before.
+    fn observe_shown(&self, record: &mut RecordOf<M>, node: Id, applied: Slot, broken: &mut Vec<(Rule, String)>) {
+        // In a scope without local reads, the record of what was shown would only add states.
+        if !self.reads_locally {
+            return;
+        }
+        let shown = record.shown.entry(node).or_default();
+        if applied < *shown {
+            let node = usize::from(node);
+            let why = format!("node {node} answers a read from {applied} applied slots, after one from {shown}");
+            broken.push((Rule::LocalReadsNeverGoBack, why));
+        }
+        *shown = applied;
+    }
+
     fn item(&self, client: Id, index: usize) -> Option<&ItemOf<M>> {
         self.scripts.get(&client)?.get(index)
     }
 }
 
-/// The operation as the linearizability history records it. Returns `None` for sessions, settings
-/// and local reads, which other rules check.
+/// The operation as the linearizability history records it. Returns `None` for sessions, settings,
+/// local reads and barriers, which other rules check.
 pub(crate) fn operation<M: Specified>(item: &ItemOf<M>) -> Option<OpOf<M>> {
     match &item.want {
         WantOf::Command(command) | WantOf::Named(_, command) => Some(OpOf::Command(command.command.clone())),
@@ -457,6 +464,8 @@ pub(crate) fn operation<M: Specified>(item: &ItemOf<M>) -> Option<OpOf<M>> {
         | WantOf::ExpireUnused(_)
         | WantOf::RaiseLevel(_)
         | WantOf::Members(..)
-        | WantOf::LocalRead(_) => None,
+        | WantOf::LocalRead(_)
+        | WantOf::Barrier
+        | WantOf::LocalBarrier => None,
     }
 }

@@ -59,6 +59,10 @@ pub enum WantOf<M: Specified> {
     Read(M::Query),
     /// Read the applied state of the node that is asked.
     LocalRead(M::Query),
+    /// Wait as a linearizable read does.
+    Barrier,
+    /// Wait as a local read does.
+    LocalBarrier,
 }
 
 impl<M: Specified> WantOf<M> {
@@ -78,6 +82,8 @@ impl<M: Specified> WantOf<M> {
             WantOf::Named(id, command) => format!("{} as {id:?}", act(&Act::Apply(command.clone()))),
             WantOf::Read(query) => format!("read {}", M::tell_query(query)),
             WantOf::LocalRead(query) => format!("local read {}", M::tell_query(query)),
+            WantOf::Barrier => "barrier".into(),
+            WantOf::LocalBarrier => "local barrier".into(),
         }
     }
 }
@@ -146,6 +152,8 @@ impl<M: Specified> ClientOf<M> {
             WantOf::Named(id, command) => Request::Write { session: Some((*id, 1)), act: Act::Apply(command.clone()) },
             WantOf::Read(query) => Request::Read(query.clone()),
             WantOf::LocalRead(query) => Request::LocalRead(query.clone()),
+            WantOf::Barrier => Request::Barrier,
+            WantOf::LocalBarrier => Request::LocalBarrier,
         };
         let number = state.item as u64 * ATTEMPTS + state.attempt as u64;
         out.send(item.nodes[state.attempt], Message::Request { number, timeout_ms: 1000, request });
@@ -182,7 +190,7 @@ impl<M: Specified> ClientOf<M> {
                 state.session = Some((session, 0));
                 self.next_item(state, out);
             }
-            Outcome::Done(_) | Outcome::Answer { .. } => self.next_item(state, out),
+            Outcome::Done(_) | Outcome::Answer { .. } | Outcome::Passed { .. } => self.next_item(state, out),
             Outcome::Refused(_) | Outcome::Unknown(_) => {
                 if !self.try_again(state, out) {
                     state.stopped = true;

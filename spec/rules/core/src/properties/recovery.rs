@@ -140,7 +140,7 @@ struct RecoveredCluster<M: Specified> {
 
 impl<M: Specified> RecoveredCluster<M> {
     fn new(old: &Replica<AuditOf<M>>, survivor: Id, recovered: Stored<AuditOf<M>>) -> Self {
-        let mut replica = Replica::new(Configuration::of_voters(0), old.options.clone()).in_mode(old.mode());
+        let mut replica = Replica::new(Configuration::of_voters(0), old.options.clone());
         replica.level = old.level;
         let mut cluster = RecoveredCluster {
             replica,
@@ -181,7 +181,7 @@ impl<M: Specified> RecoveredCluster<M> {
             Outcome::Done(Done::Set { allowed: false, .. }) | Outcome::Refused(_) | Outcome::Unknown(_) => {
                 Err(format!("{what} fails"))
             }
-            Outcome::Done(_) | Outcome::Answer { .. } => Ok(()),
+            Outcome::Done(_) | Outcome::Answer { .. } | Outcome::Passed { .. } => Ok(()),
         }
     }
 

@@ -100,7 +100,8 @@ pub enum Rule {
     /// [`sent_once`](super::sent_once).
     SentOnce,
     /// `level-is-supported`: the feature level is raised only once every member supports the new
-    /// level, unless the cluster is new. See [`settings`](super::settings).
+    /// level, unless the cluster is new or below the lowest level that serves. See
+    /// [`settings`](super::settings).
     LevelIsSupported,
     /// `members`: a node that proposes in a slot uses the membership that the log defines for that
     /// slot, a learner becomes a voter only once it has caught up, and no candidate or leader keeps
@@ -192,9 +193,9 @@ impl Rule {
                 }
                 Rule::ExactlyOnce => !effect.counts.is_empty(),
                 Rule::RefusedIsNeverApplied => answers(|outcome| matches!(outcome, Outcome::Refused(_))),
-                Rule::LocalReadsNeverGoBack => {
-                    received(|message| matches!(message, Message::Request { request: Request::LocalRead(_), .. }))
-                }
+                Rule::LocalReadsNeverGoBack => received(|message| {
+                    matches!(message, Message::Request { request: Request::LocalRead(_) | Request::LocalBarrier, .. })
+                }),
                 Rule::OneAnswer | Rule::AnswersFit => answers(|_| true),
                 Rule::SameAnswerAgain => {
                     received(|message| matches!(message, Message::Prepare { .. } | Message::Accept { .. }))

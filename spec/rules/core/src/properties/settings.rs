@@ -5,8 +5,8 @@
 //!
 //! `level-is-supported` requires that:
 //!
-//! - The level is raised only once every member supports the new level. A new cluster is
-//!   bootstrapped by a quorum instead: see [`super::founding`].
+//! - The level is raised only once every member supports the new level. A quorum suffices for a
+//!   raise up to the lowest level that serves, and for a new cluster: see [`super::founding`].
 //! - No replica applies a level that it does not support.
 //! - A replica at level 0 sends only messages that the first release understands. The messages
 //!   needed to raise the level are exempt.
@@ -145,12 +145,13 @@ fn promoted_unnoted<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
 }
 
 /// If `entry` raises the feature level beyond what some member supports, returns that level and
-/// that member. `levels` has the highest level that each member supports.
-pub fn unsupported<C: Value>(levels: &BTreeMap<Id, u32>, entry: &Entry<C>) -> Option<(u32, Id)> {
+/// that member. `levels` has the highest level that each member supports. A raise up to `lowest`
+/// does not count.
+pub fn unsupported<C: Value>(levels: &BTreeMap<Id, u32>, lowest: u32, entry: &Entry<C>) -> Option<(u32, Id)> {
     let raises = entry.operations().iter().filter_map(|operation| match operation {
         Operation::InSession { act: Act::RaiseLevel(settings), .. } => Some(settings.level),
         Operation::InSession { .. } | Operation::Open { .. } => None,
     });
     let lacks = |level: u32| levels.iter().find(|(_, supported)| **supported < level).map(|(node, _)| (level, *node));
-    raises.into_iter().find_map(lacks)
+    raises.filter(|level| *level > lowest).find_map(lacks)
 }

@@ -8,7 +8,6 @@ use crate::scopes::ScopeOf;
 use paxos_model::encoding::EncodingFormat;
 use paxos_model::kv::{self, Kv, Put, Written};
 use paxos_model::machine::StateMachine;
-use paxos_model::replica::Mode;
 use serde::Serialize;
 use stateright::semantics::SequentialSpec;
 use std::fmt::Debug;
@@ -49,12 +48,6 @@ pub trait Checkable: StateMachine {
     /// fields can be changed, too.
     fn scopes() -> Vec<ScopeOf<Self>> {
         Vec::new()
-    }
-
-    /// The mode of the replicas in [`Self::scopes`]. Return [`Mode::CURRENT`] to check them as
-    /// nodes run them, which takes more states. The standard scopes always have that mode.
-    fn mode_of_scopes() -> Mode {
-        Mode::V0_3
     }
 }
 

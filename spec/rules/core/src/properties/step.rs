@@ -48,10 +48,7 @@ pub fn broken_anyway<S: Judged>(
         ..replica.measurements()
     };
     let found = [
-        (
-            Rule::PromisesKept,
-            breaks_promises_with(measured.is_full, seen).or_else(|| inputs::unsaved(replica.mode(), &measured, seen)),
-        ),
+        (Rule::PromisesKept, breaks_promises_with(measured.is_full, seen).or_else(|| inputs::unsaved(&measured, seen))),
         (
             Rule::OneAnswer,
             answers::miscounted(seen, before, after)

@@ -8,6 +8,7 @@ use crate::properties::participants::{Client, Item, ItemOf, MsgOf, Want, WantOf}
 use crate::properties::specified::Specified;
 use paxos_model::kv::{Command, Put, Query};
 use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
+use paxos_model::replica::settings::LEVEL;
 use paxos_model::replica::{Options, Timer};
 use stateright::actor::Id;
 use std::time::Duration;
@@ -35,6 +36,8 @@ pub fn options() -> Options {
         kept_bytes: 1 << 20,
         patience: 1,
         source_patience: 1,
+        shortcuts: true,
+        flow_control: true,
     }
 }
 
@@ -66,6 +69,8 @@ pub fn base<M: Specified>(name: &'static str, description: &'static str) -> Scop
         joining: Vec::new(),
         options: options(),
         differing: Vec::new(),
+        level: LEVEL,
+        lowest_level: 0,
         old: Vec::new(),
         downgraded: Vec::new(),
         sessions: (4, 4),
@@ -77,10 +82,13 @@ pub fn base<M: Specified>(name: &'static str, description: &'static str) -> Scop
         rounds: 2,
         losses: Losses::None,
         timers: CORE,
+        measured: Vec::new(),
         clients: Vec::new(),
         prefix: Vec::new(),
         progress: Vec::new(),
         witnesses: Vec::new(),
+        machine_witnesses: Vec::new(),
+        recovers: false,
         collapse: true,
     }
 }

@@ -2,11 +2,10 @@
 //! checks use this. The caller supplies its own disks, message losses and checks.
 
 use paxos_model::machine::StateMachine;
-use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{Message, MessageOf, OutcomeOf};
-use paxos_model::replica::{Mode, Options, Replica, State, Timer};
+use paxos_model::replica::{Replica, State, Timer};
 use paxos_model::trace::{self, Input};
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
@@ -18,11 +17,6 @@ use std::sync::Arc;
 const STEPS_MAX: usize = 20_000;
 
 pub(crate) type InputOf<S> = Input<MessageOf<S>, Timer>;
-
-/// A replica in the mode that deployed nodes use.
-pub fn current_replica<S: StateMachine>(configuration: Configuration, options: Options) -> Replica<S> {
-    Replica::new(configuration, options).in_mode(Mode::CURRENT)
-}
 
 /// The result of one step of a replica.
 pub struct Stepped<'a, S: StateMachine> {
@@ -58,7 +52,7 @@ pub fn step_among<'a, S: StateMachine>(
     state: Cow<'a, State<S>>,
     input: InputOf<S>,
 ) -> Stepped<'a, S> {
-    if !(replica.mode().controls_flow && matches!(input, Input::Timeout(Timer::Resend))) {
+    if !(replica.options.flow_control && matches!(input, Input::Timeout(Timer::Resend))) {
         return step(replica, node, state, input);
     }
     let mut informed = replica.clone();

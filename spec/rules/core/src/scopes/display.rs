@@ -253,10 +253,9 @@ fn gateway<S: Words>(gateway: &ClientRequests<S>) -> Fields {
             ReadStage::Asked(read) => format!("asked as read {read}"),
             ReadStage::From(read, slot) => format!("read {read}, to be served from slot {slot}"),
         };
-        field(
-            format!("request {number}"),
-            format!("{}, read {}, {stage}", whom(&read.client), S::tell_query(&read.query)),
-        );
+        let want =
+            read.query.as_ref().map_or_else(|| "barrier".into(), |query| format!("read {}", S::tell_query(query)));
+        field(format!("request {number}"), format!("{}, {want}, {stage}", whom(&read.client)));
     }
     if gateway.requests > 0 {
         field("requests so far".into(), gateway.requests.to_string());

@@ -92,9 +92,10 @@ pub fn sentence(text: &str) -> String {
 /// Describes the answer in `step` that makes the history non-linearizable.
 fn unexplained<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> String {
     let answer = step.sends.iter().find_map(|(client, message, _)| match message {
-        Message::Reply { outcome: outcome @ (Outcome::Done(_) | Outcome::Answer { .. }), .. } => {
-            Some((usize::from(*client), display::outcome_of::<AuditOf<M>>(outcome)))
-        }
+        Message::Reply {
+            outcome: outcome @ (Outcome::Done(_) | Outcome::Answer { .. } | Outcome::Passed { .. }),
+            ..
+        } => Some((usize::from(*client), display::outcome_of::<AuditOf<M>>(outcome))),
         _ => None,
     });
     match answer {

@@ -9,8 +9,7 @@
 use super::cluster::{self, InputOf, Network};
 use super::coarse::{self, Coarse};
 use super::identity::Findings;
-use super::standalone::{Alone, Found};
-use crate::scopes::cluster::current_replica;
+use super::standalone::{Alone, Found, Method};
 use crate::scopes::space::salted;
 use FullDiskStep::{Ask, Elect, Fill, Restart, Run, Snapshot};
 use paxos_model::kv::{Command, Kv, Put, Query};
@@ -53,6 +52,7 @@ pub const SCOPES: [Alone; 4] = [
         name: "disks-fill",
         description: "Another program fills any disks while more values wait than a reserve holds.",
         bounds: "3 replicas, a scripted beginning, then 3 disks that fill, 2 bursts of 3 values and 2 coarse steps",
+        method: Method::CoarseSteps,
         default: true,
         property: DELETE_IS_ANSWERED,
         explore: || {
@@ -64,6 +64,7 @@ pub const SCOPES: [Alone; 4] = [
         name: "disks-fill-amid-faults",
         description: "The disks of two nodes are full while one is cut off or restarts, or the leader changes.",
         bounds: "3 replicas, a scripted beginning, then 2 bursts of 3 values and 3 coarse steps with faults",
+        method: Method::CoarseSteps,
         default: true,
         property: DELETE_IS_ANSWERED,
         explore: || explore(&[Fill(1), Fill(2)], vec![(2, vec![Ask(0)]), (3, faults())], &[]),
@@ -72,6 +73,7 @@ pub const SCOPES: [Alone; 4] = [
         name: "disks-fill-amid-snapshots",
         description: "Two full followers replace their logs by snapshots, while the leader has their old credit.",
         bounds: "3 replicas, a scripted beginning, then 2 snapshots, 2 bursts of 3 values and 2 coarse steps",
+        method: Method::CoarseSteps,
         default: true,
         property: DELETE_IS_ANSWERED,
         explore: || {
@@ -83,6 +85,7 @@ pub const SCOPES: [Alone; 4] = [
         name: "disks-fill-longer",
         description: "As disks-fill-amid-faults, where any disk fills at any time.",
         bounds: "3 replicas, a scripted beginning, then 3 disks that fill, 2 bursts of 3 values and 3 coarse steps",
+        method: Method::CoarseSteps,
         default: false,
         property: DELETE_IS_ANSWERED,
         explore: || {
@@ -317,7 +320,7 @@ impl FullDiskWorld {
         let Some(shown) = self.nodes[at].shown else { return };
         let node = &self.nodes[at];
         let query = Query::Get("k".into());
-        self.answer = node.retained.answer(&node.state, &query);
+        self.answer = node.retained.answer(&node.state, Some(&query));
         if self.answer.is_some() {
             self.findings.seen.insert(RETAINED_READ);
         } else if node.state.gateway.current {
@@ -358,7 +361,7 @@ impl Coarse for FullDiskWorld {
     fn new(_: &[()]) -> FullDiskWorld {
         let options =
             Options { pre_vote: false, window: 4, pipeline: 4, batch_max: 1, snapshot_every: 0, ..Options::default() };
-        let replica = current_replica::<Kv>(Configuration::of_voters(NODES), options);
+        let replica = Replica::<Kv>::new(Configuration::of_voters(NODES), options);
         let node = |at: usize| {
             let state = replica.on_start(Id::from(at), &None, &mut Out::new());
             let (stored, grant, reports, retained, is_full, shown) = Default::default();

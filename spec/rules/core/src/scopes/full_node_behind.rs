@@ -9,8 +9,7 @@ use super::cluster::{self, InputOf, Network};
 use super::coarse::{self, Coarse};
 use super::full_disks::{DELETE_IS_ANSWERED, client_request, is_value, members, write};
 use super::identity::Findings;
-use super::standalone::Alone;
-use crate::scopes::cluster::current_replica;
+use super::standalone::{Alone, Method};
 use crate::scopes::space::salted;
 use SmallDiskStep::{Probe, Restart, Run, Write};
 use paxos_model::kv::Kv;
@@ -39,6 +38,7 @@ pub const SCOPES: [Alone; 1] = [Alone {
     name: "full-node-behind",
     description: "A small disk misses values, and needs entries or a snapshot for which it has no space.",
     bounds: "3 replicas, a scripted beginning, then 3 writes, 1 restart and 2 coarse steps",
+    method: Method::CoarseSteps,
     default: true,
     property: DELETE_IS_ANSWERED,
     explore: || {
@@ -166,7 +166,7 @@ impl Coarse for SmallDiskWorld {
 
     fn new(_: &[()]) -> SmallDiskWorld {
         let options = Options { pre_vote: false, snapshot_every: 4, tail: 0, bytes_max: 1, ..Options::default() };
-        let replica = current_replica::<Kv>(Configuration::of_voters(3), options);
+        let replica = Replica::<Kv>::new(Configuration::of_voters(3), options);
         let nodes = (0..3).map(|at| (replica.on_start(at.into(), &None, &mut Out::new()), Arc::default())).collect();
         let mut world = SmallDiskWorld { replica, nodes, is_full: false, found: Findings::default() };
         world.run("012", 0, Input::Timeout(Timer::Election));

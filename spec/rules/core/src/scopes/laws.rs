@@ -11,6 +11,7 @@ use crate::display::Words;
 use crate::engine::panic_text;
 use crate::properties::effect::digest;
 use crate::properties::specified::{Checkable, SIZE_SLACK, written};
+use crate::scopes::standalone::Method;
 use paxos_model::encoding::{COMMAND_MAX, ITEM_MAX, check_round_trip};
 use paxos_model::machine::{StateMachine, Value};
 use std::fmt::Debug;
@@ -29,6 +30,7 @@ pub const fn scope<M: Checkable>() -> Alone {
         name: "machine-laws",
         description: "The state machine keeps its invariant, is deterministic, and has the right items, sizes and bytes.",
         bounds: "no replicas; the first 2,000 states that the commands of the machine lead to",
+        method: Method::SingleSteps,
         default: true,
         property: "machine-laws",
         explore: explore::<M>,

@@ -16,6 +16,7 @@ use super::standalone::scope::{Alone, Found};
 use crate::collections::{VecMap, VecSet};
 use crate::display::{self, Words, contrast, listed};
 use crate::properties::sequential::{Op, Ret, Store};
+use crate::scopes::standalone::Method;
 use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX, Versioned};
 use paxos_model::machine::StateMachine;
 use stateright::semantics::SequentialSpec;
@@ -25,6 +26,7 @@ pub const SCOPE: Alone = Alone {
     name: "key-value-machine",
     description: "The state machine does what a naive store does, for every command in every state.",
     bounds: "no replicas; 2 keys, versions up to 3 and the two highest, commands of up to three puts, collection",
+    method: Method::SingleSteps,
     default: true,
     property: "machine-as-specified",
     explore,

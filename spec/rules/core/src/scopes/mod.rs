@@ -17,8 +17,6 @@ pub mod full_disks;
 #[doc(hidden)]
 pub mod full_node_behind;
 pub mod identity;
-#[doc(hidden)]
-mod in_mode;
 pub mod laws;
 pub mod machine;
 mod network;
@@ -36,30 +34,29 @@ pub mod shortest;
 pub mod space;
 pub mod standalone;
 pub mod story;
+mod system;
 pub mod witness;
 
 #[doc(inline)]
 pub use crate::store::replicated as level_2;
 #[doc(hidden)]
 pub use crate::store::standalone as store;
-#[doc(hidden)]
-pub use in_mode::{OLDER_MODE, ScopeInMode};
 pub use network::{Losses, arrives_once};
 
 use crate::engine::System;
 use crate::properties::audit::AuditOf;
-use crate::properties::judge::Judge;
 use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf};
 use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::{Options, Replica, Timer};
-use prefix::{Beginning, Broken, Play};
+use paxos_model::replica::inputs::RuntimeMeasurements;
+use paxos_model::replica::{Options, Timer};
+use prefix::Play;
 use referee::Referee;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
-use witness::Witness;
+use witness::{Witness, WitnessRule};
 
 /// The timers that may fire in a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,6 +72,9 @@ pub struct Timers {
     pub deadline: bool,
 }
 
+/// The phrase in the bounds of a scope that runs plain Paxos.
+pub const PLAIN_PAXOS: &str = "no shortcuts or flow control";
+
 /// A bounded system of replicas and clients of the key-value store.
 pub type Scope = ScopeOf<Kv>;
 
@@ -82,10 +82,6 @@ pub type Scope = ScopeOf<Kv>;
 pub type SystemOf<M> = System<ParticipantOf<M>, Referee<M>>;
 
 /// A bounded system of replicas and clients.
-///
-/// By itself, it runs its replicas in [`Mode::V0_3`](paxos_model::replica::Mode::V0_3). `check`
-/// pairs each built-in scope with a mode, and a machine's own scopes with
-/// [`Checkable::mode_of_scopes`](crate::properties::specified::Checkable::mode_of_scopes).
 #[derive(Clone, Debug)]
 pub struct ScopeOf<M: Specified> {
     /// The scope's name.
@@ -107,6 +103,11 @@ pub struct ScopeOf<M: Specified> {
     pub options: Options,
     /// Replicas with options of their own.
     pub differing: Vec<(usize, Options)>,
+    /// The highest feature level that the replicas support, except those listed in `old`.
+    pub level: u32,
+    /// The feature level up to which a quorum raises the cluster without asking the other members.
+    /// With 0, every raise needs their confirmation.
+    pub lowest_level: u32,
     /// The replicas that support only feature level 0, like those of the first release.
     pub old: Vec<usize>,
     /// The replicas that support feature levels during the setup script (`prefix`), but only level
@@ -133,6 +134,9 @@ pub struct ScopeOf<M: Specified> {
     pub losses: Losses,
     /// The timers that may fire.
     pub timers: Timers,
+    /// For each replica, the alternative measurements that the search tries in each step after the
+    /// setup script. Empty if nothing is measured.
+    pub measured: Vec<Vec<RuntimeMeasurements>>,
     /// The clients.
     pub clients: Vec<ClientOf<M>>,
     /// The script that is played before the exploration begins.
@@ -142,6 +146,10 @@ pub struct ScopeOf<M: Specified> {
     pub progress: Vec<Links>,
     /// Events that must happen somewhere in the scope.
     pub witnesses: Vec<Witness>,
+    /// Further such events, which are specific to the state machine.
+    pub machine_witnesses: Vec<WitnessRule<Referee<M>, M>>,
+    /// Whether a new cluster is recovered from each state that a node stores.
+    pub recovers: bool,
     /// Whether the checker's record of history drops the votes for a value, and the proposals of
     /// it, once that value is chosen. This gives fewer states.
     pub collapse: bool,
@@ -166,40 +174,15 @@ impl Default for Variation<'_> {
 }
 
 impl<M: Specified> ScopeOf<M> {
-    /// The replicas, in the mode of 0.3.0.
-    pub fn nodes(&self) -> Vec<Replica<AuditOf<M>>> {
-        self.bare().nodes()
+    /// This scope with plain Paxos at every replica: see [`Options::plain`].
+    #[must_use]
+    pub fn plain(self) -> Self {
+        let differing = self.differing.into_iter().map(|(node, options)| (node, options.plain())).collect();
+        ScopeOf { options: self.options.plain(), differing, ..self }
     }
 
-    /// All participants: replicas first, then clients.
-    pub fn parties(&self) -> Vec<ParticipantOf<M>> {
-        self.bare().parties()
-    }
-
-    /// The checker for this scope's steps, which knows the rules and the clients' scripts.
-    pub fn judge(&self) -> Judge<M> {
-        self.bare().judge()
-    }
-
-    /// Runs the scope's `prefix`: the scripted steps that lead to the state where the search
-    /// starts. A violation of any property stops the script. If `sought` names a property,
-    /// violations of the others are ignored.
-    ///
-    /// # Errors
-    ///
-    /// Returns the violation that stopped the script.
-    pub fn begin(&self, sought: Option<&str>) -> Result<Beginning<M>, Box<Broken<M>>> {
-        self.bare().begin(sought)
-    }
-
-    /// The system that the engine explores.
-    ///
-    /// # Errors
-    ///
-    /// Returns the violation if the scripted steps before the search already break a property: see
-    /// [`Scope::begin`].
-    pub fn system(&self, variation: Variation<'_>) -> Result<SystemOf<M>, Box<Broken<M>>> {
-        self.bare().system(variation)
+    fn options_of(&self, node: usize) -> &Options {
+        self.differing.iter().find(|(other, _)| *other == node).map_or(&self.options, |(_, options)| options)
     }
 
     /// The members at the beginning.
@@ -309,6 +292,9 @@ impl<M: Specified> ScopeOf<M> {
         if !self.old.is_empty() {
             bounds.push(format!("feature level 0 at node {}", list(&mut self.old.iter().copied())));
         }
+        if self.lowest_level > 0 {
+            bounds.push(format!("a quorum raises the feature level up to {}", self.lowest_level));
+        }
         if !self.downgraded.is_empty() {
             let nodes = list(&mut self.downgraded.iter().copied());
             bounds.push(format!("feature level 0 at node {nodes} after the beginning"));
@@ -335,6 +321,13 @@ impl<M: Specified> ScopeOf<M> {
         if !self.progress.is_empty() {
             bounds.push(format!("progress checked over {} of links", plural(self.progress.len(), "set")));
         }
+        bounds.extend((!self.options.shortcuts && !self.options.flow_control).then(|| PLAIN_PAXOS.into()));
+        match self.measured.iter().map(Vec::len).max() {
+            None => {}
+            Some(1) => bounds.push("fixed measurements".into()),
+            Some(count) => bounds.push(format!("any of {count} measurements in each step")),
+        }
+        bounds.extend(self.recovers.then(|| "recovery checked".into()));
         bounds.join(", ")
     }
 }

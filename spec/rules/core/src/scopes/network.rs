@@ -1,7 +1,7 @@
 //! How the network of a scope treats each kind of message: which arrive at most once, which are
 //! always lost, and which the search may drop once they have no effect.
 
-use super::ScopeInMode;
+use super::ScopeOf;
 use crate::messages::{Removal, row};
 use crate::properties::audit::AuditOf;
 use crate::properties::participants::MsgOf;
@@ -56,7 +56,7 @@ pub(super) fn reducible<M: Specified>(
 /// This only selects candidates. The handler says whether one is dead, and `dead-stays-dead` checks
 /// that it remains so.
 pub(super) fn may_remove<M: Specified>(
-    scope: &ScopeInMode<M>,
+    scope: &ScopeOf<M>,
     node: usize,
     state: &State<AuditOf<M>>,
     message: &MsgOf<M>,
@@ -71,7 +71,7 @@ pub(super) fn may_remove<M: Specified>(
             let heartbeat = Message::Heartbeat { ballot, decided, round: 0 };
             let may_follow =
                 state.following == Some(ballot) || !scope.losses.lost::<M>()(ballot.node, node.into(), &heartbeat);
-            ballot < promised || slot < decided || !may_follow || !scope.modes[node].takes_shortcuts
+            ballot < promised || slot < decided || !may_follow || !scope.options_of(node).shortcuts
         }
         Message::Accepted { ballot, .. } | Message::HeartbeatAck { ballot, .. } => by_kind || ballot < promised,
         // From feature level 1 on, even a deposed leader may be asked for entries.

@@ -5,6 +5,7 @@ use super::run::OUT_OF_TIME;
 use super::space::Ui;
 use super::standalone::scope::{Alone, Found, context, is_only_shown, note_limit};
 use crate::engine::now;
+use crate::scopes::standalone::Method;
 use paxos_agreement::actor_model::{AGREEMENT, Bounds, Msg};
 use paxos_agreement::linearizable::{self, LINEARIZABLE};
 use paxos_agreement::scopes::{SCOPES as PLAIN, SCOPES_WITH_CLIENTS};
@@ -32,6 +33,7 @@ const fn scope<const INDEX: usize>() -> Alone {
         name: PLAIN[INDEX].name,
         description: "Rival leaders in stateright's own ActorModel, without pre-votes, resends and step-downs.",
         bounds: PLAIN[INDEX].summary,
+        method: Method::SingleSteps,
         default: PLAIN[INDEX].default,
         property: AGREEMENT,
         explore: || explore(PLAIN[INDEX].bounds),
@@ -43,6 +45,7 @@ const fn with_clients<const INDEX: usize>() -> Alone {
         name: SCOPES_WITH_CLIENTS[INDEX].name,
         description: "Stateright's own clients and LinearizabilityTester, with rival leaders in its ActorModel.",
         bounds: SCOPES_WITH_CLIENTS[INDEX].summary,
+        method: Method::SingleSteps,
         default: SCOPES_WITH_CLIENTS[INDEX].default,
         property: LINEARIZABLE,
         explore: || explore_with_clients(SCOPES_WITH_CLIENTS[INDEX].bounds),

@@ -3,7 +3,7 @@
 
 use super::prefix::{BEGINNING, Beginning, Played};
 use super::witness::{self, WitnessRule};
-use super::{ScopeInMode, ScopeOf, network};
+use super::{ScopeOf, network};
 use crate::collections::collect;
 use crate::engine::{
     self, Cost, Depends, Ghost, Local, Observed, Part, Predicate, StepRecord, StepView, TopicFacts, View,
@@ -76,7 +76,7 @@ impl StateProperty {
 
 /// The checker for the steps and states of one scope, in the form that the search engine needs.
 pub struct Referee<M: Specified = Kv> {
-    scope: ScopeInMode<M>,
+    scope: ScopeOf<M>,
     step_checker: Judge<M>,
     /// For each replica, one copy for each of its alternative measurements except the first.
     variants: Vec<Vec<ParticipantOf<M>>>,
@@ -97,11 +97,6 @@ impl<M: Specified> Referee<M> {
 
     /// Creates the checker for `scope`. `step_checker` checks the single steps.
     pub fn new(scope: ScopeOf<M>, step_checker: Judge<M>) -> Self {
-        Referee::of(scope.bare(), step_checker)
-    }
-
-    #[doc(hidden)]
-    pub fn of(scope: ScopeInMode<M>, step_checker: Judge<M>) -> Self {
         let mut variants = vec![Vec::new(); scope.measured.len()];
         for (node, all) in scope.measured.iter().enumerate() {
             for measured in &all[1..] {
@@ -135,7 +130,7 @@ impl<M: Specified> Referee<M> {
     }
 
     #[doc(hidden)]
-    pub fn scope(&self) -> &ScopeInMode<M> {
+    pub fn scope(&self) -> &ScopeOf<M> {
         &self.scope
     }
 

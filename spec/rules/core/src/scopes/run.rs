@@ -5,7 +5,7 @@
 use super::prefix::{BEGINNING, Broken, Play};
 use super::referee::Referee;
 use super::standalone::Found;
-use super::{Scope, ScopeInMode, ScopeOf, SystemOf, Variation, explanation, story};
+use super::{Scope, ScopeOf, SystemOf, Variation, explanation, story};
 use crate::engine::{self, Action, DEAD_STAYS_DEAD, Limits, NO_PANIC, Outcome, Stop, Strategy};
 use crate::properties::specified::Specified;
 use crate::verdict::{Counterexample, PropertyReport, ScopeReport, ScopeRun, Verdict};
@@ -106,28 +106,7 @@ pub fn compiled(scope: &Scope) -> &dyn Search {
     scope
 }
 
-/// Like [`compiled`], for a scope with its mode.
-#[doc(hidden)]
-#[inline(never)]
-pub fn compiled_in_mode(scope: &ScopeInMode) -> &dyn Search {
-    scope
-}
-
 impl<M: Specified> Search for ScopeOf<M> {
-    fn search(&self, options: &RunOptions, time: Option<Duration>, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        self.bare().search(options, time, progress)
-    }
-
-    fn simulate(&self, options: &SimulateOptions, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
-        self.bare().simulate(options, progress)
-    }
-
-    fn properties(&self, reductions: bool) -> Vec<String> {
-        self.bare().properties(reductions)
-    }
-}
-
-impl<M: Specified> Search for ScopeInMode<M> {
     fn search(&self, options: &RunOptions, time: Option<Duration>, progress: &mut dyn FnMut(Progress)) -> ScopeRun {
         let sought = options.property.as_deref();
         let system = match self.system(Variation { salt: options.salt, reduce: options.reductions, sought }) {
@@ -214,7 +193,7 @@ fn progress_of(now: &engine::Progress) -> Progress {
     }
 }
 
-fn report<M: Specified>(scope: &ScopeInMode<M>, system: &SystemOf<M>, outcome: &Outcome) -> ScopeReport {
+fn report<M: Specified>(scope: &ScopeOf<M>, system: &SystemOf<M>, outcome: &Outcome) -> ScopeReport {
     let violated: BTreeSet<&str> = outcome.violations.iter().copied().collect();
     let always = |name: &'static str| PropertyReport {
         name: name.into(),
@@ -273,8 +252,8 @@ impl RunOptions {
 }
 
 /// The names of the properties that a scope checks.
-fn checked_properties<M: Specified>(scope: &ScopeInMode<M>, reductions: bool) -> Vec<&'static str> {
-    let checker = Referee::of(scope.clone(), scope.judge());
+fn checked_properties<M: Specified>(scope: &ScopeOf<M>, reductions: bool) -> Vec<&'static str> {
+    let checker = Referee::new(scope.clone(), scope.judge());
     let rules = engine::Ghost::rules(&checker).into_iter().map(|rule| rule.name);
     let own = [(NO_PANIC, true), (DEAD_STAYS_DEAD, reductions), (BEGINNING, !scope.prefix.is_empty())];
     let own = own.into_iter().filter(|(_, is_checked)| *is_checked).map(|(name, _)| name);
@@ -284,7 +263,7 @@ fn checked_properties<M: Specified>(scope: &ScopeInMode<M>, reductions: bool) ->
 
 /// The result of a scope whose setup script violates a property, so that there is nothing to
 /// search.
-fn failed_setup<M: Specified>(scope: &ScopeInMode<M>, broken: &Broken<M>, reductions: bool) -> ScopeRun {
+fn failed_setup<M: Specified>(scope: &ScopeOf<M>, broken: &Broken<M>, reductions: bool) -> ScopeRun {
     let violated = |name: &str| broken.properties.iter().any(|(other, _)| *other == name);
     let properties = checked_properties(scope, reductions).into_iter().map(|name| PropertyReport {
         name: name.into(),
@@ -310,7 +289,7 @@ fn failed_setup<M: Specified>(scope: &ScopeInMode<M>, broken: &Broken<M>, reduct
 }
 
 fn counterexample<M: Specified>(
-    scope: &ScopeInMode<M>,
+    scope: &ScopeOf<M>,
     system: &SystemOf<M>,
     outcome: &Outcome,
     property: &'static str,

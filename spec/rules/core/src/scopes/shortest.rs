@@ -2,7 +2,7 @@
 
 use super::prefix::BEGINNING;
 use super::witness::Witness;
-use super::{ScopeInMode, Variation};
+use super::{Scope, ScopeOf, Variation};
 use crate::engine::{self, Limits, RunOptions, Stop, Strategy};
 use crate::properties::specified::Specified;
 use paxos_model::kv::Kv;
@@ -23,11 +23,11 @@ pub struct Sought {
 /// violations. `None` if the scope's script cannot be played.
 // If this were inlined, the caller's crate would compile the search again, with its own profile.
 #[inline(never)]
-pub fn to_witness<M: Specified>(scope: &ScopeInMode<M>, witness: Witness, limits: Limits) -> Option<Sought> {
+pub fn to_witness<M: Specified>(scope: &ScopeOf<M>, witness: Witness, limits: Limits) -> Option<Sought> {
     // The engine would evaluate `progress` along with the witness, at many times its cost.
     let mut scope = scope.clone();
-    scope.scope.witnesses = vec![witness];
-    scope.scope.progress = Vec::new();
+    scope.witnesses = vec![witness];
+    scope.progress = Vec::new();
     let system = scope.system(Variation { sought: Some(BEGINNING), ..Variation::default() }).ok()?;
     let name = system.predicates().first()?.name;
     // With more threads, the first path that is found need not be a shortest one.
@@ -41,4 +41,4 @@ pub fn to_witness<M: Specified>(scope: &ScopeInMode<M>, witness: Witness, limits
 /// Makes this crate compile the search for the key-value store. Crates without optimisation then
 /// call this copy.
 #[used]
-static COMPILED: fn(&ScopeInMode, Witness, Limits) -> Option<Sought> = to_witness::<Kv>;
+static COMPILED: fn(&Scope, Witness, Limits) -> Option<Sought> = to_witness::<Kv>;

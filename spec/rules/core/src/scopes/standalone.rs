@@ -3,6 +3,5 @@
 mod method;
 pub mod scope;
 
-#[doc(hidden)]
-pub use method::{ListedScope, Method};
+pub use method::Method;
 pub use scope::{Alone, Found};

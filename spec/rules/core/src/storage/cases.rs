@@ -10,7 +10,7 @@ use super::world::StorageStep::{
     self, Commit, FlipBit, Idle, Kill, Measure, Offer, OldFormat, PowerCut, RaiseLevel, Start, Zero,
 };
 use super::world::{Check, SECTORS, STORE};
-use crate::scopes::standalone::{Alone, Found};
+use crate::scopes::standalone::{Alone, Found, Method};
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::durable::Durable;
@@ -23,6 +23,7 @@ pub(super) const SCOPE: Alone = Alone {
     name: "storage-cases",
     description: "Storage takes the cheapest safe action, and refuses files that were cut, mixed or set back.",
     bounds: "fixed cases",
+    method: Method::Cases,
     default: true,
     property: "storage-as-specified",
     explore,

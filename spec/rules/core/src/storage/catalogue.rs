@@ -6,7 +6,7 @@ use super::saves::Save::{Chunk, DecisionsAndSnapshot, LosingVote, PeerSnapshot, 
 use super::search::Scope;
 use super::search::Witness::{CrashInCheckpoint, Noted, PeerSnapshotInCheckpoint, Refused, TornInOldFormat};
 use super::world::StorageStep::{Commit, Kill, Measure, Offer, OldFormat};
-use crate::scopes::standalone::{Alone, ListedScope, Method};
+use crate::scopes::standalone::{Alone, Method};
 use paxos_model::storage::Event::{Checkpointed, DeadSector, Grown, Settled, Torn, Wrapped};
 
 pub(super) const PLAIN: Scope = Scope {
@@ -79,38 +79,36 @@ const NUMBERS: Scope = Scope { record: u32::MAX - 2, ..PLAIN };
 macro_rules! scope {
     ($name:literal, $default:literal, $description:literal, $scope:expr, sectors $first:literal to $most:literal,
         steps $depth:literal, crashes $crashes:literal, faults $faults:literal, damages $damages:literal) => {
-        ListedScope {
+        Alone {
+            name: $name,
+            description: $description,
+            bounds: concat!(
+                "one disk, a ring of ",
+                $first,
+                " to ",
+                $most,
+                " sectors, ",
+                $depth,
+                " steps after a script; within them crashes: ",
+                $crashes,
+                ", failed actions: ",
+                $faults,
+                ", damaged sectors: ",
+                $damages
+            ),
             method: Method::SingleSteps,
-            scope: Alone {
-                name: $name,
-                description: $description,
-                bounds: concat!(
-                    "one disk, a ring of ",
-                    $first,
-                    " to ",
-                    $most,
-                    " sectors, ",
-                    $depth,
-                    " steps after a script; within them crashes: ",
-                    $crashes,
-                    ", failed actions: ",
-                    $faults,
-                    ", damaged sectors: ",
-                    $damages
-                ),
-                default: $default,
-                property: "commit-survives",
-                explore: || {
-                    let sectors = ($first, $most);
-                    Scope { sectors, depth: $depth, crashes: $crashes, faults: $faults, damages: $damages, ..$scope }
-                        .search()
-                },
+            default: $default,
+            property: "commit-survives",
+            explore: || {
+                let sectors = ($first, $most);
+                Scope { sectors, depth: $depth, crashes: $crashes, faults: $faults, damages: $damages, ..$scope }
+                    .search()
             },
         }
     };
 }
 
-pub static SCOPES: &[ListedScope] = &[
+pub static SCOPES: &[Alone] = &[
     scope!("storage-power-cuts", true, "Power fails at every action, also during recovery, and keeps any unsynced sectors.",
         RING, sectors 6 to 6, steps 3, crashes 3, faults 0, damages 0),
     scope!("storage-failed-syncs", true, "Any write, sync or transaction finds no space, or fails.",
@@ -135,7 +133,7 @@ pub static SCOPES: &[ListedScope] = &[
         CONVERSION_DAMAGE, sectors 6 to 6, steps 1, crashes 1, faults 0, damages 1),
     scope!("storage-last-record", true, "The numbers of records run out.",
         NUMBERS, sectors 6 to 6, steps 3, crashes 1, faults 0, damages 0),
-    ListedScope { method: Method::Cases, scope: cases::SCOPE },
+    cases::SCOPE,
     scope!("storage-power-cuts-longer", false, "As storage-power-cuts, twice around the ring.",
         RING, sectors 6 to 6, steps 5, crashes 3, faults 0, damages 0),
     scope!("storage-failed-syncs-longer", false, "As storage-failed-syncs, with more steps and faults.",

@@ -7,12 +7,11 @@
 
 use crate::collections::{VecMap, VecSet};
 use crate::scopes::cluster;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
 use crate::scopes::identity::restart::lost_in_restart;
 use crate::scopes::space::salted;
-use crate::scopes::standalone::{Alone, Found};
+use crate::scopes::standalone::{Alone, Found, Method};
 use RecoveryStep::{
     Dial, Force, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
 };
@@ -53,6 +52,7 @@ pub const SCOPES: [Alone; 4] = [
         name: "lost-majority",
         description: "After each way back from a lost majority, also twice, no revision is given out again.",
         bounds: "3 replicas, a scripted beginning, then 2 ways back, 1 from the new cluster, 2 writes before and 2 after, in coarse steps",
+        method: Method::CoarseSteps,
         default: true,
         property: REVISIONS_RISE,
         explore: || {
@@ -65,6 +65,7 @@ pub const SCOPES: [Alone; 4] = [
         name: "old-cluster-returns",
         description: "Old nodes return beside a recovered cluster, or go on beside a drill.",
         bounds: "3 replicas, a scripted beginning, then 2 recoveries, 2 more from the new cluster, a new member and 3 returns, in coarse steps",
+        method: Method::CoarseSteps,
         default: true,
         property: OLD_CLUSTER_ENDS,
         explore: || {
@@ -78,6 +79,7 @@ pub const SCOPES: [Alone; 4] = [
         name: "cluster-rebuilt",
         description: "A cluster that is rebuilt empty, restored or recovered gives out no lease ID of an earlier one.",
         bounds: "3 replicas, a scripted beginning, then 2 new clusters, 1 write before and 2 after, in coarse steps",
+        method: Method::CoarseSteps,
         default: true,
         property: LEASE_IDS_DIFFER,
         explore: || {
@@ -131,7 +133,7 @@ impl fmt::Display for RecoveryStep {
 struct Replicas(VecMap<usize, (State<Mvcc>, Arc<Durable<Mvcc>>)>);
 
 pub(super) fn replica(nodes: usize) -> Replica<Mvcc> {
-    current_replica(Configuration::of_voters(nodes), Options { pre_vote: false, ..Options::default() })
+    Replica::new(Configuration::of_voters(nodes), Options { pre_vote: false, ..Options::default() })
 }
 
 impl Replicas {

@@ -15,14 +15,14 @@ use crate::scopes::cluster::{self, InputOf};
 use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
 use crate::scopes::space::salted;
-use crate::scopes::standalone::Alone;
+use crate::scopes::standalone::{Alone, Method};
 use SurvivorStep::{Compact, Elect, Restart, Tick, Write};
 use paxos_model::mvcc::{self, Call, Caller, KeyRange, Mvcc, Record, RevisionBumpOptions};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{Act, Message, Request};
 use paxos_model::replica::unsaved::UnsavedDecisions;
-use paxos_model::replica::{Mode, State, Timer};
+use paxos_model::replica::{State, Timer};
 use paxos_model::trace::Input;
 use stateright::actor::{Actor, Out};
 use std::borrow::Cow;
@@ -39,6 +39,7 @@ pub(super) const SCOPE: Alone = Alone {
     name: "survivor-has-served",
     description: "A recovery keeps the values and revisions that the survivor has served, also if it has not voted for them.",
     bounds: "3 replicas, a scripted beginning, then 2 writes, 1 catch-up, 1 snapshot or restart and 2 ticks, in coarse steps",
+    method: Method::CoarseSteps,
     default: true,
     property: KEEPS_SERVED,
     explore: || {
@@ -114,8 +115,7 @@ impl SurvivorWorld {
             let Some(node) = self.nodes.get_mut(at).filter(|_| group.contains(&at)) else { return };
             let mut replica = replica(3);
             let is_tick = input == Input::Timeout(Timer::Resend);
-            let saves_decisions =
-                is_tick && node.unsaved.must_save_on_tick(replica.mode(), &node.stored, &node.state.durable);
+            let saves_decisions = is_tick && node.unsaved.must_save_on_tick(&node.stored, &node.state.durable);
             replica.set_measurements(RuntimeMeasurements { saves_decisions, ..measured });
             let is_part = matches!(input, Input::Deliver { msg: Message::Part { .. }, .. });
             let is_fetched = is_part || matches!(input, Input::Deliver { msg: Message::Decided { .. }, .. });
@@ -219,20 +219,16 @@ impl Coarse for SurvivorWorld {
         found.require(KEEPS_SERVED, lost.is_none(), || format!("{}, after a kill", lost.unwrap_or_default()));
 
         let mut stopped = self.clone();
-        if let Some(timer) = stopped.nodes[0].unsaved.timer_before_stop(Mode::CURRENT, stored, &state.durable, false) {
+        if let Some(timer) = stopped.nodes[0].unsaved.timer_before_stop(stored, &state.durable, false) {
             found.require(KEEPS_SERVED, self.has_fetched, || "a stop saves what the stored votes imply".into());
             stopped.exchange("0", Input::Timeout(timer), RuntimeMeasurements::default(), &mut found);
             found.seen.extend(self.lost(&served).map(|_| ONLY_LEARNED));
         }
         let lost = stopped.lost(&served);
         found.require(KEEPS_SERVED, lost.is_none(), || format!("{}, after a clean stop", lost.unwrap_or_default()));
-        for (what, mode, is_full) in
-            [("without shortcuts", Mode::V0_3, false), ("with a full disk", Mode::CURRENT, true)]
-        {
-            let mut unsaved = self.nodes[0].unsaved;
-            let timer = unsaved.timer_before_stop(mode, stored, &state.durable, is_full);
-            found.require(KEEPS_SERVED, timer.is_none(), || format!("a node {what} saves at its stop"));
-        }
+        let mut unsaved = self.nodes[0].unsaved;
+        let timer = unsaved.timer_before_stop(stored, &state.durable, true);
+        found.require(KEEPS_SERVED, timer.is_none(), || "a node with a full disk saves at its stop".into());
 
         let slot = stored.decided;
         if slot < state.durable.decided

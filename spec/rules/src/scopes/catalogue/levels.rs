@@ -74,6 +74,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Act::ChangeSettings(vec![Change::RepliesMax(1)]),
         raise(),
     ];
+    let raise_to_level_2 = Act::RaiseLevel(Settings { level: 2, ..Settings::clone(&settings()) }.into());
     let hand_over = || Client::Source(vec![(0.into(), Message::HandOver { to: None })]);
     vec![
         Scope {
@@ -123,6 +124,21 @@ pub(super) fn scopes() -> Vec<Scope> {
             prefix: vec![elect(), Play::Admit(CLIENT), Play::Admit(CLIENT), Play::Restart(2)],
             witnesses: vec![Witness::Truncated],
             clients: vec![raised(), Client::Source(vec![acts(0, 2, vec![raise()])])],
+            ..begun()
+        },
+        // Node 2 never confirms, so the client's script ends only if the raise does not wait for
+        // it. Losing its messages covers a member that is down, or that the handshake refuses.
+        Scope {
+            name: "level-raised-by-a-quorum",
+            description: "A quorum raises the feature level to the lowest that serves, and no further, while a member is down or runs an old release.",
+            level: 2,
+            lowest_level: 1,
+            old: vec![2],
+            elections: vec![0, 1, 0],
+            overfull: false,
+            clients: vec![raised(), Client::Source(vec![acts(0, 2, vec![raise_to_level_2])])],
+            witnesses: vec![Witness::ScriptDone],
+            progress: vec![Links::among(&[0, 1])],
             ..begun()
         },
         Scope {

@@ -10,9 +10,9 @@ use crate::properties::participants::Client;
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{put_at, read_at, script, session};
 use crate::scopes::witness::Witness;
-use crate::scopes::{Losses, Scope, ScopeInMode};
+use crate::scopes::{Losses, Scope};
 use paxos_model::replica::Options;
-use paxos_model::replica::inputs::{Mode, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
+use paxos_model::replica::inputs::{ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
 use paxos_model::replica::message::{Message, operation_bytes};
 use std::time::Duration;
 
@@ -295,12 +295,12 @@ const VARIANTS: &[ScopeVariant] = &[
 ];
 
 /// Returns the variants of the scopes in `originals`.
-pub(super) fn scopes(originals: &[Scope]) -> Vec<ScopeInMode> {
+pub(super) fn scopes(originals: &[Scope]) -> Vec<Scope> {
     let scope = |&ScopeVariant { name, original, description, change, measured }: &ScopeVariant| {
         let original = originals.iter().find(|scope| scope.name == original).expect("the original exists");
         let mut scope = Scope { name, description, small: false, ..original.clone() };
         change(&mut scope);
-        ScopeInMode { measured: (0..scope.replicas).map(measured).collect(), ..scope.in_mode(Mode::CURRENT) }
+        Scope { measured: (0..scope.replicas).map(measured).collect(), ..scope }
     };
     VARIANTS.iter().map(scope).collect()
 }

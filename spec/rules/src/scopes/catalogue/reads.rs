@@ -11,6 +11,7 @@ use paxos_model::kv::Query;
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let local_read = || item(Want::LocalRead(Query::Get("k".into())), &[1]);
+    let barriers = [Want::LocalBarrier, Want::Barrier, Want::LocalBarrier].map(|want| item(want, &[1]));
     let new_leader = |name, description| Scope { losses: Losses::HeartbeatsToThird, ..takeover(name, description) };
     vec![
         // If the deposed leader could restart too, the scope would be twice as large.
@@ -64,6 +65,13 @@ pub(super) fn scopes() -> Vec<Scope> {
             clients: vec![script([session(0), put_at(0)]), script([local_read(), local_read()])],
             rounds: 2,
             ..takeover("local-reads", "A client reads locally, before and after a restart and a change of leader.")
+                .with_restart(&[1])
+        },
+        Scope {
+            clients: vec![script([session(0), put_at(0)]), script(barriers)],
+            rounds: 2,
+            witnesses: vec![Witness::ScriptDone],
+            ..takeover("barriers", "A client waits at barriers, before and after a restart and a change of leader.")
                 .with_restart(&[1])
         },
     ]

@@ -7,10 +7,10 @@
 use crate::properties::audit::{Audit, AuditKey, Item, Tagged};
 use crate::properties::participants::Msg;
 use crate::scopes::cluster;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Probe, Tally, applied, configuration, operation};
 use crate::scopes::standalone::Found;
 use paxos_model::kv::{Command, Put, StoreKey};
+use paxos_model::replica::Replica;
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Act, Message};
@@ -129,7 +129,7 @@ fn run(
     let file = configuration(&[0, 1, 2], learners);
     let options = Options { pre_vote: false, ..Options::default() };
     let settings = Settings { snapshot_every: 1, ..Settings::of_file(&file, &options) };
-    let replica = current_replica(file, options);
+    let replica = Replica::new(file, options);
     let length = |key| if ranges > 1 && matches!(key, "b" | "d") { LONG } else { 1 };
     let snapshot = applied(&settings, Some(write(1, KEYS.map(|key| (key, length(key))))), 2);
     let situation_text = format!(

@@ -3,12 +3,12 @@
 
 use super::{Case, OWN, SINCE, Tables, registration};
 use crate::properties::audit::{Audit, Tagged};
-use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{change_members, configuration, started};
 use crate::scopes::sequences::lists;
 use Member::{Learner, Removed, Returning, Unmet, Unstarted, Voter};
 use paxos_model::identity::succession::{Predecessor, Predecessors};
 use paxos_model::identity::{Contact, Fence, Holder, JoinAnswer, Pin, is_pair, repair};
+use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::Configurations;
 use paxos_model::replica::registration::{Promotion, Registration};
 use paxos_model::replica::{Options, executor::Executor};
@@ -66,7 +66,7 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
     let mut fenced = case.clone();
     fenced.record.fence = Some(Fence::SecondCluster { witness: 1.into() });
     tables.expect(&all, "whether its fence is only a pause", fenced.identity().is_paused(view), all.len() == 1);
-    let replica = current_replica::<Audit>(members.clone(), Options::default());
+    let replica = Replica::<Audit>::new(members.clone(), Options::default());
     let state = started(&replica, 0, Executor::default());
     for peer in 1..all.len() {
         let id = Id::from(peer);

@@ -4,7 +4,6 @@
 use super::{PEER, Tables, runs};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{applied, change_members, configuration, operation, started};
 use paxos_model::identity::Participation::{Excluded, From, Full, Listening};
 use paxos_model::identity::{Fence, History, Holder, Known, Origin, View, is_pair};
@@ -118,5 +117,5 @@ fn views(tables: &Tables<'_>) {
 }
 
 fn replica() -> Replica<Audit> {
-    current_replica(configuration(&[0, 1, 2], &[]), Options::default())
+    Replica::new(configuration(&[0, 1, 2], &[]), Options::default())
 }

@@ -26,7 +26,7 @@ mod succession;
 use super::fields;
 use super::identity::restart::lost_in_restart;
 use super::probe::{Broken, Tally, applied, change_members, configuration};
-use super::standalone::Alone;
+use super::standalone::{Alone, Method};
 use paxos_model::identity::{
     Contact, Greeting, History, Holder, Identity, JoinAnswer, Known, Origin, Pin, Record, Refusal, Runs, StoreNumber,
     Testimony, View,
@@ -44,6 +44,7 @@ pub(super) const SCOPE: Alone = Alone {
     name: "identity-cases",
     description: "Each rule of bootstrap, admission and fencing gives the expected result in its cases.",
     bounds: "no replicas; fixed cases of single calls, on both sides of each condition, with 1 to 5 members",
+    method: Method::Cases,
     default: true,
     property: "identity-as-specified",
     explore: || Tally::run(explore),

@@ -3,10 +3,9 @@
 //! leader proposes with their real states.
 
 use crate::properties::audit::{Audit, Tagged};
-use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
 use crate::scopes::probe::{applied, change_members, configuration, operation, proposes, session_openings, subsets};
-use crate::scopes::standalone::Alone;
+use crate::scopes::standalone::{Alone, Method};
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::executor::Executor;
@@ -19,6 +18,7 @@ pub(super) const PROMOTIONS: Alone = Alone {
     name: "promotions",
     description: "A leader promotes learners exactly if each has lately been within the horizon, apart from slots in transit.",
     bounds: "1 voter, 2 learners that lack 0 to 4 slots or all; window 2, horizon 3; fixed cases with reports lost, renewed or outdated; 1 learner that lacks 0 to 54 slots, with 0 to 49 or any number in transit",
+    method: Method::Cases,
     default: true,
     property: "members",
     explore: || Tally::run(|tally| promotions(tally).and_then(|()| promotions_of_distant_learners(tally))),
@@ -28,6 +28,7 @@ pub(super) const UPGRADES: Alone = Alone {
     name: "upgrades",
     description: "A leader raises the level exactly if all members support it, and replicas ignore levels that they don't support.",
     bounds: "3 voters and 1 learner, each of level 0 or 1; fixed cases with reports lost, renewed or outdated",
+    method: Method::Cases,
     default: true,
     property: "level-is-supported",
     explore: || Tally::run(upgrades),
@@ -100,8 +101,8 @@ fn promotions(tally: &Tally) -> Result<(), Broken> {
     const DECIDED: Slot = 9;
     let file = configuration(&[0], &[1, 2]);
     let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options()) };
-    let replica = current_replica(file, options());
-    let joining = current_replica(Configuration::of_voters(0), options());
+    let replica = Replica::new(file, options());
+    let joining = Replica::new(Configuration::of_voters(0), options());
     let snapshots: Vec<_> = (0..=DECIDED).map(|decided| applied(&settings, None, decided)).collect();
     let learner = |node, decided| Probe::start(tally, &joining, node, snapshots[decided as usize].clone(), "");
     let slots = || (DECIDED - HORIZON - 1..=DECIDED).chain([0]);
@@ -147,8 +148,8 @@ fn promotions_of_distant_learners(tally: &Tally) -> Result<(), Broken> {
     const DECIDED: Slot = EXCUSED_MAX + 2 * HORIZON;
     let file = configuration(&[0], &[1]);
     let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options()) };
-    let replica = current_replica(file, options());
-    let joining = current_replica(Configuration::of_voters(0), options());
+    let replica = Replica::new(file, options());
+    let joining = Replica::new(Configuration::of_voters(0), options());
     let change = operation(DECIDED + 1, change_members(1, &configuration(&[0, 1], &[])));
     for lag in 0..=DECIDED {
         let situation_text = format!("the voter, node 0, has decided {DECIDED} slots, and the learner {lag} fewer");
@@ -178,7 +179,7 @@ fn upgrades(tally: &Tally) -> Result<(), Broken> {
     let file = configuration(&[0, 1, 2], &[3]);
     let settings = Settings::of_file(&file, &options());
     let replicas = [0, 1].map(|level| {
-        let mut replica = current_replica::<Audit>(file.clone(), options());
+        let mut replica = Replica::<Audit>::new(file.clone(), options());
         replica.level = level;
         replica
     });

@@ -8,11 +8,11 @@
 use crate::display;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
 use crate::scopes::probe::{applied, change_members, configuration, operation, receivers, subsets};
-use crate::scopes::standalone::Alone;
+use crate::scopes::standalone::{Alone, Method};
 use paxos_model::mvcc::NEWEST_LEVEL;
+use paxos_model::replica::Replica;
 use paxos_model::replica::backoff::ElectionBackoff;
 use paxos_model::replica::ballot::{Ballot, Slot};
 use paxos_model::replica::configuration::Configuration;
@@ -30,6 +30,7 @@ pub(super) const SCOPE: Alone = Alone {
     name: "member-roles",
     description: "A replica campaigns, leads, hands over and leaves as its role says, in each phase of a change.",
     bounds: "1 replica, a voter or a learner; fixed cases for every change of 4 members' roles, at 6 slots and 2 feature levels; window 2, horizon 3",
+    method: Method::Cases,
     default: true,
     property: "roles-as-specified",
     explore: || Tally::run(explore),
@@ -371,7 +372,7 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
         [Nodes::from([0, 1, 2]), Nodes::from([1, 2])].into_iter().flat_map(|it| [(it.clone(), NEWEST_LEVEL), (it, 1)])
     {
         let old = &Members { voters, all: everybody.into() };
-        let mut replica = current_replica::<Audit>(old.configuration(), options.clone());
+        let mut replica = Replica::<Audit>::new(old.configuration(), options.clone());
         replica.level = level;
         let settings =
             Settings { window: WINDOW, horizon: HORIZON, ..Settings::of_file(&old.configuration(), &options) };

@@ -9,12 +9,11 @@ use crate::display;
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::logged_settings::LoggedSettings;
 use crate::properties::sessions::{self, ReferenceModel};
-use crate::scopes::cluster::current_replica;
 use crate::scopes::fields;
 use crate::scopes::identity::Findings;
 use crate::scopes::probe::{change_members, configuration, operation, session_openings, started, subsets};
 use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
-use crate::scopes::standalone::{Alone, Found};
+use crate::scopes::standalone::{Alone, Found, Method};
 use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};
 use paxos_model::replica::executor::{Executor, Verdict};
@@ -30,6 +29,7 @@ pub(super) const SCOPE: Alone = Alone {
     description: "Operations on members, registrations, settings and the level do what a reference does.",
     bounds: "no replicas; 4 node numbers, each limit from both sides; after up to 3 changes with window 2 and \
              horizon 5, and after 1 with window 32 and horizon 64",
+    method: Method::SingleSteps,
     default: true,
     property: "settings-as-specified",
     explore,
@@ -275,7 +275,7 @@ impl Operations {
 }
 
 fn explore() -> Found {
-    let replica = current_replica(file_members(), Options::default());
+    let replica = Replica::new(file_members(), Options::default());
     let mut pair = AppliedStates { first: 1, ..AppliedStates::default() };
     pair.apply(&Entry::Batch(session_openings(3).collect()));
     let operations = Operations { replica, unconditional: [level_raises(), setting_changes()].concat() };

@@ -4,7 +4,6 @@
 mod generated;
 
 use crate::scopes::cluster;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Tally};
 use paxos_model::kv::{Command, Kv, Put, Query};
 use paxos_model::replica::ballot::{Ballot, Slot};
@@ -12,7 +11,7 @@ use paxos_model::replica::catching_up::has_unstored_snapshot_data;
 use paxos_model::replica::configuration::{Configuration, Role as Member};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::{Mode, RuntimeMeasurements};
+use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{
     Act, Entry, Message, MessageOf, Operation, OperationId, Outcome, SessionId, entry_bytes,
 };
@@ -109,7 +108,7 @@ impl KvNode {
             bytes_max,
             ..Options::default()
         };
-        let replica = current_replica(Configuration::of_voters(3), options);
+        let replica = Replica::new(Configuration::of_voters(3), options);
         KvNode { state: replica.on_start(0.into(), &Some(stored.into()), &mut Out::new()), replica }
     }
 
@@ -284,9 +283,9 @@ fn reports(c: &Cases<'_>) -> Result<(), Broken> {
 /// Checks what a node keeps that learns of a write, crashes, and restarts alone. The empty key
 /// holds the users.
 fn restarts(c: &Cases<'_>) -> Result<(), Broken> {
-    let kept = [("", Mode::CURRENT), ("k", Mode::CURRENT), ("", Mode::V0_3)].map(|(key, mode)| {
-        let KvNode { replica, state } = KvNode::start(Durable::default());
-        let replica = replica.in_mode(mode);
+    let kept = [("", false), ("k", false), ("", true)].map(|(key, is_full)| {
+        let KvNode { mut replica, state } = KvNode::start(Durable::default());
+        replica.set_measurements(RuntimeMeasurements { is_full, ..RuntimeMeasurements::default() });
         let mut put = write_to(key, 1, "v");
         if let Operation::InSession { by_node, .. } = &mut put {
             *by_node = true;
@@ -446,11 +445,11 @@ fn retained(c: &Cases<'_>) -> Result<(), Broken> {
         state.gateway.current = current;
         state
     };
-    let shows = |retained: &RetainedState<Kv>, state: &State<Kv>| match retained.answer(state, &Query::Get("k".into()))
-    {
-        Some(Outcome::Answer { applied, .. }) => Some(applied),
-        _ => None,
-    };
+    let shows =
+        |retained: &RetainedState<Kv>, state: &State<Kv>| match retained.answer(state, Some(&Query::Get("k".into()))) {
+            Some(Outcome::Answer { applied, .. }) => Some(applied),
+            _ => None,
+        };
     let mut retained = RetainedState::default();
     retained.keep(&state(5, false));
     c.expect(

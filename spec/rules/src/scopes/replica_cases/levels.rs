@@ -2,8 +2,11 @@
 
 use super::{Case, Cluster, elected};
 use crate::properties::audit::Tagged;
-use crate::scopes::probe::{Broken, Probe, configuration, operation, receivers};
+use crate::properties::specified::Specified;
+use crate::scopes::probe::{Broken, Probe, configuration, operation, proposes, receivers};
+use paxos_model::kv::Kv;
 use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::Mvcc;
 use paxos_model::replica::Timer;
 use paxos_model::replica::ballot::Ballot;
 use paxos_model::replica::durable::Durable;
@@ -13,7 +16,8 @@ use paxos_model::replica::operation::{OperationId, SessionId};
 use paxos_model::replica::settings::Settings;
 use std::sync::Arc;
 
-pub(super) const CASES: &[Case] = &[bootstrap_level, members_asked, machine_is_notified];
+pub(super) const CASES: &[Case] =
+    &[bootstrap_level, members_asked, quorum_raises, raised_in_memory, machine_is_notified];
 
 /// Checks that a cluster is bootstrapped at the lowest level that an initial member requests. An
 /// ordinary vote does not count as such a request.
@@ -70,6 +74,62 @@ fn members_asked(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let sends = leader.forward(&operation(1, Act::RaiseLevel(fewer.into())));
     let asked = receivers(&sends, |sent| matches!(sent, Message::AskLevel { .. }));
     leader.expect("the nodes that it asks for their levels", asked, [1, 2, 3].into())
+}
+
+/// Checks that a leader proposes a raise at once, and asks nobody, exactly up to the lowest level.
+fn quorum_raises(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    for lowest_level in 0..=3 {
+        let mut replica = cluster.listed.clone();
+        replica.level = 3;
+        replica.lowest_level = lowest_level;
+        for (level, state) in [(1, cluster.with_sessions(1)), (2, cluster.raised(1))] {
+            cluster.tally.situation();
+            let situation = format!("the lowest level is {lowest_level}, and no member has confirmed level {level}");
+            let mut leader = elected(Probe::start(cluster.tally, &replica, 0, state, &situation));
+            let raise = operation(1, Act::RaiseLevel(Settings { level, ..cluster.settings.clone() }.into()));
+            let sends = leader.forward(&raise);
+            let asks = sends.iter().any(|(_, sent)| matches!(sent, Message::AskLevel { .. }));
+            let expected = [level <= lowest_level, level > lowest_level];
+            leader.expect(
+                "whether it proposes the raise, and whether it asks",
+                [proposes(&sends, &raise), asks],
+                expected,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that a store which is raised in memory equals one that is raised through the log.
+fn raised_in_memory(cluster: &Cluster<'_>) -> Result<(), Broken> {
+    let first = Settings { cluster_id: 7, ..cluster.settings.clone() };
+    let raise = |level| Act::RaiseLevel(Settings { level, ..first.clone() }.into());
+    // Slot 0 writes a key, and then raises the store to `level`.
+    let store_at = |level: u32| {
+        let in_session = |(sequence, act)| {
+            let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence };
+            Operation::InSession { id, by_node: true, acknowledged_below: sequence, act }
+        };
+        let acts = [Act::Apply(Kv::sample(0).into())].into_iter().chain((1..=level).map(raise));
+        let open = Operation::Open { node: 0.into(), incarnation: 0 };
+        let entry = Entry::Batch([open].into_iter().chain((1..).zip(acts).map(in_session)).collect());
+        let mut executor = Executor::<Mvcc>::default();
+        executor.apply(0, &entry, first.latest());
+        executor
+    };
+    let lowest = Mvcc::lowest_level();
+    for level in 0..=lowest {
+        let situation = format!("a store with one key is at level {level}");
+        let node = Probe::start(cluster.tally, &cluster.listed, 0, Executor::default(), &situation);
+        cluster.tally.situation();
+        let old = store_at(level);
+        let logged = store_at(lowest);
+        node.expect("its levels before and after a raise in the log", [old.level(), logged.level()], [level, lowest])?;
+        let raised = old.raised_to_lowest_level(&first);
+        node.expect("its settings after a raise in memory", raised.settings, logged.settings)?;
+        node.expect("its machine after a raise in memory", raised.machine, logged.machine)?;
+    }
+    Ok(())
 }
 
 /// Checks that the state machine is notified of each raise. The store ignores level 1, but a user's

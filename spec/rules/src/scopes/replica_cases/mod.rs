@@ -21,7 +21,7 @@ mod three_elements;
 mod transfers;
 
 use super::probe::{Broken, Probe, Sends, Tally, applied, change_members, configuration, receivers, session_openings};
-use super::standalone::Alone;
+use super::standalone::{Alone, Method};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use paxos_model::kv::Query;
@@ -30,12 +30,13 @@ use paxos_model::replica::configuration::{Configuration, Configurations};
 use paxos_model::replica::executor::Executor;
 use paxos_model::replica::message::{Entry, Message, Request};
 use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Mode, Options, Replica, Timer};
+use paxos_model::replica::{Options, Replica, Timer};
 
 pub(super) const SCOPE: Alone = Alone {
     name: "replica-cases",
     description: "Rules of the replica whose mutants no other scope refutes give the expected results.",
     bounds: "1 replica; fixed cases of single steps, on both sides of each condition",
+    method: Method::Cases,
     default: true,
     property: "steps-as-specified",
     explore: || Tally::run(explore),
@@ -75,7 +76,8 @@ impl Cluster<'_> {
 
     /// A replica of the file with other options.
     fn with(&self, options: Options) -> Replica<Audit> {
-        Replica::new(self.listed.configurations.at(0).clone(), options).in_mode(self.listed.mode())
+        let Options { shortcuts, flow_control, .. } = self.listed.options;
+        Replica::new(self.listed.configurations.at(0).clone(), Options { shortcuts, flow_control, ..options })
     }
 
     /// The settings with one more learner, which the file does not list.
@@ -151,15 +153,16 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
     let options = Options { pre_vote: false, pipeline: 1, batch_max: 2, snapshot_every: 0, ..Options::default() };
     let file = configuration(&[0, 1, 2], &[3]);
     let settings = Settings { window: 2, horizon: HORIZON, ..Settings::of_file(&file, &options) };
-    let run = |mode: Mode, files: &[&[Case]]| {
-        let joining = Replica::new(Configuration::of_voters(0), options.clone()).in_mode(mode);
-        let listed = Replica::new(file.clone(), options.clone()).in_mode(mode);
+    let plain = options.clone().plain();
+    let run = |options: &Options, files: &[&[Case]]| {
+        let joining = Replica::new(Configuration::of_voters(0), options.clone());
+        let listed = Replica::new(file.clone(), options.clone());
         let cluster = Cluster { tally, listed, joining, settings: settings.clone() };
         files.concat().iter().try_for_each(|case| case(&cluster))
     };
-    for mode in [Mode::CURRENT, Mode::V0_3] {
+    for options in [&options, &plain] {
         run(
-            mode,
+            options,
             &[
                 limits::CASES,
                 request_fields::CASES,
@@ -169,9 +172,12 @@ fn explore(tally: &Tally) -> Result<(), Broken> {
                 levels::CASES,
             ],
         )?;
-        run(mode, &[elections::CASES, leading::CASES, requests::CASES, transfers::CASES, sizes::CASES, flows::CASES])?;
+        run(
+            options,
+            &[elections::CASES, leading::CASES, requests::CASES, transfers::CASES, sizes::CASES, flows::CASES],
+        )?;
     }
-    run(Mode::V0_3, &[limits::WITHOUT_FLOW, requests::WITHOUT_FLOW, transfers::WITHOUT_FLOW])?;
-    run(Mode::CURRENT, &[shortcuts::CASES, preference::CASES])?;
+    run(&plain, &[limits::WITHOUT_FLOW, requests::WITHOUT_FLOW, transfers::WITHOUT_FLOW])?;
+    run(&options, &[shortcuts::CASES, preference::CASES])?;
     free_space::cases(tally)
 }

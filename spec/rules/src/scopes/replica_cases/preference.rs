@@ -50,7 +50,7 @@ fn claimant(cluster: &Cluster<'_>, peer: usize, slots: usize) -> PeerLog {
 
 fn five_voters(cluster: &Cluster<'_>) -> Replica<Audit> {
     let options = Options { pre_vote: true, ..cluster.options() };
-    Replica::new(configuration(&[0, 1, 2, 3, 4], &[]), options).in_mode(cluster.listed.mode())
+    Replica::new(configuration(&[0, 1, 2, 3, 4], &[]), options)
 }
 
 /// Lets the node ask for pre-votes, and get one from node 1. Returns the one of node 2, which would

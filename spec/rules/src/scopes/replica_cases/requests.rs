@@ -3,7 +3,6 @@
 use super::{Case, Cluster, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Probe, Sends, configuration, operation, session_openings};
 use paxos_model::kv::Query;
 use paxos_model::replica::executor::Executor;
@@ -182,7 +181,7 @@ fn resends(cluster: &Cluster<'_>) -> Result<(), Broken> {
 
     let options = Options { bytes_max: 64, ..cluster.options() };
     let small = cluster.with(options.clone());
-    let alone = current_replica(configuration(&[0], &[]), options);
+    let alone = Replica::new(configuration(&[0], &[]), options);
     for (replica, leads, expected) in
         [(&small, false, 1), (&small, true, 2), (&alone, true, 2), (&cluster.joining, false, 0)]
     {

@@ -3,8 +3,8 @@
 use super::requests::CLIENT;
 use super::{COMPLETE, Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::participants::Msg;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, change_members, configuration, operation, session_openings};
+use paxos_model::replica::Replica;
 use paxos_model::replica::Timer;
 use paxos_model::replica::inputs::SendLimits;
 use paxos_model::replica::message::{Act, Entry, Message, ReadId};
@@ -44,20 +44,20 @@ fn leading(cluster: &Cluster<'_>) -> Result<(), Broken> {
 /// Checks what [`leading`] does not cover: all its cases have one proposal, and allow shortcuts.
 fn exceptions(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut node = elected(cluster.start(0, cluster.raised(1), "nothing is proposed"));
-    node.mode.takes_shortcuts = false;
+    node.shortcuts = false;
     node.expect_kinds("its answer to a follower without shortcuts", 1, read_index(1, 1, true), vec![])?;
-    node.mode.takes_shortcuts = true;
+    node.shortcuts = true;
     node.expect_kinds("its answer with them", 1, read_index(1, 2, true), vec![(1, "ReadSlot")])
 }
 
 fn following(cluster: &Cluster<'_>) -> Result<(), Broken> {
-    let five = current_replica(configuration(&[0, 1, 2, 3, 4], &[]), cluster.options());
+    let five = Replica::new(configuration(&[0, 1, 2, 3, 4], &[]), cluster.options());
     let three = &cluster.listed;
     for (replica, is_allowed, leader, expected) in
         [(three, true, 1, true), (three, false, 1, false), (three, true, 2, false), (&five, true, 1, false)]
     {
         let mut node = cluster.empty(replica, 0, "node 0 has decided nothing");
-        node.mode.takes_shortcuts = is_allowed;
+        node.shortcuts = is_allowed;
         node.deliver(1, Message::Accept { ballot: ballot(1), slot: 0, entry: Entry::Noop });
         node.deliver(leader, heartbeat(leader, 0));
         for src in [2, 1, 0] {

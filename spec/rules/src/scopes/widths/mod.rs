@@ -13,7 +13,7 @@ mod identity;
 mod replicas;
 
 use super::probe::Tally;
-use super::standalone::Alone;
+use super::standalone::{Alone, Method};
 use crate::engine::Random;
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
@@ -22,6 +22,7 @@ pub(super) const SCOPE: Alone = Alone {
     name: "wide-numbers",
     description: "Replicas and the rules of identity act on numbers of 61 bits as they do on small ones.",
     bounds: "4 replicas in 24 seeded runs of 1,000 steps, and 4,000 seeded handshakes; each near 2^10 and near 2^61",
+    method: Method::Seeded,
     default: true,
     property: "same-when-wide",
     explore: || Tally::run(|tally| replicas::runs(tally).and_then(|()| identity::handshakes(tally))),

@@ -4,7 +4,6 @@ use super::{InputGenerator, WIDE, compare};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::properties::specified::Specified;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::probe::{Broken, Tally, change_members, configuration, describe};
 use crate::scopes::{cluster, fields};
 use paxos_model::kv::Kv;
@@ -87,7 +86,7 @@ impl Cluster {
             snapshot: Executor { applied: slot, settings: in_log, ..Executor::default() },
             ..Durable::default()
         };
-        let replica = current_replica(file, options);
+        let replica = Replica::new(file, options);
         let stored = Some(durable.into());
         let node = |node: usize| {
             let state = step(&replica, node.into(), None, &stored, &Input::Start).state.expect("a start gives a state");
@@ -157,12 +156,16 @@ impl Cluster {
             (4..8, _) => Act::OpenSession,
             _ => Act::Apply(Tagged { tag: 1, command: Kv::sample(0) }),
         };
-        let request = match draw.below(6) {
+        let kind = draw.below(6);
+        let number = draw.middle - 1 + draw.below(2);
+        let request = match kind {
+            0 if number == draw.middle => Request::Barrier,
             0 => Request::Read(Kv::question(0)),
+            1 if number == draw.middle => Request::LocalBarrier,
             1 => Request::LocalRead(Kv::question(0)),
-            kind => Request::Write { session: session.filter(|_| kind > 3), act },
+            _ => Request::Write { session: session.filter(|_| kind > 3), act },
         };
-        Message::Request { number: draw.middle - 1 + draw.below(2), timeout_ms: 1000, request }
+        Message::Request { number, timeout_ms: 1000, request }
     }
 
     /// Returns the node after the step, and what it has sent.

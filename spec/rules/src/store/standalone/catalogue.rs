@@ -12,7 +12,7 @@ use super::{
     quotas, random, released, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
 };
 use crate::scopes::standalone::Method::{self, Cases, Seeded, SingleSteps};
-use crate::scopes::standalone::{Alone, Found, ListedScope};
+use crate::scopes::standalone::{Alone, Found};
 use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_model::mvcc::limits::TTL_MAX;
 use paxos_model::mvcc::{
@@ -27,28 +27,25 @@ pub(super) const fn scope(
     description: &'static str,
     bounds: &'static str,
     explore: fn() -> Found,
-) -> ListedScope {
-    let scope = Alone { name, description, bounds, default: true, property: "store-as-specified", explore };
-    ListedScope { method, scope }
+) -> Alone {
+    Alone { name, description, bounds, method, default: true, property: "store-as-specified", explore }
 }
 
 /// Leaves the scope out of the default check, so that it runs only with `--full` or by its name.
-pub(super) const fn larger(mut listed: ListedScope) -> ListedScope {
-    listed.scope.default = false;
-    listed
+pub(super) const fn larger(scope: Alone) -> Alone {
+    Alone { default: false, ..scope }
 }
 
 /// Makes the scope check `property` instead of `store-as-specified`.
-pub(super) const fn checking(property: &'static str, mut listed: ListedScope) -> ListedScope {
-    listed.scope.property = property;
-    listed
+pub(super) const fn checking(property: &'static str, scope: Alone) -> Alone {
+    Alone { property, ..scope }
 }
 
 const OWNERS: &str = "no replicas; 4 users, 4 keys, 1 named lease and those of writes; up to 3 commands";
 const LOCKS: &str = "no replicas; 1 lock, 3 calls with 1 to 3 leases; their transactions in every order";
 
 /// All standalone scopes of the store.
-pub(crate) static SCOPES: &[ListedScope] = &[
+pub(crate) static SCOPES: &[Alone] = &[
     scope(
         SingleSteps,
         "store-ranges",

@@ -28,10 +28,10 @@ impl FairFlow {
 }
 
 impl<M: Specified> Schedule<'_, M> {
-    /// The flow for a step of node `id`, or `None` if its mode has no flow control. Only timers
+    /// The flow for a step of node `id`, or `None` if it has no flow control. Only timers
     /// send requests and retransmissions, so all other steps share one flow and its cached results.
     pub(super) fn fair_flow(&self, id: Id, input: &Input<MsgOf<M>, Timer>) -> Option<FairFlow> {
-        let controls_flow = self.memo.replicas()[usize::from(id)].mode().controls_flow;
+        let controls_flow = self.memo.replicas()[usize::from(id)].options.flow_control;
         controls_flow
             .then(|| if matches!(input, Input::Timeout(_)) { self.flow_of_timer(id) } else { FairFlow::default() })
     }

@@ -283,7 +283,7 @@ impl<'a, M: Specified> Schedule<'a, M> {
             // Saved state matters only after a crash, and faults have ended.
             Command::Save(_) => {}
             Command::Send(dst, Message::Reply { number, outcome }) if *dst == client(id) => match outcome {
-                Outcome::Done(_) | Outcome::Answer { .. } => {
+                Outcome::Done(_) | Outcome::Answer { .. } | Outcome::Passed { .. } => {
                     self.unanswered.remove(&(id, *number));
                 }
                 Outcome::Refused(_) => {

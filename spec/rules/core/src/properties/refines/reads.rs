@@ -286,13 +286,17 @@ impl<S: Judged> Reads<'_, S> {
         let was_current = self.before().is_some_and(|before| before.current);
         let mut is_current = was_current;
         for (dst, message) in self.seen.sends {
-            let Message::Reply { number, outcome: Outcome::Answer { applied, .. } } = message else { continue };
+            let Message::Reply { number, outcome: Outcome::Answer { applied, .. } | Outcome::Passed { applied } } =
+                message
+            else {
+                continue;
+            };
             let is_match = |read: &PendingRead<S>| (read.client.id, read.client.number) == (*dst, *number);
             let waited = self.before().is_some_and(|before| {
                 before.reads.values().any(|read| is_match(read) && is_served(read.stage, *applied))
             });
             let is_local = matches!(self.seen.delivered(),
-                Some((src, Message::Request { number: asked, request: Request::LocalRead(_), .. })) if (src, asked) == (*dst, number));
+                Some((src, Message::Request { number: asked, request: Request::LocalRead(_) | Request::LocalBarrier, .. })) if (src, asked) == (*dst, number));
             if !(waited || is_local && was_current) {
                 return Err(format!(
                     "answers read #{number} of client {}, but no quorum confirmed it",

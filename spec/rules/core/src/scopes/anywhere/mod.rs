@@ -38,9 +38,9 @@ use crate::properties::step::{Extent, Seen, breaks_promises};
 use crate::properties::transition::stored_or_empty;
 use crate::refinement::invariant::clauses;
 use crate::refinement::protocol::Domain;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
+use crate::scopes::standalone::Method;
 use closed::Closed;
 use messages::{CLIENT, messages, requests};
 use paxos_model::replica::configuration::Configuration;
@@ -58,6 +58,7 @@ pub const SCOPE: Alone = Alone {
     name: "one-step-from-anywhere",
     description: "A replica takes every step from every state of one slot that the proved invariant allows.",
     bounds: "each of 3 replicas; 1 slot, and what a replica may learn of the next; 3 ballots, one for each replica; 2 values",
+    method: Method::Induction,
     default: true,
     property: "refines-spec",
     explore: || explore(&[Bounds::of(&OF_ALL)], &at_rest()),
@@ -69,6 +70,7 @@ pub const SCOPE_AT_WORK: Alone = Alone {
     description: "As one-step-from-anywhere, while the replica fetches, was outbid, receives a snapshot, heard only some nodes, has an operation to propose, or serves a request.",
     bounds: "as in one-step-from-anywhere, but with two ballots of one replica and one of another; one of these conditions at a time",
     explore: || explore(&[Bounds::of(&OF_TWO)], &at_rest().map(|variant| Variant { is_at_work: true, ..variant })),
+    method: Method::Induction,
     default: false,
     ..SCOPE
 };
@@ -85,6 +87,7 @@ pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
         let snapshots = Variant { options: Options { snapshot_every: 1, tail: 0, ..wide.options }, ..wide };
         explore(&[OF_TWO, OF_ALL].map(|ballots| Bounds::of_two_slots(&ballots)), &[snapshots, narrow])
     },
+    method: Method::Induction,
     default: false,
     ..SCOPE
 };
@@ -106,6 +109,7 @@ pub const SCOPE_OF_OWNERS: Alone = Alone {
         ];
         explore(&all.map(|ballots| Bounds::of(&ballots)), &at_rest())
     },
+    method: Method::Induction,
     default: false,
     ..SCOPE
 };
@@ -117,6 +121,7 @@ pub const SCOPE_TRUNCATED: Alone = Alone {
     description: "As one-step-from-anywhere, behind two slots that are decided and truncated.",
     bounds: "as in one-step-from-anywhere, two slots later",
     explore: || explore(&[Bounds::of(&OF_ALL).behind(2)], &at_rest()),
+    method: Method::Induction,
     default: false,
     ..SCOPE
 };
@@ -241,7 +246,7 @@ impl Part {
         let sent = sent.chain(requests().map(|msg| (CLIENT.into(), msg)));
         let timers = [Timer::Election, Timer::Resend, Timer::Flush, Timer::Deadline(1)].map(Input::Timeout);
         let inputs = sent.map(|(src, msg)| Input::Deliver { src, msg }).chain(timers).chain([Input::Start]).collect();
-        let replica = current_replica::<Audit>(Configuration::of_voters(NODES), options.clone());
+        let replica = Replica::<Audit>::new(Configuration::of_voters(NODES), options.clone());
         let locals = locals(&replica, bounds, node);
         let closed = Closed::new(bounds, &replica, node, &locals);
         let all = if *is_at_work { at_work(&replica, bounds, node, &locals) } else { locals };

@@ -13,7 +13,7 @@ use crate::properties::progress::Links;
 use crate::properties::step::Seen;
 use crate::scopes::prefix::{Beginning, Broken, Played, Seat};
 use crate::scopes::referee::Referee;
-use crate::scopes::{ScopeInMode, SystemOf, cluster, explanation};
+use crate::scopes::{ScopeOf, SystemOf, cluster, explanation};
 use paxos_model::machine::StateMachine;
 use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::Message;
@@ -31,7 +31,7 @@ pub(super) type Checked = Result<(), Vec<(&'static str, String)>>;
 pub(super) const DEADLINE: u64 = 20;
 
 pub(super) struct Cluster<M: Workload> {
-    pub(super) scope: ScopeInMode<M>,
+    pub(super) scope: ScopeOf<M>,
     pub(super) parties: Vec<ParticipantOf<M>>,
     /// Checks each step. Clients and the operator add their requests to it.
     pub(super) checker: Judge<M>,
@@ -57,7 +57,7 @@ pub(super) struct Cluster<M: Workload> {
 }
 
 impl<M: Workload> Cluster<M> {
-    pub(super) fn new(scope: &ScopeInMode<M>, random: Random) -> Result<Self, Box<Broken<M>>> {
+    pub(super) fn new(scope: &ScopeOf<M>, random: Random) -> Result<Self, Box<Broken<M>>> {
         let checker = Judge { names_members: true, reads_locally: true, ..scope.judge() };
         let mut cluster = Cluster {
             now: scope.begin(None)?,
@@ -159,7 +159,7 @@ impl<M: Workload> Cluster<M> {
                 replica.send_limits_for_reachable_peers(node.into(), state, &|peer| self.up.contains(&peer.into())),
             );
         }
-        if !replica.mode().controls_flow {
+        if !replica.options.flow_control {
             measured.flow = None;
             measured.window = None;
         }
@@ -201,7 +201,7 @@ impl<M: Workload> Cluster<M> {
     /// Checks all properties of states. `progress` is checked as if only `nodes` were running.
     pub(super) fn check_progress(&self, nodes: &[usize]) -> Checked {
         let mut scope = self.scope.clone();
-        scope.scope.progress = vec![Links::among(nodes)];
+        scope.progress = vec![Links::among(nodes)];
         scope.recovers = true;
         self.check_state_in(system(scope, &self.checker), &[])
     }
@@ -220,8 +220,8 @@ impl<M: Workload> Cluster<M> {
     }
 }
 
-fn system<M: Workload>(scope: ScopeInMode<M>, checker: &Judge<M>) -> SystemOf<M> {
-    System::new(scope.parties(), Referee::of(scope, checker.clone()), Settings::plain())
+fn system<M: Workload>(scope: ScopeOf<M>, checker: &Judge<M>) -> SystemOf<M> {
+    System::new(scope.parties(), Referee::new(scope, checker.clone()), Settings::plain())
 }
 
 fn verdict(broken: Vec<(&'static str, String)>) -> Checked {

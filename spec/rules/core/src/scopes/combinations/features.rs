@@ -3,11 +3,11 @@
 use super::Draw;
 use super::workload::Workload;
 use crate::engine::Random;
+use crate::scopes::ScopeOf;
 use crate::scopes::blocks::base;
 use crate::scopes::prefix::Play;
-use crate::scopes::{ScopeInMode, ScopeOf};
 use paxos_model::mvcc::NEWEST_LEVEL;
-use paxos_model::replica::{Mode, Options};
+use paxos_model::replica::Options;
 use std::fmt;
 
 /// The number of nodes, including non-members. This is the most that `progress` supports.
@@ -19,7 +19,7 @@ pub(super) const FAULT_DRAWS: usize = 20;
 /// the others more deeply.
 pub(super) struct Features<M: Workload> {
     /// The nodes and their options. Its bounds are not used.
-    pub(super) scope: ScopeInMode<M>,
+    pub(super) scope: ScopeOf<M>,
     pub(super) raises_level: bool,
     pub(super) changes_members: bool,
     pub(super) changes_settings: bool,
@@ -67,13 +67,11 @@ impl<M: Workload> Features<M> {
             prefix: (0..initial_members).map(Play::found).collect(),
             ..base(super::COMBINATIONS, "")
         };
-        let mut scope =
-            ScopeInMode { level: if random.one_in(4) { 1 } else { NEWEST_LEVEL }, ..scope.in_mode(Mode::CURRENT) };
+        let mut scope = ScopeOf { level: if random.one_in(4) { 1 } else { NEWEST_LEVEL }, ..scope };
+        // A node whose transport measures no links runs plain Paxos.
         if random.one_in(6) {
-            scope
-                .modes
-                .iter_mut()
-                .for_each(|mode| *mode = random.pick(&[Mode::V0_3, Mode::WITHOUT_LINK_MEASUREMENTS, Mode::CURRENT]));
+            let plain = (0..NODES).filter(|_| random.pick(&[true, true, false]));
+            scope.differing = plain.map(|node| (node, scope.options.clone().plain())).collect();
         }
         Features {
             varies: !random.one_in(4),
@@ -118,7 +116,7 @@ impl<M: Workload> Features<M> {
         while drawn.scope.joining.len() > NODES - 3 {
             drawn = Features::draw_with_short_horizon(random);
         }
-        let scope = ScopeInMode { level: NEWEST_LEVEL, ..drawn.scope.scope.in_mode(Mode::CURRENT) };
+        let scope = ScopeOf { level: NEWEST_LEVEL, differing: Vec::new(), ..drawn.scope };
         Features {
             scope,
             raises_level: true,
@@ -162,13 +160,13 @@ fn options(random: &mut Random, is_shipped: bool) -> Options {
 
 impl<M: Workload> fmt::Display for Features<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let ScopeOf { learners, joining, options, sessions, prefix, .. } = &*self.scope;
+        let ScopeOf { learners, joining, options, sessions, prefix, .. } = &self.scope;
         let learners = learners.len();
         let initial_members = prefix.len();
         let voters = NODES - joining.len() - learners;
-        let older = Vec::from_iter((0..NODES).filter(|node| self.scope.modes[*node] != Mode::CURRENT));
-        if !older.is_empty() {
-            write!(f, "an older mode at nodes {older:?}, ")?;
+        let plain = Vec::from_iter(self.scope.differing.iter().map(|(node, _)| node));
+        if !plain.is_empty() {
+            write!(f, "plain Paxos at nodes {plain:?}, ")?;
         }
         write!(
             f,

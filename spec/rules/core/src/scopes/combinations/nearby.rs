@@ -52,17 +52,17 @@ fn system<M: Workload>(cluster: &mut Cluster<M>, late: &[Envelope<M>]) -> System
     beginning.network.extend(clients::new_requests(&mut checker, &mut cluster.random, nodes));
 
     let mut scope = cluster.scope.clone();
-    scope.scope.timers = Timers { election: true, step_down: true, resend: true, deadline: true };
-    scope.scope.elections = vec![u8::MAX; NODES];
-    scope.scope.slots = u64::MAX;
-    scope.scope.rounds = u64::MAX;
+    scope.timers = Timers { election: true, step_down: true, resend: true, deadline: true };
+    scope.elections = vec![u8::MAX; NODES];
+    scope.slots = u64::MAX;
+    scope.rounds = u64::MAX;
     let settings = Settings {
         restarts: vec![true; NODES],
         caps: scope.elections.clone(),
         once: |_, message| arrives_once(message),
         ..Settings::plain()
     };
-    System::new(cluster.parties.clone(), Referee::of(scope, checker), settings).beginning(beginning.into_engine())
+    System::new(cluster.parties.clone(), Referee::new(scope, checker), settings).beginning(beginning.into_engine())
 }
 
 /// Searches breadth first. Returns the number of new states, and the path to the first violation.

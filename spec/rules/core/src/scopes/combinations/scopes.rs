@@ -8,6 +8,7 @@ use super::{Walked, walk, walk_with};
 use crate::engine::Random;
 use crate::properties::judge::Rule;
 use crate::scopes::identity::{NEW_STORE_VOTES, SAFETY};
+use crate::scopes::standalone::Method;
 use crate::scopes::standalone::scope::{Alone, Found, time_is_up};
 use crate::store::messages::RaisedStore;
 use crate::verdict::Counterexample;
@@ -19,6 +20,7 @@ const ALL_FEATURES: Alone = Alone {
     name: "all-features",
     description: "The store that ships meets faults, changes of members and settings, and any measurements at once.",
     bounds: "up to 8 replicas at the newest feature level; seeded runs, at least 12 and until each feature was seen",
+    method: Method::Seeded,
     default: true,
     property: "runs-keep-all-rules",
     explore: || {

@@ -7,7 +7,6 @@ use super::safety::Findings;
 use super::transport::{DelayedMessage, RecordedStep, Transport};
 use crate::collections::{VecMap, collect};
 use crate::properties::audit::{Audit, Tagged};
-use crate::scopes::cluster::current_replica;
 use crate::scopes::space::salted;
 use paxos_model::identity::{
     Abandoned, Addresses, Calling, Contact, Greeting, History, Identity, Opened, Origin, Participation, Position,
@@ -176,7 +175,7 @@ impl World {
     pub fn new(seats: &[Seat]) -> World {
         let options = Options { pre_vote: false, window: 1, snapshot_every: 0, ..Options::default() };
         let replica = |seat: &Seat| {
-            let mut replica = current_replica(Configuration::of_voters(seat.file), options.clone());
+            let mut replica = Replica::new(Configuration::of_voters(seat.file), options.clone());
             // The levels from 2 on change nothing in this state machine.
             replica.level = paxos_model::mvcc::NEWEST_LEVEL;
             replica

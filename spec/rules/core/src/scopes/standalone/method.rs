@@ -1,7 +1,5 @@
 //! How a scope is checked. Only an exhaustive search proves something about every state.
 
-use super::Alone;
-
 /// How a scope is checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
@@ -22,13 +20,4 @@ impl Method {
     pub fn is_exhaustive(self) -> bool {
         matches!(self, Method::SingleSteps | Method::CoarseSteps)
     }
-}
-
-/// A standalone scope with its method. [`Alone`] is released, and so cannot gain that field.
-#[derive(Clone, Copy, Debug)]
-pub struct ListedScope {
-    /// How the scope's `explore` function checks it.
-    pub method: Method,
-    /// The scope.
-    pub scope: Alone,
 }

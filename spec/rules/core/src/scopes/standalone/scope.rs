@@ -1,5 +1,6 @@
 //! The type of a standalone scope, and its report.
 
+use super::Method;
 use crate::engine::{now, resident_bytes};
 use crate::scopes::coarse::story;
 use crate::scopes::run::{OUT_OF_TIME, RunOptions};
@@ -76,6 +77,8 @@ pub struct Alone {
     pub description: &'static str,
     /// A description of the scope's bounds.
     pub bounds: &'static str,
+    /// How `explore` checks the scope.
+    pub method: Method,
     /// Whether `check` visits the scope by default. With `--full` it always does.
     pub default: bool,
     /// The name of the property that the scope checks.

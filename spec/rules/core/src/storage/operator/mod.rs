@@ -12,7 +12,7 @@ mod world;
 
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
-use crate::scopes::standalone::{Alone, Found, scope::property};
+use crate::scopes::standalone::{Alone, Found, Method, scope::property};
 use actions::Action;
 use world::{WITNESSES, World};
 
@@ -44,6 +44,7 @@ pub const SCOPES: [Alone; 6] = [
         name: "storage-operator-thrice",
         description: "The guarantees for recoveries, swaps and restores also hold for a third operation.",
         bounds: "no replicas; 1 host in 3 conditions, 3 operations, 1 kill or full disk, 2 writes, any ordinary starts and refusals",
+        method: Method::SingleSteps,
         default: true,
         property: "storage-as-specified",
         // The first host differs from the second only in having no open votes.
@@ -53,7 +54,15 @@ pub const SCOPES: [Alone; 6] = [
 
 const fn scope(name: &'static str, property: &'static str, description: &'static str) -> Alone {
     let bounds = "no replicas; 1 host in 4 conditions, 2 operations, 1 kill or full disk, 2 writes, any ordinary starts and refusals";
-    Alone { name, description, bounds, default: true, property, explore: explore_two_operations }
+    Alone {
+        name,
+        description,
+        bounds,
+        method: Method::SingleSteps,
+        default: true,
+        property,
+        explore: explore_two_operations,
+    }
 }
 
 fn explore_two_operations() -> Found {

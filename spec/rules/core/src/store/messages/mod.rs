@@ -19,9 +19,9 @@ use crate::scopes::blocks::{elect, elect_without, item, options, quiet};
 use crate::scopes::prefix::Play;
 use crate::scopes::run::Search;
 use crate::scopes::witness::Witness::{CommandDone, Installed, ReadAnswered, Recovered, RetryAnswered};
-use crate::scopes::{Losses, ScopeInMode, ScopeOf};
+use crate::scopes::{Losses, ScopeOf};
 use paxos_model::mvcc::{Caller, Command, Expiry, KeyRange, Maintenance, Range, Read, Request, TokenChange, Txn};
-use paxos_model::replica::{Mode, Options};
+use paxos_model::replica::Options;
 
 type Scope = ScopeOf<RaisedStore>;
 type Item = ItemOf<RaisedStore>;
@@ -213,7 +213,7 @@ impl Feature {
 }
 
 /// All scopes that run the store one message at a time.
-pub fn scopes() -> Vec<ScopeInMode<RaisedStore>> {
+pub fn scopes() -> Vec<ScopeOf<RaisedStore>> {
     let description = "As the scope without \"-all-links\", where every message may arrive.";
     let larger = |name, scope| Scope { name, description, default: false, losses: Losses::None, ..scope };
     let of_feature = |feature: &Feature| {
@@ -229,15 +229,12 @@ pub fn scopes() -> Vec<ScopeInMode<RaisedStore>> {
             (larger(feature.names[8], feature.restart()), faults::RESTART),
         ]
     };
-    let paired = |(scope, fault): (Scope, _)| ScopeInMode {
-        machine_witnesses: faults::witnesses(fault),
-        ..scope.in_mode(Mode::CURRENT)
-    };
-    features().iter().flat_map(of_feature).map(paired).collect()
+    let witnessed = |(scope, fault): (Scope, _)| ScopeOf { machine_witnesses: faults::witnesses(fault), ..scope };
+    features().iter().flat_map(of_feature).map(witnessed).collect()
 }
 
 /// Like [`crate::scopes::run::compiled`], for these scopes.
 #[inline(never)]
-pub fn compiled(scope: &ScopeInMode<RaisedStore>) -> &dyn Search {
+pub fn compiled(scope: &ScopeOf<RaisedStore>) -> &dyn Search {
     scope
 }

@@ -6,7 +6,6 @@ use super::clients::Clients;
 use super::delegation::Delegated;
 use super::leases::Clock;
 use super::watches::Watcher;
-use crate::scopes::cluster::current_replica;
 use crate::scopes::cluster::{self, InputOf, Network};
 use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::{Event, Findings};
@@ -86,7 +85,10 @@ impl Coarse for World {
             Options { pre_vote: false, window: 1, batch_max: 1, snapshot_every: 2, tail: 0, ..Options::default() };
         let replica = |host: usize| {
             let file = Configuration::of_voters(if host < VOTERS { VOTERS } else { 0 });
-            Arc::new(current_replica(file, options.clone()))
+            let mut replica = Replica::new(file, options.clone());
+            // A future level will need the members' confirmation, so these scopes search it.
+            replica.lowest_level = 0;
+            Arc::new(replica)
         };
         let host = |(number, seat): (u64, &Seat)| {
             let saved = Arc::new(match seat.mark {

@@ -11,7 +11,7 @@ mod generator;
 use super::{Case, OWN};
 use crate::scopes::law::check_laws;
 use crate::scopes::probe::Tally;
-use crate::scopes::standalone::Alone;
+use crate::scopes::standalone::{Alone, Method};
 use paxos_model::identity::{
     Fence, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, Standing, Testimony,
 };
@@ -21,6 +21,7 @@ pub(in crate::scopes) const SCOPE: Alone = Alone {
     name: "identity-laws",
     description: "Whatever a node has recorded and hears, it fences itself and admits peers exactly when it must.",
     bounds: "no replicas; not every call, but 100,000 seeded ones, with 1 to 3 members",
+    method: Method::Seeded,
     default: true,
     property: "identity-as-specified",
     explore: || {

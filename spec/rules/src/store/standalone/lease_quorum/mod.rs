@@ -4,7 +4,7 @@ mod cases;
 
 use super::catalogue::{checking, larger, scope};
 use super::{Found, run_cases};
-use crate::scopes::standalone::ListedScope;
+use crate::scopes::standalone::Alone;
 use crate::scopes::standalone::Method::{Cases, SingleSteps};
 use paxos_rules_core::store::lease_quorum::Change::{
     ForeignKey, Grant, Members, Raise, RemovedPermission, Renewal, Revocation,
@@ -23,16 +23,11 @@ const MOVED: LeaseQuorumScope =
     LeaseQuorumScope { memberships: &[&[0], &[1], &[0]], witnesses: &[EXPIRES, RENEWED_BY_NEW_MEMBERS], ..THREE };
 const RENEWALS: (Move, u8) = (Renew, UNLIMITED);
 
-const fn lasts(
-    name: &'static str,
-    description: &'static str,
-    bounds: &'static str,
-    explore: fn() -> Found,
-) -> ListedScope {
+const fn lasts(name: &'static str, description: &'static str, bounds: &'static str, explore: fn() -> Found) -> Alone {
     checking("lease-lasts-its-ttl", scope(SingleSteps, name, description, bounds, explore))
 }
 
-pub(crate) static SCOPES: &[ListedScope] = &[
+pub(crate) static SCOPES: &[Alone] = &[
     lasts(
         "memory-renewals",
         "Three voters renew a lease in memory and consent to its expiry, while it is revoked.",

@@ -1,51 +1,48 @@
-//! Tests of the modes in which scopes run their replicas, and of the measurements that they give
-//! them.
+//! Tests of the options and the measurements that scopes give their replicas.
 
 use paxos_model::kv::Kv;
 use paxos_model::replica::configuration::Configuration;
 use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::Message;
-use paxos_model::replica::{Mode, Options, Replica, Timer};
+use paxos_model::replica::{Options, Replica, Timer};
 use paxos_model::trace::{Input, step};
 use paxos_rules::properties::step::{Extent, Seen, broken_anyway};
-use paxos_rules::scopes::run::{RunOptions, compiled_in_mode};
-use paxos_rules::scopes::{OLDER_MODE, Scope, ScopeInMode, catalogue, cluster};
+use paxos_rules::scopes::run::{RunOptions, compiled};
+use paxos_rules::scopes::{PLAIN_PAXOS, Scope, catalogue, cluster};
 use paxos_spec::cli::{Bounds, Catalogue};
 use paxos_spec::scopes::run::Scopes;
 
-fn states(scope: &ScopeInMode) -> u64 {
-    let report = compiled_in_mode(scope).search(&RunOptions::default(), None, &mut |_| {}).report;
+fn states(scope: &Scope) -> u64 {
+    let report = compiled(scope).search(&RunOptions::default(), None, &mut |_| {}).report;
     assert!(report.exhausted, "{report:?}");
     report.unique_states
 }
 
 #[test]
-fn few_default_scopes_have_an_older_mode_and_those_say_so() {
-    let is_older = |scope: &ScopeInMode| scope.nodes().iter().any(|node| node.mode() != Mode::CURRENT);
-    let all = catalogue::in_modes();
-    assert!(all.iter().all(|scope| is_older(scope) == scope.bounds().contains(OLDER_MODE)));
-    let older = all.iter().filter(|scope| scope.default && is_older(scope)).count();
-    assert!((10..=16).contains(&older), "{older}");
-    assert!(!Scopes.own(&Bounds::default()).unwrap().bounds("own").contains(OLDER_MODE));
+fn few_default_scopes_run_plain_paxos_and_those_say_so() {
+    let is_plain =
+        |scope: &Scope| scope.nodes().iter().any(|node| !node.options.shortcuts || !node.options.flow_control);
+    let all = catalogue::scopes();
+    assert!(all.iter().all(|scope| is_plain(scope) == scope.bounds().contains(PLAIN_PAXOS)));
+    let plain = all.iter().filter(|scope| scope.default && is_plain(scope)).count();
+    assert!((10..=16).contains(&plain), "{plain}");
+    assert!(!Scopes.own(&Bounds::default()).unwrap().bounds("own").contains(PLAIN_PAXOS));
 }
 
 #[test]
-fn a_bare_scope_keeps_its_meaning_under_any_name() {
-    let paired = catalogue::find_in_mode("shortcuts-two-slots").unwrap();
-    let renamed = Scope { name: "other", ..paired.scope.clone() };
-    assert!(paired.scope.nodes().iter().all(|node| node.mode() == Mode::V0_3));
-    assert!(states(&renamed.bare()) < states(&paired));
-    assert_eq!(states(&renamed.in_mode(Mode::CURRENT)), states(&paired));
+fn plain_paxos_has_fewer_states() {
+    let scope = catalogue::find("shortcuts-two-slots").unwrap();
+    assert!(states(&scope.clone().plain()) < states(&scope));
 }
 
 #[test]
 fn varying_measurements_reach_more_states_than_any_constant_one() {
     for name in ["varied-routes", "varied-entry-windows"] {
-        let varied = catalogue::find_in_mode(name).unwrap();
+        let varied = catalogue::find(name).unwrap();
         let all = states(&varied);
         for index in 0..varied.measured[0].len() {
             let measured = varied.measured.iter().map(|of_node| vec![of_node[index]]).collect();
-            assert!(states(&ScopeInMode { measured, ..varied.clone() }) < all, "{name}, {index}");
+            assert!(states(&Scope { measured, ..varied.clone() }) < all, "{name}, {index}");
         }
     }
 }
@@ -53,7 +50,7 @@ fn varying_measurements_reach_more_states_than_any_constant_one() {
 #[test]
 fn only_a_full_node_may_take_a_chunk_without_saving_it() {
     let configuration = Configuration::of_voters(3);
-    let other = Replica::<Kv>::new(configuration.clone(), Options::default()).in_mode(Mode::CURRENT);
+    let other = Replica::<Kv>::new(configuration.clone(), Options::default());
     let mut full = other.clone();
     full.set_measurements(RuntimeMeasurements { is_full: true, ..RuntimeMeasurements::default() });
     let chunk =

@@ -1,9 +1,7 @@
-//! Combines a scope with the modes and measurements of its replicas, and builds the system to
-//! search.
+//! Builds the replicas of a scope, its checker, and the system to search.
 
 use super::prefix::{self, Beginning, Broken, Play};
 use super::referee::Referee;
-use super::witness::WitnessRule;
 use super::{ScopeOf, SystemOf, Variation, arrives_once, network};
 use crate::collections::collect;
 use crate::engine::{Settings, System};
@@ -13,66 +11,18 @@ use crate::properties::founding;
 use crate::properties::judge::Judge;
 use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantOf, WantOf};
 use crate::properties::specified::Specified;
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
+use paxos_model::replica::Replica;
 use paxos_model::replica::configuration::{Configuration, Configurations};
-use paxos_model::replica::inputs::RuntimeMeasurements;
 use paxos_model::replica::message::{Act, Message, Operation};
-use paxos_model::replica::{Mode, Replica};
 use stateright::actor::{Actor, Id, Out};
-use std::ops::Deref;
-
-/// The phrase that a scope's bounds use for a replica that is not in the current mode.
-pub const OLDER_MODE: &str = "no shortcuts or flow control";
-
-/// A [`ScopeOf`] with additional fields, which cannot be added to that type without breaking its
-/// public API.
-#[derive(Clone)]
-pub struct ScopeInMode<M: Specified = Kv> {
-    pub scope: ScopeOf<M>,
-    /// The mode of each replica.
-    pub modes: Vec<Mode>,
-    /// The highest feature level that the replicas support, except those listed in `old`.
-    pub level: u32,
-    /// For each replica, the alternative measurements that the search tries in each step after the
-    /// setup script. Empty if nothing is measured.
-    pub measured: Vec<Vec<RuntimeMeasurements>>,
-    /// Whether a new cluster is recovered from each state that a node stores.
-    pub recovers: bool,
-    /// Witnesses that are specific to the state machine, in addition to [`ScopeOf::witnesses`].
-    pub machine_witnesses: Vec<WitnessRule<Referee<M>, M>>,
-}
-
-impl<M: Specified> Deref for ScopeInMode<M> {
-    type Target = ScopeOf<M>;
-
-    fn deref(&self) -> &ScopeOf<M> {
-        &self.scope
-    }
-}
 
 impl<M: Specified> ScopeOf<M> {
-    /// This scope with all replicas in `mode`.
-    #[doc(hidden)]
-    pub fn in_mode(self, mode: Mode) -> ScopeInMode<M> {
-        let modes = vec![mode; self.replicas];
-        let level = AuditOf::<M>::highest_level();
-        ScopeInMode { scope: self, modes, level, measured: Vec::new(), recovers: false, machine_witnesses: Vec::new() }
-    }
-
-    /// This scope in its default mode, [`Mode::V0_3`].
-    #[doc(hidden)]
-    pub fn bare(&self) -> ScopeInMode<M> {
-        self.clone().in_mode(Mode::V0_3)
-    }
-}
-
-/// Methods that [`ScopeOf`] also has are documented there.
-impl<M: Specified> ScopeInMode<M> {
-    fn replica(&self, node: usize) -> Replica<AuditOf<M>> {
+    /// The replica of every node that the scope does not single out.
+    fn replica(&self) -> Replica<AuditOf<M>> {
         let mut replica = Replica::new(self.configuration(), self.options.clone());
         replica.level = self.level;
-        replica.in_mode(self.modes.get(node).copied().unwrap_or_default())
+        replica.lowest_level = self.lowest_level;
+        replica
     }
 
     fn parties_of(&self, nodes: Vec<Replica<AuditOf<M>>>) -> Vec<ParticipantOf<M>> {
@@ -81,29 +31,31 @@ impl<M: Specified> ScopeInMode<M> {
         replicas.chain(self.clients.iter().cloned().map(ParticipantOf::Client)).collect()
     }
 
+    /// The replicas.
     pub fn nodes(&self) -> Vec<Replica<AuditOf<M>>> {
-        let mut nodes: Vec<_> = (0..self.replicas).map(|node| self.replica(node)).collect();
+        let mut nodes = vec![self.replica(); self.replicas];
         for (node, options) in &self.differing {
             nodes[*node].options = options.clone();
         }
-        self.old.iter().for_each(|node| nodes[*node].level = 0);
+        self.old.iter().for_each(|node| run_first_release(&mut nodes[*node]));
         for node in &self.joining {
             nodes[*node].configurations = Configurations::new(Configuration::of_voters(0));
         }
         nodes
     }
 
+    /// All participants: replicas first, then clients.
     pub fn parties(&self) -> Vec<ParticipantOf<M>> {
         self.parties_of(self.nodes())
     }
 
+    /// The checker for this scope's steps, which knows the rules and the clients' scripts.
     pub fn judge(&self) -> Judge<M> {
-        let reads_locally = |item: &ItemOf<M>| matches!(item.want, WantOf::LocalRead(_));
+        let reads_locally = |item: &ItemOf<M>| matches!(item.want, WantOf::LocalRead(_) | WantOf::LocalBarrier);
         let nodes = self.nodes();
         let differing = self.differing.iter().map(|(node, _)| node).chain(&self.joining).copied();
-        let differing = differing.chain((0..self.replicas).filter(|node| self.modes[*node] != self.modes[0]));
         let mut checker = Judge {
-            replica: self.replica(0),
+            replica: self.replica(),
             configuration: self.configuration(),
             everybody: self.everybody(),
             names_members: false,
@@ -135,15 +87,28 @@ impl<M: Specified> ScopeInMode<M> {
         checker
     }
 
+    /// Runs the scope's `prefix`: the scripted steps that lead to the state where the search
+    /// starts. A violation of any property stops the script. If `sought` names a property,
+    /// violations of the others are ignored.
+    ///
+    /// # Errors
+    ///
+    /// Returns the violation that stopped the script.
     pub fn begin(&self, sought: Option<&str>) -> Result<Beginning<M>, Box<Broken<M>>> {
         prefix::play(&self.parties(), &self.judge(), sought, &self.prefix)
     }
 
+    /// The system that the engine explores.
+    ///
+    /// # Errors
+    ///
+    /// Returns the violation if the scripted steps before the search already break a property: see
+    /// [`Self::begin`].
     #[inline(never)]
     pub fn system(&self, variation: Variation<'_>) -> Result<SystemOf<M>, Box<Broken<M>>> {
         let beginning = self.begin(variation.sought)?;
         let mut nodes = self.nodes();
-        self.downgraded.iter().for_each(|node| nodes[*node].level = 0);
+        self.downgraded.iter().for_each(|node| run_first_release(&mut nodes[*node]));
         let mut checker = self.judge();
         for node in &self.downgraded {
             checker.differing.insert(Id::from(*node), nodes[*node].clone());
@@ -170,7 +135,7 @@ impl<M: Specified> ScopeInMode<M> {
             lost: self.losses.lost::<M>(),
             timers: |_, _| true,
         };
-        Ok(System::new(parties, Referee::of(self.clone(), checker), settings).beginning(beginning.into_engine()))
+        Ok(System::new(parties, Referee::new(self.clone(), checker), settings).beginning(beginning.into_engine()))
     }
 
     /// Whether a replica at feature level 0 may get a `Prepare` from a node that is no voter in its
@@ -190,21 +155,9 @@ impl<M: Specified> ScopeInMode<M> {
         };
         checker.names_members && may_hear || beginning.network.iter().any(prepares)
     }
+}
 
-    pub fn bounds(&self) -> String {
-        let mut bounds = vec![self.scope.bounds()];
-        let older = (0..self.replicas).filter(|node| self.modes[*node] != Mode::CURRENT);
-        match &older.map(|node| node.to_string()).collect::<Vec<_>>()[..] {
-            [] => {}
-            all if all.len() == self.replicas => bounds.push(OLDER_MODE.into()),
-            some => bounds.push(format!("{OLDER_MODE} at node {}", some.join("+"))),
-        }
-        match self.measured.iter().map(Vec::len).max() {
-            None => {}
-            Some(1) => bounds.push("fixed measurements".into()),
-            Some(count) => bounds.push(format!("any of {count} measurements in each step")),
-        }
-        bounds.extend(self.recovers.then(|| "recovery checked".into()));
-        bounds.join(", ")
-    }
+fn run_first_release<M: Specified>(replica: &mut Replica<AuditOf<M>>) {
+    replica.level = 0;
+    replica.lowest_level = 0;
 }
