@@ -160,7 +160,8 @@ fn a_leader_that_inherited_more_undecided_slots_than_its_window_proposes_nothing
 
 #[test]
 fn a_voter_that_has_voted_is_not_asked_again() {
-    let mut cluster = with_open_session(5, options());
+    // Flow control would ask one voter at a time.
+    let mut cluster = with_open_session(5, options().plain());
     cluster.request(0, 2, write("k", "v"));
     cluster.fire_timer(0, Timer::Flush);
     deliver_where(&mut cluster, |envelope| envelope.dst < 2 && matches!(envelope.msg, Message::Accept { .. }));
@@ -183,7 +184,8 @@ fn a_deposed_leader_does_not_announce_its_own_proposal_as_decided() {
     let follower = 1;
     let new_leader = 2;
     let shared_voter = 3;
-    let mut cluster = Cluster::new(5, options());
+    // The late `Fetch` comes from plain Paxos, which asks every member.
+    let mut cluster = Cluster::new(5, options().plain());
     // 1. A client writes at `old_leader`. That node knows no leader yet, and so sends every member
     //    a `Fetch` for decided entries. The `Fetch` to `shared_voter` is delayed.
     cluster.request(old_leader, 1, write("k", "p"));

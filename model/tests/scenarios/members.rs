@@ -132,7 +132,10 @@ fn a_voter_at_level_0_catches_up_from_a_member_that_joined_without_a_snapshot() 
 
 #[test]
 fn a_higher_promise_is_reported_to_a_candidate_that_is_known_as_a_learner() {
+    // Nothing measures the links here, so flow control would route requests to nodes that are down.
     let mut cluster = Cluster::at_level_1(6);
+    cluster.replica.options.flow_control = false;
+    cluster.joining.options.flow_control = false;
     cluster.change_members(0, &[0, 1, 2], &[3, 4, 5]);
     // Node 5 reports that it has caught up, and is then cut off.
     cluster.submit(0, cluster.membership_change(0, &[3, 4, 5], &[]));

@@ -148,7 +148,8 @@ fn the_default_options_are_the_documented_ones() {
 fn a_learner_serves_requests_but_takes_no_part_in_elections() {
     let mut configuration = Configuration::of_voters(3);
     configuration.members.insert(Id::from(2), Role::Learner);
-    let mut cluster = Cluster::with_configuration(configuration, options());
+    // Without flow control, a node resends its requests to every member.
+    let mut cluster = Cluster::with_configuration(configuration, options().plain());
     for message in [
         Message::PreVote { ballot: ballot(1, 2), promised: Ballot::default() },
         Message::Prepare { ballot: ballot(1, 2) },

@@ -124,7 +124,8 @@ fn a_member_may_fall_behind_further_as_it_receives_more_of_a_snapshot() {
 
 #[test]
 fn a_chunk_is_sent_again_after_pauses_that_double() {
-    let mut cluster = with_leader(3, &[2], Options { patience: 60, ..small_limits() }, 40);
+    // With flow control, the node decides on the pauses, and not the replica.
+    let mut cluster = with_leader(3, &[2], Options { patience: 60, ..small_limits() }.plain(), 40);
     deliver_fetch(&mut cluster, 2, fetch(0));
     let mut again = Vec::new();
     for time in 1..=60 {

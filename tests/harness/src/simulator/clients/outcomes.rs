@@ -100,9 +100,7 @@ impl Outcomes {
             }
         };
         let records = listing["records"].as_array().into_iter().flatten();
-        let writes = BTreeMap::from_iter(
-            records.map(|it| (it["key"].as_str(), it["version"].as_u64().unwrap_or(0))),
-        );
+        let writes = BTreeMap::from_iter(records.map(|it| (it["key"].as_str(), it["version"].as_u64().unwrap_or(0))));
         for (key, outcome) in &self.0 {
             let count = writes.get(&Some(key)).copied().unwrap_or(0);
             let allowed = match outcome {

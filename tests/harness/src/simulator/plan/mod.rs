@@ -21,8 +21,6 @@ use std::fmt;
 use std::ops::Range;
 use std::time::Duration;
 
-
-
 fn ms(count: u64) -> Duration {
     Duration::from_millis(count)
 }
@@ -208,11 +206,7 @@ impl Plan {
         let mut plan = Plan {
             members: *random.pick(&[3, 3, 3, 5]),
             tuning: Tuning { store_mib: None, ..plan.tuning },
-            features: Features {
-                key_clients: 0,
-                changes,
-                ..Features::draw_few(random)
-            },
+            features: Features { key_clients: 0, changes, ..Features::draw_few(random) },
             duration,
             faults: faults::draw_long_ones(random, duration),
             ..plan
