@@ -1,7 +1,8 @@
 //! The commands, replies, queries and answers of the store.
 //!
 //! Each enum begins with the variants of its counterpart in [`paxos_consensus::kv`], so that these
-//! keep their legacy binary and JSON encodings.
+//! keep the encodings that old logs and sessions have. The binary encoding stores the index of a
+//! variant, so no variant may move.
 
 use super::labels::MemberLabel;
 use super::lease::Expiry;
@@ -138,81 +139,5 @@ impl From<Call> for Command {
 impl From<Maintenance> for Command {
     fn from(maintenance: Maintenance) -> Command {
         Command::Maintain(Arc::new(maintenance))
-    }
-}
-
-impl From<kv::Command> for Command {
-    fn from(command: kv::Command) -> Command {
-        match command {
-            kv::Command::Write { puts, atomic } => Command::Write { puts, atomic },
-            kv::Command::Collect { keep } => Command::Collect { keep },
-            kv::Command::RaiseFloor { to } => Command::RaiseFloor { to },
-        }
-    }
-}
-
-impl Command {
-    /// Converts to a command of the legacy store [`kv::Kv`]. Returns `None` if there is no
-    /// equivalent.
-    pub fn released(&self) -> Option<kv::Command> {
-        match self {
-            Command::Write { puts, atomic } => Some(kv::Command::Write { puts: puts.clone(), atomic: *atomic }),
-            Command::Collect { keep } => Some(kv::Command::Collect { keep: *keep }),
-            Command::RaiseFloor { to } => Some(kv::Command::RaiseFloor { to: *to }),
-            Command::Call(_) | Command::Maintain(_) => None,
-        }
-    }
-}
-
-impl From<kv::Reply> for Reply {
-    fn from(reply: kv::Reply) -> Reply {
-        match reply {
-            kv::Reply::Written(written) => Reply::Written(written),
-            kv::Reply::Collected(floor) => Reply::Collected(floor),
-        }
-    }
-}
-
-impl Reply {
-    /// Converts to a reply of the legacy store [`kv::Kv`]. Returns `None` if there is no
-    /// equivalent.
-    pub fn released(&self) -> Option<kv::Reply> {
-        match self {
-            Reply::Written(written) => Some(kv::Reply::Written(written.clone())),
-            Reply::Collected(floor) => Some(kv::Reply::Collected(*floor)),
-            Reply::Outdated | Reply::Returned(_) => None,
-        }
-    }
-}
-
-impl From<kv::Query> for Query {
-    fn from(query: kv::Query) -> Query {
-        match query {
-            kv::Query::Get(key) => Query::Get(key),
-            kv::Query::Keys { prefix, start, limit } => Query::Keys { prefix, start, limit },
-        }
-    }
-}
-
-impl Query {
-    /// Converts to a query of the legacy store [`kv::Kv`]. Returns `None` if there is no
-    /// equivalent.
-    pub fn released(&self) -> Option<kv::Query> {
-        match self {
-            Query::Get(key) => Some(kv::Query::Get(key.clone())),
-            Query::Keys { prefix, start, limit } => {
-                Some(kv::Query::Keys { prefix: prefix.clone(), start: start.clone(), limit: *limit })
-            }
-            Query::Read(_) => None,
-        }
-    }
-}
-
-impl From<kv::Answer> for Answer {
-    fn from(answer: kv::Answer) -> Answer {
-        match answer {
-            kv::Answer::Entry(entry) => Answer::Entry(entry),
-            kv::Answer::Keys(keys) => Answer::Keys(keys),
-        }
     }
 }

@@ -85,8 +85,9 @@ pub enum ItemKey {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Item {
-    /// An item of the legacy store. It has the same binary and JSON encodings as [`Versioned`].
-    Released(Versioned),
+    /// The version floor, or a key from before the store had revisions. It has the same binary and
+    /// JSON encodings as [`Versioned`].
+    Base(Versioned),
     /// A value of the store with revisions, such as a record or a lease. Exists only from feature
     /// level 2 on.
     Table(TableItem),
@@ -144,7 +145,7 @@ const TABLE_ITEM_MARKER: u64 = u64::MAX;
 impl Serialize for Item {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match self {
-            Item::Released(item) => item.serialize(serializer),
+            Item::Base(item) => item.serialize(serializer),
             Item::Table(item) => {
                 let mut fields = serializer.serialize_struct("Versioned", 3)?;
                 fields.serialize_field("val", "")?;
@@ -175,7 +176,7 @@ impl<'de> Visitor<'de> for ItemDeserializeVisitor {
         let val = fields.next_element()?.ok_or_else(|| Error::missing_field("val"))?;
         match fields.next_element()?.ok_or_else(|| Error::missing_field("ver"))? {
             TABLE_ITEM_MARKER => fields.next_element()?.map(Item::Table).ok_or_else(|| Error::missing_field("table")),
-            ver => Ok(Item::Released(Versioned { val, ver })),
+            ver => Ok(Item::Base(Versioned { val, ver })),
         }
     }
 
@@ -187,34 +188,13 @@ impl<'de> Visitor<'de> for ItemDeserializeVisitor {
             table: Option<TableItem>,
         }
         let Fields { val, ver, table } = Fields::deserialize(MapAccessDeserializer::new(fields))?;
-        Ok(table.map_or(Item::Released(Versioned { val, ver }), Item::Table))
-    }
-}
-
-impl From<StoreKey> for ItemKey {
-    fn from(key: StoreKey) -> ItemKey {
-        match key {
-            StoreKey::Floor => ItemKey::Floor,
-            StoreKey::Key(key) => ItemKey::Key(key),
-        }
-    }
-}
-
-impl ItemKey {
-    /// Converts to an item key of the legacy store [`Kv`]. Returns `None` if there is no
-    /// equivalent.
-    pub fn released(&self) -> Option<StoreKey> {
-        match self {
-            ItemKey::Floor => Some(StoreKey::Floor),
-            ItemKey::Key(key) => Some(StoreKey::Key(key.clone())),
-            _ => None,
-        }
+        Ok(table.map_or(Item::Base(Versioned { val, ver }), Item::Table))
     }
 }
 
 pub(super) fn encoded_item_size(place: &ItemKey, item: &Item) -> usize {
     let item = match item {
-        Item::Released(item) => return Kv::item_size(&place.released().unwrap_or(StoreKey::Floor), item),
+        Item::Base(item) => return Kv::item_size(&place.to_kv().unwrap_or(StoreKey::Floor), item),
         Item::Table(TableItem::Head(_)) => 96,
         Item::Table(TableItem::Users(users)) => users.encoded_size(),
         Item::Table(TableItem::Record(record)) => record.size(),
@@ -282,7 +262,7 @@ impl Mvcc {
     /// Returns the two items that precede the records in a snapshot: [`ItemKey::Head`] and
     /// [`ItemKey::Users`]. Below feature level 2, both are `None`.
     fn leading_snapshot_items(&self) -> [(ItemKey, Option<Item>); 2] {
-        let exists = self.require_feature_level_2().is_ok();
+        let exists = self.rules().has_revisions;
         let head = || TableItem::Head(Arc::new(HeadItem(self.head, self.keyspace.counters)));
         let users = || match *self.users.roles == Roles::default() {
             true => self.users.clone(),
@@ -311,7 +291,7 @@ impl Mvcc {
 
     /// Returns the snapshot items whose keys come after `after`, in order.
     pub(super) fn snapshot_items_after(&self, after: Option<&ItemKey>) -> impl Iterator<Item = (ItemKey, Item)> {
-        let in_base = after.map_or(Some(None), |after| after.released().map(Some));
+        let in_base = after.map_or(Some(None), |after| after.to_kv().map(Some));
         let base = in_base.map(|after| self.keyspace.base.items_after(after)).into_iter().flatten();
         let leading = self.leading_snapshot_items().into_iter().filter(move |(place, _)| Some(place) > after);
         let (key, lease, serial) = match after {
@@ -329,7 +309,7 @@ impl Mvcc {
         let owned_lease = if let Some(ItemKey::Ownership(id)) = after { Some(id) } else { None };
         let marked_lease = if let Some(ItemKey::MarkedLease(id)) = after { Some(id) } else { None };
         let trailing = self.trailing_snapshot_items().into_iter().filter(move |(place, _)| Some(place) > after);
-        base.map(|(key, item)| (key.into(), Item::Released(item)))
+        base.map(|(key, item)| (key.into(), Item::Base(item)))
             .chain(leading.filter_map(|(place, item)| Some((place, item?))))
             .chain(records.skip_while(move |(place, _)| Some(place) == after))
             .chain(table_items_after_key(&self.keyspace.deleted, TOMBSTONE_ITEM_CONVERTER, after, key))
@@ -347,7 +327,7 @@ impl Mvcc {
         let records = self.keyspace.history.changes_since(&before.keyspace.history);
         let leading = self.leading_snapshot_items().into_iter().zip(before.leading_snapshot_items());
         let trailing = self.trailing_snapshot_items().into_iter().zip(before.trailing_snapshot_items());
-        base.map(|(key, item)| (key.into(), item.map(Item::Released)))
+        base.map(|(key, item)| (key.into(), item.map(Item::Base)))
             .chain(leading.filter_map(|(now, before)| (now != before).then_some(now)))
             .chain(records.map(|(position, version)| (ItemKey::Record(position), version.map(record_to_snapshot_item))))
             .chain(changed_table_items(&before.keyspace.deleted, &self.keyspace.deleted, TOMBSTONE_ITEM_CONVERTER))
@@ -367,7 +347,7 @@ impl Mvcc {
     pub(super) fn load_snapshot_item(&mut self, place: ItemKey, item: Item) {
         let item = match item {
             Item::Table(item) => item,
-            Item::Released(item) => return place.released().map_or((), |key| self.keyspace.base.put(key, item)),
+            Item::Base(item) => return place.to_kv().map_or((), |key| self.keyspace.base.put(key, item)),
         };
         match (place, item) {
             (ItemKey::Head, TableItem::Head(head)) => (self.head, self.keyspace.counters) = (head.0, head.1),

@@ -12,7 +12,7 @@ use super::error::Error;
 use super::lease_owners::{LeaseOrigin, LeaseOwnership};
 use super::limits::{KEYS_MAX, MARKED_TTL_MAX, TTL_MAX, TTL_MIN};
 use super::record::LeaseId;
-use super::{Bytes, FEATURE_LEVEL_5, Mvcc};
+use super::{Bytes, Mvcc};
 use serde::{Deserialize, Serialize};
 
 /// The start of automatically assigned lease IDs, far above the IDs that people usually choose.
@@ -82,7 +82,7 @@ impl Mvcc {
     /// its memory quota, before it proposes them.
     #[doc(hidden)]
     pub fn has_fixed_lease_limit(&self) -> bool {
-        self.head.level < FEATURE_LEVEL_5
+        !self.rules().renews_leases_in_memory
     }
 
     /// Returns the keys that are attached to a lease, in order.

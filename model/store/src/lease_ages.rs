@@ -9,7 +9,8 @@
 
 use super::lease::Lease;
 use super::lease_timers::{Contact, LeaseTimers};
-use super::{FEATURE_LEVEL_3, Maintenance, Mvcc};
+use super::migration::Rules;
+use super::{Maintenance, Mvcc};
 use crate::coverage::StoreCoveragePoint;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -99,7 +100,7 @@ impl LeaseTimers {
     /// the time that passed during the last tick but did not count towards lease expiry.
     pub(super) fn exchange_lease_ages(&mut self, missed_ms: u64, contact: Contact, store: &Mvcc) {
         let exchange = &mut self.exchange;
-        exchange.is_enabled = store.head.level >= FEATURE_LEVEL_3;
+        exchange.is_enabled = store.rules().exchanges_lease_ages;
         // A read barrier has confirmed that the cluster has no leases, so this node has no lease
         // timer that could be behind those of other nodes.
         if contact == Contact::Quorum && store.leases.is_empty() {
@@ -201,7 +202,7 @@ impl LeaseTimers {
         let LeaseAgeExchangeState { ms_until_report, answer_deadline_ms, .. } = self.exchange;
         let may_have_missed =
             self.unconfirmed_ms.saturating_add(since_tick_ms) >= ms_until_report.saturating_add(AGE_RESOLUTION_MS);
-        level >= FEATURE_LEVEL_3
+        Rules::at(level).exchanges_lease_ages
             && (ms_until_report == 0 || may_have_missed || answer_deadline_ms.is_none_or(|at| self.lease_clock_ms < at))
     }
 }

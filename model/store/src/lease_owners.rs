@@ -25,7 +25,7 @@ use super::restore::Restore;
 use super::txn::Operation;
 use super::users::User;
 use super::write::{WithLease, Write};
-use super::{Bytes, FEATURE_LEVEL_3, Mvcc};
+use super::{Bytes, Mvcc};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
@@ -120,7 +120,7 @@ pub(super) fn lease_attachments(request: &Request) -> Vec<(LeaseId, &Bytes)> {
 impl Mvcc {
     /// Records `caller` as the owner of a new lease.
     pub(super) fn set_lease_owner(&mut self, id: LeaseId, caller: &Caller, origin: LeaseOrigin) {
-        if self.head.level >= FEATURE_LEVEL_3 {
+        if self.rules().leases_have_owners {
             let owner = self.users.user_of(caller).map(|user| user.serial);
             self.owners.set(id, LeaseOwnership { owner, is_lent: false, origin });
         }

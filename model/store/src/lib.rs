@@ -1,9 +1,7 @@
-//! The key-value store from feature level 2 on: a multi-version store with etcd's semantics.
+//! The key-value store: a multi-version store with etcd's semantics.
 //!
 //! The store has revisions, range reads, transactions, compaction, watches and leases, and tables
-//! of users and idempotency keys. Below level 2, [`Mvcc`] behaves exactly like the legacy store
-//! [`Kv`], with the same snapshot items, replies, sizes and JSON. Nodes of older releases can
-//! therefore stay in the cluster until the level is raised.
+//! of users and idempotency keys. [`migration`] has the rules by which it applies old log entries.
 //!
 //! # Invariants
 //!
@@ -51,6 +49,7 @@ pub mod local_backup;
 #[doc(hidden)]
 pub mod lock;
 mod login_ages;
+pub mod migration;
 mod password;
 mod permission;
 mod quotas;
@@ -135,18 +134,6 @@ use serde::{Deserialize, Serialize};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// The first feature level at which the store has revisions.
-pub const LEVEL: u32 = 2;
-/// Feature level 3. It adds:
-///
-/// - lease owners, and the exchange of lease ages between nodes;
-/// - memory quotas and larger requests;
-/// - member labels, alarms, roles and passwords;
-/// - the refusal of client requests while a restore is unfinished.
-#[doc(hidden)]
-pub const FEATURE_LEVEL_3: u32 = 3;
-/// From this feature level on, automatically assigned lease IDs depend on the cluster ID.
-const FEATURE_LEVEL_4: u32 = 4;
 /// From this feature level on, leases are renewed in the memory of a quorum ([`lease_quorum`]), and
 /// only memory limits their number.
 #[doc(hidden)]
@@ -185,7 +172,7 @@ pub struct Mvcc {
 /// The store's feature level, serial number counter and restore flag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct StoreMetadata {
-    /// The store's feature level. It is 0 until the cluster reaches feature level 2 ([`LEVEL`]).
+    /// The store's feature level. It is 0 until the store has revisions.
     level: u32,
     /// The latest value of a counter that numbers lease grants, lease renewals, reports of lease
     /// ages and idempotency keys.
@@ -208,26 +195,7 @@ impl Hash for Mvcc {
     }
 }
 
-/// Converts the key-value store of older releases ([`Kv`]) to an `Mvcc` below feature level 2.
-impl From<Kv> for Mvcc {
-    fn from(base: Kv) -> Mvcc {
-        let mut store = Mvcc::default();
-        store.keyspace.base = base;
-        store
-    }
-}
-
 impl Mvcc {
-    /// Returns the legacy store [`Kv`], which has no revisions and holds all data below feature
-    /// level 2. Returns `None` from level 2 on.
-    pub fn released(&self) -> Option<&Kv> {
-        (self.head.level < LEVEL).then_some(&self.keyspace.base)
-    }
-
-    fn require_feature_level_2(&self) -> Result<(), Error> {
-        self.released().map_or(Ok(()), |_| Err(Error::LevelTooLow))
-    }
-
     /// Returns the current revision.
     pub fn revision(&self) -> Revision {
         self.keyspace.counters.revision
@@ -294,18 +262,6 @@ impl Mvcc {
         self.head.last_serial
     }
 
-    /// From feature level 4 on, adds an offset, taken from the random cluster ID, to the store's
-    /// serial number counter. Lease IDs are derived from this counter. If a cluster is lost and
-    /// rebuilt, the lease IDs that clients still hold therefore match no lease of the new cluster.
-    fn offset_serial_numbers(&mut self, cluster_id: u64) {
-        if self.head.level >= FEATURE_LEVEL_4 {
-            StoreCoveragePoint::SerialsSeeded.hit();
-            // The modulus keeps a new cluster's lease IDs within 14 digits, the most that Lua's
-            // JSON library preserves.
-            self.head.last_serial = self.head.last_serial.saturating_add(cluster_id % (1 << 46));
-        }
-    }
-
     /// Returns the current record of `key`, without checking permissions. For an absent key, only
     /// the fields `key` and `ver` are set.
     pub fn get(&self, key: &Bytes) -> Record {
@@ -333,9 +289,7 @@ impl Mvcc {
     /// serialized as JSON. Pass both to [`Users::parse`]. The call is cheap, and works at any
     /// feature level.
     pub fn permissions(&self) -> (u64, Arc<str>) {
-        let record =
-            self.released().map_or_else(|| self.serialized_users.clone(), |base| base.get(&Arc::default()).val);
-        (self.permissions_version(), record)
+        (self.permissions_version(), self.unmigrated_users().unwrap_or_else(|| self.serialized_users.clone()))
     }
 
     fn set_users(&mut self, users: Users) {
@@ -358,7 +312,7 @@ impl Mvcc {
             records.iter().flat_map(|record| self.implicit_leases_touched_by(&record.key, record.lease)).collect();
         let history_bytes_before = self.history_bytes();
         self.keyspace.commit_revision(records);
-        if self.head.level >= FEATURE_LEVEL_3 {
+        if self.rules().exempts_large_writes {
             self.keyspace.exempt_write_from_history_limit(self.history_bytes() - history_bytes_before);
         }
         self.update_abandoned_leases(implicit_leases_touched);
@@ -388,7 +342,7 @@ impl Mvcc {
     fn answer_read_with_evaluator(&self, caller: &Caller, read: &Read, mut draft: RequestEvaluator<'_>) -> Returned {
         let required =
             if self.users.are_enforced() { self.permissions_needed_for_read(caller, read) } else { Vec::new() };
-        let allowed = self.require_feature_level_2().and_then(|()| self.check_all_permissions(caller, &required));
+        let allowed = self.require_revisions().and_then(|()| self.check_all_permissions(caller, &required));
         let allowed = allowed.and_then(|()| self.check_no_unfinished_restore());
         let reads_keys = matches!(read, Read::Get(_) | Read::Range(_) | Read::Txn(_));
         let allowed =
@@ -416,7 +370,7 @@ impl Mvcc {
         let needs_permissions = self.users.are_enforced() || *attempt != 0;
         let required =
             if needs_permissions { self.permissions_needed_for_request(caller, request) } else { Vec::new() };
-        let allowed = self.require_feature_level_2().and_then(|()| self.check_initial_member_request(caller, request));
+        let allowed = self.require_revisions().and_then(|()| self.check_initial_member_request(caller, request));
         let allowed = allowed.and_then(|()| self.check_all_permissions(caller, &required));
         let allowed = allowed.and_then(|()| self.check_allowed_during_restore(request));
         let valid = allowed.and_then(|()| request.validate_with_limits(self.hard_request_limits()));
@@ -460,7 +414,7 @@ impl Mvcc {
                 Ok(Response::Granted { id, ttl })
             }
             Request::Renew(ids) => Ok(Response::Renewed(ids.iter().map(|id| self.renew_lease(*id)).collect())),
-            Request::RenewAndMark(_) if self.head.level < FEATURE_LEVEL_5 => Err(Error::LevelTooLow),
+            Request::RenewAndMark(_) if !self.rules().renews_leases_in_memory => Err(Error::LevelTooLow),
             Request::RenewAndMark(ids) => {
                 Ok(Response::Renewed(ids.iter().map(|id| self.renew_and_mark_lease(*id)).collect()))
             }
@@ -480,10 +434,9 @@ impl Mvcc {
                 self.keyspace.counters.history_bytes_max = *bytes;
                 Ok(Response::Done)
             }
-            Request::LimitRequests(_) | Request::Alarm { .. } if self.head.level < FEATURE_LEVEL_3 => {
-                Err(Error::LevelTooLow)
-            }
-            Request::Roles { .. } | Request::Restore(Restore::Roles { .. }) if self.head.level < FEATURE_LEVEL_3 => {
+            Request::LimitRequests(_) if !self.rules().has_request_limits => Err(Error::LevelTooLow),
+            Request::Alarm { .. } if !self.rules().has_alarms => Err(Error::LevelTooLow),
+            Request::Roles { .. } | Request::Restore(Restore::Roles { .. }) if !self.rules().has_roles => {
                 Err(Error::LevelTooLow)
             }
             Request::Roles { change, takes_certificates, is_open, secret } => {
@@ -542,7 +495,7 @@ impl Mvcc {
     }
 
     fn apply_maintenance(&mut self, maintenance: &Maintenance) -> Result<Response, Error> {
-        self.require_feature_level_2()?;
+        self.require_revisions()?;
         match maintenance {
             Maintenance::Expire(expiries) => self.expire_leases(expiries),
             Maintenance::Sweep => self.keyspace.sweep_compacted_records(RECORDS_PER_SWEEP),
@@ -555,9 +508,8 @@ impl Mvcc {
             Maintenance::FirstToken(token) => {
                 self.set_users(self.users.next_version_with_change(|users| users.add_bootstrap_token(token))?)
             }
-            Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_)
-                if self.head.level < FEATURE_LEVEL_3 =>
-            {
+            Maintenance::Ages(_) if !self.rules().exchanges_lease_ages => return Err(Error::LevelTooLow),
+            Maintenance::Declare(..) | Maintenance::Label(_) if !self.rules().members_describe_themselves => {
                 return Err(Error::LevelTooLow);
             }
             Maintenance::Declare(node, declaration) => self.record_declared_node_limits(*node, *declaration),
@@ -583,14 +535,11 @@ impl StateMachine for Mvcc {
                 let result = self.apply_maintenance(maintenance);
                 Reply::Returned(Arc::new(self.make_reply(result)))
             }
-            Command::Collect { keep } if self.released().is_none() => {
+            Command::Collect { keep } if self.rules().has_revisions => {
                 self.keyspace.garbage_collect_tombstones(*keep);
                 Reply::Collected(self.floor())
             }
-            _ => match self.released().and_then(|_| command.released()) {
-                Some(released) => self.keyspace.base.apply(&released).into(),
-                None => Reply::Outdated,
-            },
+            _ => self.apply_kv_command(command),
         }
     }
 
@@ -608,22 +557,21 @@ impl StateMachine for Mvcc {
                 Maintenance::Sweep | Maintenance::Trim(_) | Maintenance::Forget(_) => 16,
             },
             Command::Write { puts, .. } => Kv::size_of_puts(puts),
-            Command::Collect { .. } | Command::RaiseFloor { .. } => command.released().as_ref().map_or(0, Kv::size),
+            Command::Collect { .. } | Command::RaiseFloor { .. } => command.to_kv().as_ref().map_or(0, Kv::size),
         }
     }
 
     fn adds_data(command: &Command) -> bool {
         match command {
             Command::Call(call) => call.request.adds_data(),
-            _ => command.released().is_some_and(|command| Kv::adds_data(&command)),
+            _ => command.to_kv().is_some_and(|command| Kv::adds_data(&command)),
         }
     }
 
     fn query(&self, query: &Query) -> Answer {
-        match (query, self.released().zip(query.released())) {
-            (Query::Read(read), _) => Answer::Returned(Arc::new(self.read(&read.0, &read.1))),
-            (_, Some((base, released))) => base.query(&released).into(),
-            (_, None) => Answer::Outdated,
+        match query {
+            Query::Read(read) => Answer::Returned(Arc::new(self.read(&read.0, &read.1))),
+            Query::Get(_) | Query::Keys { .. } => self.answer_kv_query(query),
         }
     }
 
@@ -638,7 +586,7 @@ impl StateMachine for Mvcc {
     fn reply_size(reply: &Reply) -> usize {
         match reply {
             Reply::Returned(returned) => returned.encoded_size(),
-            _ => reply.released().as_ref().map_or(8, Kv::reply_size),
+            _ => reply.to_kv().as_ref().map_or(8, Kv::reply_size),
         }
     }
 
@@ -651,7 +599,7 @@ impl StateMachine for Mvcc {
     }
 
     fn permissions_version(&self) -> u64 {
-        self.released().map_or(self.users.version(), Kv::permissions_version)
+        self.unmigrated().map_or(self.users.version(), Kv::permissions_version)
     }
 
     fn lowest_level() -> u32 {
@@ -659,55 +607,19 @@ impl StateMachine for Mvcc {
     }
 
     fn command_level(command: &Command) -> u32 {
-        match command {
-            Command::Maintain(maintenance)
-                if matches!(**maintenance, Maintenance::Ages(_) | Maintenance::Declare(..) | Maintenance::Label(_)) =>
-            {
-                FEATURE_LEVEL_3
-            }
-            Command::Call(call) if matches!(call.request, Request::RenewAndMark(_)) => FEATURE_LEVEL_5,
-            Command::Call(call) if call.needs_feature_level_3() => FEATURE_LEVEL_3,
-            Command::Call(_) | Command::Maintain(_) => LEVEL,
-            Command::Write { .. } | Command::Collect { .. } | Command::RaiseFloor { .. } => 0,
-        }
+        command.level()
     }
 
     fn level(&self) -> u32 {
         self.head.level
     }
 
-    /// Raises the feature level. Below level 2, the users are stored as the value of the empty key
-    /// (""). The step to level 2 moves them to their own table, and changes no other key.
     fn raise_level(&mut self, level: u32) {
-        if level >= LEVEL && self.released().is_some() {
-            let (version, record) = self.permissions();
-            self.set_users(Users::parse(version.saturating_add(1), &record));
-            self.keyspace.base.remove("");
-            self.head.level = LEVEL;
-        }
-        if level >= FEATURE_LEVEL_3 && self.head.level < FEATURE_LEVEL_3 {
-            // From level 3 on, clients are refused while `is_restoring` is set. Level 2 does not
-            // refuse them, so a cluster with an unfinished restore may already be in use. Clear the
-            // flag, so that the upgrade does not lock those clients out.
-            self.head.level = FEATURE_LEVEL_3;
-            self.head.is_restoring = false;
-            Arc::make_mut(&mut self.quotas).is_upgraded =
-                self.revision() > 1 || self.keyspace.key_count_upper_bound() > 0;
-            if self.history_bytes_max() == limits::HISTORY_BYTES {
-                self.keyspace.counters.history_bytes_max = RETAIN_BY_AGE;
-            }
-        }
-        if level >= FEATURE_LEVEL_4 {
-            self.head.level = level.min(NEWEST_LEVEL).max(self.head.level);
-        }
+        self.migrate_to(level);
     }
 
-    /// The replica calls this after each raise. Only the raise to level 4 has an effect, because a
-    /// second offset would make lease IDs too long.
     fn set_cluster_id(&mut self, cluster_id: u64) {
-        if self.head.level == FEATURE_LEVEL_4 {
-            self.offset_serial_numbers(cluster_id);
-        }
+        self.offset_serial_numbers_once(cluster_id);
     }
 
     fn is_final(reply: &Reply) -> bool {

@@ -7,8 +7,8 @@
 //! down. The data is limited to what a quorum of the voters can hold, so it may outgrow the other
 //! members.
 
+use super::Mvcc;
 use super::limits::{OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, REQUEST_BYTES_MAX};
-use super::{FEATURE_LEVEL_3, Mvcc};
 use crate::coverage::StoreCoveragePoint;
 use paxos_consensus::replica::executor::Executor;
 use serde::{Deserialize, Serialize};
@@ -87,7 +87,7 @@ impl Mvcc {
     /// [`super::Request::validate_with_limits`].
     #[doc(hidden)]
     pub fn hard_request_limits(&self) -> Option<RequestLimits> {
-        (self.head.level >= FEATURE_LEVEL_3).then_some(RequestLimits::HARD_LIMITS)
+        self.rules().has_request_limits.then_some(RequestLimits::HARD_LIMITS)
     }
 
     /// Returns the cluster's request limits, which apply at nodes that set none of their own.

@@ -216,16 +216,6 @@ impl Call {
         };
         caller + self.request.size()
     }
-
-    /// Whether the call uses a variant that a node of feature level 2 cannot decode.
-    pub(super) fn needs_feature_level_3(&self) -> bool {
-        use Request::{Alarm, LimitRequests, Roles};
-        matches!(self.caller, Caller::Login(..) | Caller::InitialMember)
-            || matches!(
-                self.request,
-                LimitRequests(_) | Alarm { .. } | Roles { .. } | Request::Restore(Restore::Roles { .. })
-            )
-    }
 }
 
 impl Request {

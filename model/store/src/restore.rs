@@ -16,7 +16,7 @@ use super::request::{Request, Response};
 use super::roles::Roles;
 use super::txn::check_key_length;
 use super::users::Account;
-use super::{Bytes, FEATURE_LEVEL_3, Mvcc};
+use super::{Bytes, Mvcc};
 use crate::coverage::StoreCoveragePoint;
 use paxos_consensus::kv::{Entry, VERSION_MAX};
 use paxos_consensus::replica::Replica;
@@ -272,7 +272,7 @@ impl Mvcc {
     pub fn leave_revisions_behind(&mut self, known: Revision, clock: i64) {
         // Feature level 2 must behave as in older releases, which use `clock` only if it is at
         // least `LOST_REVISIONS_MAX` above `known`.
-        let to = if self.head.level >= FEATURE_LEVEL_3 {
+        let to = if self.rules().restore_starts_at_clock {
             first_revision_after_restore(known, clock)
         } else {
             revision_above_lost_revisions(known, clock)
@@ -281,7 +281,7 @@ impl Mvcc {
     }
 
     fn bump_revision_to(&mut self, to: Revision) {
-        if self.require_feature_level_2().is_ok() {
+        if self.rules().has_revisions {
             let to = to.min(JUMP_MAX);
             self.keyspace.compact(to.max(self.revision() + 1));
             self.head.last_serial = self.head.last_serial.max(to.unsigned_abs());
@@ -344,7 +344,7 @@ impl Mvcc {
     /// whole data.
     #[doc(hidden)]
     pub fn check_no_unfinished_restore(&self) -> Result<(), Error> {
-        if self.head.is_restoring && self.head.level >= FEATURE_LEVEL_3 {
+        if self.head.is_restoring && self.rules().restore_blocks_clients {
             Err(Error::RestoreUnfinished)
         } else {
             Ok(())

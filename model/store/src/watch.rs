@@ -108,7 +108,7 @@ impl Mvcc {
         events_max: usize,
         look_up: impl FnMut(Position) -> Lookup,
     ) -> Result<Batch, Error> {
-        self.require_feature_level_2()?;
+        self.require_revisions()?;
         self.authorize(caller, &Required::Read(cursor.keys.clone()))?;
         if cursor.next < self.compacted() {
             return Err(Error::Compacted(self.compacted()));

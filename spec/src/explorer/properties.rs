@@ -121,7 +121,7 @@ pub(crate) fn meaning(name: &str) -> Option<&'static str> {
         "store-as-specified" => "The store with revisions replies, reads and watches as a naive one does.",
         "runs-keep-all-rules" => "Long random runs with all features violate no property of replicas.",
         "same-when-wide" => "A node acts on numbers of 61 bits as it does on small ones.",
-        "same-as-released" => "Below feature level 2, the store matches the released one byte for byte.",
+        "same-before-migration" => "Below feature level 2, the store matches the one without revisions byte for byte.",
         "differing-state-stops" => "A node stops if and only if its state differs from that of a majority.",
         "machine-laws" => "The state machine is deterministic, and its snapshots and sizes are right.",
         "released-after-commit" => "No message leaves a node before all that the node saved until then is durable.",

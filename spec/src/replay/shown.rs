@@ -52,7 +52,7 @@ impl NodeState {
         let executor = &self.state.executor;
         // From feature level 2 on, the store already limits how much of itself it displays.
         let machine =
-            executor.machine.released().map_or_else(|| executor.machine.clone(), |store| cut.store(store).into());
+            executor.machine.unmigrated().map_or_else(|| executor.machine.clone(), |store| cut.store(store).into());
         let sessions = cut.sessions.iter().filter_map(|(id, first)| {
             let session = executor.sessions.get(id)?;
             let done = session.done.range(*first..).map(|(number, done)| (*number, done.clone()));
@@ -96,13 +96,13 @@ impl Selection {
         let decided = moments.iter().map(|moment| moment.state.durable.decided).min().unwrap_or(0);
         cut.first = decided.saturating_sub(LISTED as Slot);
         let Executor { machine, sessions, .. } = &begin.state.executor;
-        let items = machine.released().into_iter().flat_map(|store| store.items(None));
+        let items = machine.unmigrated().into_iter().flat_map(|store| store.items(None));
         cut.keys.extend(items.filter_map(|(place, _)| key_of(place)).take(LISTED));
         let from = |session: &Session<Mvcc>| session.done.keys().rev().nth(LISTED - 1).copied().unwrap_or(0);
         cut.sessions.extend(sessions.iter().rev().take(LISTED).map(|(id, session)| (*id, from(session))));
         for pair in moments.windows(2) {
             let [before, after] = [pair[0], pair[1]].map(|moment| &moment.state.executor);
-            let stores = after.machine.released().zip(before.machine.released());
+            let stores = after.machine.unmigrated().zip(before.machine.unmigrated());
             let changed = stores
                 .into_iter()
                 .flat_map(|(after, before)| after.changes(before))

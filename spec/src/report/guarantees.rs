@@ -198,7 +198,7 @@ pub(crate) const GUARANTEES: &[Guarantee] = &[
         sentence: "The key-value store does what a naive one does.",
         property: "machine-as-specified",
         event: "a command is applied to both stores",
-        supporting: &["store-as-specified", "same-as-released"],
+        supporting: &["store-as-specified", "same-before-migration"],
     },
     Guarantee {
         topic: "state machine",

@@ -91,7 +91,7 @@ fn every_constant_has_a_mutant() {
         ("FEATURE_LEVEL_5", "a name; `memory-renewals-raise` tells the levels apart"),
         ("FEATURE_LEVEL_4", "a name; `store-owners` and `cluster-rebuilt` tell the levels apart"),
         ("FEATURE_LEVEL_3", "a name; `store-at-level-2` and `store-owners` tell the levels apart"),
-        ("LEVEL", "a name; each scope begins with the raise to it"),
+        ("FEATURE_LEVEL_2", "a name; each scope begins with the raise to it"),
         ("LOWEST", "a bound below all positions"),
         ("ANONYMOUS_OWNER", "a marker"),
         ("RECORDS_PER_PAGE_MAX", "only decides how much memory the history takes"),

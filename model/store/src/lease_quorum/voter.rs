@@ -12,7 +12,7 @@ use super::tally::Tally;
 use super::timers::MarkedLeaseTimers;
 use super::votes::EndangeredLeases;
 use crate::limits::LEASE_BATCH_MAX;
-use crate::{Call, Caller, Command, Expiry, FEATURE_LEVEL_5, Lease, LeaseId, LeaseTimerInput, Mvcc, Request, Required};
+use crate::{Call, Caller, Command, Expiry, Lease, LeaseId, LeaseTimerInput, Mvcc, Request, Required};
 use imbl::OrdMap;
 use paxos_consensus::identity::Participation;
 use paxos_consensus::replica::ballot::Slot;
@@ -113,7 +113,7 @@ impl LeaseVoter {
 
     /// Whether the node, whose applied state is `store`, should run a read barrier.
     pub fn needs_read_barrier(&self, store: &Mvcc) -> bool {
-        self.timers.has_unconfirmed_time() || self.floor.is_none() && store.head.level >= FEATURE_LEVEL_5
+        self.timers.has_unconfirmed_time() || self.floor.is_none() && store.rules().renews_leases_in_memory
     }
 
     /// Answers a question of any node, which may be this one.

@@ -78,12 +78,12 @@ impl Words for Mvcc {
                 Maintenance::FirstToken(token) => format!("make {} an administrator", token.name),
                 other => shortened(other),
             },
-            _ => command.released().as_ref().map_or_else(|| shortened(command), Kv::command),
+            _ => command.to_kv().as_ref().map_or_else(|| shortened(command), Kv::command),
         }
     }
 
     fn place(place: &ItemKey) -> String {
-        place.released().as_ref().map_or_else(|| shortened(place), Kv::place)
+        place.to_kv().as_ref().map_or_else(|| shortened(place), Kv::place)
     }
 
     fn tell_query(query: &Query) -> String {
@@ -94,14 +94,14 @@ impl Words for Mvcc {
                 Read::Txn(shown) => txn(shown),
                 other => shortened(other),
             },
-            _ => query.released().as_ref().map_or_else(|| shortened(query), Kv::tell_query),
+            _ => query.to_kv().as_ref().map_or_else(|| shortened(query), Kv::tell_query),
         }
     }
 
     fn tell_reply(reply: &Reply) -> String {
         match reply {
             Reply::Returned(shown) => returned(shown),
-            _ => reply.released().as_ref().map_or_else(|| shortened(reply), Kv::tell_reply),
+            _ => reply.to_kv().as_ref().map_or_else(|| shortened(reply), Kv::tell_reply),
         }
     }
 
@@ -114,8 +114,8 @@ impl Words for Mvcc {
     }
 
     fn fields(&self) -> Fields {
-        if let Some(released) = self.released() {
-            return released.fields();
+        if let Some(base) = self.unmigrated() {
+            return base.fields();
         }
         let recent = ItemKey::Record(Position { revision: self.revision() - LISTED as i64, index: u32::MAX });
         let latest = self.items(Some(&recent)).map_while(|(_, item)| match item {
@@ -148,13 +148,13 @@ impl Judged for Mvcc {
                 Request::Txn(txn) => txn.all_operations().map(of_operation).sum(),
                 _ => 0,
             },
-            _ => command.released().as_ref().map_or(0, Kv::text),
+            _ => command.to_kv().as_ref().map_or(0, Kv::text),
         }
     }
 
     fn item_text(place: &ItemKey, item: &Item) -> usize {
         match (place, item) {
-            (_, Item::Released(item)) => place.released().map_or(1, |key| Kv::item_text(&key, item)),
+            (_, Item::Base(item)) => place.to_kv().map_or(1, |key| Kv::item_text(&key, item)),
             (_, Item::Table(TableItem::Record(record))) => record.key.len() + record.value.len(),
             (ItemKey::Deleted(key), _) => key.len(),
             _ => 1,
@@ -169,7 +169,7 @@ impl Judged for Mvcc {
                 }
                 _ => 1,
             },
-            _ => reply.released().as_ref().map_or(1, Kv::reply_text),
+            _ => reply.to_kv().as_ref().map_or(1, Kv::reply_text),
         }
     }
 }

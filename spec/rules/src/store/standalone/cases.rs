@@ -12,10 +12,11 @@ use paxos_model::mvcc::limits::{
     self, DEPTH_MAX, JUMP_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, PERMISSIONS_MAX,
     REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX,
 };
+use paxos_model::mvcc::migration::FEATURE_LEVEL_2;
 use paxos_model::mvcc::{
-    Account, Bytes, Call, Caller, Command, Error, Expiry, FirstToken, IdempotencyKey, ItemKey, KeyRange, LEVEL,
-    Maintenance, Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore,
-    RevisionBumpOptions, Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
+    Account, Bytes, Call, Caller, Command, Error, Expiry, FirstToken, IdempotencyKey, ItemKey, KeyRange, Maintenance,
+    Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore, RevisionBumpOptions,
+    Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
 use paxos_model::replica::durable::Durable;
 use paxos_rules_core::{ensure, same};
@@ -83,7 +84,7 @@ fn script_at(level: u32, commands: &[Command], questions: &Questions) -> Result<
 /// At feature level 2, both stores take the command of size `most`, and refuse the next larger one
 /// with `error`.
 fn limit(most: usize, error: Error, command: impl Fn(usize) -> Command) -> Check {
-    let mut pair = Pair::raised_to(LEVEL, &Kv::default())?;
+    let mut pair = Pair::raised_to(FEATURE_LEVEL_2, &Kv::default())?;
     pair.apply(&first_token("one", false))?;
     for (size, wanted) in [(most + 1, Some(error)), (most, None)] {
         let command = command(size);
@@ -138,7 +139,7 @@ fn sizes() -> Check {
     limit(REQUEST_BYTES_MAX, Error::RequestTooLarge, |bytes| {
         call(Request::Restore(Restore::Records(vec![record(bytes)])))
     })?;
-    let pair = Pair::raised_to(LEVEL, &Kv::default())?;
+    let pair = Pair::raised_to(FEATURE_LEVEL_2, &Kv::default())?;
     for beyond in [0, 1] {
         let key = text(KEY_BYTES_MAX + beyond);
         let range = |bytes| keys("a", &text(bytes + beyond - 8 - 1));
@@ -267,7 +268,7 @@ fn short_revision_jumps() -> Check {
         (long, 0, now, time_of(now)),
         (gap, long, now, time_of(now)),
     ] {
-        for level in LEVEL..=NEWEST_LEVEL {
+        for level in FEATURE_LEVEL_2..=NEWEST_LEVEL {
             let jump = RevisionBumpOptions { prefers_14_digits: true, floor };
             let mut restored = Mvcc::default();
             restored.raise_level(level);
@@ -491,7 +492,7 @@ fn history() -> Check {
     for most in [185, 186] {
         let [a, b] = ["a", "b"].map(|key| txn([put(key, "x")]));
         let commands = [call(Request::SetHistory(most)), a.clone(), a, b, Maintenance::Sweep.into()];
-        for level in LEVEL..=NEWEST_LEVEL {
+        for level in FEATURE_LEVEL_2..=NEWEST_LEVEL {
             script_at(level, &commands, &Questions::default())?;
         }
     }

@@ -8,8 +8,8 @@ use super::requests::{
 };
 use super::search::{Distances, Search, USERS};
 use super::{
-    Questions, ages, bulk, capacity, cases, catching_up, laws, listings, locks, operators, outlier_member, owners,
-    quotas, random, released, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
+    Questions, ages, bulk, capacity, cases, catching_up, laws, listings, locks, migration, operators, outlier_member,
+    owners, quotas, random, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
 };
 use crate::scopes::standalone::Method::{self, Cases, Seeded, SingleSteps};
 use crate::scopes::standalone::{Alone, Found};
@@ -400,13 +400,13 @@ pub(crate) static SCOPES: &[Alone] = &[
         ),
     ),
     checking(
-        "same-as-released",
+        "same-before-migration",
         scope(
             SingleSteps,
             "store-below-level-2",
-            "Below feature level 2, the store has the released items, replies, bytes, JSON and sizes.",
+            "Below feature level 2, the store has the items, replies, bytes, JSON and sizes of `Kv`.",
             "no replicas; 4 keys, among them that of the users; up to 3 commands",
-            released::explore,
+            migration::explore,
         ),
     ),
 ];

@@ -11,11 +11,11 @@ use paxos_model::kv::{self, Kv};
 use paxos_model::machine::StateMachine;
 use paxos_model::mvcc::dispatcher::{EVENTS_PER_PAGE_MAX, Poll};
 use paxos_model::mvcc::limits::{HISTORY_BYTES, KEYS_MAX, REPLY_BYTES_MAX};
+use paxos_model::mvcc::migration::FEATURE_LEVEL_3;
 use paxos_model::mvcc::{
-    Bytes, Call, Caller, Command, Compare, DeclaredNodeLimits, Delete, Error, FEATURE_LEVEL_3, HistoryTrimScheduler,
-    IdempotencyKey, KeyRange, Maintenance, Mvcc, Operation, OperationResponse, Put, RETAIN_BY_AGE, Range, Read, Record,
-    Relation, Reply, Request, RequestLimits, Response, Restore, Returned, Revision, SortOrder, Target, Txn,
-    TxnResponse,
+    Bytes, Call, Caller, Command, Compare, DeclaredNodeLimits, Delete, Error, HistoryTrimScheduler, IdempotencyKey,
+    KeyRange, Maintenance, Mvcc, Operation, OperationResponse, Put, RETAIN_BY_AGE, Range, Read, Record, Relation,
+    Reply, Request, RequestLimits, Response, Restore, Returned, Revision, SortOrder, Target, Txn, TxnResponse,
 };
 use paxos_model::replica::Options;
 use paxos_model::replica::configuration::{Configuration, Configurations, Role};

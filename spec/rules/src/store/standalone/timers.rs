@@ -10,8 +10,9 @@ use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
 use crate::scopes::probe::{Broken, Tally};
 use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::migration::FEATURE_LEVEL_2;
 use paxos_model::mvcc::{
-    Command, Contact, LEVEL, LeaseAge, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request,
+    Command, Contact, LeaseAge, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request,
 };
 use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
@@ -184,7 +185,7 @@ impl Step for Event {
 
 fn run(tally: &Tally, seed: u64) -> Result<(), Broken> {
     let choose = &mut Choices::seeded(seed);
-    let level = choose.mostly(NEWEST_LEVEL, &Vec::from_iter(LEVEL..NEWEST_LEVEL));
+    let level = choose.mostly(NEWEST_LEVEL, &Vec::from_iter(FEATURE_LEVEL_2..NEWEST_LEVEL));
     let mut prefixes = vec![LogPrefix::empty(level)];
     let mut node = TimersWithReference::default();
     let mut events = Vec::new();

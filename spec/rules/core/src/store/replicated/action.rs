@@ -89,7 +89,7 @@ pub enum Ask {
     /// Writes `a` and `b` with the lease.
     PutLeased,
     /// Writes `a` with the legacy command of feature level 1.
-    ReleasedWrite,
+    UnmigratedWrite,
     /// Sends the user's last command again under its operation id. A host at feature level 2 sends
     /// a write of level 1 in the new form.
     Retry,
@@ -192,7 +192,7 @@ impl fmt::Display for Ask {
             Ask::Session => "open a session",
             Ask::Txn => "do a transaction",
             Ask::PutLeased => "write two keys with the lease",
-            Ask::ReleasedWrite => "write as at feature level 1",
+            Ask::UnmigratedWrite => "write as at feature level 1",
             Ask::Retry => "repeat the user's last command",
             Ask::Range => "read all keys",
             Ask::LocalRange => "read all keys locally",

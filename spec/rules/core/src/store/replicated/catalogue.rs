@@ -7,8 +7,8 @@ use super::action::Action::{
     Upgrade,
 };
 use super::action::Ask::{
-    self, Compact, Enforce, Forbid, Grant, Learner, LocalRange, Permit, Put, PutLeased, Raise, Range, ReleasedWrite,
-    RemoveUser, Renew, Retry, Revoke, Session, Txn, Watch,
+    self, Compact, Enforce, Forbid, Grant, Learner, LocalRange, Permit, Put, PutLeased, Raise, Range, RemoveUser,
+    Renew, Retry, Revoke, Session, Txn, UnmigratedWrite, Watch,
 };
 use super::action::Others::{CutOff, Paused};
 use super::action::{Group, Loss, hosts};
@@ -218,7 +218,7 @@ fn at_level_1(name: &'static str, description: &'static str, supported: &[u32]) 
 
 fn raise_amid_writes() -> Level2Scope {
     let description = "The level is raised to 2 while writes of both levels wait, and are sent again.";
-    let writes = vec![at(2, ReleasedWrite, ""), ask(ReleasedWrite, "01"), ask(Txn, "01"), ask(Retry, "10")];
+    let writes = vec![at(2, UnmigratedWrite, ""), ask(UnmigratedWrite, "01"), ask(Txn, "01"), ask(Retry, "10")];
     Level2Scope {
         moves: vec![
             (1, vec![ask(Raise(2), "012"), Action::Ask(0, Raise(2), "012", Loss::Votes)]),

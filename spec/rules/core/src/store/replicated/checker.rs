@@ -201,7 +201,7 @@ impl World {
         let serial = self.checker.at(slot);
         let store = self.store(host);
         let rows: Vec<Row> = store.records(&KeyRange::all()).map(|record| row(&record)).collect();
-        let found = (store.revision(), rows, store.lease(LEASE).is_some(), store.released().is_none());
+        let found = (store.revision(), rows, store.lease(LEASE).is_some(), store.unmigrated().is_none());
         let expected = (serial.revision, serial.rows(), serial.has_lease, serial.level > 1);
         let describe = |(revision, rows, has_lease, is_raised): &(Revision, Vec<Row>, bool, bool)| {
             let lease = if *has_lease { "the" } else { "no" };

@@ -165,7 +165,7 @@ impl World {
             Ask::Txn => conditional(value),
             Ask::Put(key) => txn(vec![put(key, value, 0)]),
             Ask::PutLeased => txn(vec![put("a", value, LEASE), put("b", value, LEASE)]),
-            Ask::ReleasedWrite => {
+            Ask::UnmigratedWrite => {
                 let put = kv::Put { key: "a".into(), val: value.as_str().into(), ver: None };
                 Command::Write { puts: vec![put], atomic: true }
             }
@@ -196,7 +196,7 @@ impl World {
     fn retry(&mut self, host: usize) {
         let Some(last) = self.clients.commands.iter().rposition(|sent| is_of_user(&sent.command)) else { return };
         let command = match &self.clients.commands[last].command {
-            Command::Write { puts, .. } if self.store(host).released().is_none() => {
+            Command::Write { puts, .. } if self.store(host).unmigrated().is_none() => {
                 txn(puts.iter().map(|old| put(&old.key, &old.val, 0)).collect())
             }
             same => same.clone(),

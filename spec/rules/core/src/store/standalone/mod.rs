@@ -31,10 +31,10 @@ macro_rules! same {
 
 pub mod generator;
 pub mod locks;
+pub mod migration;
 pub mod pair;
 pub mod random;
 pub mod reference;
-pub mod released;
 pub mod requests;
 pub mod roles;
 pub mod search;
@@ -51,7 +51,8 @@ pub use crate::scopes::space::Check;
 pub use crate::scopes::standalone::scope::Found;
 use crate::scopes::standalone::scope::time_is_up;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Command, LEVEL, Mvcc, NEWEST_LEVEL};
+use paxos_model::mvcc::migration::FEATURE_LEVEL_2;
+use paxos_model::mvcc::{Command, Mvcc, NEWEST_LEVEL};
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt::Arguments;
@@ -101,7 +102,7 @@ pub fn raised() -> Mvcc {
 /// An empty machine at feature level 2, whose limits are fixed.
 pub fn at_level_2() -> Mvcc {
     let mut machine = Mvcc::default();
-    machine.raise_level(LEVEL);
+    machine.raise_level(FEATURE_LEVEL_2);
     machine
 }
 

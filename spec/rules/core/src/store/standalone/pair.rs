@@ -121,7 +121,7 @@ impl Pair {
         let before = Mvcc::from(base.clone());
         let mut machine = before.clone();
         let mut reference = Reference::raised(base);
-        (mvcc::LEVEL..=level).for_each(|level| machine.raise_level(level));
+        (mvcc::migration::FEATURE_LEVEL_2..=level).for_each(|level| machine.raise_level(level));
         reference.level = level;
         if level < 3 {
             reference.history_bytes_max = mvcc::limits::HISTORY_BYTES;
@@ -135,7 +135,7 @@ impl Pair {
         same!([machine.level(), Mvcc::highest_level()], [level, 5], "the level, and the highest one");
         same!(Mvcc::lowest_level(), 5, "the lowest level that serves");
         let mut raised_twice = machine.clone();
-        raised_twice.raise_level(mvcc::LEVEL);
+        raised_twice.raise_level(mvcc::migration::FEATURE_LEVEL_2);
         ensure!(raised_twice == machine, "a second raise changes the machine");
         raised_twice.set_cluster_id(u64::MAX);
         same!(
@@ -143,8 +143,8 @@ impl Pair {
             if level == 4 { (1 << 46) - 1 } else { 0 },
             "the serial number after the seed"
         );
-        let mut at_level_3 = (level > mvcc::FEATURE_LEVEL_3).then_some(before);
-        at_level_3.iter_mut().for_each(|older| older.raise_level(mvcc::FEATURE_LEVEL_3));
+        let mut at_level_3 = (level > mvcc::migration::FEATURE_LEVEL_3).then_some(before);
+        at_level_3.iter_mut().for_each(|older| older.raise_level(mvcc::migration::FEATURE_LEVEL_3));
         Ok(Pair { machine, reference, at_level_3: Shadow(at_level_3) })
     }
 
@@ -181,7 +181,7 @@ impl Pair {
                 level_of(&record.request).max(3)
             }
             Command::Call(record) => level_of(&record.request),
-            _ => 2 * u32::from(command.released().is_none()),
+            _ => 2 * u32::from(command.to_kv().is_none()),
         };
         same!(Mvcc::command_level(command), needs, "the feature level that the command needs");
         let mut is_done = reply != Reply::Outdated;
@@ -218,7 +218,7 @@ impl Pair {
         // Legacy replies have only an estimated size.
         snapshot::check_round_trip(
             &reply,
-            if reply.released().is_some() { usize::MAX } else { Mvcc::reply_size(&reply) },
+            if reply.to_kv().is_some() { usize::MAX } else { Mvcc::reply_size(&reply) },
         )?;
         same!(Mvcc::is_final(&reply), reply != Reply::Outdated, "whether a session keeps the reply");
         ensure!(is_done || self.machine == before, "a request that was not done has changed the machine");
@@ -263,7 +263,7 @@ impl Pair {
         // Any command that a node may propose must survive serialization. Legacy commands have only
         // an estimated size.
         if !matches!(command, Command::Call(call) if call.request.validate().is_err()) {
-            snapshot::check_round_trip(command, command.released().map_or(Mvcc::size(command), |_| usize::MAX))?;
+            snapshot::check_round_trip(command, command.to_kv().map_or(Mvcc::size(command), |_| usize::MAX))?;
         }
         let before = self.machine.clone();
         same!(restarted.apply(command), self.apply(command)?, "after a restart, the reply");
@@ -475,7 +475,7 @@ impl Pair {
         let Pair { machine, reference, .. } = self;
         let stored = machine.items(None).map(|item| match item {
             (_, Item::Table(TableItem::Record(record))) => weight(&record),
-            (ItemKey::Key(key), Item::Released(item)) if !item.val.is_empty() => {
+            (ItemKey::Key(key), Item::Base(item)) if !item.val.is_empty() => {
                 weight(&Record { key: key.into(), value: item.val.into(), ..Record::default() })
             }
             _ => 0,

@@ -117,10 +117,10 @@ impl Search {
     }
 
     fn start(&self, script: &[Command], stage: Stage) -> Start<SearchState> {
-        let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.released().is_some());
+        let (early, late): (Vec<_>, Vec<_>) = script.iter().partition(|command| command.to_kv().is_some());
         let mut base = Kv::default();
         let level = self.level.unwrap_or(NEWEST_LEVEL);
-        early.iter().filter_map(|command| command.released()).for_each(|command| drop(base.apply(&command)));
+        early.iter().filter_map(|command| command.to_kv()).for_each(|command| drop(base.apply(&command)));
         let state = Pair::raised_to(level, &base).and_then(|mut pair| {
             late.iter().try_for_each(|command| pair.apply(command).map(drop))?;
             let is_whole = pair.machine.leases().len() == 3 && pair.machine.keys_of(1).len() == 2;

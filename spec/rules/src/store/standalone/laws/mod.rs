@@ -15,8 +15,9 @@ use super::{Found, Step, brief};
 use crate::scopes::law::check_laws;
 use crate::scopes::probe::Tally;
 use paxos_model::machine::StateMachine;
+use paxos_model::mvcc::migration::FEATURE_LEVEL_2;
 use paxos_model::mvcc::{
-    Bytes, Call, Command, Error, KeyRange, LEVEL, Mvcc, NEWEST_LEVEL, Record, Reply, Request, Response, Restore,
+    Bytes, Call, Command, Error, KeyRange, Mvcc, NEWEST_LEVEL, Record, Reply, Request, Response, Restore,
 };
 use std::rc::Rc;
 
@@ -52,7 +53,7 @@ impl State {
         let scripts = [
             (NEWEST_LEVEL, populate(false)),
             (NEWEST_LEVEL, populate(true)),
-            (LEVEL, populate(false)),
+            (FEATURE_LEVEL_2, populate(false)),
             (NEWEST_LEVEL, restore),
         ];
         scripts.map(|(level, script)| {

@@ -4,9 +4,8 @@
 use crate::collections::VecMap;
 use crate::store::standalone::Check;
 use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
-    Command, Expiry, FEATURE_LEVEL_3, Lease, LeaseAge, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc,
-};
+use paxos_model::mvcc::migration::FEATURE_LEVEL_3;
+use paxos_model::mvcc::{Command, Expiry, Lease, LeaseAge, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
 use paxos_model::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
 

@@ -15,33 +15,33 @@ struct Stores {
 }
 
 /// Checks that both values have the same bytes and the same JSON, and that ours can be read back.
-fn alike<T: Value>(ours: &T, released: &impl Value) -> Check {
-    same!(serde_json::to_string(ours).ok(), serde_json::to_string(released).ok(), "the JSON");
-    same!(postcard::to_vec(ours).ok(), postcard::to_vec(released).ok(), "the bytes");
+fn alike<T: Value>(ours: &T, of_kv: &impl Value) -> Check {
+    same!(serde_json::to_string(ours).ok(), serde_json::to_string(of_kv).ok(), "the JSON");
+    same!(postcard::to_vec(ours).ok(), postcard::to_vec(of_kv).ok(), "the bytes");
     snapshot::check_round_trip(ours, usize::MAX)
 }
 
 fn apply(Stores { machine, kv }: &mut Stores, command: &Command) -> Check {
     machine.raise_level(1);
     let reply = machine.apply(command);
-    if let Some(released) = command.released() {
-        let wanted = kv.apply(&released);
-        alike(&(Command::from(released.clone()), reply.clone()), &(released.clone(), wanted.clone()))?;
-        same!((Mvcc::size(command), Mvcc::reply_size(&reply)), (Kv::size(&released), Kv::reply_size(&wanted)), "sizes");
-        ensure!(Mvcc::command_level(command) == 0 && Mvcc::is_final(&reply), "a released command counts as a new one");
+    if let Some(of_kv) = command.to_kv() {
+        let wanted = kv.apply(&of_kv);
+        alike(&(Command::from(of_kv.clone()), reply.clone()), &(of_kv.clone(), wanted.clone()))?;
+        same!((Mvcc::size(command), Mvcc::reply_size(&reply)), (Kv::size(&of_kv), Kv::reply_size(&wanted)), "sizes");
+        ensure!(Mvcc::command_level(command) == 0 && Mvcc::is_final(&reply), "a command of `Kv` counts as a new one");
     } else {
         let is_refused = matches!(&reply, Reply::Returned(returned) if returned.result == Err(Error::LevelTooLow));
         ensure!(is_refused && Mvcc::command_level(command) == 2, "a command of level 2 is taken at a lower level");
     }
-    ensure!(*machine == Mvcc::from(kv.clone()) && machine.level() == 0, "the machine differs from the released one");
+    ensure!(*machine == Mvcc::from(kv.clone()) && machine.level() == 0, "the machine differs from `Kv`");
     Ok(())
 }
 
 fn inspect(before: &Stores, Stores { machine, kv }: &Stores) -> Check {
     let items = Vec::from_iter(machine.items(None));
-    let released = Vec::from_iter(kv.items(None));
-    alike(&items, &released)?;
-    for ((place, item), (key, value)) in items.iter().zip(&released) {
+    let of_kv = Vec::from_iter(kv.items(None));
+    alike(&items, &of_kv)?;
+    for ((place, item), (key, value)) in items.iter().zip(&of_kv) {
         same!(Mvcc::item_size(place, item), Kv::item_size(key, value), "the size of an item");
     }
     alike(&Vec::from_iter(machine.changes(&before.machine)), &Vec::from_iter(kv.changes(&before.kv)))?;
