@@ -199,7 +199,7 @@ fn not_checked(text: &mut Text, ended: &[&ScopeReport], context: &Context<'_>) {
         runs_left_out(text, ended);
     }
     text.say("- ", "The code around the replica: codecs, LMDB, sockets, TLS and HTTP are tested, not model checked.");
-    text.say("- ", "Not proved: copied disks, and `node replace` at level 0, in a pair or with --accept-lost-writes.");
+    text.say("- ", "Not proved: copied disks, and `node replace` in a pair.");
     text.say(
         "- ",
         "Assumed (spec/README.md): no lying node or altered message; atomic sectors, honest syncs; a peer can tell a \

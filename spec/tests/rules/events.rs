@@ -75,7 +75,7 @@ fn the_scope_that_was_written_for_a_property_exercises_it() {
 #[test]
 fn answered_writes_are_at_risk_only_if_a_disk_is_lost() {
     let scope = |moves: Vec<Action>| {
-        let mut scope: IdentityScope = identity::find("replaced-at-level-0").unwrap();
+        let mut scope: IdentityScope = identity::find("replaced-at-level-1").unwrap();
         scope.script = (0..3).map(|host| Action::Empty(host, Founding::Init)).collect();
         scope.script.push(Action::Write(0, vec![0, 1, 2]));
         scope.moves = vec![(2, moves)];

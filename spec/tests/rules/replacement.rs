@@ -51,7 +51,7 @@ impl Run {
 
 #[test]
 fn promises_to_the_lost_store_that_reach_its_successor_break_agreement() {
-    let mut identities = Seat::cluster(5, 5, false);
+    let mut identities = Seat::old_disks(5, 5);
     identities.push(identities[LOST].clone());
     let mut run = Run { cluster: Cluster::new(&identities), violated: BTreeMap::new() };
     let all = Vec::from_iter(0..5);

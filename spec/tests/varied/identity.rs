@@ -10,7 +10,7 @@ const LAYOUT: Layout = Layout {
     roots: &["Record", "Handshake", "Verdict", "Abandoned"],
     opaque: &[],
     tuples: &["Handshake", "Registered", "Forced"],
-    optional: &["Testimony"],
+    optional: &[],
     maps: &["pins"],
     types: &[("Testimony", &["Handshake.3"]), ("Pin", &["pins[].1"]), ("Holder", &["holder", "lost"])],
 };

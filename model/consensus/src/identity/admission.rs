@@ -17,17 +17,17 @@ pub enum Holder {
     /// The disk's ID is registered in the log. The second field is the slot of the settings change
     /// that registered it.
     Registered(StoreNumber, Slot),
-    /// The disk was accepted as the replacement for a lost disk, but its ID is not yet recorded in
-    /// the replicated log.
+    /// An earlier release accepted the disk as the replacement for a lost one, and the log has not
+    /// registered it yet.
     Admitted(StoreNumber),
-    /// The disk replaces a lost one, and the operator forced its admission without a quorum. The
-    /// second field identifies the start of the peer's process to which the admission applies.
+    /// The disk replaces a lost one, and was admitted without a quorum, as in a pair. The second
+    /// field identifies the start of the peer's process to which the admission applies.
     Forced(StoreNumber, Option<u64>),
     /// The operator has declared the peer's disk lost. A replacement disk will be accepted, but
     /// only once that is safe.
     Expected,
-    /// The operator has declared the peer's disk lost. A replacement disk will be accepted
-    /// immediately, without waiting until that is safe.
+    /// The operator has declared the peer's disk lost, and the two nodes are the only voters. A
+    /// replacement disk will be accepted immediately.
     Any,
 }
 
@@ -111,7 +111,7 @@ impl Identity {
     /// Handles the handshake of a peer that has dialed this node, and returns whether to accept the
     /// connection.
     pub fn meet(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
-        self.handle_peer_report_on_own_disk(peer, contact, view);
+        self.handle_peer_report_on_own_disk(peer, view);
         self.admit(peer, contact, view)?;
         if Identity::has_own_disk_gone_back(peer, view) {
             self.set_fence(Some(Fence::Copy { witness: peer.node }));
@@ -140,9 +140,7 @@ impl Identity {
     /// copied.
     pub fn rival_of(&self, peer: &Greeting) -> Option<u64> {
         let pin = self.record.pins.get(&peer.node).filter(|pin| pin.holder.store() == Some(peer.store))?;
-        pin.runs
-            .latest()
-            .filter(|run| peer.testimony.as_ref().is_some_and(|evidence| evidence.runs.latest() != Some(*run)))
+        pin.runs.latest().filter(|run| peer.run() != Some(*run))
     }
 
     /// Decides whether to accept a connection with `peer`. Records the peer's disk ID at first
@@ -169,7 +167,7 @@ impl Identity {
         }
         self.accept_replacement_disk(peer, view);
         if let Some(pin) = self.record.pins.get(&peer.node) {
-            pin.check_peer_disk(peer, contact, view)?;
+            pin.check_peer_disk(peer, contact)?;
         }
         if self.has_peer_gone_back(peer) {
             return Err(Refusal::Copy);
@@ -186,8 +184,8 @@ impl Identity {
         if standing == Standing::Member {
             self.record.pins.entry(peer.node).or_insert_with(|| Pin::new(Holder::Met(peer.store)));
         }
-        if let (Some(pin), Some(evidence)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.record_peer_disk_report(evidence);
+        if let Some(pin) = self.record.pins.get_mut(&peer.node) {
+            pin.record_peer_disk_report(&peer.testimony);
         }
         if let Some(position) = peer.position {
             self.record_position(peer, position);
@@ -203,8 +201,8 @@ impl Identity {
     #[doc(hidden)]
     pub fn recheck_admitted_peer(&mut self, peer: &Greeting, view: &View) -> Result<(), Refusal> {
         self.clone().admit(peer, Contact::default(), view)?;
-        if let (Some(pin), Some(evidence)) = (self.record.pins.get_mut(&peer.node), &peer.testimony) {
-            pin.record_peer_disk_report(evidence);
+        if let Some(pin) = self.record.pins.get_mut(&peer.node) {
+            pin.record_peer_disk_report(&peer.testimony);
         }
         Ok(())
     }
@@ -214,11 +212,9 @@ impl Identity {
     fn peer_may_have_foreign_log(&self, peer: &Greeting) -> bool {
         let is_awaited =
             |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
-        let has_log = |evidence: &Testimony| {
-            evidence.history != History::Blank && !self.claims_admission_without_cluster_id(evidence)
-        };
         self.record.pins.get(&peer.node).is_some_and(is_awaited)
-            && peer.testimony.as_ref().is_some_and(has_log)
+            && peer.testimony.history != History::Blank
+            && !self.claims_admission_without_cluster_id(&peer.testimony)
             && !self.is_peer_in_same_cluster(peer)
     }
 
@@ -238,16 +234,16 @@ impl Identity {
     /// If this node's disk replaced a lost one, also refuses a peer whose stored log ends below
     /// [`super::Record::floor`], because the lost disk's votes may matter in the slots up to there.
     fn check_exclusion_and_log_length(&self, peer: &Greeting) -> Result<(), Refusal> {
-        let evidence = peer.testimony.as_ref();
+        let evidence = &peer.testimony;
         // A peer that the operator has admitted without a quorum may lack slots in which this
         // node's lost disk voted. Accept that peer anyway, because no other node is left from which
         // it could catch up.
         let is_forced = self.record.pins.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
-        if self.is_excluded() || evidence.is_some_and(|evidence| self.is_own_disk_refused_by_peer(evidence)) {
+        if self.is_excluded() || self.is_own_disk_refused_by_peer(evidence) {
             Err(Refusal::Excluded)
-        } else if evidence.is_some_and(|evidence| evidence.is_excluded) {
+        } else if evidence.is_excluded {
             Err(Refusal::PeerExcluded)
-        } else if evidence.map_or(0, |evidence| evidence.stored) < self.record.floor && !is_forced {
+        } else if evidence.stored < self.record.floor && !is_forced {
             Err(Refusal::BelowFloor)
         } else {
             Ok(())
@@ -303,7 +299,7 @@ impl Pin {
     /// declared lost.
     fn evidence_from_same_disk<'a>(&self, peer: &'a Greeting) -> Option<&'a Testimony> {
         let is_same_disk = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
-        peer.testimony.as_ref().filter(|_| is_same_disk)
+        is_same_disk.then_some(&peer.testimony)
     }
 
     /// Whether `peer` runs on an old copy of its disk: it has the recorded disk ID, but does not
@@ -313,7 +309,7 @@ impl Pin {
     }
 
     /// Fails unless `peer` has the recorded disk, and not a copy of it.
-    fn check_peer_disk(&self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
+    fn check_peer_disk(&self, peer: &Greeting, contact: Contact) -> Result<(), Refusal> {
         if let Some(evidence) = self.evidence_from_same_disk(peer) {
             if self.is_peer_on_copied_disk(peer) {
                 let is_ancestor = evidence.runs.latest().is_some() && self.runs.can_continue_history(&evidence.runs);
@@ -326,7 +322,6 @@ impl Pin {
         match self.holder.store() {
             None => Err(Refusal::NotAdmittedYet),
             Some(store) if store != peer.store => Err(Refusal::OtherStore),
-            Some(_) if self.must_refuse_legacy_peer_for_now(peer, view) => Err(Refusal::NotAdmittedYet),
             Some(_) => Ok(()),
         }
     }

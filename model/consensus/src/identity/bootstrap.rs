@@ -71,6 +71,14 @@ impl Identity {
         }
     }
 
+    /// Whether this node has recorded the disk IDs of at least half of the `nodes` nodes in a
+    /// configuration file, counting itself. Otherwise the remaining nodes could bootstrap a second
+    /// cluster from that file.
+    pub fn has_met_majority_of(&self, nodes: usize) -> bool {
+        let is_known = |node: &Id| *node == self.node || self.record.pins.contains_key(node);
+        2 * (0..nodes).map(Id::from).filter(is_known).count() >= nodes
+    }
+
     /// Whether this node has not finished the three steps, although it must take them.
     pub(super) fn awaits_members(&self, view: &View) -> bool {
         let may_be_lost_disk = self.record.origin == Origin::Implicit && view.history == History::Blank;
@@ -87,7 +95,7 @@ impl Identity {
     /// Takes the steps that the handshake of `peer` allows. The caller has checked that neither
     /// node is fenced, and that neither disputes the other's disk.
     pub(super) fn continue_bootstrap(&mut self, peer: &Greeting, view: &View) {
-        let Some(evidence) = &peer.testimony else { return };
+        let evidence = &peer.testimony;
         let is_initial = |node: &Id| usize::from(*node) < view.file;
         if !is_initial(&peer.node) && !self.required_members(view).contains(&peer.node) {
             return;

@@ -11,10 +11,9 @@
 //!
 //! So two running clusters refuse each other's connections, but neither fences the other: nobody
 //! can tell which is the real one. `pausing.rs` describes two kinds of disk that pause instead of
-//! being fenced. `legacy.rs` has the rules of feature level 0.
+//! being fenced.
 
-use super::legacy::LegacyEvidence;
-use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, Testimony, View};
+use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, View};
 use crate::coverage::CoveragePoint;
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
@@ -31,11 +30,12 @@ pub enum Fence {
         /// own log.
         witness: Id,
         /// The other disk ID, which the reporting node has recorded for this node's number. `None`
-        /// if the reporting node did not send the ID.
+        /// in a fence that an earlier release has saved.
         holder: Option<Holder>,
     },
-    /// The node seems to have bootstrapped a second cluster in the place of an existing one. From
-    /// feature level 1 on, this stops the node only temporarily: see `pausing.rs`.
+    /// The node seems to have bootstrapped a second cluster in the place of an existing one. A
+    /// single-node cluster only pauses: see `pausing.rs`. Any other has this fence from an earlier
+    /// release.
     SecondCluster {
         /// The node of the existing cluster that revealed the conflict.
         witness: Id,
@@ -60,17 +60,6 @@ pub enum Fence {
         /// The member of the old cluster at whose address a node of the new cluster has answered.
         witness: Id,
     },
-}
-
-/// The kind of connection over which a peer's handshake has reached this node.
-#[derive(Clone, Copy)]
-pub(super) enum DialKind {
-    /// A handshake whose cluster name and node numbers match this node's.
-    Matching(Contact),
-    /// A connection that was meant for another node at this address: see
-    /// [`Identity::handle_misdirected_dial`]. `is_address_proven` is true if the dialer's
-    /// certificate covers the address that it claims, or if it needs no certificate.
-    Misdirected { is_address_proven: bool },
 }
 
 impl Identity {
@@ -119,7 +108,7 @@ impl Identity {
     /// removed, this node believes the report and does not bootstrap a cluster.
     pub fn overhear(&mut self, peer: &Greeting, view: &View) {
         if self.may_have_lost_disk(view) && self.record.origin == Origin::Implicit {
-            self.fence_if_peer_disputes_disk(peer, DialKind::Matching(Contact::default()), view);
+            self.fence_if_peer_disputes_disk(peer, false, view);
         }
     }
 
@@ -131,13 +120,9 @@ impl Identity {
     /// if the dialer has shown that it is at the address that it claims, or needs no certificate.
     #[doc(hidden)]
     pub fn handle_misdirected_dial(&mut self, peer: &Greeting, is_address_proven: bool, view: &View) {
-        let claims_address =
-            |evidence: &Testimony| evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
-        if self.record.origin == Origin::Implicit
-            && peer.testimony.as_ref().is_some_and(claims_address)
-            && !self.is_peer_in_same_cluster(peer)
-        {
-            self.fence_if_peer_disputes_disk(peer, DialKind::Misdirected { is_address_proven }, view);
+        let claims_address = peer.testimony.is_at_its_address && peer.testimony.of_receiver != Known::Removed;
+        if self.record.origin == Origin::Implicit && claims_address && !self.is_peer_in_same_cluster(peer) {
+            self.fence_if_peer_disputes_disk(peer, is_address_proven, view);
         }
     }
 
@@ -160,9 +145,10 @@ impl Identity {
     /// Handles the part of the handshake in which `peer` reports which disk it has recorded for
     /// this node's number. That report may bar this node from voting and serving, or confirm that
     /// this node's disk is admitted as the replacement of a lost one.
-    pub(super) fn handle_peer_report_on_own_disk(&mut self, peer: &Greeting, contact: Contact, view: &View) {
-        let Some(evidence) = peer.testimony.as_ref().filter(|evidence| !evidence.is_excluded) else { return };
+    pub(super) fn handle_peer_report_on_own_disk(&mut self, peer: &Greeting, view: &View) {
+        let evidence = &peer.testimony;
         match evidence.of_receiver {
+            _ if evidence.is_excluded => {}
             // A peer with an empty disk must not allow this node to vote again. The peer may have
             // lost its disk, too, and the two nodes would then bootstrap a second cluster.
             _ if evidence.history == History::Blank && self.record.fence.is_some() => {}
@@ -171,19 +157,21 @@ impl Identity {
             // disk looks empty, because the peer may have lost its applied state in a crash.
             Known::Pinned { holder, floor } if holder.store() == Some(self.record.store) => {
                 if !self.is_peer_in_other_cluster(peer, view) {
-                    self.on_own_disk_id_confirmed(peer, evidence, holder, floor, view);
+                    self.on_own_disk_id_confirmed(peer, holder, floor, view);
                 }
             }
-            _ => self.fence_if_peer_disputes_disk(peer, DialKind::Matching(contact), view),
+            _ => self.fence_if_peer_disputes_disk(peer, true, view),
         }
     }
 
     /// Stops this node from voting and serving if `peer` reports that this node's number belongs to
     /// another disk, or was removed. The report is believed only if `peer` has voted or decided,
     /// and may itself still vote. The module documentation lists the further conditions.
-    fn fence_if_peer_disputes_disk(&mut self, peer: &Greeting, dial: DialKind, view: &View) {
-        let is_witness = |evidence: &&Testimony| !evidence.is_excluded && evidence.history != History::Blank;
-        let Some(evidence) = peer.testimony.as_ref().filter(is_witness) else { return };
+    fn fence_if_peer_disputes_disk(&mut self, peer: &Greeting, is_address_proven: bool, view: &View) {
+        let evidence = &peer.testimony;
+        if evidence.is_excluded || evidence.history == History::Blank {
+            return;
+        }
         let (fence, is_later) = match evidence.of_receiver {
             Known::Pinned { holder, .. } if holder.store() != Some(self.record.store) => (
                 Fence::OtherStore { witness: peer.node, holder: Some(holder) },
@@ -200,11 +188,9 @@ impl Identity {
         }
         if self.is_peer_in_same_cluster(peer) {
             self.set_fence(is_later.then_some(fence));
-        } else if self.record.is_at_feature_level_0() {
-            self.handle_legacy_evidence(LegacyEvidence::Witness(peer, evidence, dial), view);
         } else {
             CoveragePoint::OtherClusterOnlyRefused.hit();
-            self.pause_if_likely_wiped_member(peer, evidence, dial, view);
+            self.pause_if_likely_wiped_member(peer, is_address_proven, view);
         }
     }
 
@@ -217,12 +203,8 @@ impl Identity {
     }
 
     /// Handles the verdict (accept or refuse) of a peer that this node has dialed.
-    /// [`Identity::answered`] calls this method. Call it directly if the peer runs an earlier
-    /// release, which refuses a connection without sending a handshake message.
+    /// [`Identity::answered`] calls this method.
     pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
-        if peer.testimony.is_none() {
-            return self.handle_legacy_evidence(LegacyEvidence::Verdict(peer.node, verdict), view);
-        }
         // If a whole cluster was copied, its nodes regard the original nodes as copies. So believe
         // the verdict `Copy` only if it comes from a peer that this node would admit.
         let is_credible =

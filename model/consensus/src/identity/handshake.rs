@@ -16,13 +16,12 @@ pub struct Greeting {
     pub store: StoreNumber,
     /// The ID of the sender's cluster, if it knows that.
     pub cluster: Option<u64>,
-    /// What the sender knows about its own disk and about the receiver's; `None` if the sender runs
-    /// an earlier release.
-    pub testimony: Option<Testimony>,
+    /// What the sender knows about its own disk and about the receiver's.
+    pub testimony: Testimony,
     /// If the sender asks for a repair, the ID of the disk that is to replace its damaged one.
     pub successor: Option<StoreNumber>,
     /// Whether the sender would still have no quorum if the receiver joined the peers that the
-    /// sender is connected to. Earlier releases do not send this field.
+    /// sender is connected to.
     #[doc(hidden)]
     pub lacks_quorum: bool,
     /// How far the sender's disk has got. Releases up to 0.6 do not report that.
@@ -38,7 +37,7 @@ pub struct Greeting {
 
 impl Greeting {
     /// Builds a handshake message from the fields that were received.
-    pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, testimony: Option<Testimony>) -> Greeting {
+    pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, testimony: Testimony) -> Greeting {
         Greeting {
             node,
             store,
@@ -55,7 +54,7 @@ impl Greeting {
 
     /// The random number of the start in which the sender made this handshake.
     pub(super) fn run(&self) -> Option<u64> {
-        self.testimony.as_ref()?.runs.latest()
+        self.testimony.runs.latest()
     }
 }
 
@@ -160,7 +159,7 @@ impl Identity {
             run_ends: self.run_ends.clone(),
             seen_position: self.seen_position(peer).map(|seen| seen.position),
             members,
-            ..Greeting::new(self.node, record.store, record.cluster, Some(testimony))
+            ..Greeting::new(self.node, record.store, record.cluster, testimony)
         }
     }
 }

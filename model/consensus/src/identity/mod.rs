@@ -18,7 +18,7 @@
 //!
 //! | in etcd | here | in the code |
 //! |---|---|---|
-//! | cluster ID | the same, decided in the log from feature level 1 on | [`Record::cluster`] |
+//! | cluster ID | the same, decided in the log | [`Record::cluster`] |
 //! | member ID | node number and disk ID | [`Id`], [`StoreNumber`] |
 //! | IDs in peer requests | a handshake on each connection | [`Greeting`], [`Testimony`] |
 //! | `--initial-cluster-state new` | a first start, or `node init` | [`Origin`] |
@@ -30,8 +30,7 @@
 //!
 //! 1. Nodes 0, 1 and 2 start with empty disks. They bootstrap a cluster once each has saved the
 //!    disk IDs of all others (`bootstrap.rs`), a [`Pin`] for each peer. Each refuses any other disk
-//!    under those numbers (`admission.rs`). From feature level 1 on, the log also *registers* each
-//!    member's disk ID.
+//!    under those numbers (`admission.rs`). The log also *registers* each member's disk ID.
 //! 2. Node 2 loses its disk, and restarts with a new disk ID. That looks like a first start
 //!    (`opening.rs`), so the node waits for all other initial members. It also listens for a while
 //!    for members that have joined later (`participation.rs`).
@@ -41,8 +40,8 @@
 //!    first slot in which the lost disk's votes cannot matter (`replacement.rs`).
 //!
 //! Once a disk has voted, no other cluster can fence it. A freshly restored disk and a single-node
-//! cluster only pause where an empty disk would be fenced (`pausing.rs`). Feature level 0 has
-//! further rules (`legacy.rs`).
+//! cluster only pause where an empty disk would be fenced (`pausing.rs`). Disks from before
+//! clusters had IDs need further rules (`migration/`).
 //!
 //! A damaged or reverted disk whose [`Record`] is intact is replaced without the operator
 //! (`repair.rs`). A cluster that `node recover` has replaced is fenced (`succession.rs`). A new
@@ -89,9 +88,9 @@ mod dialing;
 mod fencing;
 mod handshake;
 mod joining;
-mod legacy;
 #[doc(hidden)]
 pub mod lineage;
+mod migration;
 mod opening;
 mod participation;
 mod pausing;
@@ -154,8 +153,8 @@ pub struct Record {
     pub store: StoreNumber,
     /// How the disk came to be part of its cluster.
     pub origin: Origin,
-    /// When the disk was created, by the node's own clock; 0 if an earlier release created it. Only
-    /// the rules for feature level 0 (`legacy.rs`) read this field.
+    /// When the disk was created, by the node's own clock; 0 if an earlier release created it. No
+    /// rule reads it, but the file's checksum and the handshake include it.
     pub created: u64,
     /// Whether the disk's cluster was bootstrapped at feature level 1, or will be if it is not
     /// bootstrapped yet.
@@ -167,8 +166,8 @@ pub struct Record {
     pub registered: Slot,
     /// Whether a peer has admitted the disk in place of a lost one.
     pub is_replacement: bool,
-    /// Whether a peer that runs an earlier release has admitted this disk while the disk was empty.
-    /// Such a peer does not report whether it took the disk for a new one or for a replacement.
+    /// Whether the disk was in use under one of the first two releases. Those did not record whether
+    /// it replaced a lost one.
     pub is_admitted_by_release: bool,
     /// If this disk replaced a lost one: the first log slot that is unaffected by any vote that the
     /// lost disk may have cast. It is reset to 0 once this disk has voted in that slot or a later

@@ -13,8 +13,7 @@
 //! as a single-node cluster, for example because of a leftover `--force-new-cluster`. That pause is
 //! saved, and continues while the other member is unreachable, because both nodes may restart.
 
-use super::fencing::DialKind;
-use super::{Fence, Greeting, Identity, Known, Origin, Testimony, View};
+use super::{Fence, Greeting, Identity, Known, Origin, View};
 use crate::coverage::CoveragePoint;
 use crate::replica::configuration::Configuration;
 use stateright::actor::Id;
@@ -69,21 +68,15 @@ impl Identity {
         self.record.origin == Origin::Implicit
             && !view.is_restored
             && members_ever == 1
-            && !self.record.is_at_feature_level_0()
+            && !self.record.awaits_migration()
     }
 
     /// Pauses this single-node cluster if it is probably a wiped member of `peer`'s cluster. The
     /// sign is that `peer` dials this node's address expecting one of its own members, and that
     /// `peer`'s cluster could form a quorum.
-    pub(super) fn pause_if_likely_wiped_member(
-        &mut self,
-        peer: &Greeting,
-        evidence: &Testimony,
-        dial: DialKind,
-        view: &View,
-    ) {
+    pub(super) fn pause_if_likely_wiped_member(&mut self, peer: &Greeting, is_address_proven: bool, view: &View) {
         CoveragePoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
-        let is_address_proven = !matches!(dial, DialKind::Misdirected { is_address_proven: false });
+        let evidence = &peer.testimony;
         let is_its_member = evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
         if self.may_be_wiped_member(view) && is_address_proven && is_its_member && !peer.lacks_quorum {
             self.set_fence(Some(Fence::SecondCluster { witness: peer.node }));

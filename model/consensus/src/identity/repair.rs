@@ -20,7 +20,7 @@
 //! with the same ID. After a restart, the damaged node asks for a repair with a new ID.
 
 use super::replacement::next_disk_replacement_step;
-use super::{Contact, Fence, Greeting, Holder, Identity, Known, Origin, Record, Runs, Step, StoreNumber, View};
+use super::{Fence, Greeting, Holder, Identity, Known, Origin, Record, Runs, Step, StoreNumber, View};
 use crate::machine::Value;
 use crate::replica::ballot::Slot;
 use crate::replica::configuration::Role;
@@ -114,12 +114,12 @@ impl Identity {
     /// handshake `peer` reports that the log has registered that disk. Only then may the damaged
     /// files be moved aside. `now` is the current time by the node's clock.
     pub fn successor(&self, peer: &Greeting, now: u64) -> Option<Record> {
-        let Known::Pinned { holder: Holder::Registered(..), .. } = peer.testimony.as_ref()?.of_receiver else {
+        let Known::Pinned { holder: Holder::Registered(..), .. } = peer.testimony.of_receiver else {
             return None;
         };
         let record = Record::new(self.requested_replacement_disk_id()?, Origin::Awaiting, false, now);
         let mut successor = Identity::start(self.node, record, None);
-        successor.handle_peer_report_on_own_disk(peer, Contact::default(), &View::default());
+        successor.handle_peer_report_on_own_disk(peer, &View::default());
         (self.is_peer_in_same_cluster(peer) && !successor.is_excluded()).then_some(successor.record)
     }
 
@@ -129,7 +129,7 @@ impl Identity {
         let peer = &request.peer;
         let settings = view.settings.as_ref()?;
         let successor = peer.successor?;
-        let runs = &peer.testimony.as_ref()?.runs;
+        let runs = &peer.testimony.runs;
         let pin = self.record.pins.get(&peer.node)?;
         let registered = view.registered_disk_id(peer.node)?;
         // The log may register a replacement disk that was never created, because the peer

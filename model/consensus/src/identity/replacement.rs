@@ -5,17 +5,14 @@
 //! above its floor, it accepts only peers that have stored every slot below the floor. So every
 //! quorum that includes the replacement also includes such a peer.
 //!
-//! - **From feature level 1 on** the node is demoted to a learner. Once that change is complete,
+//! - **With a quorum** the node is demoted to a learner. Once that change is complete,
 //!   the new disk is registered, and promoted when it has caught up. The floor is the slot of the
 //!   registration. A candidate that learns of these changes begins a new ballot, and so drops the
 //!   lost disk's promise.
-//! - **Without a quorum** the operator's declaration overrides the log. That is safe in a cluster
-//!   of two, whose other node is part of every quorum. Anywhere else it may lose answered writes.
-//!
-//! Feature level 0 uses a third method: see `legacy.rs`.
+//! - **Without a quorum** the operator's declaration overrides the log. That is allowed only in a
+//!   cluster of two, whose other node is part of every quorum.
 
-use super::legacy::LegacyEvidence;
-use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, StoreNumber, Testimony, View};
+use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, StoreNumber, View};
 use crate::machine::{StateMachine, Value};
 use crate::replica::ballot::Slot;
 use crate::replica::configuration::{Configuration, Role};
@@ -31,8 +28,6 @@ use stateright::actor::Id;
 pub enum Step<C: Value> {
     /// The node waits until the replica has applied more entries.
     Wait,
-    /// The node proposes a write, whose content does not matter, so that one more slot is decided.
-    Save,
     /// The node submits this operation.
     Submit(Act<C>),
     /// Nothing is left to do.
@@ -85,41 +80,26 @@ impl Record {
     }
 }
 
-impl Pin {
-    /// Records `holder` as the replacement of the lost disk. `floor` is the first slot in which the
-    /// lost disk's votes cannot matter.
-    pub(super) fn replace_disk(&mut self, holder: Holder, floor: Slot) {
-        // If the disk that was declared lost has returned, keep the list of its recent starts
-        // (`runs`). That list is needed to detect copies of the disk.
-        if self.lost.and_then(Holder::store) != holder.store() {
-            (self.runs, self.created) = Default::default();
-        }
-        self.holder = holder;
-        self.floor = floor;
-    }
-}
-
 impl Identity {
     /// Records the disk ID of `peer`, if that disk is known to replace the one recorded so far.
     pub(super) fn accept_replacement_disk(&mut self, peer: &Greeting, view: &View) {
-        let evidence = peer.testimony.as_ref();
+        let evidence = &peer.testimony;
         // The peer may have applied the log entry that registers its new disk before this node has.
         // Trusting the peer's report is safe: the peer refuses every node that has not stored all
         // slots in which the lost disk may have voted.
-        if let Some(evidence) = evidence.filter(|evidence| evidence.registered > 0 && !evidence.is_excluded)
+        if evidence.registered > 0
+            && !evidence.is_excluded
             && (self.record.cluster.is_some() || self.trusts_reported_registration(evidence))
             && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
         {
             self.apply_disk_id_registration(peer.node, peer.store, evidence.registered);
         }
         if let Some(pin) = self.record.pins.get_mut(&peer.node).filter(|pin| pin.holder == Holder::Any) {
-            let runs = evidence.map(|evidence| evidence.runs.clone()).unwrap_or_default();
+            let runs = evidence.runs.clone();
             let holder = Holder::Forced(peer.store, runs.latest());
             *pin = Pin { holder, floor: view.stored, lost: pin.lost, runs, created: 0 };
             // The operator may have forced in a disk that has gone back.
             self.seen_positions.remove(&peer.node);
-        } else if let Some(evidence) = evidence.filter(|_| view.settings.is_none()) {
-            self.handle_legacy_evidence(LegacyEvidence::ReplacementClaim(peer, evidence), view);
         }
     }
 
@@ -127,14 +107,8 @@ impl Identity {
     /// peer's record of that disk. If the peer has accepted the disk as the replacement of a lost
     /// one, this node may vote again. It then records `floor`, the first slot in which the lost
     /// disk's votes cannot matter.
-    pub(super) fn on_own_disk_id_confirmed(
-        &mut self,
-        peer: &Greeting,
-        evidence: &Testimony,
-        holder: Holder,
-        floor: Slot,
-        view: &View,
-    ) {
+    pub(super) fn on_own_disk_id_confirmed(&mut self, peer: &Greeting, holder: Holder, floor: Slot, view: &View) {
+        let evidence = &peer.testimony;
         let is_empty = view.history == History::Blank;
         let may_have_other_log = !is_empty && !self.is_peer_in_same_cluster(peer);
         let record = &mut self.record;
@@ -180,21 +154,24 @@ impl Identity {
     }
 
     /// Returns the next step towards admitting the replacement disk with the ID `store`, which has
-    /// connected as node `peer`. `barrier` is the read index of a linearizable read that began
-    /// after that connection.
-    pub fn replace<C: Value>(&mut self, peer: Id, store: StoreNumber, barrier: Slot, view: &View) -> Step<C> {
+    /// connected as node `peer`.
+    pub fn replace<C: Value>(&mut self, peer: Id, store: StoreNumber, view: &View) -> Step<C> {
         let Some(pin) = self.record.pins.get_mut(&peer).filter(|pin| pin.holder == Holder::Expected) else {
             return Step::Done;
         };
-        let Some(settings) = &view.settings else {
-            self.handle_legacy_evidence(LegacyEvidence::ReadBarrier(peer, store, barrier), view);
-            return if self.record.pins[&peer].holder == Holder::Expected { Step::Save } else { Step::Done };
-        };
+        // A log without settings cannot register a disk. A quorum is about to raise it.
+        let Some(settings) = &view.settings else { return Step::Wait };
         if view.registered_disk_id(peer) == Some(store) {
             // The log already registers this disk. Either the operator was wrong about the loss, or
             // another node has completed the replacement.
-            pin.replace_disk(Holder::Registered(store, settings.since), 0);
-            pin.lost = None;
+            //
+            // If the disk that was declared lost has returned, keep the list of its recent starts
+            // (`runs`). That list is needed to detect copies of the disk.
+            if pin.lost.take().and_then(Holder::store) != Some(store) {
+                (pin.runs, pin.created) = Default::default();
+            }
+            pin.holder = Holder::Registered(store, settings.since);
+            pin.floor = 0;
             return Step::Done;
         }
         next_disk_replacement_step(settings, peer, store, view.is_member_change_complete())

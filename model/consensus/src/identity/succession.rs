@@ -17,8 +17,6 @@ use stateright::actor::Id;
 /// The maximum number of predecessors that a cluster remembers. Each `node recover` adds one: the
 /// cluster whose data was recovered. A handshake carries the whole list.
 const PREDECESSORS_MAX: usize = 8;
-/// The first feature level at which a cluster assigns revisions.
-const FIRST_FEATURE_LEVEL_WITH_REVISIONS: u32 = 2;
 
 /// An earlier cluster that `node recover` has replaced with a new one, using the data of one
 /// surviving node.
@@ -96,13 +94,4 @@ impl Identity {
 /// recovered node's address, and `before` lists the old ones.
 pub fn must_retire_survivor_directory(address: &str, before: &[String]) -> bool {
     before.iter().any(|old| old == address)
-}
-
-/// Returns whether a cluster at feature level `level` lets the operator admit replacement disks
-/// without a quorum, which can lose acknowledged writes.
-///
-/// This is forbidden at the levels that have revisions. The cluster would continue from the
-/// surviving node's revision, and so reuse the revisions of the lost writes.
-pub fn may_accept_lost_writes(level: u32) -> bool {
-    level < FIRST_FEATURE_LEVEL_WITH_REVISIONS
 }

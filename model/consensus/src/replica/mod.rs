@@ -106,6 +106,9 @@ pub struct Replica<S: StateMachine> {
     pub configurations: Configurations,
     /// Timeouts and limits.
     pub options: Options,
+    /// The horizon of a cluster that this replica bootstraps, in place of the one that its options
+    /// give. The check shortens it, so that a membership change takes only a few slots.
+    pub bootstrap_horizon: Option<u64>,
     /// The highest feature level (protocol version) that this replica supports; see [`settings`].
     pub level: u32,
     /// The feature level that every admitted peer supports: see [`StateMachine::lowest_level`].
@@ -121,6 +124,7 @@ impl<S: StateMachine> Replica<S> {
         Replica {
             configurations,
             options,
+            bootstrap_horizon: None,
             level: S::highest_level(),
             lowest_level: S::lowest_level(),
             measured: inputs::RuntimeMeasurements::default(),

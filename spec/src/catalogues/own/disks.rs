@@ -138,9 +138,9 @@ pub(super) fn wiped_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Resul
     let read = |group: &[usize]| Action::Read(group[0], group.to_vec());
 
     let mut script: Vec<Action> = all.iter().map(|host| Action::Empty(*host, Founding::Implicit)).collect();
-    script.extend([Action::Listen, write(&all), Action::Raise(all.clone()), Action::Chores(all.clone())]);
+    script.extend([Action::Listen, write(&all), Action::Chores(all.clone())]);
     script.extend([write(&[&voted[..], &[node]].concat()), Action::Empty(node, Founding::Implicit)]);
-    let mut seats = Seat::cluster(hosts, hosts, false);
+    let mut seats = Seat::short_horizon(hosts, hosts);
     let mut requests = vec![write(&forgetful), read(&forgetful), write(&wiped_first), read(&others)];
     let (listed, how, mut moves) = match rejoin {
         Rejoin::Replaced => {
@@ -149,7 +149,7 @@ pub(super) fn wiped_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Resul
             ("replaced-at-level-1", "after `node replace`", vec![(5, vec![Action::Chore(group)])])
         }
         Rejoin::NewNumber => {
-            seats = Seat::cluster(hosts + 1, hosts, false);
+            seats = Seat::short_horizon(hosts + 1, hosts);
             let group = [&others[..], &[hosts]].concat();
             script.extend([Action::Add(hosts, others.clone()), Action::Empty(hosts, Founding::Implicit)]);
             script.push(Action::Run(group.clone()));

@@ -49,7 +49,6 @@ pub(super) fn headline(action: &Action) -> (usize, String) {
         Action::ChoreAndBreak(group) => in_group(group, "one background task, then a partition"),
         Action::Chores(group) => in_group(group, "all background tasks"),
         Action::Replace(host, lost) => (*host, format!("`node replace` for host {lost}")),
-        Action::ForceReplace(host, lost) => (*host, format!("forced `node replace` for host {lost}")),
         Action::Damage(host) => (*host, "reports its store as damaged".into()),
         Action::Raise(group) | Action::RaiseAgain(group) => in_group(group, "raises the feature level"),
         Action::Add(host, group) => in_group(group, &format!("adds host {host}")),
@@ -187,9 +186,6 @@ fn lesson(taken: &TakenStep<World>, after: &World) -> String {
             format!(
                 "the operator reports to host {host} that host {lost} has lost its disk, so that it admits a new one"
             )
-        }
-        Action::ForceReplace(host, lost) => {
-            format!("the operator makes host {host} admit a new disk of host {lost} at once, and accepts lost writes")
         }
         Action::Raise(group) => {
             format!("the feature level is raised at {}, so that the log holds members and stores", hosts(group))

@@ -123,7 +123,8 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// write. The cluster ID is this node's incarnation number, which is random on a new disk.
     fn bootstrap_entry(&self, level: u32) -> Entry<S::Command> {
         let file = Settings::of_file(self.replica.configurations.at(0), &self.replica.options);
-        let settings = Settings { cluster_id: self.state.durable.incarnation.max(1), ..file };
+        let horizon = self.replica.bootstrap_horizon.unwrap_or(file.horizon);
+        let settings = Settings { cluster_id: self.state.durable.incarnation.max(1), horizon, ..file };
         let raise = |level: u32| {
             let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: level.into() };
             let act = Act::RaiseLevel(Settings { level, ..settings.clone() }.into());

@@ -13,7 +13,7 @@ use crate::scopes::identity::restart::lost_in_restart;
 use crate::scopes::space::salted;
 use crate::scopes::standalone::{Alone, Found, Method};
 use RecoveryStep::{
-    Dial, Force, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
+    Dial, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
 };
 use paxos_model::identity::succession::{self, Predecessor, Predecessors};
 use paxos_model::identity::{Holder, Identity, Origin, Participation, Pin, Record, View};
@@ -56,7 +56,7 @@ pub const SCOPES: [Alone; 4] = [
         default: true,
         property: REVISIONS_RISE,
         explore: || {
-            let recoveries = vec![Recover(0), Restore, Force];
+            let recoveries = vec![Recover(0), Restore];
             let before = vec![WriteOld("12"), WriteOld("01")];
             scope(vec![(2, before), (2, recoveries), (1, vec![RecoverNew]), (2, vec![WriteNew])], &[LOST_WRITE])
         },
@@ -102,7 +102,6 @@ enum RecoveryStep {
     RecoverWithoutClock,
     Rebuild,
     Restore,
-    Force,
     Grow,
     Dial(usize),
     StartOld(usize),
@@ -120,7 +119,6 @@ impl fmt::Display for RecoveryStep {
             RecoverWithoutClock => write!(f, "`node recover` on the disk of node 0, whose clock is not set"),
             Rebuild => write!(f, "an empty cluster takes the place of the old one"),
             Restore => write!(f, "a backup of the disk of node 0 is restored into an empty cluster"),
-            Force => write!(f, "`node replace --accept-lost-writes` at node 0, for both others"),
             Grow => write!(f, "the new cluster's only node moves away, and a node that has joined takes its address"),
             Dial(node) => write!(f, "old node {node} dials the addresses of its members"),
             StartOld(node) => write!(f, "old node {node} is started with its old command line"),
@@ -328,17 +326,6 @@ impl LostMajorityWorld {
         self.new = Some(Successor { replicas, file: 1, address: 0, predecessors: Predecessors::default() });
     }
 
-    /// Runs `node replace --accept-lost-writes`. If that is allowed, two empty disks are admitted
-    /// under the numbers of the lost nodes.
-    fn force(&mut self) {
-        if succession::may_accept_lost_writes(self.old.0[&0].0.executor.level()) {
-            let mut replicas = Replicas::default();
-            replicas.start(&replica(3), 0, self.stop_survivor());
-            (1..3).for_each(|node| replicas.start(&replica(3), node, Durable::of_new_store(self.clock as u64)));
-            self.new = Some(Successor { replicas, file: 3, address: 0, predecessors: Predecessors::default() });
-        }
-    }
-
     fn dial(&mut self, node: usize) {
         let view = self.view(node);
         let (Some(new), Some(identity)) = (&self.new, self.identities.get_mut(&node)) else { return };
@@ -414,7 +401,6 @@ impl Coarse for LostMajorityWorld {
                 self.start_unaware(1, Durable::of_founder_at(self.clock as u64, mvcc::NEWEST_LEVEL));
             }
             Restore => self.restore(),
-            Force => self.force(),
             Grow => self.new.iter_mut().for_each(|new| {
                 let advertised = std::mem::take(&mut new.predecessors);
                 new.predecessors.adopt(&advertised);

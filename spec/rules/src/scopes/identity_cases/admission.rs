@@ -39,7 +39,6 @@ fn verdicts(tables: &Tables<'_>) {
     behind.case("the cluster was at level 0", |c| c.record.begins_at_level_1 = false, Ok(()));
     behind.case("the node is new, and has no cluster yet", |c| _ = c.with_empty_store(), Ok(()));
     behind.case("the peer has applied nothing", |c| c.evidence.history = History::Voted, Ok(()));
-    behind.case("the peer is a legacy node", |c| c.peer_is_legacy = true, Ok(()));
     let ahead = t.given(|c| _ = c.at_level_0());
     ahead.is("the node is at level 0, where the peer's cluster never was", Err(OtherCluster));
     ahead.case("that cluster was at level 0", |c| c.evidence.begins_at_level_1 = false, Ok(()));
@@ -49,28 +48,20 @@ fn verdicts(tables: &Tables<'_>) {
         Ok(()),
     );
     ahead.case("the node has applied nothing", |c| c.view.history = History::Voted, Ok(()));
-    ahead.case("the peer is a legacy node", |c| c.peer_is_legacy = true, Ok(()));
 
     t.case("another store", |c| (c.peer.store, c.contact.rival_answers) = (OTHER, true), Err(OtherStore));
     t.case("a successor is awaited", |c| c.peer_disk().holder = Expected, Err(NotAdmittedYet));
     let awaited = t.given(|c| c.at_level_0().peer_at_level_0().peer_disk().holder = Expected);
     awaited.is("the successor's log may belong to another cluster", Err(OtherCluster));
     awaited.case("the successor is empty", |c| c.evidence.history = History::Blank, Err(NotAdmittedYet));
-    awaited.case("the successor is a legacy node", |c| c.peer_is_legacy = true, Err(NotAdmittedYet));
     awaited.case("it is the lost store", |c| c.peer_disk().lost = Some(Met(PEER)), Err(NotAdmittedYet));
-    awaited.case("another node has admitted it", |c| c.evidence.is_replacement = true, Ok(()));
+    awaited.case("another node has admitted it", |c| c.evidence.is_replacement = true, Err(NotAdmittedYet));
     let admitted = awaited.given(|c| c.evidence.is_replacement = true);
     admitted.case("it lacks the ID of the node's cluster", |c| c.record.cluster = Some(7), Err(OtherCluster));
-    awaited.case("a legacy node has admitted it", |c| c.evidence.is_admitted_by_release = true, Err(NotAdmittedYet));
+    awaited.case("an early release has admitted it", |c| c.evidence.is_admitted_by_release = true, Err(NotAdmittedYet));
     awaited.case("no successor is awaited", |c| c.peer_disk().holder = Met(PEER), Ok(()));
     awaited.case("no disk is recorded for the number", |c| c.record.pins.clear(), Ok(()));
     t.case("the peer enforces its own floor", |c| c.peer_disk().floor = 31, Ok(()));
-    t.case(
-        "a legacy peer does not enforce its floor",
-        |c| (c.peer_disk().floor, c.peer_is_legacy) = (31, true),
-        Err(NotAdmittedYet),
-    );
-    t.case("the node has applied that floor", |c| (c.peer_disk().floor, c.peer_is_legacy) = (30, true), Ok(()));
 
     let met = t.given(|c| c.peer_disk().runs = runs([1, 2]));
     met.case("the same run", |c| c.evidence.runs = runs([1, 2]), Ok(()));
@@ -100,7 +91,6 @@ fn verdicts(tables: &Tables<'_>) {
     met.is("another run of the store", Some(2));
     met.case("the same run", |c| c.evidence.runs = runs([2]), None);
     met.case("another store", |c| c.peer.store = OTHER, None);
-    met.case("a legacy peer reports no runs", |c| c.peer_is_legacy = true, None);
 }
 
 fn recorded_disks(tables: &Tables<'_>) {

@@ -28,8 +28,8 @@ fn hello(case: &Case, node: usize, store: StoreNumber, confirms: bool) -> Greeti
     let mut handshake = case.handshake();
     handshake.node = node.into();
     handshake.store = store;
-    if confirms && let Some(evidence) = &mut handshake.testimony {
-        evidence.of_receiver = Known::Pinned { holder: Holder::Met(OWN), floor: 0 };
+    if confirms {
+        handshake.testimony.of_receiver = Known::Pinned { holder: Holder::Met(OWN), floor: 0 };
     }
     handshake
 }
@@ -94,7 +94,7 @@ fn steps(tables: &Tables<'_>) {
     let [one_confirms, two_confirms] = [hello(&c, 1, PEER, true), hello(&c, 2, OTHER, true)];
     let wiped = hello(&c, 1, OTHER + 1, false);
     let mut fenced = two_confirms.clone();
-    fenced.testimony.iter_mut().for_each(|evidence| evidence.is_excluded = true);
+    fenced.testimony.is_excluded = true;
     let waits = Err(Refusal::Bootstrapping);
     let rows = [
         ("one peer", vec![&one_confirms], waits, vec![], Some([vec![2], vec![]])),

@@ -51,21 +51,21 @@ fn inputs(tables: &Tables<'_>) {
 
 fn reported_evidence(tables: &Tables<'_>) {
     let t = tables.table("what the node reports about the peer's number", |c| {
-        c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|evidence| evidence.of_receiver)
+        c.identity().greet(1.into(), c.contact, &c.view).testimony.of_receiver
     });
     t.case(
         "it has recorded the peer's disk",
         |c| c.peer_disk().floor = 5,
-        Some(Known::Pinned { holder: Holder::Met(PEER), floor: 5 }),
+        Known::Pinned { holder: Holder::Met(PEER), floor: 5 },
     );
-    t.case("it has recorded no disk", |c| c.record.pins.clear(), Some(Known::Nothing));
-    t.case("the peer was removed", |c| _ = c.members(&[0, 2], &[]), Some(Known::Removed));
+    t.case("it has recorded no disk", |c| c.record.pins.clear(), Known::Nothing);
+    t.case("the peer was removed", |c| _ = c.members(&[0, 2], &[]), Known::Removed);
 
     let t = tables.table("whether the node says that it is excluded", |c| {
-        c.identity().greet(1.into(), c.contact, &c.view).testimony.map(|evidence| evidence.is_excluded)
+        c.identity().greet(1.into(), c.contact, &c.view).testimony.is_excluded
     });
-    t.is("it is healthy", Some(false));
-    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), Some(true));
+    t.is("it is healthy", false);
+    t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), true);
 
     let t = tables.table("whether the runs equal those of a store with another first run", |c| {
         runs([100].into_iter().chain(1..c.view.applied)) == runs(0..c.view.applied)

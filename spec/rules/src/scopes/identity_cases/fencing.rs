@@ -1,7 +1,7 @@
 //! Cases of which evidence fences a node, and which fences the operator may override.
 
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, runs};
-use paxos_model::identity::Holder::{Expected, Met, Registered};
+use paxos_model::identity::Holder::{Met, Registered};
 use paxos_model::identity::Origin::{Awaiting, Existing, Explicit, Implicit};
 use paxos_model::identity::{Fence, History, Holder, JoinAnswer, Known, Refusal};
 
@@ -74,7 +74,7 @@ fn other_stores(tables: &Tables<'_>) {
     );
     member.case("that store was not registered after the node's", |c| c.record.registered = 9, None);
     member.case("the node's store replaces it", |c| c.record.is_replacement = true, None);
-    member.case("a legacy node has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
+    member.case("an early release has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
 
     let foreign = t.given(|c| (c.peer.cluster, c.evidence.is_at_its_address) = (Some(8), true));
     foreign.is("another cluster has that store at the node's address", None);
@@ -84,40 +84,9 @@ fn other_stores(tables: &Tables<'_>) {
     alone.case("but it is at another address", |c| c.evidence.is_at_its_address = false, None);
     foreign.case("the node has only voted to bootstrap", |c| c.with_empty_store().view.history = History::Voted, None);
     foreign.case("the node's cluster has raised its level", |c| c.record.begins_at_level_1 = false, None);
-    let foreign = foreign.given(|c| _ = c.at_level_0());
-    foreign.is("the node is at level 0", second_cluster());
-    foreign.case("at another address", |c| c.evidence.is_at_its_address = false, None);
-    foreign.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
-    let mutual =
-        foreign.given(|c| (c.peer_disk().holder, c.contact.is_at_its_address, c.evidence.created) = (Met(9), true, 60));
-    mutual.is("the node has the same evidence against a younger peer", None);
-    mutual.case("the node has the same evidence against an older peer", |c| c.evidence.created = 40, second_cluster());
-    mutual.case(
-        "the node has the same evidence against a copy of its store",
-        |c| (c.evidence.created, c.peer.store) = (50, OWN),
-        second_cluster(),
-    );
-    mutual.case("the peer is at another address", |c| c.contact.is_at_its_address = false, second_cluster());
-    mutual.case("the peer has the recorded store", |c| c.peer_disk().holder = Met(PEER), second_cluster());
-    mutual.case("the peer's disk is not recorded", |c| c.record.pins.clear(), second_cluster());
-
-    let old = t.given(|c| c.at_level_0().peer_at_level_0().evidence.is_at_its_address = true);
-    old.case("at level 0, that store is older", |c| c.evidence.pinned_created = 49, met);
-    old.case("it is not older", |c| c.evidence.pinned_created = 50, None);
-    old.case("a legacy node has admitted the node's store", |c| c.record.is_admitted_by_release = true, None);
-    old.is("a legacy node has made that store", met);
-    let awaits = old.given(|c| c.peer_reports(Expected));
-    awaits.is("the peer awaits a successor, and has verified no disk", None);
-    awaits.case("it has verified an older one", |c| c.evidence.pinned_created = 49, other_store(Some(Expected)));
-    let younger = old.given(|c| c.evidence.pinned_created = 60);
-    younger.case("the peer's log has registered that store", |c| c.peer_reports(Registered(OTHER, 9)), later);
-    for holder in [Holder::Admitted(OTHER), Holder::Forced(OTHER, None)] {
-        younger.case(
-            "the operator has admitted that store",
-            move |c| c.peer_reports(holder),
-            other_store(Some(holder)),
-        );
-    }
+    foreign.case("the node is at level 0", |c| _ = c.at_level_0(), None);
+    alone.case("it is alone at level 0", |c| c.at_level_0().view.file = 1, None);
+    t.case("both are at level 0", |c| c.at_level_0().peer_at_level_0().evidence.is_at_its_address = true, None);
 }
 
 fn unproven_callers(tables: &Tables<'_>) {
@@ -154,9 +123,7 @@ fn stray_calls(tables: &Tables<'_>) {
     alone.case("the node has restored a snapshot", |c| c.view.is_restored = true, [None; 2]);
     t.case("its own cluster has a later store there", |c| c.peer_reports(Registered(OTHER, 9)), [None; 2]);
     let foreign = foreign.given(|c| _ = c.at_level_0());
-    foreign.is("an older cluster calls a node at level 0", [None, second_cluster()]);
-    foreign.case("it is not older", |c| c.evidence.created = c.record.created, [None; 2]);
-    foreign.case("the node is fenced", |c| c.record.fence = other_store(None), [other_store(None); 2]);
+    foreign.is("another cluster calls a node at level 0", [None; 2]);
     let empty = t.given(|c| _ = c.with_empty_store());
     empty.is("an empty store", [other_store(Some(Met(OTHER))); 2]);
     for (store, t) in [("new", empty), ("bootstrapped", foreign), ("lone", alone)] {
@@ -180,7 +147,7 @@ fn pauses(tables: &Tables<'_>) {
     });
     let t = t.given(|c| c.record.fence = second_cluster());
     let stays = |fence| (fence, fence, Implicit);
-    t.is("a legacy node has fenced a cluster of three", stays(second_cluster()));
+    t.is("an early release has fenced a cluster of three", stays(second_cluster()));
     t.case("a cluster of three serves", |c| c.record.fence = None, stays(None));
     let alone = t.given(|c| (c.settings().next_number, c.view.file) = (1, 1));
     alone.is("a cluster of one pauses", (None, None, Explicit));
@@ -268,16 +235,7 @@ fn removals(tables: &Tables<'_>) {
         None,
     );
     t.case("the node is fenced already", |c| c.record.fence = copy(), Some(Fence::Removed));
-    let foreign = foreign.given(|c| _ = c.at_level_0());
-    foreign.is("at level 0, an older cluster at other addresses", None);
-    foreign.case("the node has called it", |c| c.contact.is_at_its_address = true, second_cluster());
-    let here = foreign.given(|c| c.evidence.is_at_its_address = true);
-    here.is("it had the node's address", second_cluster());
-    here.case("it is younger", |c| c.evidence.created = 60, None);
-    here.case("it is not older", |c| c.evidence.created = 50, None);
-    here.case("the operator made the node's store", |c| c.record.origin = Explicit, None);
-    let unsure = here.given(|c| c.at_level_0().evidence.begins_at_level_1 = false);
-    unsure.is("it may be the node's own cluster", Some(Fence::Removed));
+    foreign.case("the node is at level 0", |c| c.at_level_0().evidence.is_at_its_address = true, None);
 }
 
 fn verdicts(tables: &Tables<'_>) {
@@ -290,28 +248,7 @@ fn verdicts(tables: &Tables<'_>) {
         .table("the fence after the verdict `OtherStore`", |c| c.record_after_reply(Err(Refusal::OtherStore)).fence);
     t.is("it comes without evidence", None);
     t.case("it comes with evidence", |c| c.with_empty_store().peer_reports(Met(OTHER)), other_store(Some(Met(OTHER))));
-    t.case("a legacy peer sends it to a store that has voted", |c| c.peer_is_legacy = true, None);
-    t.case(
-        "a legacy peer sends it to an empty store",
-        |c| c.with_empty_store().peer_is_legacy = true,
-        other_store(None),
-    );
-    t.case("a current peer sends it to an empty store", |c| _ = c.with_empty_store(), None);
-
-    let t =
-        tables.table("the fence, origin, admission and first level after a legacy node has accepted the node", |c| {
-            let record = c.record_after_reply(Ok(()));
-            (record.fence, record.origin, record.is_admitted_by_release, record.begins_at_level_1)
-        });
-    t.case("a store that has voted", |c| c.peer_is_legacy = true, (None, Implicit, false, true));
-    let empty = t.given(|c| c.with_empty_store().peer_is_legacy = true);
-    empty.is("an empty store", (None, Implicit, true, false));
-    empty.case(
-        "the legacy node has refused it before",
-        |c| c.record.fence = other_store(None),
-        (None, Existing, true, false),
-    );
-    empty.case("it has another fence", |c| c.record.fence = copy(), (copy(), Implicit, false, true));
+    t.case("it comes to an empty store without evidence", |c| _ = c.with_empty_store(), None);
 }
 
 fn own_log(tables: &Tables<'_>) {

@@ -7,8 +7,7 @@
 //! is right.
 //!
 //! The submodules consist of tables (`t`). A [`Table`] asks one question about node 0. Each of its
-//! rows changes a base [`Case`] (`c`), and gives the expected answer. A *legacy* peer runs a
-//! release that sends no evidence in its handshake.
+//! rows changes a base [`Case`] (`c`), and gives the expected answer.
 
 mod admission;
 mod bootstrap;
@@ -66,11 +65,9 @@ struct Case {
     record: Record,
     view: View,
     contact: Contact,
-    /// The peer's handshake, without its evidence.
+    /// The peer's handshake. [`Case::handshake`] puts `evidence` into it.
     peer: Greeting,
     evidence: Testimony,
-    /// Whether the peer runs a release that sends no evidence.
-    peer_is_legacy: bool,
     /// The addresses with which node 0 has started.
     files: &'static [&'static str],
     /// The members' answers to node 0's request to join.
@@ -98,18 +95,9 @@ impl Case {
             record
         });
         record.pins.insert(1.into(), Pin::new(Holder::Met(PEER)));
-        let mut peer = Identity::start(1.into(), other, None).greet(0.into(), Contact::default(), &view);
-        let evidence = peer.testimony.take().expect("this release sends evidence");
-        Case {
-            record,
-            view,
-            contact: Contact::default(),
-            peer,
-            evidence,
-            peer_is_legacy: false,
-            files: &[],
-            join_answers: Vec::new(),
-        }
+        let peer = Identity::start(1.into(), other, None).greet(0.into(), Contact::default(), &view);
+        let evidence = peer.testimony.clone();
+        Case { record, view, contact: Contact::default(), peer, evidence, files: &[], join_answers: Vec::new() }
     }
 
     /// Node 0 has applied slots at level 0 only.
@@ -171,7 +159,7 @@ impl Case {
 
     fn handshake(&self) -> Greeting {
         let mut handshake = self.peer.clone();
-        handshake.testimony = (!self.peer_is_legacy).then(|| self.evidence.clone());
+        handshake.testimony = self.evidence.clone();
         handshake
     }
 

@@ -1,6 +1,6 @@
 //! Cases of replacement: how a new store takes over the node number of a lost one.
 
-use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, peer_disk, registration, runs};
+use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables, peer_disk, registration, runs};
 use crate::properties::audit::Tagged;
 use crate::scopes::probe::{change_members, configuration};
 use paxos_model::identity::Holder::{Admitted, Any, Expected, Forced, Met, Registered};
@@ -69,11 +69,7 @@ fn successors(tables: &Tables<'_>) {
         c.evidence.history = History::Blank;
     });
     let waits = Some((Expected, 0));
-    awaited.is("at level 0, another node has admitted the successor", Some((Admitted(OTHER), 15)));
-    awaited.case("no node has admitted the successor", |c| c.evidence.is_replacement = false, waits);
-    awaited.case("a legacy peer reports no admission", |c| c.peer_is_legacy = true, waits);
-    awaited.case("it is the lost store", |c| c.peer.store = PEER, waits);
-    awaited.case("the log names the members", |c| c.view = Case::healthy().view, waits);
+    awaited.is("at level 0, only the successor says that it was admitted", waits);
     let earlier = awaited.given(|c| c.peer_disk().lost = Some(Registered(PEER, 25)));
     earlier.case("it was registered before the lost store", |c| c.evidence.registered = 5, waits);
 
@@ -150,7 +146,7 @@ fn admissions(tables: &Tables<'_>) {
 fn steps(tables: &Tables<'_>) {
     let t = tables.table("the next step for a new store, and its holder, floor, lost store and run", |c| {
         let mut identity = c.identity();
-        let step = identity.replace::<Tagged>(1.into(), c.peer.store, 29, &c.view);
+        let step = identity.replace::<Tagged>(1.into(), c.peer.store, &c.view);
         (
             step,
             peer_disk(identity.record())
@@ -166,14 +162,11 @@ fn steps(tables: &Tables<'_>) {
         c.peer.store = OTHER;
     });
     let waits = |step| (step, Some((Expected, 0, lost, Some(1))));
-    t.case("at level 0, the barrier is not applied", |c| c.at_level_0().view.applied = 29, waits(Step::Save));
-    t.case(
-        "at level 0, the barrier is applied",
-        |c| _ = c.at_level_0(),
-        (Step::Done, Some((Admitted(OTHER), 29, lost, None))),
-    );
+    t.case("the cluster is at level 0", |c| _ = c.at_level_0(), waits(Step::Wait));
     let back = (Step::Done, Some((Registered(PEER, SINCE), 0, None, Some(1))));
     t.case("the registered store was not lost", |c| c.register_disk(1, PEER).peer.store = PEER, back);
+    let completed = (Step::Done, Some((Registered(OTHER, SINCE), 0, None, None)));
+    t.case("another node has registered the new store", |c| _ = c.register_disk(1, OTHER), completed);
 
     let register = |store| {
         let registration = Registration { promotion: Promotion::Votes, ..registration(store) }.into();

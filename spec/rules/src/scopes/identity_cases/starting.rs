@@ -17,7 +17,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
 }
 
 fn records(tables: &Tables<'_>) {
-    let t = tables.table("the origin, time, mark, admission by a legacy node, and number of recorded disks", |c| {
+    let t = tables.table("the origin, time, mark, admission by an early release, and number of recorded disks", |c| {
         let marked = if c.evidence.begins_at_level_1 { Durable::<Audit>::of_founder(1) } else { Durable::default() };
         let stored = Durable { decided: c.view.stored, ..marked };
         let mut record = c.record.clone();

@@ -2,9 +2,7 @@
 //! cluster's nodes.
 
 use super::{Case, OTHER, PEER, Tables};
-use paxos_model::identity::succession::{
-    Predecessor, Predecessors, may_accept_lost_writes, must_retire_survivor_directory,
-};
+use paxos_model::identity::succession::{Predecessor, Predecessors, must_retire_survivor_directory};
 use paxos_model::identity::{Fence, History, Identity, Origin};
 
 /// The fence of the node after it has dialed node 1 at `address`, and heard of `old`.
@@ -70,9 +68,6 @@ pub(super) fn cases(tables: &Tables<'_>) {
         [known.adopt(&none), known.adopt(&one), known.adopt(&eight), known == one, seven == eight, eight == nine]
     });
     t.is("it knows none at first, and keeps eight at most", [false, true, false, true, false, true]);
-    tables
-        .table("at which levels writes may be given up", |_| [0, 1, 2, 3, 4, u32::MAX].map(may_accept_lost_writes))
-        .is("every level", [true, true, false, false, false, false]);
     let t = tables.table("from which disks a cluster descends", |c| {
         Predecessors::default()
             .with_newest_predecessor(own_predecessor(c))

@@ -38,11 +38,11 @@ impl InputGenerator {
         let Greeting { node, store, cluster, testimony, .. } = peer.greet(0.into(), contact, &view_of_peer);
         fields::note("Record", || &before);
         fields::note("Handshake", || (node, store, cluster, &testimony));
-        let peer_handshake = Greeting::new(node, store, cluster, testimony.filter(|_| !self.one_in(8)));
+        let peer_handshake = Greeting::new(node, store, cluster, testimony);
         let verdict = own.answered((&peer_handshake, self.pick(&[Ok(()), Ok(()), Err(Refusal::Copy)])), contact, &view);
         let answered = own.record().clone();
         own.observe(&view);
-        let step = own.replace::<Tagged>(node, store, self.near(), &view);
+        let step = own.replace::<Tagged>(node, store, &view);
         let act = if let Step::Submit(act) = &step { Some(act.clone()) } else { None };
         let may_lead = own.participation(&view).takes_timer(&Timer::Election, view.applied);
         let duties = [own.owes_vote(&view), own.owes_save(node, &view), own.may_register(&view)];

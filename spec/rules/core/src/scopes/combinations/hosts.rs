@@ -22,9 +22,12 @@ const ACCIDENTS: [usize; 11] = [32, 32, 33, 33, 34, 35, 35, 35, 36, 36, 39];
 /// Generates and checks one random run. `name` identifies the run in a counterexample.
 pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
     let (hosts, file) = random.pick(&[(2, 2), (3, 1), (3, 2), (3, 3), (3, 3), (4, 3), (5, 5)]);
-    // With the bootstrap mark, a membership change takes the default 129 slots.
-    let is_marked = random.one_in(6);
-    let seats = Seat::cluster(hosts, file, is_marked);
+    // With the shipped horizon, a membership change takes 129 slots.
+    let (seats, disks) = match random.next_below(6) {
+        0 => (Seat::cluster(hosts, file), "the shipped horizon"),
+        1 => (Seat::old_disks(hosts, file), "disks of an earlier release"),
+        _ => (Seat::short_horizon(hosts, file), "a horizon of one slot"),
+    };
     let actions = draw(random, hosts, file);
     let mut walked = Walked { steps: 0, searched_states: 0, witnessed: BTreeSet::new(), counterexample: None };
     let mut world = World::new(&seats);
@@ -45,8 +48,7 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
         walked.counterexample = counterexamples.into_iter().next();
     }
     if let Some(example) = &mut walked.counterexample {
-        let mark = if is_marked { "with" } else { "without" };
-        example.explanation += &format!("\n{name}: {hosts} hosts, {file} in the file, {mark} the bootstrap mark.");
+        example.explanation += &format!("\n{name}: {hosts} hosts, {file} in the file, with {disks}.");
     }
     walked
 }

@@ -79,9 +79,7 @@ pub enum Action {
     /// The operator runs `node replace` at the first host, for the node number of the second. The
     /// first host restarts.
     Replace(usize, usize),
-    /// Like [`Action::Replace`], with `--accept-lost-writes`.
-    ForceReplace(usize, usize),
-    /// The group raises the feature level, with a horizon of one slot so that changes are short.
+    /// The group raises a cluster of old disks to feature level 1, with a horizon of one slot.
     Raise(Vec<usize>),
     /// The group adds the host's node number as a learner that will be promoted to a voter.
     Add(usize, Vec<usize>),
@@ -134,9 +132,6 @@ impl fmt::Display for Action {
             }
             Action::Chores(group) => write!(f, "{}; they run their background tasks", runs(group)),
             Action::Replace(host, lost) => write!(f, "`node replace` at host {host} for host {lost}"),
-            Action::ForceReplace(host, lost) => {
-                write!(f, "`node replace --accept-lost-writes` at host {host} for host {lost}")
-            }
             Action::Raise(group) => write!(f, "{} raise the feature level", hosts(group)),
             Action::RaiseAgain(group) => write!(f, "{} raise the feature level again", hosts(group)),
             Action::Damage(host) => write!(f, "host {host} restarts, and calls its store damaged"),

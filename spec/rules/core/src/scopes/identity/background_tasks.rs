@@ -57,21 +57,20 @@ impl Transport<'_> {
     }
 
     fn replace(&mut self, host: usize, peer: Id, store: StoreNumber) -> bool {
-        let known = self.world.hosts[host].process().barriers.get(&store).copied();
-        let Some(barrier) = known.or_else(|| self.read(host)) else { return false };
+        if self.world.hosts[host].is_release {
+            return self.replace_as_release(host, peer, store);
+        }
         let view = self.world.view(host);
         let process = self.world.hosts[host].process_mut();
-        process.barriers.insert(store, barrier);
         let before = process.identity.record().clone();
-        match process.identity.replace(peer, store, barrier, &view) {
-            Step::Save => self.submit(host, SAVE),
+        match process.identity.replace(peer, store, &view) {
             Step::Submit(act) => self.submit(host, act) || self.world.view(host).settings != view.settings,
             _ if *process.identity.record() != before => {
                 self.recheck_admitted_peer(host);
                 true
             }
             _ => {
-                // The runtime repeats the read when the new disk dials again. Without the read, the
+                // The runtime reads each time that the new disk dials. Without the read, the
                 // node might never hear from a leader.
                 self.read(host);
                 self.world.view(host).applied > view.applied

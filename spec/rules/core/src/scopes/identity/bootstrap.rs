@@ -89,7 +89,7 @@ fn first_start() -> IdentityScope {
     IdentityScope {
         moves: vec![(4, calls.into()), (1, vec![Restart(0), Restart(2)])],
         recovering: hosts_in("012"),
-        ..scope("first-start", description, Seat::cluster(3, 3, true), &[&all_empty(), &[Listen]])
+        ..scope("first-start", description, Seat::cluster(3, 3), &[&all_empty(), &[Listen]])
     }
 }
 
@@ -105,7 +105,7 @@ fn first_start_then_losses() -> IdentityScope {
             (2, vec![write("12"), read("120")]),
         ],
         witnesses: vec![WRITE_ANSWERED],
-        ..scope("first-start-then-losses", description, Seat::cluster(3, 3, true), &[&all_empty(), &heard])
+        ..scope("first-start-then-losses", description, Seat::cluster(3, 3), &[&all_empty(), &heard])
     }
 }
 
@@ -118,7 +118,7 @@ fn empty_majority() -> IdentityScope {
             (4, vec![Listen, Meet(hosts_in("120")), write("12"), read("120"), Restart(1), Restore(1, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, UNDETECTABLE],
-        ..scope("empty-majority", description, Seat::cluster(3, 3, false), &[&at_newest_level("012"), &lost])
+        ..scope("empty-majority", description, Seat::short_horizon(3, 3), &[&at_newest_level("012"), &lost])
     }
 }
 
@@ -132,6 +132,6 @@ fn late_initial_member() -> IdentityScope {
             (1, vec![Empty(2, Implicit)]),
         ],
         witnesses: vec![LATE_MEMBER_VOTES, NEW_STORE_FENCED],
-        ..scope("late-initial-member", description, Seat::cluster(4, 3, true), &script)
+        ..scope("late-initial-member", description, Seat::cluster(4, 3), &script)
     }
 }

@@ -3,14 +3,13 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, ForceReplace, Hold, Image, Listen, Meet, Raise, Read,
-    Remove, Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
+    self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, Hold, Image, Listen, Meet, Raise, Read, Remove,
+    Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
 };
 use super::action::Founding::{self, Implicit, Init, Majority, RequireInit};
 use super::replace_scopes::{self, replaced_store_returns};
 use super::safety::{
-    COPY_FENCED, FOREIGN_HANDSHAKE, NEW_STORE_FENCED, NEW_STORE_VOTES, REMOVED_FENCED, SECOND_CLUSTER_FENCED,
-    UNDETECTABLE, WRITE_ANSWERED,
+    COPY_FENCED, FOREIGN_HANDSHAKE, NEW_STORE_FENCED, NEW_STORE_VOTES, REMOVED_FENCED, UNDETECTABLE, WRITE_ANSWERED,
 };
 use super::serving::PAUSED;
 use super::world::Seat;
@@ -19,16 +18,10 @@ use super::world::Seat;
 pub fn scopes() -> Vec<IdentityScope> {
     let mut scopes = vec![
         lost_after_growth(),
-        two_disks_lost(
-            "two-disks-lost",
-            "Two of three members come back empty, and may bootstrap with a majority.",
-            true,
-        ),
-        two_disks_lost("two-disks-lost-at-level-0", "As two-disks-lost, where clusters have no ID.", false),
+        two_disks_lost(),
         second_cluster_raised(),
         replaced_in_a_second_cluster(),
         second_cluster_replaced(),
-        replaced_in_both_clusters(),
         lost_without_witness(),
         late_node_at_level_0(),
     ];
@@ -45,16 +38,9 @@ pub fn scopes() -> Vec<IdentityScope> {
         removed_node_returns(),
         removed_from_a_pair(),
         removed_nodes_found(),
-        removed_nodes_found_at_level_0(),
         foreign_cluster(),
-        beside_a_release(),
         replaced_before_an_upgrade(),
-        in_any_group(
-            "any-group-at-level-0",
-            "As replaced-at-level-0, with every group.",
-            &bootstrapped("012", Implicit),
-        ),
-        in_any_group("any-group-at-level-1", "As replaced-at-level-1, with every group.", &raised("012")),
+        in_any_group(),
         longer("lost-without-witness-longer", "As lost-without-witness, with two more steps.", lost_without_witness()),
         longer(
             "replaced-store-returns-longer",
@@ -108,9 +94,13 @@ pub(super) fn bootstrapped(group: &str, bootstrap_mode: Founding) -> Vec<Action>
     hosts_in(group).into_iter().map(|host| Empty(host, bootstrap_mode)).chain([Listen, write(group)]).collect()
 }
 
-/// The actions that bootstrap a cluster at feature level 0, raise the level, and register the disk
-/// IDs.
-pub(super) fn raised(group: &str) -> Vec<Action> {
+/// The actions that bootstrap a cluster, and register the disk IDs.
+pub(super) fn registered(group: &str) -> Vec<Action> {
+    [bootstrapped(group, Implicit), vec![Chores(hosts_in(group)), write(group)]].concat()
+}
+
+/// Like [`registered`] for old disks, whose cluster begins at feature level 0 and is raised.
+fn raised(group: &str) -> Vec<Action> {
     [bootstrapped(group, Implicit), vec![Raise(hosts_in(group)), Chores(hosts_in(group)), write(group)]].concat()
 }
 
@@ -131,19 +121,20 @@ fn lost_after_growth() -> IdentityScope {
             (3, vec![Listen, Call(1, 0), write("0"), read("210"), Restart(0)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, PAUSED],
-        ..scope("lost-after-growth", description, Seat::cluster(3, 1, true), &script)
+        ..scope("lost-after-growth", description, Seat::cluster(3, 1), &script)
     }
 }
 
-fn two_disks_lost(name: &'static str, description: &'static str, is_marked: bool) -> IdentityScope {
+fn two_disks_lost() -> IdentityScope {
+    let description = "Two of three members come back empty, and may bootstrap with a majority.";
     let lost = [Chores(hosts_in("012")), Empty(1, Majority), Empty(2, Majority)];
     IdentityScope {
         moves: vec![
             (4, vec![Listen, Call(0, 1), Call(1, 0), Call(2, 1), write("12"), read("012")]),
-            (1, vec![Restart(1), Restore(1, 1), ForceReplace(0, 1)]),
+            (1, vec![Restart(1), Restore(1, 1)]),
         ],
-        witnesses: vec![NEW_STORE_FENCED, if is_marked { FOREIGN_HANDSHAKE } else { SECOND_CLUSTER_FENCED }],
-        ..scope(name, description, Seat::cluster(3, 3, is_marked), &[&bootstrapped("012", Implicit), &lost])
+        witnesses: vec![NEW_STORE_FENCED, FOREIGN_HANDSHAKE],
+        ..scope("two-disks-lost", description, Seat::cluster(3, 3), &[&bootstrapped("012", Implicit), &lost])
     }
 }
 
@@ -158,12 +149,7 @@ fn second_cluster_raised() -> IdentityScope {
         ],
         witnesses: vec![FOREIGN_HANDSHAKE],
         default: false,
-        ..scope(
-            "second-cluster-raised",
-            description,
-            Seat::cluster(3, 3, false),
-            &[&bootstrapped("012", Init), &second],
-        )
+        ..scope("second-cluster-raised", description, Seat::old_disks(3, 3), &[&bootstrapped("012", Init), &second])
     }
 }
 
@@ -175,12 +161,12 @@ fn replaced_in_a_second_cluster() -> IdentityScope {
     IdentityScope {
         moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(0, 2), Call(2, 0), Call(0, 1), write("21"), write("12")])],
         witnesses: vec![FOREIGN_HANDSHAKE],
-        ..scope("replaced-in-a-second-cluster", description, Seat::cluster(3, 3, false), &script)
+        ..scope("replaced-in-a-second-cluster", description, Seat::old_disks(3, 3), &script)
     }
 }
 
 fn second_cluster_replaced() -> IdentityScope {
-    let description = "An initial member's disk has a second cluster, is replaced with an empty one, and returns.";
+    let description = "An old disk holds a second cluster at level 0, is replaced with an empty one, and returns.";
     let second = [Empty(0, Implicit), Listen, write("0"), Empty(0, Implicit), Replace(1, 0)];
     let script = [&raised("0")[..], &joined("01"), &second];
     IdentityScope {
@@ -188,20 +174,8 @@ fn second_cluster_replaced() -> IdentityScope {
             (1, vec![Restore(0, 0)]),
             (3, vec![Call(1, 0), Meet(hosts_in("01")), Chores(hosts_in("10")), write("0")]),
         ],
-        witnesses: vec![SECOND_CLUSTER_FENCED],
-        ..scope("second-cluster-replaced", description, Seat::cluster(2, 1, false), &script)
-    }
-}
-
-fn replaced_in_both_clusters() -> IdentityScope {
-    let description = "A second cluster at level 0 replaces a node, and then the first, which has an ID, is asked to.";
-    let second = [Empty(1, Majority), Empty(2, Majority), Listen, write("12")];
-    let replaced = [Empty(2, RequireInit), ForceReplace(1, 2), Chores(hosts_in("12")), write("12")];
-    let script = [&raised("012")[..], &second, &replaced];
-    IdentityScope {
-        moves: vec![(1, vec![Replace(0, 2), ForceReplace(0, 2)]), (2, vec![Call(0, 2), Call(2, 0), write("02")])],
         witnesses: vec![FOREIGN_HANDSHAKE],
-        ..scope("replaced-in-both-clusters", description, Seat::cluster(3, 3, false), &script)
+        ..scope("second-cluster-replaced", description, Seat::old_disks(2, 1), &script)
     }
 }
 
@@ -214,14 +188,14 @@ fn lost_without_witness() -> IdentityScope {
             (3, vec![Listen, Call(0, 1), write("12"), write("21"), read("02"), read("012"), Restore(1, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, UNDETECTABLE],
-        ..scope("lost-without-witness", description, Seat::cluster(3, 3, true), &[&bootstrapped("01", Init), &script])
+        ..scope("lost-without-witness", description, Seat::cluster(3, 3), &[&bootstrapped("01", Init), &script])
     }
 }
 
 fn late_node_at_level_0() -> IdentityScope {
     let description =
         "At level 0, a node that starts late connects to an empty disk before the one that it stands in for.";
-    let mut seats = Seat::cluster(3, 3, true);
+    let mut seats = Seat::cluster(3, 3);
     seats[0].is_marked = false;
     let script = [Empty(1, Majority), Empty(2, Majority), Listen];
     IdentityScope {
@@ -233,7 +207,7 @@ fn late_node_at_level_0() -> IdentityScope {
 
 fn copies() -> IdentityScope {
     let description = "A cold or hot copy of a disk starts, in the place of the original or beside it.";
-    let seats = with_second_host_1(Seat::cluster(3, 3, true));
+    let seats = with_second_host_1(Seat::cluster(3, 3));
     let script = [Chores(hosts_in("012")), Stop(1), Image(1), Restart(1)];
     IdentityScope {
         moves: vec![
@@ -258,7 +232,7 @@ fn copied_beside_a_new_member() -> IdentityScope {
         ..scope(
             "copied-after-a-join",
             description,
-            with_second_host_1(Seat::cluster(3, 2, true)),
+            with_second_host_1(Seat::cluster(3, 2)),
             &[&bootstrapped("01", Implicit), &copied, &joins],
         )
     }
@@ -266,7 +240,7 @@ fn copied_beside_a_new_member() -> IdentityScope {
 
 fn copies_of_all() -> IdentityScope {
     let description = "Copies of all hosts run at other addresses, and some have the address of a live node.";
-    let mut seats = Seat::cluster(2, 2, true);
+    let mut seats = Seat::cluster(2, 2);
     let copies = [(0, [2, 1]), (1, [2, 3]), (1, [0, 4])];
     seats.extend(copies.map(|(node, addresses)| Seat { addresses: addresses.into(), ..seats[node].clone() }));
     let imaged = [Chores(hosts_in("01")), Stop(0), Stop(1), Image(0), Image(1), Restart(0), Restart(1), write("01")];
@@ -292,13 +266,13 @@ fn copies_remove_a_node() -> IdentityScope {
             (2, vec![Remove(2, hosts_in("01")), Call(2, 0), Call(2, 1)]),
         ],
         witnesses: vec![COPY_FENCED],
-        ..scope("copies-remove-a-node", description, Seat::cluster(3, 3, false), &[&raised("012"), &images])
+        ..scope("copies-remove-a-node", description, Seat::short_horizon(3, 3), &[&registered("012"), &images])
     }
 }
 
 fn cluster_cloned() -> IdentityScope {
     let description = "Hot copies of all hosts get new addresses. Their logs have the old ones, and one has no file.";
-    let mut seats = Seat::cluster(3, 2, false);
+    let mut seats = Seat::short_horizon(3, 2);
     seats.extend(seats.clone().into_iter().map(|seat| Seat { addresses: vec![3, 4, 5], ..seat }));
     let cloned = [Image(0), Image(1), Image(2), Restore(0, 3), Restore(1, 4), Restore(2, 5), Call(3, 5), Listen];
     IdentityScope {
@@ -308,7 +282,7 @@ fn cluster_cloned() -> IdentityScope {
             (1, vec![read("04"), read("15"), read("345")]),
         ],
         witnesses: vec![WRITE_ANSWERED],
-        ..scope("cluster-cloned", description, seats, &[&raised("01"), &joined("012"), &cloned])
+        ..scope("cluster-cloned", description, seats, &[&registered("01"), &joined("012"), &cloned])
     }
 }
 
@@ -321,7 +295,7 @@ fn removed_node_returns() -> IdentityScope {
             (1, vec![Empty(2, Implicit), write("01")]),
         ],
         witnesses: vec![REMOVED_FENCED],
-        ..scope("removed-node-returns", description, Seat::cluster(3, 3, false), &[&raised("012")])
+        ..scope("removed-node-returns", description, Seat::short_horizon(3, 3), &[&registered("012")])
     }
 }
 
@@ -334,8 +308,8 @@ fn removed_from_a_pair() -> IdentityScope {
         ..scope(
             "removed-from-a-pair",
             description,
-            Seat::cluster(2, 2, false),
-            &[&raised("01"), &[Remove(1, hosts_in("01"))]],
+            Seat::short_horizon(2, 2),
+            &[&registered("01"), &[Remove(1, hosts_in("01"))]],
         )
     }
 }
@@ -346,32 +320,14 @@ fn removed_nodes_found() -> IdentityScope {
     IdentityScope {
         moves: vec![(4, vec![Listen, write("12"), Call(1, 0), read("012")])],
         witnesses: vec![REMOVED_FENCED, FOREIGN_HANDSHAKE],
-        ..scope(
-            "removed-nodes-found",
-            description,
-            Seat::cluster(3, 3, true),
-            &[&bootstrapped("012", Implicit), &removed],
-        )
-    }
-}
-
-fn removed_nodes_found_at_level_0() -> IdentityScope {
-    let description = "As removed-nodes-found, where both clusters begin at level 0.";
-    let removed = [Remove(1, hosts_in("012")), Remove(2, hosts_in("02")), Empty(1, Majority), Empty(2, Majority)];
-    IdentityScope {
-        name: "removed-nodes-found-at-level-0",
-        description,
-        seats: Seat::cluster(3, 3, false),
-        script: [&raised("012")[..], &removed].concat(),
-        witnesses: vec![REMOVED_FENCED, SECOND_CLUSTER_FENCED],
-        ..removed_nodes_found()
+        ..scope("removed-nodes-found", description, Seat::cluster(3, 3), &[&bootstrapped("012", Implicit), &removed])
     }
 }
 
 fn foreign_cluster() -> IdentityScope {
     let description = "Two clusters have the same name, and their files have addresses of each other.";
     let hosts = [(0, 0, [0, 1, 5]), (0, 1, [0, 1, 4]), (1, 0, [2, 3, 4]), (1, 1, [0, 3, 4]), (1, 2, [0, 1, 4])];
-    let of_three = Seat::cluster(3, 3, true);
+    let of_three = Seat::cluster(3, 3);
     let seats = hosts.map(|(site, node, to)| Seat { site, addresses: to.into(), ..of_three[node].clone() });
     let first = [Empty(0, Init), Empty(1, Majority), Listen, write("01"), Empty(3, Majority)];
     let actions =
@@ -383,25 +339,9 @@ fn foreign_cluster() -> IdentityScope {
     }
 }
 
-fn beside_a_release() -> IdentityScope {
-    let description = "Nodes of an earlier release connect to a new disk, replace a lost one, and are upgraded.";
-    let mut seats = Seat::cluster(3, 3, true);
-    seats[0].is_release = true;
-    seats[2].is_release = true;
-    let script = [Empty(2, Implicit), write("02"), write("01")];
-    IdentityScope {
-        moves: vec![
-            (1, vec![Empty(1, Majority), Empty(1, RequireInit)]),
-            (3, vec![Call(1, 0), read("21"), write("10"), Replace(0, 1), Chores(hosts_in("021")), Upgrade(0), Listen]),
-        ],
-        witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES],
-        ..scope("beside-a-release", description, seats, &[&bootstrapped("01", Majority), &script])
-    }
-}
-
 fn replaced_before_an_upgrade() -> IdentityScope {
     let description = "An earlier release has replaced a disk at one peer, and the other is notified after an upgrade.";
-    let seats = Seat::cluster(3, 3, false).into_iter().map(|seat| Seat { is_release: true, ..seat }).collect();
+    let seats = Seat::old_disks(3, 3).into_iter().map(|seat| Seat { is_release: true, ..seat }).collect();
     let script = [Empty(1, Implicit), Replace(0, 1), Chores(hosts_in("021")), write("01")];
     IdentityScope {
         moves: vec![(4, vec![Upgrade(0), Upgrade(1), Upgrade(2), Replace(2, 1), Meet(hosts_in("012"))])],
@@ -410,7 +350,8 @@ fn replaced_before_an_upgrade() -> IdentityScope {
     }
 }
 
-fn in_any_group(name: &'static str, description: &'static str, beginning: &[Action]) -> IdentityScope {
+fn in_any_group() -> IdentityScope {
+    let description = "As replaced-at-level-1, with every group.";
     let lost = [WriteAndBreak(hosts_in("01")), Hold(hosts_in("1")), Empty(1, RequireInit), Replace(2, 1)];
     let runs =
         ["01", "10", "02", "20", "12", "21"].into_iter().flat_map(|pair| [WriteAndBreak(hosts_in(pair)), read(pair)]);
@@ -420,7 +361,7 @@ fn in_any_group(name: &'static str, description: &'static str, beginning: &[Acti
         default: false,
         moves: vec![(4, vec![Chore(hosts_in("021"))]), (3, runs.chain(others).collect())],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope(name, description, Seat::cluster(3, 3, false), &[beginning, &lost])
+        ..scope("any-group-at-level-1", description, Seat::short_horizon(3, 3), &[&registered("012"), &lost])
     }
 }
 

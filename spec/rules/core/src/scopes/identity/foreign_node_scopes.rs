@@ -9,18 +9,12 @@ use super::serving::PAUSED;
 use super::world::Seat;
 
 pub(super) fn scopes() -> Vec<IdentityScope> {
-    vec![
-        forgotten_node(),
-        strangers_with_late_clocks(),
-        wiped_and_alone(),
-        witness_without_a_quorum(),
-        restored_twice(),
-    ]
+    vec![forgotten_node(), strangers_at_level_0(), wiped_and_alone(), witness_without_a_quorum(), restored_twice()]
 }
 
 fn forgotten_node() -> IdentityScope {
     let description = "A cluster runs on two hosts of an earlier trial. Old, empty and restored disks start beside it.";
-    let mut seats = Seat::cluster(3, 3, true);
+    let mut seats = Seat::cluster(3, 3);
     seats.push(Seat { addresses: hosts_in("013"), ..seats[2].clone() });
     let script: [&[Action]; 3] = [&bootstrapped("013", Implicit), &[Stop(3)], &bootstrapped("012", Implicit)];
     let starts = vec![
@@ -39,10 +33,10 @@ fn forgotten_node() -> IdentityScope {
     }
 }
 
-fn strangers_with_late_clocks() -> IdentityScope {
-    let description = "A later cluster looks older, and has the addresses of one that serves. It may raise its level.";
-    let mut seats = Vec::from_iter(Seat::cluster(3, 3, true).into_iter().map(|seat| Seat { clock: 100, ..seat }));
-    let strangers = Seat::cluster(3, 3, false).into_iter().zip(["345", "045", "015"]);
+fn strangers_at_level_0() -> IdentityScope {
+    let description = "A cluster of old disks has the addresses of one that serves. It may raise its level.";
+    let mut seats = Seat::cluster(3, 3);
+    let strangers = Seat::old_disks(3, 3).into_iter().zip(["345", "045", "015"]);
     seats.extend(strangers.map(|(seat, to)| Seat { site: 1, addresses: hosts_in(to), ..seat }));
     IdentityScope {
         moves: vec![
@@ -51,7 +45,7 @@ fn strangers_with_late_clocks() -> IdentityScope {
         ],
         witnesses: vec![FOREIGN_HANDSHAKE],
         ..scope(
-            "strangers-with-late-clocks",
+            "strangers-at-level-0",
             description,
             seats,
             &[&bootstrapped("012", Implicit), &bootstrapped("345", Implicit)],
@@ -62,7 +56,7 @@ fn strangers_with_late_clocks() -> IdentityScope {
 /// `kubeadm upgrade` leaves each member with flags that name only itself.
 fn wiped_and_alone() -> IdentityScope {
     let description = "A member that joined is wiped, and starts at its address as node 0 of a cluster of one.";
-    let mut seats = Seat::cluster(3, 1, true);
+    let mut seats = Seat::cluster(3, 1);
     seats.push(Seat { addresses: vec![3], site: 1, in_place_of: Some(2), ..seats[0].clone() });
     let grown: [&[Action]; 4] = [&bootstrapped("0", Implicit), &[Chores(hosts_in("0"))], &joined("01"), &joined("012")];
     IdentityScope {
@@ -77,7 +71,7 @@ fn wiped_and_alone() -> IdentityScope {
 
 fn witness_without_a_quorum() -> IdentityScope {
     let description = "A cluster of one runs at the address of a member of four, of which one or two call it.";
-    let mut seats = Seat::cluster(4, 4, true);
+    let mut seats = Seat::cluster(4, 4);
     seats.push(Seat { file: 1, addresses: vec![4], site: 1, in_place_of: Some(3), ..seats[0].clone() });
     let script: [&[Action]; 3] = [&bootstrapped("0123", Implicit), &[Stop(3)], &bootstrapped("4", Implicit)];
     IdentityScope {
@@ -93,11 +87,6 @@ fn restored_twice() -> IdentityScope {
     IdentityScope {
         moves: vec![(5, vec![Meet(hosts_in("012")), Listen, write("01"), Restart(0)])],
         witnesses: vec![PAUSED, FOREIGN_HANDSHAKE],
-        ..scope(
-            "restored-twice",
-            description,
-            Seat::cluster(3, 3, true),
-            &[&bootstrapped("012", Founding::Restore), &again],
-        )
+        ..scope("restored-twice", description, Seat::cluster(3, 3), &[&bootstrapped("012", Founding::Restore), &again])
     }
 }

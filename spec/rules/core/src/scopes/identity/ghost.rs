@@ -74,11 +74,11 @@ pub(super) struct DiskHistory {
     /// Whether this store, or one that promised it a ballot, took part in consensus in place of a
     /// lost store.
     pub(super) is_impostor: bool,
-    /// Whether this store was misled: another cluster claimed its address at level 0, or an old
-    /// copy removed or replaced it. This excuses a fence in the same action only.
+    /// Whether this store was misled: another cluster claimed its number while it was empty, or an
+    /// old copy removed or replaced it. This excuses a fence in the same action only.
     pub(super) is_contested: bool,
-    /// Whether a node of a legacy release has admitted this store. Such a node gives no reason.
-    pub(super) is_admitted_by_legacy: bool,
+    /// Whether a node of an early release has admitted this store. Such a node gives no reason.
+    pub(super) is_admitted_by_release: bool,
     pub(super) has_voted: bool,
     /// Whether this store has learned the ID of its cluster.
     pub(super) knows_cluster: bool,
@@ -123,7 +123,7 @@ pub(super) struct DiskHistory {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct AdmittedPeer {
     pub(super) store: u64,
-    /// `None` if either side runs a legacy release.
+    /// `None` if either side runs an early release.
     pub(super) run: Option<u64>,
 }
 
@@ -157,9 +157,8 @@ pub(super) struct Site {
     pub(super) demoted: VecMap<Id, Demotion>,
     /// The latest store of each node number.
     pub(super) stores: VecMap<Id, u64>,
-    /// For each node that has had several stores, the incarnations of its peers that were running
-    /// when its latest store was created.
-    pub(super) running_at_loss: VecMap<Id, BTreeSet<u64>>,
+    /// Whether some node has had several stores.
+    pub(super) has_lost_disk: bool,
     /// For each node number, the first store that promised or voted.
     pub(super) first_voters: VecMap<Id, u64>,
     /// The stores that the log registered in place of a later store, each with the slot. A node
@@ -246,13 +245,10 @@ impl World {
     /// history.
     pub(super) fn note_store(&mut self, host: usize, bootstrap_mode: Founding, store: u64) -> DiskHistory {
         let node = self.node(host);
-        let running = self.runs_beside(host).collect();
         let site = self.site_mut(host);
         let is_successor = site.stores.insert(node, store).is_some();
-        if is_successor {
-            site.running_at_loss.insert(node, running);
-        }
-        // A node of a legacy release neither listens for peers nor honours their evidence.
+        site.has_lost_disk |= is_successor;
+        // A node of an early release neither listens for peers nor honours their evidence.
         let bootstrap_mode = if self.hosts[host].is_release { Founding::Init } else { bootstrap_mode };
         DiskHistory {
             store,
@@ -267,7 +263,7 @@ impl World {
             has_gone_ahead: false,
             is_impostor: false,
             is_contested: false,
-            is_admitted_by_legacy: false,
+            is_admitted_by_release: false,
             has_voted: false,
             knows_cluster: false,
             serves: None,
@@ -287,14 +283,6 @@ impl World {
             latest_store_at_declaration: VecMap::new(),
             decided_when_forced: VecMap::new(),
         }
-    }
-
-    /// The current incarnations of the other running nodes at the site of `host`.
-    pub(super) fn runs_beside(&self, host: usize) -> impl Iterator<Item = u64> + '_ {
-        let is_beside = move |other: &usize| {
-            self.is_up(*other) && self.seat(*other).site == self.seat(host).site && self.node(*other) != self.node(host)
-        };
-        (0..self.hosts.len()).filter(is_beside).filter_map(|other| self.history(other).runs.last().copied())
     }
 
     pub(super) fn note_mounted_image(&mut self, host: usize) {
@@ -322,7 +310,7 @@ impl World {
         history.is_lone_copy |= history.is_old_copy && !names_peers && !history.has_admitted_copy;
     }
 
-    pub(super) fn note_declared(&mut self, host: usize, lost: Id, accepts_lost_writes: bool, at_once: bool) {
+    pub(super) fn note_declared(&mut self, host: usize, lost: Id, at_once: bool) {
         let latest = self.site(host).stores.get(&lost).copied();
         self.history_mut(host).awaited_successors.insert(lost, at_once);
         self.history_mut(host).latest_store_at_declaration.insert(lost, latest);
@@ -339,7 +327,7 @@ impl World {
         let site = self.site_mut(host);
         site.forced.extend(at_once.then_some(lost));
         site.declared_lost.insert(lost);
-        site.is_given_up |= accepts_lost_writes || looks_whole || is_replaced;
+        site.is_given_up |= looks_whole || is_replaced;
     }
 
     /// Whether `host` is a forced copy that lacks a decided entry, although it has stored every
@@ -356,7 +344,7 @@ impl World {
     /// that reports less than its disk held excuses nothing.
     pub(super) fn note_reported_floor(&mut self, host: usize, peer: usize, handshake: &Greeting) {
         let least_floor = self.history(peer).decided_when_forced.get(&self.node(host)).copied().unwrap_or(0);
-        let report = handshake.testimony.as_ref().filter(|evidence| !evidence.is_excluded);
+        let report = Some(&handshake.testimony).filter(|evidence| !evidence.is_excluded);
         let own_store = self.hosts[host].disk().record.store;
         let history = self.history_mut(host);
         if let Some(Known::Pinned { holder: holder @ Holder::Forced(..), floor }) = report.map(|it| it.of_receiver)
@@ -410,8 +398,10 @@ impl World {
     /// Records that `caller` dialed the node of host `meant`, but reached `callee`.
     pub(super) fn note_stray_call(&mut self, caller: usize, callee: usize, meant: usize) {
         let knows_meant_node = self.history(caller).last_admitted.contains_key(&self.node(meant));
-        let is_witness =
-            knows_meant_node && !self.has_empty_store(caller) && !self.is_fenced(caller) && !self.is_immune(callee);
+        let is_witness = knows_meant_node
+            && !self.has_empty_store(caller)
+            && !self.is_fenced(caller)
+            && self.has_empty_store(callee);
         let history = self.history_mut(callee);
         history.has_evidence |= is_witness && history.bootstrap_mode.is_some_and(Founding::is_implicit);
     }
@@ -431,16 +421,8 @@ impl World {
             && !is_declared_lost
             && !self.has_empty_store(peer)
             && !self.is_fenced(peer);
-        // A store that has voted honours only evidence about its address, and only at level 0. A
-        // node of a legacy release gives evidence only by its verdict, and only to an empty store.
-        let is_heard = match (is_release, self.has_empty_store(host)) {
-            (true, is_empty) => is_empty && verdict.is_some(),
-            (false, true) => own.bootstrap_mode != Some(Founding::Restore),
-            (false, false) if self.is_immune(host) => false,
-            (false, false) => {
-                self.seat(peer).addresses.get(usize::from(node)) == Some(&host) && !own.is_admitted_by_legacy
-            }
-        };
+        // Only an empty store honours the evidence of a peer that may belong to another cluster.
+        let is_heard = self.has_empty_store(host) && own.bootstrap_mode != Some(Founding::Restore);
         let is_second = matches!(other.lineage, Some(Lineage::Second(_)));
         let hears =
             is_witness && is_heard && !is_second && own.is_successor && own.bootstrap_mode != Some(Founding::Init);
@@ -449,12 +431,11 @@ impl World {
         let settings = self.hosts[peer].state().executor.settings.as_ref();
         let has_removed = settings.is_some_and(|all| all.has_had(node) && !all.latest().members.contains_key(&node));
         let is_claimed = if has_removed { other.store < own.store } else { is_witness && is_heard };
-        let is_contested = is_claimed && is_foreign && !knows_better && !self.is_immune(host);
+        let is_contested = is_claimed && is_foreign && !knows_better && self.has_empty_store(host);
         let is_outvoted = has_removed || self.registered(peer, node).is_some_and(|store| store > own.store);
         let can_detect_copy =
             own.last_admitted.get(&self.node(peer)).is_some_and(|last_admitted| other.lacks_run(*last_admitted));
         let is_outvoted_by_copy = other.is_old_copy && is_outvoted && !can_detect_copy;
-        let is_misled = is_release && other.is_successor && verdict == Some(Ok(()));
         // An empty node has no cluster to admit a store into, so it lifts no fence.
         let is_forced = other.awaited_successors.get(&node) == Some(&true);
         let is_awaited =
@@ -468,14 +449,9 @@ impl World {
         let history = self.history_mut(host);
         history.is_wrongly_admitted |= is_wrongly_admitted;
         history.is_detected_copy |= is_detected_copy && history.is_forced_copy;
-        if is_misled {
-            // The peer has forgotten that it refused this store.
-            history.bootstrap_mode = Some(Founding::Init);
-            history.has_evidence = false;
-        }
         history.is_admitted |= is_admitted;
         history.has_evidence |= hears;
-        history.is_admitted_by_legacy |= is_release && verdict == Some(Ok(()));
+        history.is_admitted_by_release |= is_release && verdict == Some(Ok(()));
         history.is_contested |=
             is_contested && history.bootstrap_mode.is_some_and(Founding::is_implicit) || is_outvoted_by_copy;
     }

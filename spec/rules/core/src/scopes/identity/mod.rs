@@ -15,6 +15,7 @@
 //! | `world.rs` | hosts and disks, and what the operator and the hardware do to them |
 //! | `transport.rs` | handshakes and messages, in place of the runtime's transport |
 //! | `background_tasks.rs` | a node's background tasks, in place of the runtime's |
+//! | `migration.rs` | the first two releases, as far as they shape a data directory |
 //! | `ghost.rs` | the checker's own history of each disk and cluster |
 //! | `safety.rs` | the safety properties, with their assumptions |
 //! | `bootstrap.rs` | the property that empty disks form no second cluster, and its scopes |
@@ -33,6 +34,7 @@ mod bootstrap;
 mod catalogue;
 mod foreign_node_scopes;
 mod ghost;
+mod migration;
 mod observation;
 mod recovery;
 mod repair;

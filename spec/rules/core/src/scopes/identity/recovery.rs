@@ -12,13 +12,12 @@ const ROUNDS: usize = 3;
 
 impl World {
     /// Ends the faults in a copy of this world, and checks that all `hosts` then admit each other
-    /// and vote for one write. All hosts start. The operator runs `node replace` at each host that
-    /// has not admitted a peer's store and has not learned of the loss. Then the hosts run their
-    /// background tasks.
+    /// and vote for one write. All hosts start with the present release. The operator runs
+    /// `node replace` at each host that has not admitted a peer's store and has not learned of the
+    /// loss. Then the hosts raise a cluster that is at level 0, and run their background tasks.
     ///
     /// The check can pass only if `hosts` are the members of one cluster, each with its latest
-    /// store. Also, a quorum must have kept its stores, or the operator must have forced some
-    /// admissions.
+    /// store. Also, a quorum must have kept its stores, unless the cluster is a pair.
     pub fn judge_recovery(&self, hosts: &[usize]) -> Findings {
         let mut world = self.clone();
         let mut found = Findings::default();
@@ -30,6 +29,9 @@ impl World {
             findings.voters
         };
         for &host in hosts {
+            if world.hosts[host].is_release {
+                take(&mut world, Action::Upgrade(host));
+            }
             if !world.is_up(host) {
                 take(&mut world, Action::Restart(host));
             }
@@ -54,7 +56,11 @@ impl World {
                     take(&mut world, Action::Replace(host, peer));
                 }
             }
-            for action in [Action::Run, Action::Chores, Action::Run] {
+            take(&mut world, Action::Run(group.clone()));
+            if world.hosts[group[0]].state().executor.settings.is_none() {
+                take(&mut world, Action::Raise(group.clone()));
+            }
+            for action in [Action::Chores, Action::Run] {
                 take(&mut world, action(group.clone()));
             }
             // The background tasks must finish without a client's write, so the write goes to a

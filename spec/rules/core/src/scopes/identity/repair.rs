@@ -45,9 +45,9 @@ impl World {
         self.ghost.latest_runs.push(None);
         self.held.retain(|held| held.to != host);
         let state = Some(self.seats[host].replica.on_start(node, &None, &mut Out::new()));
-        let (dialing, barriers) = Default::default();
+        let dialing = Default::default();
         let repairs = Repairs { successor: Some(successor), ..Repairs::default() };
-        self.hosts[host].process = Some(Process { state, identity, dialing, barriers, repairs });
+        self.hosts[host].process = Some(Process { state, identity, dialing, repairs });
     }
 
     /// Lets `host` ask for a repair, if it is fenced as a copy. Returns whether it has begun to ask.

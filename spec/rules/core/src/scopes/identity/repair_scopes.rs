@@ -4,7 +4,7 @@ use super::IdentityScope;
 use super::action::Action::{
     self, Call, Chore, ChoreAndBreak, Chores, Damage, Image, Meet, RaiseAgain, Remove, Restart, Restore, Stop,
 };
-use super::catalogue::{hosts_in, raised, read, scope, with_second_host_1, write};
+use super::catalogue::{hosts_in, read, registered, scope, with_second_host_1, write};
 use super::repair::{DAMAGED_FENCED, FILES_SET_ASIDE};
 use super::safety::NEW_STORE_VOTES;
 use super::world::Seat;
@@ -14,12 +14,16 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
 }
 
 pub(super) fn at_newest_level(group: &str) -> Vec<Action> {
-    [raised(group), vec![RaiseAgain(hosts_in(group)); paxos_model::mvcc::NEWEST_LEVEL as usize - 1], vec![write(group)]]
-        .concat()
+    [
+        registered(group),
+        vec![RaiseAgain(hosts_in(group)); paxos_model::mvcc::NEWEST_LEVEL as usize - 1],
+        vec![write(group)],
+    ]
+    .concat()
 }
 
 fn of_three(name: &'static str, description: &'static str, script: &[Action]) -> IdentityScope {
-    scope(name, description, Seat::cluster(3, 3, false), &[&at_newest_level("012"), script])
+    scope(name, description, Seat::short_horizon(3, 3), &[&at_newest_level("012"), script])
 }
 
 fn repaired() -> IdentityScope {
@@ -31,7 +35,7 @@ fn repaired() -> IdentityScope {
         ],
         recovering: hosts_in("012"),
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
-        ..scope("repaired", description, Seat::cluster(3, 3, false), &[&raised("012"), &[write("01"), Damage(1)]])
+        ..scope("repaired", description, Seat::short_horizon(3, 3), &[&registered("012"), &[write("01"), Damage(1)]])
     }
 }
 
@@ -75,7 +79,7 @@ fn two_of_five() -> IdentityScope {
         moves: vec![(4, vec![Chore(hosts_in("34012"))]), (1, vec![Damage(1)])],
         recovering: hosts_in("34012"),
         witnesses: vec![FILES_SET_ASIDE],
-        ..scope("two-of-five-repaired", description, Seat::cluster(5, 5, false), &script)
+        ..scope("two-of-five-repaired", description, Seat::short_horizon(5, 5), &script)
     }
 }
 
@@ -88,19 +92,19 @@ fn copy() -> IdentityScope {
             (1, vec![Chores(hosts_in("0231")), Chores(hosts_in("021"))]),
         ],
         witnesses: vec![DAMAGED_FENCED],
-        ..scope("damaged-copy", description, with_second_host_1(Seat::cluster(3, 3, false)), &script)
+        ..scope("damaged-copy", description, with_second_host_1(Seat::short_horizon(3, 3)), &script)
     }
 }
 
 fn not_repaired() -> IdentityScope {
     let description = "A node is damaged after its removal, or as one of two voters.";
-    let script: [&[Action]; 1] = [&raised("012")];
+    let script: [&[Action]; 1] = [&registered("012")];
     IdentityScope {
         moves: vec![
             (3, vec![Remove(1, hosts_in("02")), Remove(2, hosts_in("012")), Damage(1)]),
             (1, vec![Chores(hosts_in("021"))]),
         ],
         witnesses: vec![DAMAGED_FENCED],
-        ..scope("not-repaired", description, Seat::cluster(3, 3, false), &script)
+        ..scope("not-repaired", description, Seat::short_horizon(3, 3), &script)
     }
 }

@@ -2,18 +2,17 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, ForceReplace, Hold, Image, Listen, Meet, Raise, Read,
-    Replace, Restart, Restore, Run, Stop, WriteAndBreak,
+    self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, Hold, Image, Listen, Meet, Raise, Read, Replace,
+    Restart, Restore, Run, Stop, WriteAndBreak,
 };
 use super::action::Founding::{Implicit, RequireInit};
-use super::catalogue::{bootstrapped, hosts_in, joined, raised, read, scope, with_second_host_1, write};
+use super::catalogue::{bootstrapped, hosts_in, joined, read, registered, scope, with_second_host_1, write};
 use super::safety::{NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED, WRITE_ANSWERED};
 use super::world::Seat;
 
 pub(super) fn scopes() -> Vec<IdentityScope> {
     vec![
         replaced_at_level_0(),
-        replaced_under_a_leader(),
         replaced_at_level_1(),
         replaced_again("replaced-twice", "The successor of a lost disk is lost, too, and the first disk returns.", 1),
         replaced_again("two-replaced-in-turn", "A new store helps to replace a second lost disk.", 2),
@@ -37,30 +36,8 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
             Run(hosts_in("10")),
         ),
         replaced_after_growth(),
-        replaced_by_force(),
         replaced_among_five(),
     ]
-}
-
-fn replaced_under_a_leader() -> IdentityScope {
-    let description = "At level 0, a leader has a high ballot that only a lost disk has promised.";
-    let ballots =
-        [Run(hosts_in("2")), Restart(2), Run(hosts_in("2")), Restart(2), Run(hosts_in("21")), Empty(1, RequireInit)];
-    let script: [&[Action]; 3] = [&bootstrapped("012", Implicit), &ballots, &[Replace(0, 1), Run(hosts_in("20"))]];
-    IdentityScope {
-        moves: vec![(
-            4,
-            vec![
-                Chore(hosts_in("201")),
-                Read(1, hosts_in("201")),
-                WriteAndBreak(hosts_in("10")),
-                write("20"),
-                Restart(0),
-            ],
-        )],
-        witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-under-a-leader", description, Seat::cluster(3, 3, false), &script)
-    }
 }
 
 fn declared_lost_in_error() -> IdentityScope {
@@ -68,7 +45,6 @@ fn declared_lost_in_error() -> IdentityScope {
     let script = [Stop(1), Image(1), Restart(1), write("102")];
     IdentityScope {
         moves: vec![
-            (1, vec![Raise(hosts_in("102"))]),
             (1, vec![Replace(0, 1)]),
             (2, vec![Chore(hosts_in("120")), Chores(hosts_in("120")), Chores(hosts_in("201"))]),
             (1, vec![Restore(1, 3)]),
@@ -77,21 +53,21 @@ fn declared_lost_in_error() -> IdentityScope {
         ..scope(
             "declared-lost-in-error",
             description,
-            with_second_host_1(Seat::cluster(3, 3, false)),
-            &[&bootstrapped("012", Implicit), &script],
+            with_second_host_1(Seat::short_horizon(3, 3)),
+            &[&registered("012"), &script],
         )
     }
 }
 
 fn leader_declared_lost() -> IdentityScope {
     let description =
-        "A node refuses the leader, which was reported to it as lost. The leader stays, and must be admitted.";
+        "Before the raise, the leader is reported to a node as lost. The leader stays, and must be admitted.";
     let actions = vec![Chore(hosts_in("120")), Restart(0), Restart(2), write("12"), Raise(hosts_in("12"))];
     let script: [&[Action]; 2] = [&bootstrapped("012", Implicit), &[write("102"), Replace(0, 1)]];
     IdentityScope {
         moves: vec![(3, actions)],
         recovering: hosts_in("012"),
-        ..scope("leader-declared-lost", description, Seat::cluster(3, 3, false), &script)
+        ..scope("leader-declared-lost", description, Seat::old_disks(3, 3), &script)
     }
 }
 
@@ -104,42 +80,34 @@ fn replaced_during_demotion() -> IdentityScope {
             (1, vec![Run(hosts_in("021")), Chores(hosts_in("021"))]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope(
-            "replaced-during-demotion",
-            description,
-            Seat::cluster(3, 3, true),
-            &[&bootstrapped("012", Implicit), &lost],
-        )
+        ..scope("replaced-during-demotion", description, Seat::cluster(3, 3), &[&bootstrapped("012", Implicit), &lost])
     }
 }
 
 fn first_node_replaced() -> IdentityScope {
     let description = "The node from which a cluster has grown is replaced. By its file it is a quorum by itself.";
     let lost = [Empty(0, Implicit), Replace(1, 0)];
-    let script: [&[Action]; 4] = [&raised("0"), &joined("01"), &joined("012"), &lost];
+    let script: [&[Action]; 4] = [&registered("0"), &joined("01"), &joined("012"), &lost];
     IdentityScope {
         moves: vec![(3, vec![Chore(hosts_in("120"))]), (2, vec![Call(1, 0), Call(2, 0), Restart(0), write("0")])],
         recovering: hosts_in("012"),
-        ..scope("first-node-replaced", description, Seat::cluster(3, 1, false), &script)
+        ..scope("first-node-replaced", description, Seat::short_horizon(3, 1), &script)
     }
 }
 
 fn replaced_at_level_0() -> IdentityScope {
-    let description = "A lost disk is replaced at level 0, by a node that has missed a write and may restart.";
+    let description =
+        "A loss is declared at level 0, at a node that has missed a write. It is made good after the raise.";
     let script = [write("01"), Hold(hosts_in("1")), Empty(1, RequireInit), Replace(2, 1)];
     IdentityScope {
         moves: vec![
-            (3, vec![Chore(hosts_in("021")), Chore(hosts_in("201"))]),
+            (1, vec![Raise(hosts_in("021"))]),
+            (2, vec![Chore(hosts_in("021")), Chores(hosts_in("201"))]),
             (2, vec![Restart(2), Meet(hosts_in("12")), read("21"), write("12"), write("02"), Arrive]),
         ],
         recovering: hosts_in("012"),
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope(
-            "replaced-at-level-0",
-            description,
-            Seat::cluster(3, 3, false),
-            &[&bootstrapped("012", Implicit), &script],
-        )
+        ..scope("replaced-at-level-0", description, Seat::old_disks(3, 3), &[&bootstrapped("012", Implicit), &script])
     }
 }
 
@@ -153,29 +121,29 @@ fn replaced_at_level_1() -> IdentityScope {
         ],
         recovering: hosts_in("012"),
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-at-level-1", description, Seat::cluster(3, 3, false), &[&raised("012"), &script])
+        ..scope("replaced-at-level-1", description, Seat::short_horizon(3, 3), &[&registered("012"), &script])
     }
 }
 
 /// Host 1 was replaced, and its first disk waits at host 3. Then host `next` loses its disk.
 fn replaced_again(name: &'static str, description: &'static str, next: usize) -> IdentityScope {
     let first = [Empty(1, Implicit), Restore(1, 3), Replace(0, 1), Chores(hosts_in("021")), write("12")];
-    let script: [&[Action]; 3] = [&raised("012"), &first, &[Empty(next, RequireInit)]];
+    let script: [&[Action]; 3] = [&registered("012"), &first, &[Empty(next, RequireInit)]];
     IdentityScope {
         moves: vec![
             (3, vec![Replace(0, next), Chore(hosts_in("012")), Chores(hosts_in("012"))]),
             (2, vec![Restart(0), Read(next, vec![next, 0]), write("30")]),
         ],
         witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED],
-        ..scope(name, description, with_second_host_1(Seat::cluster(3, 3, false)), &script)
+        ..scope(name, description, with_second_host_1(Seat::short_horizon(3, 3)), &script)
     }
 }
 
 pub(super) fn replaced_store_returns() -> IdentityScope {
     let description = "A node has missed a write, the growth to five, and a replacement. Both disks connect to it.";
-    let seats = with_second_host_1(Seat::cluster(5, 3, false));
+    let seats = with_second_host_1(Seat::short_horizon(5, 3));
     let lost = [Empty(1, Implicit), Replace(0, 1), Chore(hosts_in("0341")), Chore(hosts_in("0341"))];
-    let script: [&[Action]; 5] = [&raised("012"), &[write("01")], &joined("013"), &joined("0134"), &lost];
+    let script: [&[Action]; 5] = [&registered("012"), &[write("01")], &joined("013"), &joined("0134"), &lost];
     IdentityScope {
         moves: vec![
             (1, vec![Chore(hosts_in("0341")), Chores(hosts_in("0341"))]),
@@ -197,7 +165,7 @@ fn replaced_in_a_pair() -> IdentityScope {
         ],
         recovering: hosts_in("01"),
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-in-a-pair", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
+        ..scope("replaced-in-a-pair", description, Seat::short_horizon(2, 2), &[&registered("01"), &script])
     }
 }
 
@@ -207,7 +175,7 @@ fn replaced_by_an_empty_store() -> IdentityScope {
     IdentityScope {
         moves: vec![(3, vec![Listen, Call(0, 1), write("10"), write("01")])],
         witnesses: vec![NEW_STORE_FENCED],
-        ..scope("replaced-by-a-blank-store", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
+        ..scope("replaced-by-a-blank-store", description, Seat::short_horizon(2, 2), &[&registered("01"), &script])
     }
 }
 
@@ -220,7 +188,7 @@ fn both_of_a_pair_lost() -> IdentityScope {
             (3, vec![Empty(0, RequireInit), Replace(1, 0), read("01"), read("10")]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("both-of-a-pair-lost", description, Seat::cluster(2, 2, false), &[&raised("01"), &script])
+        ..scope("both-of-a-pair-lost", description, Seat::short_horizon(2, 2), &[&registered("01"), &script])
     }
 }
 
@@ -238,7 +206,7 @@ fn pair_lost_after_a_copy() -> IdentityScope {
         ..scope(
             "pair-lost-after-a-copy",
             description,
-            Seat::cluster(2, 2, false),
+            Seat::short_horizon(2, 2),
             &[&bootstrapped("01", Implicit), &script],
         )
     }
@@ -251,7 +219,7 @@ fn pair_lost_in_turn(name: &'static str, description: &'static str, last: Action
     IdentityScope {
         moves: vec![(2, vec![Restart(1), Call(1, 0), Replace(1, 0), write("10")])],
         recovering: hosts_in("10"),
-        ..scope(name, description, Seat::cluster(2, 2, false), &[&bootstrapped("01", Implicit), &script])
+        ..scope(name, description, Seat::short_horizon(2, 2), &[&bootstrapped("01", Implicit), &script])
     }
 }
 
@@ -267,21 +235,7 @@ fn replaced_after_growth() -> IdentityScope {
             (1, vec![read("01"), write("10"), Chores(hosts_in("021"))]),
         ],
         witnesses: vec![NEW_STORE_VOTES, WRITE_ANSWERED],
-        ..scope("replaced-after-growth", description, Seat::cluster(3, 2, false), &[&raised("01"), &script])
-    }
-}
-
-fn replaced_by_force() -> IdentityScope {
-    let description = "Two of three disks are lost, and the operator accepts lost writes.";
-    let script = [Empty(1, Implicit), Empty(2, RequireInit), ForceReplace(0, 1), ForceReplace(0, 2)];
-    IdentityScope {
-        moves: vec![(
-            3,
-            vec![Restart(0), Restart(1), Call(0, 1), Call(2, 0), write("10"), write("12"), Chore(hosts_in("01"))],
-        )],
-        recovering: hosts_in("012"),
-        witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-by-force", description, Seat::cluster(3, 3, false), &[&raised("012"), &script])
+        ..scope("replaced-after-growth", description, Seat::short_horizon(3, 2), &[&registered("01"), &script])
     }
 }
 
@@ -295,6 +249,6 @@ fn replaced_among_five() -> IdentityScope {
             (3, vec![WriteAndBreak(hosts_in("021")), write("43"), write("432"), read("143"), Call(4, 1)]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-among-five", description, Seat::cluster(5, 5, false), &[&raised("01234"), &ballots, &lost])
+        ..scope("replaced-among-five", description, Seat::short_horizon(5, 5), &[&registered("01234"), &ballots, &lost])
     }
 }

@@ -129,7 +129,7 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
 
 fn of_three(name: &'static str, description: &'static str, script: &[Action]) -> IdentityScope {
     let started: [&[Action]; 3] = [&bootstrapped("012", Implicit), &[Chores(hosts_in("012"))], script];
-    scope(name, description, Seat::cluster(3, 3, true), &started)
+    scope(name, description, Seat::cluster(3, 3), &started)
 }
 
 fn reverted() -> IdentityScope {
@@ -165,7 +165,7 @@ fn reverted_and_repaired() -> IdentityScope {
         ],
         recovering: hosts_in("012"),
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
-        ..scope("reverted-and-repaired", description, Seat::cluster(3, 3, false), &script)
+        ..scope("reverted-and-repaired", description, Seat::short_horizon(3, 3), &script)
     }
 }
 

@@ -147,7 +147,7 @@ impl World {
         let own = self.history(host);
         let other = self.history(peer);
         let site = self.site(host);
-        let is_release = self.hosts[host].is_release || self.hosts[peer].is_release || other.is_admitted_by_legacy;
+        let is_release = self.hosts[host].is_release || self.hosts[peer].is_release || other.is_admitted_by_release;
         let brings_log = matches!((own.lineage, other.lineage), (Some(Lineage::Site(_)), Some(Lineage::Second(_))));
         let is_empty = self.has_empty_store(peer);
         let is_wrong = self.would_admit_wrongly(host, peer);
@@ -159,16 +159,12 @@ impl World {
         let has_come_back = site.stores[&self.node(host)] != own.store && site.declared_lost.contains(&self.node(host));
         let takes_copy = at_once && other.is_old_copy;
         let still_leads = brings_log && is_empty && self.is_leading(peer);
-        // At level 0, the log does not record which of two replacement disks is the later one.
-        let was_admitted =
-            own.last_admitted.get(&self.node(peer)).is_some_and(|admitted| admitted.store == other.store);
-        let runs_again = !at_once && site.settings.is_none() && other.is_admitted && other.is_old_copy && was_admitted;
         self.findings.require(ONE_CLUSTER_SERVES, holds, || {
             format!("host {host} admits host {peer} in the place of a lost store, with a second cluster's log")
         });
         let is_forced_by_old_store = at_once && has_come_back;
         let takes_lone_copy = takes_copy && self.is_quorum_alone(peer);
-        if is_forced_by_old_store || takes_lone_copy || still_leads || runs_again || looks_admitted {
+        if is_forced_by_old_store || takes_lone_copy || still_leads || looks_admitted {
             self.site_mut(host).is_given_up = true;
             self.findings.seen.insert(UNDETECTABLE);
         }
@@ -273,28 +269,11 @@ impl World {
         if matches!(message, Message::Accept { .. }) {
             self.note_leading(host);
         }
-        if self.history(host).is_impostor || !self.is_replaced_safely(host) {
+        if self.history(host).is_impostor {
             self.give_up(host);
         }
         if matches!(self.history(host), DiskHistory { is_successor: true, is_admitted: true, has_voted: true, .. }) {
             self.findings.seen.insert(NEW_STORE_VOTES);
-        }
-    }
-
-    /// Whether the operator has met the conditions of a replacement at level 0, now that `host`
-    /// takes part in consensus. The disk that was declared lost must stay away. In a cluster of
-    /// more than three nodes, every other node must also have restarted since the loss.
-    fn is_replaced_safely(&self, host: usize) -> bool {
-        let node = self.node(host);
-        let site = self.site(host);
-        let nodes = self.seat(host).file;
-        let Some(running) = site.running_at_loss.get(&node) else { return true };
-        if site.settings.is_some() || !site.declared_lost.contains(&node) {
-            true
-        } else if site.stores[&node] == self.history(host).store {
-            nodes <= 3 || self.runs_beside(host).all(|run| !running.contains(&run))
-        } else {
-            nodes <= 2
         }
     }
 
@@ -413,7 +392,7 @@ impl World {
         let site = self.site(host);
         let is_copy = |disk: &Disk| disk.history.is_old_copy || disk.history.is_forced_copy;
         let has_copy = self.hosts.iter().filter_map(|host| host.disk.as_ref()).any(is_copy);
-        !site.answered.is_empty() && (!site.running_at_loss.is_empty() || !site.declared_lost.is_empty() || has_copy)
+        !site.answered.is_empty() && (site.has_lost_disk || !site.declared_lost.is_empty() || has_copy)
     }
 
     /// Checks that `host` may answer a client: it must not serve a second cluster after it has

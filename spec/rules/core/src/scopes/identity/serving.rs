@@ -113,7 +113,7 @@ impl World {
         let pauses = match own.bootstrap_mode {
             Some(Founding::Restore) => self.has_empty_store(host),
             Some(Founding::Implicit | Founding::Majority) => {
-                is_alone && is_missed && self.is_immune(host) && own.lineage != other.lineage
+                is_alone && is_missed && self.is_above_level_0(host) && own.lineage != other.lineage
             }
             _ => false,
         };
@@ -123,7 +123,7 @@ impl World {
     }
 
     /// Whether `host` has voted in a cluster that it knows to be above level 0.
-    pub(super) fn is_immune(&self, host: usize) -> bool {
+    pub(super) fn is_above_level_0(&self, host: usize) -> bool {
         let is_bootstrapping = self.seat(host).is_marked && self.hosts[host].state().executor.applied == 0;
         !self.has_empty_store(host) && (self.history(host).knows_cluster || is_bootstrapping)
     }

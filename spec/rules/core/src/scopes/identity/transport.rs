@@ -146,6 +146,9 @@ impl<'a> Transport<'a> {
         if is_open || self.is_broken() || !self.group.contains(&caller) || !self.group.contains(&callee) {
             return false;
         }
+        if self.world.hosts[caller].is_release != self.world.hosts[callee].is_release {
+            return false;
+        }
         let node = self.world.node(callee);
         let view = self.world.view(caller);
         let is_known = view.standing(node, false) == Standing::Member || view.file == 0 && view.settings.is_none();
@@ -230,9 +233,6 @@ impl<'a> Transport<'a> {
         let contact_at_peer = Contact::new(self.is_at_its_address(peer, host), false);
         let mut handshake = world.greet(&world.hosts[peer].process().identity, peer, host, contact_at_peer);
         handshake.lacks_quorum = self.lacks_quorum(peer, host);
-        if world.hosts[host].is_release || world.hosts[peer].is_release {
-            handshake.testimony = None;
-        }
         let rival = world.hosts[host].process().identity.rival_of(&handshake);
         let is_rival =
             |other: usize| rival.is_some() && world.hosts[other].process().identity.record().runs.latest() == rival;
@@ -251,13 +251,13 @@ impl<'a> Transport<'a> {
         let ConnectionEnd { host, ref handshake, contact } = *end;
         let view = self.world.view(host);
         let peers = self.answering(host).collect::<Vec<_>>();
-        let is_release = self.world.hosts[host].is_release;
         self.note_claim(peer, host, host);
         self.world.note_handshake(host, peer, verdict);
         self.world.note_reported_floor(host, peer, handshake);
+        let of_release = self.world.hosts[host].is_release.then(|| self.world.meet_as_release(host, handshake));
         let Process { identity, repairs, .. } = self.world.hosts[host].process_mut();
         let own = match verdict {
-            _ if is_release => identity.admit(handshake, contact, &view),
+            _ if let Some(own) = of_release => own,
             None => identity.meet(handshake, contact, &view),
             Some(verdict) => identity.answered((handshake, verdict), contact, &view),
         };
@@ -310,6 +310,9 @@ impl<'a> Transport<'a> {
 
     /// Closes the connections that `host` does not admit any more.
     pub(super) fn recheck_admitted_peer(&mut self, host: usize) {
+        if self.world.hosts[host].is_release {
+            return;
+        }
         let view = self.world.view(host);
         let identity = &mut self.world.hosts[host].process_mut().identity;
         let mut refused = Vec::new();

@@ -5,14 +5,13 @@ use super::ghost::{DiskHistory, GhostState, disk_id, scrambled};
 use super::repair::Repairs;
 use super::safety::Findings;
 use super::transport::{DelayedMessage, RecordedStep, Transport};
-use crate::collections::{VecMap, collect};
+use crate::collections::collect;
 use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::space::salted;
 use paxos_model::identity::{
     Abandoned, Addresses, Calling, Contact, Greeting, History, Identity, Opened, Origin, Participation, Position,
-    Record, RunEnds, SeenPositions, StoreNumber, View, is_pair,
+    Record, RunEnds, SeenPositions, View, is_pair,
 };
-use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::configuration::{Configuration, Role};
 use paxos_model::replica::durable::Durable;
 use paxos_model::replica::message::Act;
@@ -35,28 +34,46 @@ pub struct Seat {
     pub addresses: Vec<usize>,
     /// The cluster that the operator intends this host for. Only the checker knows this.
     pub site: usize,
-    /// Whether the host's new stores carry the bootstrap mark of an initial member.
+    /// Whether the host's new stores carry the bootstrap mark of an initial member. Stores without
+    /// it stand for those that an earlier release has created, and begin at feature level 0.
     pub is_marked: bool,
-    /// Whether the host runs a legacy release until it is upgraded. Such a node only records its
-    /// peers' disk IDs. It neither sends nor honours evidence about other disks.
+    /// The horizon of a cluster that the host bootstraps, if it is not the shipped one.
+    pub horizon: Option<u64>,
+    /// Whether the host runs one of the first two releases until it is upgraded: see `migration.rs`.
     pub is_release: bool,
     /// Another host whose address this host takes over while that host is down.
     #[doc(hidden)]
     pub in_place_of: Option<usize>,
-    /// How far this host's clock is ahead.
-    #[doc(hidden)]
-    pub clock: u64,
 }
 
 impl Seat {
     /// The hosts of a cluster of `nodes` nodes. The file lists the first `file`; the others join.
-    pub fn cluster(nodes: usize, file: usize, is_marked: bool) -> Vec<Seat> {
+    pub fn cluster(nodes: usize, file: usize) -> Vec<Seat> {
         let seat = |node| {
             let file = if node < file { file } else { 0 };
             let addresses = (0..nodes).collect();
-            Seat { node, file, addresses, site: 0, is_marked, is_release: false, in_place_of: None, clock: 0 }
+            Seat {
+                node,
+                file,
+                addresses,
+                site: 0,
+                is_marked: true,
+                horizon: None,
+                is_release: false,
+                in_place_of: None,
+            }
         };
         (0..nodes).map(seat).collect()
+    }
+
+    /// Like [`Seat::cluster`], with a horizon of one slot, so that membership changes are short.
+    pub fn short_horizon(nodes: usize, file: usize) -> Vec<Seat> {
+        Seat::cluster(nodes, file).into_iter().map(|seat| Seat { horizon: Some(1), ..seat }).collect()
+    }
+
+    /// Like [`Seat::cluster`], with stores that an earlier release has created.
+    pub fn old_disks(nodes: usize, file: usize) -> Vec<Seat> {
+        Seat::cluster(nodes, file).into_iter().map(|seat| Seat { is_marked: false, ..seat }).collect()
     }
 }
 
@@ -83,9 +100,6 @@ pub(super) struct Process {
     pub(super) state: Option<State<Audit>>,
     pub(super) identity: Identity,
     pub(super) dialing: Calling,
-    /// For each new store that waits for admission, the slot of a read that began after it first
-    /// connected.
-    pub(super) barriers: VecMap<StoreNumber, Slot>,
     pub(super) repairs: Repairs,
 }
 
@@ -178,6 +192,7 @@ impl World {
             let mut replica = Replica::new(Configuration::of_voters(seat.file), options.clone());
             // The levels from 2 on change nothing in this state machine.
             replica.level = paxos_model::mvcc::NEWEST_LEVEL;
+            replica.bootstrap_horizon = seat.horizon;
             replica
         };
         World {
@@ -223,8 +238,7 @@ impl World {
             Action::Chore(group) => _ = Transport::connected(self, group).run_one_task(),
             Action::ChoreAndBreak(group) => Transport::connected(self, group).run_one_task_and_break(),
             Action::Chores(group) => Transport::connected(self, group).run_all_tasks(),
-            Action::Replace(host, lost) => self.declare_lost(*host, self.node(*lost), false),
-            Action::ForceReplace(host, lost) => self.declare_lost(*host, self.node(*lost), true),
+            Action::Replace(host, lost) => self.declare_lost(*host, self.node(*lost)),
             Action::Raise(group) => self.raise(group),
             Action::RaiseAgain(group) => {
                 self.change(group, |present| {
@@ -291,10 +305,10 @@ impl World {
         let store = disk_id(history.store);
         let created = history.store;
         let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
-        // A legacy release stores only its peers' disk IDs. Any other node begins with a record
+        // An early release stores only its peers' disk IDs. Any other node begins with a record
         // that belongs to no store.
         let mut record = Record::new(if is_release { store } else { 0 }, Origin::Existing, false, 0);
-        record.adopt(store, Opened::of(&durable, joins), created + seat.clock);
+        record.adopt(store, Opened::of(&durable, joins), created);
         record.cluster = cluster.filter(|_| joins);
         match bootstrap_mode {
             Founding::Implicit | Founding::Majority | Founding::Restore => {}
@@ -331,13 +345,7 @@ impl World {
         if self.reports_positions {
             identity.end_earlier_runs(&at.disk().run_ends, Position::of(&at.disk().durable));
         }
-        at.process = Some(Process {
-            state: Some(state),
-            identity,
-            dialing,
-            barriers: VecMap::new(),
-            repairs: Repairs::default(),
-        });
+        at.process = Some(Process { state: Some(state), identity, dialing, repairs: Repairs::default() });
         self.check_restart(host, true);
         self.check_bootstrap_is_kept(host);
         let view = self.view(host);
@@ -377,19 +385,6 @@ impl World {
         self.start(host);
     }
 
-    fn upgrade(&mut self, host: usize) {
-        if std::mem::take(&mut self.hosts[host].is_release) {
-            self.hosts[host].stop();
-            let joins = self.seat(host).file == 0;
-            if let Some(Disk { durable, record, history, .. }) = &mut self.hosts[host].disk {
-                // A legacy data directory has the peers' disk IDs, but no identity record.
-                let store = std::mem::take(&mut record.store);
-                record.adopt(store, Opened::of(durable, joins), history.store);
-            }
-            self.start(host);
-        }
-    }
-
     fn listen(&mut self) {
         for host in 0..self.hosts.len() {
             if self.is_up(host) {
@@ -402,16 +397,16 @@ impl World {
         }
     }
 
-    fn declare_lost(&mut self, host: usize, lost: Id, accepts_lost_writes: bool) {
+    fn declare_lost(&mut self, host: usize, lost: Id) {
         if self.hosts[host].disk.is_none() || self.node(host) == lost {
             return;
         }
         self.hosts[host].stop();
         let state = self.replica_from_disk(host);
-        if accepts_lost_writes || self.hosts[host].disk().record.is_whole(state.durable.decided) {
-            let at_once = accepts_lost_writes || is_pair(&self.seats[host].replica, &state, self.node(host), lost);
+        if self.hosts[host].disk().record.is_whole(state.durable.decided) {
+            let at_once = is_pair(&self.seats[host].replica, &state, self.node(host), lost);
             self.hosts[host].disk_mut().record.declare_lost(lost, at_once);
-            self.note_declared(host, lost, accepts_lost_writes, at_once);
+            self.note_declared(host, lost, at_once);
         }
         self.start(host);
     }
@@ -421,7 +416,7 @@ impl World {
         let HostSetup { seat, replica } = &self.seats[host];
         let of_file = Settings::of_file(replica.configurations.at(0), &replica.options);
         let settings = Settings { cluster_id: scrambled(self.hosts[host].disk().history.store), horizon: 1, ..of_file };
-        // A node of a legacy release would not support the level.
+        // A node of an early release would not support the level.
         let site = seat.site;
         if (0..self.hosts.len()).all(|other| self.seat(other).site != site || !self.hosts[other].is_release) {
             Transport::connected(self, group).submit(host, Act::RaiseLevel(settings.into()));

@@ -12,11 +12,9 @@ pub(super) const LAWS: &[Law<Called>] = &[
         let is_recorded = it.pin_after().map_or(!is_member, |pin| pin.holder.store() == Some(it.case.peer.store));
         (it.call == Call::Meet && it.verdict?.is_ok()).then(|| it.may_connect() && is_recorded)
     }),
-    ("such a peer is refused exactly if it has another disk or a copy, or is a legacy peer that must wait", |it| {
+    ("such a peer is refused exactly if it has another disk or a copy", |it| {
         let has_disk = |pin: &Pin| {
-            let has_rival = it.case.contact.rival_answers && it.evidence().is_some();
-            let must_wait = it.case.peer_is_legacy && it.case.view.applied < pin.floor;
-            pin.holder.store() == Some(it.case.peer.store) && !it.is_peer_a_copy() && !has_rival && !must_wait
+            pin.holder.store() == Some(it.case.peer.store) && !it.is_peer_a_copy() && !it.case.contact.rival_answers
         };
         (it.call == Call::Meet && it.may_connect() && !it.replaces_holder())
             .then(|| it.verdict.is_some_and(|verdict| verdict.is_ok() == it.pin_before().is_none_or(has_disk)))
@@ -39,17 +37,13 @@ pub(super) const LAWS: &[Law<Called>] = &[
                 is_later && is_trusted && !evidence.is_excluded && !is_lost_disk && new.floor == slot
             }
             Holder::Forced(..) => old.holder == Holder::Any && new.floor == view.stored,
-            Holder::Admitted(_) => {
-                let is_claimed = evidence.is_replacement && view.settings.is_none() && new.floor == evidence.floor;
-                old.holder == Holder::Expected && is_claimed && !is_lost_disk
-            }
             _ => false,
         };
         Some(is_justified && new.holder.store() == Some(peer.store) && it.may_be_member())
     }),
     ("a disk with a log from elsewhere does not take the place of a lost one", |it| {
         let pin = it.pin_before().filter(|pin| it.call == Call::Meet && pin.holder.store().is_none())?;
-        let evidence = it.evidence().filter(|evidence| evidence.history != History::Blank)?;
+        let evidence = Some(&it.case.evidence).filter(|evidence| evidence.history != History::Blank)?;
         let cluster = it.after.record().cluster;
         let is_vouched = match cluster {
             Some(_) => cluster == it.case.peer.cluster,
@@ -60,8 +54,8 @@ pub(super) const LAWS: &[Law<Called>] = &[
     }),
     ("the starts of a peer are recorded exactly if it is accepted", |it| {
         let after = it.pin_after()?;
-        match (it.verdict?, it.evidence()) {
-            (Ok(()), Some(evidence)) => Some(after.runs == evidence.runs),
+        match it.verdict? {
+            Ok(()) => Some(after.runs == it.case.evidence.runs),
             _ => it.pin_before().filter(|_| !it.replaces_holder()).map(|before| after.runs == before.runs),
         }
     }),
@@ -82,7 +76,7 @@ pub(super) const LAWS: &[Law<Called>] = &[
     ("the rival of a recorded disk is its last known start, if the peer reports another", |it| {
         let pin = it.pin_before().filter(|pin| pin.holder.store() == Some(it.case.peer.store));
         let known = pin.and_then(|pin| pin.runs.latest());
-        let has_restarted = it.evidence().is_some_and(|evidence| evidence.runs.latest() != known);
+        let has_restarted = it.case.evidence.runs.latest() != known;
         (it.call == Call::Recheck)
             .then(|| it.case.identity().rival_of(&it.case.handshake()) == known.filter(|_| has_restarted))
     }),
@@ -134,11 +128,11 @@ impl Called {
     /// Whether the two nodes may exchange messages, provided that the peer has the right disk.
     fn may_connect(&self) -> bool {
         let is_forced = self.pin_after().is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
-        let stored = self.evidence().map_or(0, |evidence| evidence.stored);
+        let stored = self.case.evidence.stored;
         self.may_be_member()
             && !self.is_stopped()
             && !self.is_refused_by_peer()
-            && !self.evidence().is_some_and(|evidence| evidence.is_excluded)
+            && !self.case.evidence.is_excluded
             && (stored >= self.after.record().floor || is_forced)
     }
 }

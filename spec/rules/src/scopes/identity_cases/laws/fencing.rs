@@ -27,7 +27,7 @@ pub(super) const LAWS: &[Law<Called>] = &[
             _ => it.fence_after() == Some(Fence::Removed),
         })
     }),
-    ("from level 1 on, another cluster only pauses a wiped member, and only with a quorum at a proven address", |it| {
+    ("another cluster only pauses a wiped member, and only with a quorum at a proven address", |it| {
         let evidence = &it.case.evidence;
         let pauses = it.may_be_wiped_member()
             && evidence.is_at_its_address
@@ -35,39 +35,16 @@ pub(super) const LAWS: &[Law<Called>] = &[
             && it.call != Call::Misdirected { is_address_proven: false }
             && !it.case.peer.lacks_quorum;
         let pause = pauses.then_some(Fence::SecondCluster { witness: it.case.peer.node });
-        (it.is_established_disk_disputed() && !it.is_same_cluster() && !it.is_at_level_0())
+        (it.is_established_disk_disputed() && !it.is_same_cluster())
             .then(|| it.fence_after() == it.case.record.fence.or(pause))
-    }),
-    ("at level 0, a dispute stops only an implicit disk, and not the older of two that dispute each other", |it| {
-        let Case { record, peer, evidence, contact, .. } = &it.case;
-        let disputes_peer = it.pin_before().is_some_and(|pin| pin.holder.store() != Some(peer.store));
-        let wins = contact.is_at_its_address && disputes_peer && record.created <= evidence.created;
-        let is_unproven = it.call == Call::Misdirected { is_address_proven: false };
-        let is_elsewhere = !evidence.is_at_its_address && !contact.is_at_its_address;
-        let is_spared = record.origin != Origin::Implicit || wins || is_unproven || is_elsewhere;
-        (it.is_established_disk_disputed() && it.is_at_level_0() && is_spared).then(|| it.keeps_fence())
     }),
     ("the verdict `Copy` fences a node exactly if it would accept the peer, and no other verdict does", |it| {
         let Call::Verdict(verdict) = it.call else { return None };
-        it.evidence()?;
         let own = it.case.identity().admit(&it.case.handshake(), Default::default(), &it.case.view);
         Some(match verdict == Err(Refusal::Copy) && matches!(own, Ok(()) | Err(Refusal::BelowFloor)) {
             true => it.fence_after() == Some(Fence::Copy { witness: it.case.peer.node }),
             false => *it.after.record() == it.case.record,
         })
-    }),
-    ("the verdict of a legacy peer concerns only an empty disk, and lifts only that peer's fence", |it| {
-        let Call::Verdict(verdict) = it.call else { return None };
-        let fence = it.case.record.fence;
-        let of_peer = Some(Fence::OtherStore { witness: it.case.peer.node, holder: None });
-        let wanted = match verdict {
-            Err(Refusal::OtherStore | Refusal::NotAdmittedYet) if it.may_have_lost_disk() => fence.or(of_peer),
-            Ok(()) if it.is_empty() && fence == of_peer => None,
-            _ => fence,
-        };
-        it.case
-            .peer_is_legacy
-            .then(|| it.fence_after() == wanted && (it.is_empty() || *it.after.record() == it.case.record))
     }),
     ("a fence gives way to no other, except to that of a removal or a copy", |it| {
         let before = it.case.record.fence?;
@@ -157,7 +134,7 @@ pub(super) const LAWS: &[Law<Called>] = &[
     }),
     ("a node that is stopped takes no part, says so, and registers nothing", |it| {
         let view = &it.case.view;
-        let says_so = it.after.greet(1.into(), it.case.contact, view).testimony.is_some_and(|own| own.is_excluded);
+        let says_so = it.after.greet(1.into(), it.case.contact, view).testimony.is_excluded;
         let is_out = it.after.participation(view) == Participation::Excluded;
         let is_idle = !it.after.may_register(view) && !it.after.owes_vote(view);
         Some(if it.is_stopped() { says_so && is_out && is_idle } else { !says_so && !is_out })
@@ -219,7 +196,7 @@ impl Called {
     /// The floor with which a credible peer has forced this disk in, if the disk has not stored it.
     fn missing_floor_of_forced_disk(&self) -> Option<u64> {
         let record = &self.case.record;
-        let evidence = self.evidence()?;
+        let evidence = &self.case.evidence;
         let Known::Pinned { holder: Holder::Forced(OWN, _), floor } = evidence.of_receiver else { return None };
         let is_credible = self.is_peer_a_witness() || !evidence.is_excluded && record.fence.is_none();
         (is_credible && !self.is_other_cluster(record) && self.case.view.stored < floor).then_some(floor)

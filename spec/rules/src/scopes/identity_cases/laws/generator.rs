@@ -140,5 +140,4 @@ fn draw_peer(choose: &mut Choices, case: &mut Case) {
         _ => Known::Pinned { holder: holder(choose, &[OWN, OWN, OTHER]), floor: choose.mostly(0, &FLOORS) },
     };
     case.contact = Contact::new(!choose.sometimes(), choose.rarely());
-    case.peer_is_legacy = choose.mostly(false, &[false, false, true]);
 }

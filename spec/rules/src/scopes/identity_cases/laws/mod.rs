@@ -12,9 +12,7 @@ use super::{Case, OWN};
 use crate::scopes::law::check_laws;
 use crate::scopes::probe::Tally;
 use crate::scopes::standalone::{Alone, Method};
-use paxos_model::identity::{
-    Fence, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, Standing, Testimony,
-};
+use paxos_model::identity::{Fence, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, Standing};
 use stateright::actor::Id;
 
 pub(in crate::scopes) const SCOPE: Alone = Alone {
@@ -101,10 +99,6 @@ impl Called {
         ]
     }
 
-    fn evidence(&self) -> Option<&Testimony> {
-        (!self.case.peer_is_legacy).then_some(&self.case.evidence)
-    }
-
     fn pin_before(&self) -> Option<&Pin> {
         self.case.record.pins.get(&self.case.peer.node)
     }
@@ -147,29 +141,30 @@ impl Called {
     /// Whether the peer has another cluster ID than `record`, or only one of the two clusters began
     /// at feature level 0.
     fn is_other_cluster(&self, record: &Record) -> bool {
-        match (record.cluster, self.case.peer.cluster, self.evidence()) {
-            (Some(own), Some(other), _) => own != other,
-            (Some(_), None, Some(peer)) => record.begins_at_level_1 && peer.history == History::AtLevel0,
-            (None, Some(_), Some(peer)) => peer.begins_at_level_1 && self.case.view.history == History::AtLevel0,
-            _ => false,
+        let Case { peer, evidence, view, .. } = &self.case;
+        match (record.cluster, peer.cluster) {
+            (Some(own), Some(other)) => own != other,
+            (Some(_), None) => record.begins_at_level_1 && evidence.history == History::AtLevel0,
+            (None, Some(_)) => evidence.begins_at_level_1 && view.history == History::AtLevel0,
+            (None, None) => false,
         }
     }
 
     fn is_peer_a_copy(&self) -> bool {
         let known = self.pin_before().and_then(|pin| pin.holder.store().or(pin.lost.and_then(Holder::store)));
-        known == Some(self.case.peer.store) && self.evidence().is_some() && self.lacks_last_run
+        known == Some(self.case.peer.store) && self.lacks_last_run
     }
 
     /// Whether the peer says that number 0 was removed, or does not belong to this disk.
     fn is_refused_by_peer(&self) -> bool {
-        match self.evidence().map(|evidence| evidence.of_receiver) {
-            Some(Known::Pinned { holder, .. }) => holder.store() != Some(OWN),
-            other => other == Some(Known::Removed),
+        match self.case.evidence.of_receiver {
+            Known::Pinned { holder, .. } => holder.store() != Some(OWN),
+            other => other == Known::Removed,
         }
     }
 
     fn is_peer_a_witness(&self) -> bool {
-        self.evidence().is_some_and(|evidence| !evidence.is_excluded && evidence.history != History::Blank)
+        !self.case.evidence.is_excluded && self.case.evidence.history != History::Blank
     }
 
     /// Whether a witness refuses this disk, on a connection that node 0 must take seriously.

@@ -36,7 +36,7 @@ pub fn scopes() -> Vec<ReplacementScope> {
 }
 
 fn scope(name: &'static str, description: &'static str, nodes: usize, script: &[&[Step]]) -> ReplacementScope {
-    let seats = with_second_host_1(Seat::cluster(nodes, nodes, false));
+    let seats = with_second_host_1(Seat::old_disks(nodes, nodes));
     let script = script.concat();
     let (moves, recovering, witnesses) = Default::default();
     ReplacementScope { name, description, default: true, seats, script, moves, recovering, witnesses }

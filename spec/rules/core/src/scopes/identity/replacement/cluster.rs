@@ -311,7 +311,7 @@ impl Cluster {
         let successor = (0..world.hosts.len()).rfind(|host| world.is_up(*host) && world.history(*host).is_successor)?;
         let node = world.node(successor);
         let store = self.identity(successor).record().store;
-        if let identity::Step::Submit(act) = self.identity(host).clone().replace(node, store, 0, &view) {
+        if let identity::Step::Submit(act) = self.identity(host).clone().replace(node, store, &view) {
             return Some(act);
         }
         if !matches!(state.role, Role::Leading(_)) {
