@@ -163,7 +163,8 @@ impl Identity {
         let Some(settings) = &view.settings else { return Step::Wait };
         if view.registered_disk_id(peer) == Some(store) {
             // The log already registers this disk. Either the operator was wrong about the loss, or
-            // another node has completed the replacement.
+            // another node has completed the replacement. In that case the disk refuses this node
+            // until it has stored the slots below the floor, so the floor stays.
             //
             // If the disk that was declared lost has returned, keep the list of its recent starts
             // (`runs`). That list is needed to detect copies of the disk.
@@ -171,7 +172,6 @@ impl Identity {
                 (pin.runs, pin.created) = Default::default();
             }
             pin.holder = Holder::Registered(store, settings.since);
-            pin.floor = 0;
             return Step::Done;
         }
         next_disk_replacement_step(settings, peer, store, view.is_member_change_complete())

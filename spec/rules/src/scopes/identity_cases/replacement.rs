@@ -165,6 +165,9 @@ fn steps(tables: &Tables<'_>) {
     t.case("the cluster is at level 0", |c| _ = c.at_level_0(), waits(Step::Wait));
     let back = (Step::Done, Some((Registered(PEER, SINCE), 0, None, Some(1))));
     t.case("the registered store was not lost", |c| c.register_disk(1, PEER).peer.store = PEER, back);
+    let declared_again = t.given(|c| c.register_disk(1, PEER).peer.store = PEER);
+    let with_floor = (Step::Done, Some((Registered(PEER, SINCE), SINCE, None, Some(1))));
+    declared_again.case("that store has replaced another", |c| c.peer_disk().floor = SINCE, with_floor);
     let completed = (Step::Done, Some((Registered(OTHER, SINCE), 0, None, None)));
     t.case("another node has registered the new store", |c| _ = c.register_disk(1, OTHER), completed);
 

@@ -64,18 +64,23 @@ impl Transport<'_> {
         let process = self.world.hosts[host].process_mut();
         let before = process.identity.record().clone();
         match process.identity.replace(peer, store, &view) {
-            Step::Submit(act) => self.submit(host, act) || self.world.view(host).settings != view.settings,
+            Step::Submit(act) => {
+                self.submit(host, act) || self.world.view(host).settings != view.settings || self.catch_up(host)
+            }
             _ if *process.identity.record() != before => {
                 self.recheck_admitted_peer(host);
                 true
             }
-            _ => {
-                // The runtime reads each time that the new disk dials. Without the read, the
-                // node might never hear from a leader.
-                self.read(host);
-                self.world.view(host).applied > view.applied
-            }
+            _ => self.catch_up(host),
         }
+    }
+
+    /// Reads at `host`, as the runtime does each time that a new disk dials. Without the read, the
+    /// node might never hear from a leader. Returns whether it has applied more slots.
+    fn catch_up(&mut self, host: usize) -> bool {
+        let applied = self.world.view(host).applied;
+        self.read(host);
+        self.world.view(host).applied > applied
     }
 
     fn save(&mut self, host: usize) -> bool {

@@ -56,6 +56,11 @@ impl World {
                     take(&mut world, Action::Replace(host, peer));
                 }
             }
+            // A leader that was declared lost is demoted, and a learner cannot lead.
+            let settings = world.hosts[group[0]].state().executor.settings.as_ref();
+            if settings.is_some_and(|settings| !settings.latest().is_voter(world.node(group[0]))) {
+                group.rotate_left(1);
+            }
             take(&mut world, Action::Run(group.clone()));
             if world.hosts[group[0]].state().executor.settings.is_none() {
                 take(&mut world, Action::Raise(group.clone()));
