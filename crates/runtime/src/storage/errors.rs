@@ -30,7 +30,10 @@ pub enum OpenError {
     )]
     InUse(PathBuf),
     /// A later version of this binary wrote the store.
-    #[error("{path} is in {}", describe_unsupported_format(*found))]
+    #[error(
+        "{path} is in format {found}, and this binary reads up to {}: run the version that wrote it, or a later one",
+        identity::FORMAT
+    )]
     Newer {
         /// The directory of the store.
         path: PathBuf,
@@ -132,23 +135,6 @@ impl OpenError {
             heed::Error::Io(error) => OpenError::Directory(path.into(), error.to_string()),
             error => OpenError::Damaged(path.into(), error.to_string()),
         }
-    }
-}
-
-/// Describes the unsupported disk format `found` for an error message, and says what to do.
-fn describe_unsupported_format(found: u32) -> String {
-    let draft = found % identity::DRAFT_FORMAT_MULTIPLIER;
-    let release_format = found / identity::DRAFT_FORMAT_MULTIPLIER;
-    let newest_supported = identity::FORMAT;
-    if found > identity::DRAFT_FORMAT_MULTIPLIER {
-        format!(
-            "draft {draft} of format {release_format}, which no release reads: run the version that wrote it, and move its data \
-             by a backup"
-        )
-    } else {
-        format!(
-            "format {found}, and this binary reads up to {newest_supported}: run the version that wrote it, or a later one"
-        )
     }
 }
 

@@ -3,6 +3,7 @@
 //!
 //! The identity is written when a store is created, and checked whenever the store is opened.
 
+use super::migration::is_unreleased_format;
 use crate::machine::Hosted;
 use crate::{Stored, StoredOf};
 use paxos_model::replica::durable::Durable;
@@ -17,14 +18,10 @@ pub const FORMAT: u32 = 11;
 pub const KEY_VALUE_FORMAT: u32 = 10;
 /// The highest feature level that a key-value store of [`KEY_VALUE_FORMAT`] may hold.
 pub(super) const KEY_VALUE_FORMAT_LEVEL: u32 = 5;
-/// The factor in the version number of a disk format that is still in development. Each draft of
-/// such a format is numbered `format * DRAFT_FORMAT_MULTIPLIER + draft`. For example, 8007 was
-/// draft 7 of format 8.
-pub(super) const DRAFT_FORMAT_MULTIPLIER: u32 = 1000;
 
 /// Whether this binary knows the layout of the disk format `format`.
 pub(super) fn is_known_disk_format(format: u32) -> bool {
-    format <= KEY_VALUE_FORMAT || format == FORMAT
+    format <= FORMAT && !is_unreleased_format(format)
 }
 
 /// The disk ID: a random number that a store gets when it is created. If a node's disk is wiped or

@@ -161,10 +161,8 @@ impl Scrubber {
         {
             return Err(ScrubError::Damaged(format!("{}: {why}", journal::JOURNAL_FILE)));
         }
-        for table in
-            schema::table_names(identity.format).into_iter().filter(|table| !schema::is_record_tail_table(table))
-        {
-            let rests = record_tail_table_name(table, identity.format);
+        for table in schema::table_names().into_iter().filter(|table| !schema::is_record_tail_table(table)) {
+            let rests = record_tail_table_name(table);
             let mut next = Some(Vec::new());
             while let Some(from) = next {
                 next = self.read_and_confirm_damage(|| verify_next_record_batch(&file, table, rests, &from))?;

@@ -10,7 +10,6 @@ pub(crate) mod gradual;
 use super::OpenError;
 use super::identity::{Identity, StoreId};
 use super::migration::convert_journal_in_memory;
-use super::migration::early_formats::FIRST_FORMAT_WITH_JOURNAL;
 use crate::StoredOf;
 use crate::machine::{Hosted, append_encoded, decode_exact};
 use crate::util::private_files;
@@ -114,9 +113,6 @@ pub(super) fn read_records(
     start: Start,
     has_writer: bool,
 ) -> Result<Vec<Vec<u8>>, OpenError> {
-    if identity.format < FIRST_FORMAT_WITH_JOURNAL {
-        return Ok(Vec::new());
-    }
     let mut bytes = read_file(path)?;
     convert_journal_in_memory(&mut bytes, identity, start);
     let scan = JournalScan::from_file(&bytes, sector_codec_for_store(identity.store), start)

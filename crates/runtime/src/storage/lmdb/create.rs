@@ -102,15 +102,11 @@ fn build_data_file(build_directory: &Path, identity: &Identity, bytes_max: usize
         file.write_all(&empty_data_file_bytes())?;
     }
     let env = open_environment_with_raw_error(build_directory, Some(bytes_max))?;
-    write_with_opener(&env, |opener, txn| {
-        Tables::create(opener, txn, identity.format)?.write_identity(txn, identity)
-    })??;
+    write_with_opener(&env, |opener, txn| Tables::create(opener, txn)?.write_identity(txn, identity))??;
     // LMDB alternates between two meta pages, one per commit. The integrity check expects each of
     // these two commits to have written its transaction number to the record `stamp`, so commit a
     // second time.
-    write_with_opener(&env, |opener, txn| {
-        Tables::create(opener, txn, identity.format)?.write_transaction_number(txn)
-    })??;
+    write_with_opener(&env, |opener, txn| Tables::create(opener, txn)?.write_transaction_number(txn))??;
     env.prepare_for_closing().wait();
     Ok(())
 }

@@ -27,9 +27,7 @@ pub(crate) mod verify;
 
 use super::directory::{self, Lock};
 use super::errors::classify_commit_error;
-use super::identity::{FORMAT, Identity};
-use super::migration::FIRST_RELEASED_FORMAT;
-use super::migration::early_formats::upgrade_disk_format;
+use super::identity::Identity;
 use super::space::budget::{SnapshotSummary, SpaceBudget, SpaceShortage};
 use super::space::reserve::{SMALL_COMMIT_BYTES, free_reserve_and_retry_if_full};
 use super::{OpenError, SpaceClass};
@@ -545,7 +543,7 @@ impl Environment {
         let unreadable = |error| OpenError::from_lmdb(path, error);
         let txn = env.read_txn().map_err(unreadable)?;
         let opened = env.open_databases_and_commit(txn, |opener, txn| {
-            Ok(Tables::open(opener, txn, FORMAT).map_or_else(CommitOrAbort::Abort, CommitOrAbort::Commit))
+            Ok(Tables::open(opener, txn).map_or_else(CommitOrAbort::Abort, CommitOrAbort::Commit))
         });
         let tables = match opened.map_err(unreadable)? {
             CommitOrAbort::Commit(tables) => tables,
@@ -560,8 +558,7 @@ impl Environment {
     }
 }
 
-/// Verifies the store in `path`, which belongs to node `node` of `cluster`, and opens it. Upgrades
-/// it if its format is from before the first release.
+/// Verifies the store in `path`, which belongs to node `node` of `cluster`, and opens it.
 fn verify_and_open_environment<M: Hosted>(
     path: &Path,
     cluster: &str,
@@ -570,16 +567,12 @@ fn verify_and_open_environment<M: Hosted>(
 ) -> Result<(Identity, Env<WithoutTls>), OpenError> {
     let unusable = |error| OpenError::from_io(path, &error);
     free_reserve_and_retry_if_full(path, || sync_data_file_at_open(path))?;
-    let VerifiedStore { mut identity, last_transaction: newest } = verify_and_repair_last_commit(path, cluster, node)?;
+    let VerifiedStore { identity, last_transaction: newest } = verify_and_repair_last_commit(path, cluster, node)?;
     identity.check(path, cluster, node)?;
     identity.check_format_supported::<M>(path)?;
     allocate_reader_table(path).map_err(unusable)?;
     let env = open_environment(path, Some(bytes_max))?;
     check_transaction_number(path, &env, newest)?;
-    if identity.format < FIRST_RELEASED_FORMAT {
-        let from = std::mem::replace(&mut identity.format, FIRST_RELEASED_FORMAT);
-        free_reserve_and_retry_if_full(path, || upgrade_disk_format::<M>(path, &env, &identity, from, newest))?;
-    }
     Ok((identity, env))
 }
 

@@ -13,7 +13,7 @@ use super::verify::{self, CommitSummary, LastCommits, UnnumberedCommit};
 use crate::machine::Hosted;
 use crate::storage::OpenError;
 use crate::storage::identity::{FORMAT, Identity, is_known_disk_format};
-use crate::storage::migration::{UNRELEASED_FORMAT, level_of_format};
+use crate::storage::migration::{is_unreleased_format, level_of_format};
 use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
@@ -102,8 +102,8 @@ fn validated_store_identity(path: &Path, summary: &CommitSummary) -> Result<Iden
     }
     let record = |key: &[u8]| summary.meta.get(key).map(Vec::as_slice);
     let identity = decode_identity(path, record(IDENTITY_KEY), record(LEVEL_KEY))?;
-    if is_known_disk_format(identity.format) && summary.trees != schema::table_names(identity.format) {
-        let names = schema::table_names(identity.format);
+    if is_known_disk_format(identity.format) && summary.trees != schema::table_names() {
+        let names = schema::table_names();
         return Err(damaged(format!(
             "the database has the tables {:?}, but its format requires {names:?}",
             summary.trees
@@ -190,12 +190,22 @@ pub(crate) fn decode_identity(path: &Path, record: Option<&[u8]>, level: Option<
 }
 
 impl Identity {
+    fn check_format_is_known(&self, path: &Path) -> Result<(), OpenError> {
+        if is_unreleased_format(self.format) {
+            let why = format!(
+                "a development version wrote the data directory in format {}, which no release reads: run that \
+                 version, and move its data by a backup",
+                self.format
+            );
+            return Err(OpenError::Foreign { path: path.into(), why });
+        }
+        is_known_disk_format(self.format).ok_or_else(|| OpenError::Newer { path: path.into(), found: self.format })
+    }
+
     /// Fails if the store's format is unknown, or if the state machine `M` does not support its
     /// feature level.
     pub(crate) fn check_format_supported<M: Hosted>(&self, path: &Path) -> Result<(), OpenError> {
-        if !is_known_disk_format(self.format) {
-            return Err(OpenError::Newer { path: path.into(), found: self.format });
-        }
+        self.check_format_is_known(path)?;
         if self.level > M::highest_level() {
             return Err(OpenError::HigherLevel { path: path.into(), found: self.level, supported: M::highest_level() });
         }
@@ -205,16 +215,7 @@ impl Identity {
     /// Fails unless node `node` of `cluster` may open the store with this identity. `path` is the
     /// directory of the store, for the error.
     pub fn check(&self, path: &Path, cluster: &str, node: u64) -> Result<(), OpenError> {
-        if !is_known_disk_format(self.format) {
-            return Err(OpenError::Newer { path: path.into(), found: self.format });
-        }
-        if self.format == UNRELEASED_FORMAT {
-            let why =
-                "a development version between two releases wrote the data directory, in a format that no release can \
-                 read"
-                    .into();
-            return Err(OpenError::Foreign { path: path.into(), why });
-        }
+        self.check_format_is_known(path)?;
         if self.cluster != cluster {
             let why = format!(
                 "the data directory belongs to cluster {:?}, but this node is configured for cluster {cluster:?}",

@@ -94,7 +94,7 @@ fn read_in_transaction<'e, M: Hosted, T>(
     let record = |key| schema::read_meta_record(opener, txn, key).map_err(damaged);
     let identity = decode_identity(path, record(IDENTITY_KEY)?, record(LEVEL_KEY)?)?;
     identity.check_format_supported::<M>(path)?;
-    let tables = Tables::open(opener, txn, identity.format).map_err(damaged)?;
+    let tables = Tables::open(opener, txn).map_err(damaged)?;
     let has_writer = is_in_use(path);
     let records = match read_journal(&identity, tables.read_journal_start(txn).map_err(damaged)?, has_writer) {
         Ok(records) => records,

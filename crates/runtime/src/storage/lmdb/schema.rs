@@ -20,8 +20,7 @@
 //! peer. When that snapshot is complete, the pairs swap roles, so it need not be written a second
 //! time. The tables of the old snapshot are then cleared.
 //!
-//! Format 1 has no snapshots. Formats before 4 do not split long records, and those up to 4 have no
-//! settings.
+//! Every released format has these tables.
 
 use super::codec::DecodeMemoryCheck;
 use super::codec::{decode, encode};
@@ -62,15 +61,11 @@ const SNAPSHOT_TABLES: [[&str; 2]; 2] = [["items0", "sessions0"], ["items1", "se
 /// bytes of each split record, called its *rest*.
 const RECORD_TAIL_TABLES: [(&str, &str); 3] =
     [(LOG_TABLE, "log-rests"), (SNAPSHOT_TABLES[0][0], "items0-rests"), (SNAPSHOT_TABLES[1][0], "items1-rests")];
-/// The first version of the disk format that splits a long record across two tables.
-const FIRST_FORMAT_WITH_SPLIT_RECORDS: u32 = 4;
 
 /// A long record is split across two tables. Returns the name of the second table, which holds the
-/// last bytes of the long records of table `name`. Returns `None` if table `name` does not split
-/// records in the disk format `format`.
-pub(crate) fn record_tail_table_name(name: &str, format: u32) -> Option<&'static str> {
-    let (_, rests) = RECORD_TAIL_TABLES.into_iter().find(|(table, _)| *table == name)?;
-    (format >= FIRST_FORMAT_WITH_SPLIT_RECORDS).then_some(rests)
+/// last bytes of the long records of table `name`. Returns `None` if that table splits no records.
+pub(crate) fn record_tail_table_name(name: &str) -> Option<&'static str> {
+    RECORD_TAIL_TABLES.into_iter().find(|(table, _)| *table == name).map(|(_, rests)| rests)
 }
 
 /// Whether `name` is an auxiliary table, which holds the last bytes of the records that are too
@@ -101,14 +96,11 @@ pub(crate) fn decode_journal_start(record: Option<&[u8]>, transaction: u64) -> R
     Ok(Start { base, record, sector, sectors: sectors.unwrap_or(journal::SECTOR_COUNT) })
 }
 
-/// Returns the names of all LMDB tables that exist in the disk format `format`, sorted bytewise.
-pub(crate) fn table_names(format: u32) -> Vec<&'static str> {
+/// Returns the names of all LMDB tables, sorted bytewise.
+pub(crate) fn table_names() -> Vec<&'static str> {
     let mut names = vec![LOG_TABLE, META_TABLE, VOTES_TABLE];
-    if format > 1 {
-        names.extend(SNAPSHOT_TABLES.as_flattened());
-    }
-    let rests: Vec<_> = names.iter().filter_map(|name| record_tail_table_name(name, format)).collect();
-    names.extend(rests);
+    names.extend(SNAPSHOT_TABLES.as_flattened());
+    names.extend(RECORD_TAIL_TABLES.map(|(_, rests)| rests));
     names.sort_unstable();
     names
 }
@@ -150,22 +142,6 @@ struct SnapshotHeaders<M: Hosted> {
     arriving: Option<(SnapshotHeader, Option<SnapshotKeyOf<M>>)>,
 }
 
-/// The replica's metadata as disk format 1 stores it in the `marks` record. That format has no
-/// snapshots.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Format1Metadata {
-    pub(crate) promised: Ballot,
-    pub(crate) promised_at: Slot,
-    pub(crate) decided: Slot,
-    pub(crate) incarnation: u64,
-}
-
-impl<M: Hosted> From<Format1Metadata> for ReplicaMetadata<M> {
-    fn from(Format1Metadata { promised, promised_at, decided, incarnation }: Format1Metadata) -> ReplicaMetadata<M> {
-        ReplicaMetadata { promised, promised_at, decided, incarnation, states: SnapshotHeaders::default() }
-    }
-}
-
 /// The replica's durable state as [`Tables::read_durable_state`] has loaded it, and which tables
 /// hold its snapshot.
 pub(crate) struct LoadedState<M: Hosted> {
@@ -191,9 +167,8 @@ pub(crate) struct Tables<'e> {
     meta: Table<'e>,
     log: SplitTable<'e>,
     votes: SplitTable<'e>,
-    /// The two pairs of snapshot tables. `None` in disk format 1, which has no snapshots. A store
-    /// of that format is upgraded before anything is written to it.
-    states: Option<[SnapshotTables<'e>; 2]>,
+    /// The two pairs of snapshot tables.
+    states: [SnapshotTables<'e>; 2],
 }
 
 impl OnCommit for Tables<'_> {
@@ -213,57 +188,30 @@ pub(crate) struct TableSizes {
 }
 
 impl<'e> Tables<'e> {
-    /// Opens the tables of a store in `format`.
-    pub(crate) fn open(opener: &TableOpener<'e>, txn: &RoTxn<'e, WithoutTls>, format: u32) -> Result<Self, String> {
-        Tables::collect_table_handles(format, |name| {
-            match opener.open_database(txn, Some(name)).map_err(error_text)? {
-                Some(records) => Ok(records),
-                None => Err(format!("the database lacks the table {name}")),
-            }
+    /// Opens the tables of a store.
+    pub(crate) fn open(opener: &TableOpener<'e>, txn: &RoTxn<'e, WithoutTls>) -> Result<Self, String> {
+        Tables::collect_table_handles(|name| match opener.open_database(txn, Some(name)).map_err(error_text)? {
+            Some(records) => Ok(records),
+            None => Err(format!("the database lacks the table {name}")),
         })
     }
 
-    /// Opens the tables of a store in `format`, and creates the missing ones.
-    pub(crate) fn create(opener: &TableOpener<'e>, txn: &mut RwTxn<'e>, format: u32) -> heed::Result<Self> {
-        Tables::collect_table_handles(format, |name| opener.create_database(txn, Some(name)))
+    /// Opens the tables of a store, and creates the missing ones.
+    pub(crate) fn create(opener: &TableOpener<'e>, txn: &mut RwTxn<'e>) -> heed::Result<Self> {
+        Tables::collect_table_handles(|name| opener.create_database(txn, Some(name)))
     }
 
-    /// Collects the handles of all tables of the disk format `format`. `find` opens one table by
-    /// its name.
-    fn collect_table_handles<E>(
-        format: u32,
-        mut find: impl FnMut(&'static str) -> Result<Table<'e>, E>,
-    ) -> Result<Self, E> {
+    /// Collects the handles of all tables. `find` opens one table by its name.
+    fn collect_table_handles<E>(mut find: impl FnMut(&'static str) -> Result<Table<'e>, E>) -> Result<Self, E> {
         let mut table = |name| {
-            let rests = record_tail_table_name(name, format).map(&mut find).transpose()?;
+            let rests = record_tail_table_name(name).map(&mut find).transpose()?;
             Ok(SplitTable { records: find(name)?, rests })
         };
         let mut state = |[items, sessions]: [&'static str; 2]| {
             Ok(SnapshotTables { items: table(items)?, sessions: table(sessions)? })
         };
-        let states = if format > 1 { Some([state(SNAPSHOT_TABLES[0])?, state(SNAPSHOT_TABLES[1])?]) } else { None };
+        let states = [state(SNAPSHOT_TABLES[0])?, state(SNAPSHOT_TABLES[1])?];
         Ok(Tables { log: table(LOG_TABLE)?, votes: table(VOTES_TABLE)?, states, meta: find(META_TABLE)? })
-    }
-
-    /// Upgrades a store from format `from` to the format in `identity`.
-    pub(crate) fn upgrade<M: Hosted>(
-        opener: &TableOpener<'e>,
-        txn: &mut RwTxn<'e>,
-        identity: &Identity,
-        from: u32,
-    ) -> Result<(), String> {
-        let tables = Tables::create(opener, txn, identity.format).map_err(error_text)?;
-        if from == 1
-            && let Some(record) = tables.meta.get(txn, REPLICA_METADATA_KEY).map_err(error_text)?
-        {
-            let marks: Format1Metadata = decode(REPLICA_METADATA_KEY, record)
-                .map_err(|why| format!("the replica's metadata record (marks) cannot be decoded: {why}"))?;
-            tables
-                .meta
-                .put(txn, REPLICA_METADATA_KEY, &encode(REPLICA_METADATA_KEY, &ReplicaMetadata::<M>::from(marks)))
-                .map_err(error_text)?;
-        }
-        tables.write_identity(txn, identity).map_err(error_text)
     }
 
     /// Writes the store's [`Identity`], and the number of the current transaction, to the `meta`
@@ -306,7 +254,7 @@ impl<'e> Tables<'e> {
             heed::Result::Ok(bytes.saturating_add((pages as u64).saturating_mul(stat.page_size.into())))
         };
         let log = self.log.underlying_tables().try_fold(0, add)?;
-        let states = self.states.iter().flatten().flat_map(|state| [state.items, state.sessions]);
+        let states = self.states.iter().flat_map(|state| [state.items, state.sessions]);
         let other_tables =
             [self.votes].into_iter().chain(states).flat_map(|table| table.underlying_tables()).chain([self.meta]);
         Ok(TableSizes { all: other_tables.into_iter().try_fold(log, add)?, log })
@@ -323,11 +271,9 @@ impl<'e> Tables<'e> {
         txn: &RoTxn<'_, WithoutTls>,
     ) -> Result<Option<ReplicaMetadata<M>>, String> {
         let Some(record) = self.meta.get(txn, REPLICA_METADATA_KEY).map_err(error_text)? else { return Ok(None) };
-        let marks = match self.states {
-            Some(_) => decode(REPLICA_METADATA_KEY, record),
-            None => decode(REPLICA_METADATA_KEY, record).map(|marks: Format1Metadata| marks.into()),
-        };
-        marks.map(Some).map_err(|why| format!("the replica's metadata record (marks) cannot be decoded: {why}"))
+        decode(REPLICA_METADATA_KEY, record)
+            .map(Some)
+            .map_err(|why| format!("the replica's metadata record (marks) cannot be decoded: {why}"))
     }
 
     /// Returns the first slot that is not recorded as decided.
@@ -359,7 +305,7 @@ impl<'e> Tables<'e> {
 
     fn is_empty(&self, txn: &RoTxn<'_, WithoutTls>) -> heed::Result<bool> {
         let mut empty = self.log.is_empty(txn)? && self.votes.is_empty(txn)?;
-        for state in self.states.iter().flatten() {
+        for state in &self.states {
             empty &= state.is_empty(txn)?;
         }
         Ok(empty)
@@ -391,29 +337,22 @@ impl<'e> Tables<'e> {
         let SettingsRecord { own: settings, arriving: arriving_settings } = self.read_settings(txn)?;
         let log = read_table_by_slot(txn, LOG_TABLE, self.log, check_memory)?;
         let accepted = read_table_by_slot(txn, VOTES_TABLE, self.votes, check_memory)?;
-        let (snapshot, arriving) = match &self.states {
-            None => (Executor::default(), None),
-            Some(states) => {
-                let SnapshotTablesByRole { active, other } = active_and_other_tables(states, uses_second_pair);
-                let mut read = |state: &SnapshotTables, header| state.read(txn, header, check_memory);
-                let snapshot = read(active, snapshot).map_err(|why| format!("its snapshot: {why}"))?;
-                let snapshot = Executor { settings, ..snapshot };
-                let arriving = match arriving {
-                    Some((header, after)) => {
-                        let executor = read(other, header).map_err(|why| {
-                            format!("the snapshot that this node had partly received from a peer cannot be read: {why}")
-                        })?;
-                        Some(Arriving { executor: Executor { settings: arriving_settings, ..executor }, after })
-                    }
-                    None if other.is_empty(txn).map_err(error_text)? => None,
-                    None => {
-                        return Err(
-                            "the database has part of a snapshot from a peer, but its metadata lists no such snapshot"
-                                .into(),
-                        );
-                    }
-                };
-                (snapshot, arriving)
+        let SnapshotTablesByRole { active, other } = active_and_other_tables(&self.states, uses_second_pair);
+        let mut read = |state: &SnapshotTables, header| state.read(txn, header, check_memory);
+        let snapshot = read(active, snapshot).map_err(|why| format!("its snapshot: {why}"))?;
+        let snapshot = Executor { settings, ..snapshot };
+        let arriving = match arriving {
+            Some((header, after)) => {
+                let executor = read(other, header).map_err(|why| {
+                    format!("the snapshot that this node had partly received from a peer cannot be read: {why}")
+                })?;
+                Some(Arriving { executor: Executor { settings: arriving_settings, ..executor }, after })
+            }
+            None if other.is_empty(txn).map_err(error_text)? => None,
+            None => {
+                return Err(
+                    "the database has part of a snapshot from a peer, but its metadata lists no such snapshot".into()
+                );
             }
         };
         let value = Durable { promised, promised_at, accepted, log, decided, incarnation, snapshot, arriving };
@@ -452,11 +391,8 @@ impl<'e> Tables<'e> {
         let key = |slot: &Slot| slot.to_be_bytes();
         let mut bytes = write_changes(txn, self.log, &before.log, log, key, encode)?;
         bytes += write_changes(txn, self.votes, &before.accepted, accepted, key, encode)?;
-        let states = self
-            .states
-            .as_ref()
-            .expect("the snapshot tables should exist, because a store is upgraded before it is written");
-        let SnapshotTablesByRole { active, other } = active_and_other_tables(states, marks.states.uses_second_pair);
+        let SnapshotTablesByRole { active, other } =
+            active_and_other_tables(&self.states, marks.states.uses_second_pair);
         let arrived = before.arriving.as_ref().map(|arriving| &arriving.executor);
         let (in_active, in_other) = match arrived {
             Some(arrived) if swaps_pairs => (arrived, Some(&before.snapshot)),

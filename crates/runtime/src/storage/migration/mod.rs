@@ -3,16 +3,12 @@
 //!
 //! | format | what it added | highest feature level of its data |
 //! |---|---|---|
-//! | 2 | snapshots | 0 |
-//! | 3 | the journal, as a file of fixed size | 0 |
-//! | 4 | long records are split in two, to save pages | 0 |
+//! | 4 | the first release wrote it | 0 |
 //! | 6 | the cluster's settings | 1 |
 //! | 7 | the journal is a ring buffer | 2 |
 //! | 8 | a checksum in every journal sector | 3 |
 //! | 9 | | 4 |
 //! | 10 | | 5; any higher one for an application's own state machine |
-
-pub(super) mod early_formats;
 
 use super::OpenError;
 use super::identity::{Identity, KEY_VALUE_FORMAT, KEY_VALUE_FORMAT_LEVEL};
@@ -24,16 +20,16 @@ use crate::machine::Hosted;
 use paxos_model::storage::migration::{self, OldDisk};
 use paxos_model::storage::{Fault, Start};
 
-/// The disk format of the first release.
-pub(super) const FIRST_RELEASED_FORMAT: u32 = 4;
-/// Disk format 5, which only unreleased versions wrote. It encodes the cluster's settings
-/// differently from the released formats, so it is refused.
-pub(super) const UNRELEASED_FORMAT: u32 = 5;
 const FIRST_FORMAT_WITHOUT_ZEROS: u32 = 8;
+
+/// Whether only development versions wrote `format`. Their drafts have numbers such as 8007.
+pub(super) fn is_unreleased_format(format: u32) -> bool {
+    matches!(format, 0..=3 | 5 | 1000..)
+}
 
 /// Returns the feature level that the number of a `format` below 11 stands for.
 pub(super) fn level_of_format(format: u32) -> u32 {
-    format.saturating_sub(UNRELEASED_FORMAT).min(KEY_VALUE_FORMAT_LEVEL)
+    format.saturating_sub(5).min(KEY_VALUE_FORMAT_LEVEL)
 }
 
 /// Whether the unused journal sectors of a store in this `format` may be all zeros.

@@ -34,9 +34,10 @@ fn another_nodes_store_is_refused() {
     assert!(matches!(newer.check(directory.path(), "c", 1), Err(OpenError::Newer { .. })));
     let check = |format| Identity { format, ..Identity::new("c", 1) }.check(directory.path(), "c", 1);
     assert_eq!((check(FORMAT), check(4), check(7)), (Ok(()), Ok(()), Ok(())));
-    let draft = check(8007).expect_err("it is refused").to_string();
-    assert!(draft.contains("in draft 7 of format 8, which no release reads"), "{draft}");
-    assert!(check(5).is_err_and(|why| why.to_string().contains("between two releases")));
+    for format in [1, 2, 3, 5, 8007] {
+        let refusal = check(format).expect_err("it is refused").to_string();
+        assert!(refusal.contains(&format!("in format {format}, which no release reads")), "{refusal}");
+    }
 }
 
 #[test]
