@@ -165,7 +165,7 @@ fn summarize_state(state: &Executor<Mvcc>) -> String {
     let mut deleted = 0;
     let store = &state.machine;
     let sessions = state.sessions.len();
-    let Some(legacy_store) = store.released() else {
+    let Some(legacy_store) = store.unmigrated() else {
         let keys = store.records(&KeyRange::all()).count();
         let deleted = store.tombstones();
         let leases = store.leases().len();

@@ -1,6 +1,6 @@
 //! Tests that imports point one way: `api` → `service` → `paxos-runtime` → `paxos-model`. Cargo
 //! enforces that between crates; these tests do it within `paxos` and the runtime. They also keep
-//! feature levels 0 and 1 in `src/service/legacy/`, behind one entry, and system-specific code in
+//! the feature levels below 5 in directories named `migration`, and system-specific code in
 //! `platform`.
 
 use paxos_harness::programs::workspace;
@@ -52,42 +52,6 @@ fn every_source_is_an_entry_point_or_in_a_layer() {
     }
 }
 
-/// The one file that may call `legacy`, and ask for the feature level.
-const ENTRY: &str = "service/level.rs";
-
-/// Code that depends on the feature level, or that only levels 0 and 1 need. White space is left
-/// out.
-const LEVEL_CODE: [&str; 20] = [
-    "legacy",
-    "Legacy",
-    "released",
-    "has_revisions",
-    "LEVEL",
-    "Outdated",
-    "USERS_KEY",
-    "Query::Get",
-    "Query::Keys",
-    "Command::Write",
-    "Command::RaiseFloor",
-    "Reply::Written",
-    "Error::LevelTooLow",
-    ".level()",
-    // The settings are `None` at level 0.
-    ".settings.is_",
-    ".settings.as_",
-    ".settings.map",
-    ".settings.ok_or",
-    ".settings.unwrap",
-    ".settingselse",
-];
-
-/// Lines that have such code, and don't depend on the level: each with its file and its beginning.
-const NO_BRANCH: [(&str, &str); 3] = [
-    ("service/mod.rs", "mod legacy;"),
-    ("service/request/error.rs", "mvcc::Error::LevelTooLow => RejectionReason::LevelTooLow"),
-    ("service/admin/member_changes.rs", "let settings = common.settings.as_ref().unwrap_or(&before)"),
-];
-
 /// The sources below `folder` of `src/`, by their paths from there, without comments and tests.
 fn sources(folder: &str) -> BTreeMap<String, String> {
     let source = workspace().join("src");
@@ -101,31 +65,42 @@ fn sources(folder: &str) -> BTreeMap<String, String> {
     files(&source.join(folder)).into_iter().filter(is_code).map(read).collect()
 }
 
-/// The first piece of `code` that depends on the feature level.
-fn level_code_in(code: &str) -> Option<String> {
-    let code: String = code.split_whitespace().collect();
-    let comparisons = ["==", "!=", "<", "<=", ">", ">="].into_iter().flat_map(|operator| {
-        (0..10).flat_map(move |number| [format!("level{operator}{number}"), format!("{number}{operator}level")])
+/// Names that `identity.json` and the handshake hold, and that therefore cannot change.
+const STORED_NAMES: [&str; 2] = ["begins_at_level_1", "AtLevel0"];
+
+/// The first name of a feature level below 5 in `line`, or comparison with the number of one.
+///
+/// A comparison with 0 or 1 asks whether a cluster is bootstrapped, which a new cluster needs too.
+fn old_level_in(line: &str) -> Option<String> {
+    let line = STORED_NAMES.iter().fold(line.to_owned(), |line, name| line.replace(name, ""));
+    let words = line.to_lowercase();
+    let code = words.replace([' ', '(', ')'], "");
+    let mut names = (0..5).flat_map(|level| [format!("level_{level}"), format!("level{level}")]);
+    let mut comparisons = ["==", "!=", "<", "<=", ">", ">="].into_iter().flat_map(|operator| {
+        (2..5).flat_map(move |level| [format!("level{operator}{level}"), format!("{level}{operator}level")])
     });
-    LEVEL_CODE.map(String::from).into_iter().chain(comparisons).find(|piece| code.contains(piece))
+    names.find(|name| words.contains(name)).or_else(|| comparisons.find(|comparison| code.contains(comparison)))
 }
 
 #[test]
-fn only_the_legacy_folder_and_its_entry_depend_on_the_feature_level() {
-    for branch in ["if status.level >= 2 {", "store\n.released()", "use super::legacy;", "log.settings.is_none()"] {
-        assert!(level_code_in(branch).is_some(), "{branch}");
+fn only_directories_named_migration_know_the_levels_below_5() {
+    for line in ["use mvcc::migration::FEATURE_LEVEL_3;", "self.require_level_2()?", "if store.level() >= 4 {"] {
+        assert!(old_level_in(line).is_some(), "{line}");
     }
-    let mut all = sources("service");
-    all.extend(sources("api"));
-    assert!(all.remove(ENTRY).is_some_and(|entry| entry.contains("legacy::")));
-    for (file, line) in NO_BRANCH {
-        let code = all.get_mut(file).expect("the file of an exception");
-        assert!(code.contains(line), "{file} does not need the exception {line:?}");
-        *code = code.replacen(line, "", 1);
+    let mut found = Vec::new();
+    for file in ["model", "crates", "src"].into_iter().flat_map(|folder| files(&workspace().join(folder))) {
+        let path = file.strip_prefix(workspace()).expect("it is in the workspace");
+        let is_exempt = path.iter().any(|part| ["migration", "tests", "tests.rs"].iter().any(|name| part == *name));
+        if is_exempt || path.extension().is_none_or(|extension| extension != "rs") {
+            continue;
+        }
+        let text = fs::read_to_string(&file).expect("a source");
+        let lines = (1..).zip(text.lines()).take_while(|(_, line)| *line != "mod tests {");
+        for (number, line) in lines.filter(|(_, line)| !line.trim_start().starts_with("//")) {
+            found.extend(old_level_in(line).map(|name| format!("{}:{number}: {name}", path.display())));
+        }
     }
-    for (file, code) in all.iter().filter(|(file, _)| !file.starts_with("service/legacy/")) {
-        assert_eq!(level_code_in(code), None, "src/{file}: move this behind src/{ENTRY}");
-    }
+    assert!(found.is_empty(), "move these into a directory named migration: {found:#?}");
 }
 
 /// A module of the service, as the names on its path. The service itself has none.

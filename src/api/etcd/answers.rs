@@ -506,7 +506,7 @@ mod tests {
     use crate::api::etcd::encoding::{self, messages};
     use crate::api::etcd::messages::KeyValue;
     use paxos_model::machine::StateMachine;
-    use paxos_model::mvcc::{Call, Caller, KeyRange, LEVEL, Mvcc, Request, WithLease, Write};
+    use paxos_model::mvcc::{Call, Caller, KeyRange, LEVEL_MIN, Mvcc, Request, WithLease, Write};
     use serde_json::Value;
 
     // etcd's messages, declared with `prost`. The tests compare this module's hand-written encoding
@@ -526,7 +526,7 @@ mod tests {
 
     fn events() -> Vec<Event> {
         let mut store = Mvcc::default();
-        store.raise_level(LEVEL);
+        store.raise_level(LEVEL_MIN);
         store.apply(&Call::new(Caller::Anonymous, Request::Grant { id: -5, ttl: 9 }).into());
         for (bytes, lease) in [(1, 0), (127, -5), (0, 0), (100, -5), (70_000, 0)] {
             let key = "k".into();

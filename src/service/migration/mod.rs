@@ -11,9 +11,8 @@ pub(crate) use idempotency::OldIdempotencyKeys;
 use super::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use super::request::Error;
 use paxos_model::kv::{Entry, Written};
-use paxos_model::mvcc::{
-    FEATURE_LEVEL_3, KeyRange, LEVEL, Mvcc, Record, Reply, Required, Response, Returned, Revision, limits,
-};
+use paxos_model::mvcc::migration::{FEATURE_LEVEL_2, FEATURE_LEVEL_3};
+use paxos_model::mvcc::{KeyRange, Mvcc, Record, Reply, Required, Response, Returned, Revision, limits};
 use paxos_model::replica::executor::Executor;
 use std::sync::Arc;
 
@@ -54,7 +53,7 @@ pub(crate) async fn log_effects_of_raise(node: Arc<Node>) {
         "the data is from a release without memory quotas. After the raise of the feature level, it has no memory \
          limit until it fits into the quota: see `kv doctor`"
     );
-    if state.level() == LEVEL && machine.history_bytes_max() == limits::HISTORY_BYTES {
+    if state.level() == FEATURE_LEVEL_2 && machine.history_bytes_max() == limits::HISTORY_BYTES {
         tracing::warn!(
             "the raise of the feature level changes history_mib from 64 to 0, which trims the history by age"
         );

@@ -411,13 +411,13 @@ mod tests {
     use super::*;
     use futures_util::FutureExt;
     use paxos_model::machine::StateMachine;
-    use paxos_model::mvcc::{Call, KeyRange, LEVEL, Mvcc, Request, Write};
+    use paxos_model::mvcc::{Call, KeyRange, LEVEL_MIN, Mvcc, Request, Write};
     use paxos_model::replica::executor::Executor;
 
     /// Returns the state after writing each of `keys`, one per slot.
     fn state_after(keys: &[&str]) -> AppliedState {
         let mut store = Mvcc::default();
-        store.raise_level(LEVEL);
+        store.raise_level(LEVEL_MIN);
         for key in keys {
             let write = Request::Write(Write { key: (*key).into(), value: "v".into(), ..Write::default() });
             store.apply(&mvcc::Command::Call(Call::new(mvcc::Caller::Anonymous, write).into()));

@@ -13,7 +13,6 @@ use crate::node::{Consistency, NodeHandle};
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
 use paxos_model::identity::Step;
-use paxos_model::replica::ballot::Slot;
 use paxos_model::replica::message::{Act, Done};
 use stateright::actor::Id;
 use std::sync::Arc;
@@ -27,7 +26,7 @@ const READ_BARRIER_TIMEOUT_MS: u32 = 2000;
 /// disk. If they do not suffice, the next attempt begins when that peer connects again.
 const DISK_ADMISSION_STEPS_MAX: usize = 16;
 /// While this node is accepting a peer's replacement disk, it may have to wait for a membership
-/// change to complete. This is the interval at which it checks.
+/// change or a migration to complete. This is the interval at which it checks.
 const MEMBER_CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Admits the new disk of each peer that the operator has declared replaced, as soon as that is
@@ -37,8 +36,8 @@ pub(crate) async fn run_replacement_disk_admission<M: Hosted>(pins: Arc<Pins>, n
         pins.wake_replacement_task.notified().await;
         let waiting = pins.newcomers().borrow().clone();
         for (peer, store) in waiting {
-            if let Some(barrier) = request_read_index(&node).await {
-                admit_replacement_disk(peer, store, barrier, &pins, &node).await;
+            if catch_up(&node).await {
+                admit_replacement_disk(peer, store, &pins, &node).await;
             } else {
                 let why = format_args!(
                     "node {peer} was replaced and is back, but its new disk cannot be admitted until this node \
@@ -57,26 +56,16 @@ pub(crate) async fn run_replacement_disk_admission<M: Hosted>(pins: Arc<Pins>, n
     }
 }
 
-/// Takes the steps that admit `peer` with its new disk ID `store`. `barrier` is the read index of a
-/// linearizable read that has just succeeded.
-async fn admit_replacement_disk<M: Hosted>(
-    peer: u64,
-    store: StoreId,
-    barrier: Slot,
-    pins: &Pins,
-    node: &NodeHandle<M>,
-) {
+/// Takes the steps that admit `peer` with its new disk ID `store`.
+async fn admit_replacement_disk<M: Hosted>(peer: u64, store: StoreId, pins: &Pins, node: &NodeHandle<M>) {
     for _ in 0..DISK_ADMISSION_STEPS_MAX {
         // Stop if the peer has meanwhile lost this disk too, and has connected with another disk
         // ID.
         if pins.newcomers().borrow().get(&peer) != Some(&store) {
             return;
         }
-        match pins
-            .apply_identity_rule(|identity, view| identity.replace(Id::from(peer as usize), store.0, barrier, view))
-        {
+        match pins.apply_identity_rule(|identity, view| identity.replace(Id::from(peer as usize), store.0, view)) {
             Step::Wait => sleep(MEMBER_CHANGE_POLL_INTERVAL).await,
-            Step::Save => persist_progress_by_noop_writes(node).await,
             Step::Submit(act) => drop(submit_in_own_session(node, act).await),
             _ => return,
         }
@@ -92,11 +81,10 @@ async fn persist_progress_by_noop_writes<M: Hosted>(node: &NodeHandle<M>) {
     }
 }
 
-/// Returns the read index of a linearizable read that begins now, or `None` if the read fails.
-async fn request_read_index<M: Hosted>(node: &NodeHandle<M>) -> Option<Slot> {
-    let barrier = node
-        .queue_read_barrier(Consistency::Linearizable, node.timeouts().add_request_latency_ms(READ_BARRIER_TIMEOUT_MS))
-        .ok()?;
+/// Applies what the cluster has decided, by a linearizable read. Returns whether a quorum answered.
+async fn catch_up<M: Hosted>(node: &NodeHandle<M>) -> bool {
+    let timeout_ms = node.timeouts().add_request_latency_ms(READ_BARRIER_TIMEOUT_MS);
+    let Ok(barrier) = node.queue_read_barrier(Consistency::Linearizable, timeout_ms) else { return false };
     node.ring();
-    barrier.await.ok()
+    barrier.await.is_ok()
 }

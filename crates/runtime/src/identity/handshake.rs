@@ -157,7 +157,7 @@ impl Handshake {
     /// [`paxos_model::identity`] checks.
     pub(crate) fn to_identity_greeting(&self) -> Greeting {
         let cluster = Some(self.advertised.cluster_id).filter(|cluster| *cluster != 0);
-        let testimony = Some(self.identity.testimony.clone());
+        let testimony = self.identity.testimony.clone();
         let mut greeting = Greeting::new(node_id_from_number(self.hello.from), self.hello.store.0, cluster, testimony);
         greeting.successor = self.successor;
         greeting.lacks_quorum = self.lacks_quorum;

@@ -82,11 +82,10 @@ impl AddressBook {
         });
         // An empty peer takes part once all members have recorded its disk. So a record that a crash
         // could lose must not be reported.
-        if let Some(evidence) = &mut greeting.testimony
-            && matches!(evidence.of_receiver, Known::Pinned { holder: Holder::Met(_), .. })
+        if matches!(greeting.testimony.of_receiver, Known::Pinned { holder: Holder::Met(_), .. })
             && pins.lock().has_unsaved_changes_for_peer(node_id_from_number(peer))
         {
-            evidence.of_receiver = Known::Nothing;
+            greeting.testimony.of_receiver = Known::Nothing;
         }
         let members = greeting.members.iter().map(|node| usize::from(*node) as u64);
         let members =
@@ -96,12 +95,7 @@ impl AddressBook {
             hello: Hello { to: peer, ..self.me.clone() },
             versions: pins.versions.own(),
             advertised: pins.roster.advertisement(greeting.cluster.unwrap_or(0)),
-            identity: HandshakeIdentity {
-                testimony: greeting.testimony.expect("this node's own greeting has evidence"),
-                is_probe: false,
-                refusal: None,
-                abandoned,
-            },
+            identity: HandshakeIdentity { testimony: greeting.testimony, is_probe: false, refusal: None, abandoned },
             hosts: pins.tls.as_ref().map(|_| pins.roster.expected_certificate_hosts(self)).unwrap_or_default(),
             successor: greeting.successor,
             digests: pins.versions.capabilities(self.me.from).digests,
@@ -284,7 +278,7 @@ impl Pins {
     pub(crate) fn record_peer_of_other_cluster(&self, peer: &Handshake) {
         let greeting = peer.to_identity_greeting();
         let record = self.lock().identity.record().clone();
-        let has_data = greeting.testimony.as_ref().is_some_and(|evidence| evidence.history != History::Blank);
+        let has_data = greeting.testimony.history != History::Blank;
         let is_foreign = match record.cluster.zip(greeting.cluster) {
             Some((own, other)) => own != other,
             None => {
@@ -326,7 +320,7 @@ impl Pins {
         verdict: Result<(), Refusal>,
     ) -> Result<(), HandshakeRefusal> {
         let node = usize::from(peer.node) as u64;
-        if peer.testimony.as_ref().is_some_and(|evidence| evidence.floor > 0) {
+        if peer.testimony.floor > 0 {
             self.wake_replacement_task.notify_one();
         }
         let is_awaited =

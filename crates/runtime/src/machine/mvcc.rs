@@ -31,7 +31,7 @@ const SNAPSHOT_ITEM_BYTES_MAX: usize = COMMAND_BYTES_MAX;
 const TOMBSTONE_BYTES: u64 = 128;
 /// The first byte of the disk keys that feature level 2 adds. No legacy key contains it, because it
 /// never occurs in UTF-8.
-const FEATURE_LEVEL_2_DISK_KEY_PREFIX: u8 = 0xfe;
+const TABLE_ITEM_KEY_PREFIX: u8 = 0xfe;
 
 /// Returns the memory quota that a backup is checked against, in a cluster that has `quota`. Writes
 /// in flight let the data pass its limit a little, and such a store must restore too.
@@ -65,7 +65,7 @@ impl Hosted for Mvcc {
 
     fn data_summary(&self) -> Option<super::DataSummary> {
         let keys = self.count(&paxos_model::mvcc::KeyRange::all()) as u64;
-        self.released().is_none().then(|| super::DataSummary { revision: self.revision(), keys })
+        self.unmigrated().is_none().then(|| super::DataSummary { revision: self.revision(), keys })
     }
 
     fn member_name(&self, node: u64) -> Option<&str> {
@@ -160,22 +160,22 @@ impl Hosted for Mvcc {
                 Maintenance::Ages(ages) => ages.len() <= LEASE_AGES_PER_REPORT_MAX,
                 _ => fits(),
             },
-            _ => command.released().is_some_and(|command| Kv::is_allowed(&command)),
+            _ => command.to_kv().is_some_and(|command| Kv::is_allowed(&command)),
         }
     }
 
     fn is_allowed_at(place: &ItemKey, item: Option<&Item>) -> bool {
-        match (place.released(), item) {
-            (Some(key), Some(Item::Released(item))) => Kv::is_allowed_at(&key, Some(item)),
+        match (place.to_kv(), item) {
+            (Some(key), Some(Item::Base(item))) => Kv::is_allowed_at(&key, Some(item)),
             (Some(key), None) => Kv::is_allowed_at(&key, None),
-            (Some(_), Some(_)) | (None, Some(Item::Released(_))) => false,
+            (Some(_), Some(_)) | (None, Some(Item::Base(_))) => false,
             (None, Some(item)) => Mvcc::item_size(place, item) <= SNAPSHOT_ITEM_BYTES_MAX,
             (None, None) => !matches!(place, ItemKey::Deleted(key) if key.len() > KEY_BYTES_MAX),
         }
     }
 
     fn memory(command: &Command) -> usize {
-        command.released().map_or_else(|| Mvcc::size(command), |command| Kv::memory(&command))
+        command.to_kv().map_or_else(|| Mvcc::size(command), |command| Kv::memory(&command))
     }
 
     /// A key costs more in memory than on disk or in etcd's units, so this covers all three limits.
@@ -202,7 +202,9 @@ impl Hosted for Mvcc {
     /// there.
     fn state_bytes(&self) -> Option<u64> {
         let tombstone_bytes = TOMBSTONE_BYTES * Mvcc::tombstones(self) as u64;
-        self.released().is_none().then(|| self.current_keys_disk_bytes() + Mvcc::history_bytes(self) + tombstone_bytes)
+        self.unmigrated()
+            .is_none()
+            .then(|| self.current_keys_disk_bytes() + Mvcc::history_bytes(self) + tombstone_bytes)
     }
 
     fn data_etcd_bytes(&self) -> u64 {
@@ -228,7 +230,7 @@ impl Hosted for Mvcc {
     }
 
     fn set_floor(&mut self, floor: u64) {
-        self.put(ItemKey::Floor, Item::Released(Versioned { val: "".into(), ver: floor }));
+        self.put(ItemKey::Floor, Item::Base(Versioned { val: "".into(), ver: floor }));
     }
 
     /// Returns the key under which a part of the snapshot is stored on disk. For key revisions and
@@ -239,12 +241,10 @@ impl Hosted for Mvcc {
             ItemKey::Floor => return None,
             ItemKey::Key(key) => return Some(super::kv::key_on_disk(key).into()),
             &ItemKey::Record(Position { revision, index }) => {
-                [&[FEATURE_LEVEL_2_DISK_KEY_PREFIX, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
+                [&[TABLE_ITEM_KEY_PREFIX, b'r'][..], &revision.to_be_bytes(), &index.to_be_bytes()].concat()
             }
-            ItemKey::Remembered(serial) => {
-                [&[FEATURE_LEVEL_2_DISK_KEY_PREFIX, b'i'][..], &serial.to_be_bytes()].concat()
-            }
-            _ => shorten_key(append_encoded(place, vec![FEATURE_LEVEL_2_DISK_KEY_PREFIX, b'a'])),
+            ItemKey::Remembered(serial) => [&[TABLE_ITEM_KEY_PREFIX, b'i'][..], &serial.to_be_bytes()].concat(),
+            _ => shorten_key(append_encoded(place, vec![TABLE_ITEM_KEY_PREFIX, b'a'])),
         };
         Some(key.into())
     }
@@ -257,9 +257,9 @@ impl Hosted for Mvcc {
     }
 
     fn read_item(key: &[u8], record: &[u8]) -> Result<(ItemKey, Item), String> {
-        if key.first() == Some(&FEATURE_LEVEL_2_DISK_KEY_PREFIX) {
+        if key.first() == Some(&TABLE_ITEM_KEY_PREFIX) {
             return decode_exact(record);
         }
-        Kv::read_item(key, record).map(|(key, item)| (key.into(), Item::Released(item)))
+        Kv::read_item(key, record).map(|(key, item)| (key.into(), Item::Base(item)))
     }
 }

@@ -166,8 +166,8 @@ pub struct Record {
     pub registered: Slot,
     /// Whether a peer has admitted the disk in place of a lost one.
     pub is_replacement: bool,
-    /// Whether the disk was in use under one of the first two releases. Those did not record whether
-    /// it replaced a lost one.
+    /// Whether the disk was in use under one of the first two releases. Those did not record
+    /// whether it replaced a lost one.
     pub is_admitted_by_release: bool,
     /// If this disk replaced a lost one: the first log slot that is unaffected by any vote that the
     /// lost disk may have cast. It is reset to 0 once this disk has voted in that slot or a later

@@ -1,5 +1,5 @@
-//! The commands, queries and item keys that the store shares with [`kv::Kv`], and the feature level that
-//! introduced each command.
+//! The commands, queries and item keys that the store shares with [`kv::Kv`], and the feature level
+//! that introduced each command.
 
 use super::{FEATURE_LEVEL_2, FEATURE_LEVEL_3};
 use crate::{
@@ -9,8 +9,8 @@ use paxos_consensus::kv::{self, StoreKey};
 use paxos_consensus::machine::StateMachine;
 
 impl Mvcc {
-    /// Applies a command of [`kv::Kv`]. It names no sender and so cannot be authorized, which is why it
-    /// has no effect once the store has revisions.
+    /// Applies a command of [`kv::Kv`]. It names no sender and so cannot be authorized, which is
+    /// why it has no effect once the store has revisions.
     pub(crate) fn apply_kv_command(&mut self, command: &Command) -> Reply {
         match self.unmigrated().and_then(|_| command.to_kv()) {
             Some(command) => self.keyspace.base.apply(&command).into(),

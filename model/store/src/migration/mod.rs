@@ -7,7 +7,7 @@
 //! | file | job |
 //! |---|---|
 //! | this one | the levels, and the rules that differ between them |
-//! | `commands.rs` | the commands and queries of the store without revisions, and the level of each command |
+//! | `commands.rs` | the commands of the store without revisions, and the level of each command |
 //! | `raise.rs` | what each step from one level to the next does to the store |
 //! | `users.rs` | the users of the store without revisions |
 

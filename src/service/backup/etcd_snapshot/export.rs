@@ -30,7 +30,7 @@ fn etcd_permission(keys: &KeyRange, access: KeyAccessKind) -> Permission {
 /// record of a key. A key that was written before the store had revisions gets revision 1.
 fn to_etcd_record(item: (ItemKey, Item)) -> Option<KeyValue> {
     match item {
-        (ItemKey::Key(key), Item::Released(entry)) if !entry.val.is_empty() => {
+        (ItemKey::Key(key), Item::Base(entry)) if !entry.val.is_empty() => {
             let key = key.as_bytes().into();
             let value = entry.val.as_bytes().into();
             Some(KeyValue { key, create_revision: 1, mod_revision: 1, version: 1, value, lease: 0 })

@@ -150,7 +150,7 @@ impl<'a> Survey<'a> {
                 });
             }
         };
-        let testimony = greeting.testimony?;
+        let testimony = greeting.testimony;
         Some(MemberAnswer {
             node: greeting.node.into(),
             disk: greeting.store,

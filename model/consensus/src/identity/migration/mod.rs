@@ -1,10 +1,10 @@
 //! What a node needs for disks from feature level 0, where a cluster had no ID and its log
 //! registered no disks.
 //!
-//! A quorum raises such a cluster before it serves. Until then, and for a member that was down, only
-//! the recorded disk IDs tell the cluster from another. No disk is replaced at level 0, except in a
-//! pair: the operator's declaration waits for the raise. But an earlier release may have left a
-//! replacement half done, so that one peer has admitted the new disk and another has not.
+//! A quorum raises such a cluster before it serves. Until then, and for a member that was down,
+//! only the recorded disk IDs tell the cluster from another. No disk is replaced at level 0, except
+//! in a pair: the operator's declaration waits for the raise. But an earlier release may have left
+//! a replacement half done, so that one peer has admitted the new disk and another has not.
 
 use super::{Greeting, History, Identity, Record, Testimony, View};
 
@@ -25,8 +25,8 @@ impl Identity {
     }
 
     /// Whether a peer without a cluster ID claims that its disk was admitted to this cluster. A
-    /// cluster that has an ID gives it to each disk that it admits. But for a disk that was admitted
-    /// at feature level 0, this node has to rely on the peer's claim.
+    /// cluster that has an ID gives it to each disk that it admits. But for a disk that was
+    /// admitted at feature level 0, this node has to rely on the peer's claim.
     pub(super) fn claims_admission_without_cluster_id(&self, evidence: &Testimony) -> bool {
         evidence.is_replacement && self.record.cluster.is_none() || evidence.is_admitted_by_release
     }

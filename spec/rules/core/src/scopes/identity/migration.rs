@@ -1,7 +1,7 @@
 //! Stands in for the first two releases, in order to make the data directories that they leave.
 //!
-//! A node of those releases only records its peers' disk IDs. It exchanges no message with a node of
-//! the present release, which refuses its handshake.
+//! A node of those releases only records its peers' disk IDs. It exchanges no message with a node
+//! of the present release, which refuses its handshake.
 
 use super::background_tasks::SAVE;
 use super::transport::Transport;

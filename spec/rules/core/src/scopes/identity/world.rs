@@ -39,7 +39,8 @@ pub struct Seat {
     pub is_marked: bool,
     /// The horizon of a cluster that the host bootstraps, if it is not the shipped one.
     pub horizon: Option<u64>,
-    /// Whether the host runs one of the first two releases until it is upgraded: see `migration.rs`.
+    /// Whether the host runs one of the first two releases until it is upgraded: see
+    /// `migration.rs`.
     pub is_release: bool,
     /// Another host whose address this host takes over while that host is down.
     #[doc(hidden)]
