@@ -4,7 +4,7 @@
 //! [`Maintenance::Trim`]. The oldest revisions are dropped first, for one of two reasons:
 //!
 //! - **Age.** They are older than five minutes, and at least [`OLD_HISTORY_BYTES`] of history remain
-//!   without them. In etcd's place, that much is [`OLD_HISTORY_BYTES_LIKE_ETCD`].
+//!   without them.
 //! - **Size.** The history exceeds its configured limit or, if there is none, its share of the
 //!   memory quota. Watchers first get a second to read the revisions, or less if the node is short
 //!   of memory.

@@ -192,7 +192,7 @@ fn a_wiped_member_that_bootstraps_alone_does_not_displace_its_old_cluster() {
     hosts.start([2]);
     hosts.put(2, "owner", "wiped");
     hosts.start(0..2);
-    let why = hosts.fence("pauses", 2);
+    let why = hosts.fence("SecondCluster", 2);
     hosts.finding("fenced", 0, "node 2 is fenced");
     hosts.follow_advice(2, &why, REPLACE);
     hosts.assert_data_is_served(0..3);

@@ -11,15 +11,14 @@ use std::fs;
 
 /// The name of each reason for fencing, and a fragment of its message. The last three are not
 /// variants of `Fence`.
-const FENCES: [(&str, &str); 9] = [
+const FENCES: [(&str, &str); 8] = [
     ("OtherStore", "knows this node's ID with a different data directory"),
-    ("SecondCluster", "bootstrapped a second cluster"),
     ("Copy", "runs on a copy"),
     ("Removed", "was removed"),
     ("Damaged", "this node's store is damaged"),
     ("Succeeded", "has replaced this node's cluster"),
     ("awaits init", "--require-init"),
-    ("pauses", "This node pauses"),
+    ("SecondCluster", "This node pauses"),
     ("restored", "waits with its restored snapshot"),
 ];
 
