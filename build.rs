@@ -19,12 +19,12 @@ struct BuildInfo {
 
 #[cfg(feature = "checked")]
 fn build_info() -> BuildInfo {
-    use paxos_digest::protocol::{self, Judged, RECORD};
+    use paxos_digest::protocol::{self, BuildVerdict, RECORD};
 
     println!("cargo::rerun-if-changed={RECORD}");
     let record = RECORD.as_ref();
-    let Judged { digest, checked, verdict } =
-        protocol::judge(&protocol::watched_packages(), record, std::env::var_os("RUSTC"));
+    let BuildVerdict { digest, checked, verdict } =
+        protocol::verdict_on(&protocol::watched_packages(), record, std::env::var_os("RUSTC"));
     let (scopes_checked, scopes_total) =
         protocol::scopes(record).map(|it| (it.checked.to_string(), it.total.to_string())).unwrap_or_default();
     BuildInfo { digest, checked, verdict, scopes_checked, scopes_total }

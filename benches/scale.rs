@@ -17,14 +17,14 @@
 
 #![allow(clippy::disallowed_methods, reason = "times are what is measured")]
 
-use paxos::model::kv::{Command, Put};
-use paxos::model::replica::Options;
-use paxos::model::replica::ballot::Ballot;
-use paxos::model::replica::configuration::Configuration;
-use paxos::model::replica::durable::Durable;
-use paxos::model::replica::executor::Executor;
-use paxos::model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
 use paxos::{Machine, Msg, Stored};
+use paxos_consensus::kv::{Command, Put};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
 use paxos_runtime::node::{self, Peers, Settings};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::disk::DiskStore;

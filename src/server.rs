@@ -12,7 +12,6 @@ use crate::api::http;
 use crate::service::{About, LifecyclePhase, Service};
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
-use paxos_model::mvcc::Mvcc;
 use paxos_runtime::addresses::NodeSockets;
 pub use paxos_runtime::addresses::sockets::Sockets;
 use paxos_runtime::cluster::Member;
@@ -23,7 +22,8 @@ use paxos_runtime::options::{EndpointTraffic, NodeConfig, Options, TlsMode};
 use paxos_runtime::running::{NodeIdentity, PeerSockets, Running};
 use paxos_runtime::storage::Store;
 use paxos_runtime::telemetry::trace::Trace;
-use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
+use paxos_store::Mvcc;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub struct Server {
     url: String,
     running: Running<Mvcc>,
     /// What the node knows about its own disk and those of its peers.
-    pub(crate) pins: Arc<Pins>,
+    pub(crate) peer_disk_ids: Arc<PeerDiskIds>,
     /// Tells the HTTP interface to stop.
     stop: watch::Sender<bool>,
     http: Task<()>,
@@ -62,7 +62,7 @@ pub struct NodeStorage {
     /// The replica's durable state.
     pub store: Box<dyn Store<Mvcc>>,
     /// The disk IDs that the node knows for its peers.
-    pub pins: Pins,
+    pub peer_disk_ids: PeerDiskIds,
 }
 
 /// Returns the identity of the node at `index` among the `nodes` of a configuration file.
@@ -87,7 +87,7 @@ impl Server {
         metrics: PrometheusHandle,
         trace: Option<Trace<Mvcc>>,
     ) -> Result<Server, Failure> {
-        let NodeStorage { store, pins } = storage;
+        let NodeStorage { store, peer_disk_ids } = storage;
         let about = About {
             node: identity.number,
             cluster: config.cluster.clone(),
@@ -105,10 +105,17 @@ impl Server {
             Some(_) => SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0)),
             None => clients.local_addr().map_err(|error| error.to_string())?,
         };
-        let mut running =
-            Running::launch(config, index, identity, store, pins, PeerSockets { listeners: peers, datagrams }, trace)?;
+        let mut running = Running::launch(
+            config,
+            index,
+            identity,
+            store,
+            peer_disk_ids,
+            PeerSockets { listeners: peers, datagrams },
+            trace,
+        )?;
         if about.members.is_empty() {
-            running.spawn(warn_until_peer_connects(running.pins.clone(), about.node));
+            running.spawn(warn_until_peer_connects(running.peer_disk_ids.clone(), about.node));
         }
         let (stop, stopped) = watch::channel(false);
         let service = Service::start(&mut running, config, !is_on_loopback, about, metrics, stopped);
@@ -124,7 +131,7 @@ impl Server {
             phase
         });
         let http = host::spawn(http::serve(service, clients, config.connection_limit()));
-        Ok(Server { address, url, pins: running.pins.clone(), running, stop, http, phase })
+        Ok(Server { address, url, peer_disk_ids: running.peer_disk_ids.clone(), running, stop, http, phase })
     }
 
     /// Returns the base URL at which clients reach the node.
@@ -163,9 +170,9 @@ impl Server {
 }
 
 /// Warns repeatedly, with the likely causes, while no peer has connected to this joining node.
-async fn warn_until_peer_connects(pins: Arc<Pins>, number: u64) {
+async fn warn_until_peer_connects(peer_disk_ids: Arc<PeerDiskIds>, number: u64) {
     tokio::time::sleep(NO_PEER_WARNING_DELAY).await;
-    while !pins.roster.knows_any_peer() {
+    while !peer_disk_ids.roster.knows_any_peer() {
         tracing::warn!(
             "no node of the cluster has connected to this node. Was node {number} added with `kv member add`, at the \
              address --rpc, and are --cluster and --cluster-id those that `kv member add` printed? Members do not \

@@ -2,7 +2,7 @@
 //! build script decides that. The tests cover both unchanged and changed sources.
 
 use paxos::checked_build;
-use paxos_digest::protocol::{Judged, RECORD, judge};
+use paxos_digest::protocol::{BuildVerdict, RECORD, verdict_on};
 use paxos_digest::{MODEL, protocol};
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};
@@ -12,11 +12,11 @@ use std::process::{Command, Output};
 
 /// Returns the verdict that the build script would reach for the workspace `root` and the record
 /// file `record`.
-fn build_verdict(root: &Path, record: &Path) -> Judged {
-    judge(&MODEL.map(|(name, directory)| (name, root.join(directory))), record, None)
+fn build_verdict(root: &Path, record: &Path) -> BuildVerdict {
+    verdict_on(&MODEL.map(|(name, directory)| (name, root.join(directory))), record, None)
 }
 
-fn verdict_here() -> Judged {
+fn verdict_here() -> BuildVerdict {
     build_verdict(Path::new(env!("CARGO_MANIFEST_DIR")), Path::new(RECORD))
 }
 
@@ -58,7 +58,7 @@ fn a_build_is_checked_only_if_the_record_matches_its_sources() {
         ("model/consensus/src/replica/paxos/acceptor.rs", "{\n", "{ /* corrected */\n\n", false),
         ("model/consensus/src/replica/paxos/acceptor.rs", "fn ", "const fn ", true),
         ("model/store/src/range.rs", "fn ", "const fn ", true),
-        ("model/src/lib.rs", "pub use ", "use ", true),
+        ("model/storage/src/journal.rs", "fn ", "const fn ", true),
         ("crates/step/src/lib.rs", "fn ", "const fn ", true),
     ] {
         let path = root.path().join(file);
@@ -73,7 +73,7 @@ fn a_build_is_checked_only_if_the_record_matches_its_sources() {
     }
     fs::write(&file, "{").expect("it can be written");
     assert!(!build_verdict().checked, "a record that cannot be read");
-    fs::remove_dir_all(root.path().join("model/src")).expect("it can be removed");
+    fs::remove_dir_all(root.path().join("model/store/src")).expect("it can be removed");
     let unknown = build_verdict();
     assert!(!unknown.checked && unknown.digest == "unknown" && unknown.verdict.contains("cannot read"), "{unknown:?}");
 }
@@ -127,13 +127,13 @@ fn another_compiler_is_named_and_the_build_stays_checked() {
     fs::write(&record, content.to_string()).expect("it can be written");
     let build_verdict = build_verdict(root, &record);
     assert!(build_verdict.checked && build_verdict.verdict.contains(", not rustc of last year"), "{build_verdict:?}");
-    let unknown = judge(&packages, &record, Some("false".into()));
+    let unknown = verdict_on(&packages, &record, Some("false".into()));
     assert!(unknown.checked && unknown.verdict.ends_with("is unknown"), "{unknown:?}");
 }
 
 #[test]
 fn a_build_knows_whether_its_arithmetic_panics_at_an_overflow() {
-    assert!(paxos::model::has_overflow_checks(), "the profiles of this workspace say so");
+    assert!(paxos_consensus::has_overflow_checks(), "the profiles of this workspace say so");
     assert_eq!(checked_build::is_checked(), verdict_here().checked);
 }
 

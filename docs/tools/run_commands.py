@@ -275,7 +275,7 @@ def follow(text: str) -> None:
     todo = steps(text)
     edits_files = any(isinstance(step, Edit) for step in todo)
     ensure_ports_are_free([step.line for step in todo if isinstance(step, Command)])
-    # The copy shares the compiled dependencies, as in crates/patch/src/build_directory.rs. A wrapper goes
+    # The copy shares the compiled dependencies, as in spec/patch/src/build_directory.rs. A wrapper goes
     # into the file names of the workspace's own crates, so it must differ from the one there.
     build = ROOT / os.environ.get("CARGO_TARGET_DIR", "target")
     of_copy = {"CARGO_TARGET_DIR": "target", "CARGO_BUILD_BUILD_DIR": str(build), "RUSTC_WORKSPACE_WRAPPER": "nice"}

@@ -28,6 +28,7 @@ pub mod cli;
 pub mod explorer;
 mod gallery;
 pub mod mutants;
+pub mod original;
 pub mod record;
 pub mod replay;
 pub mod report;
@@ -35,8 +36,6 @@ pub mod scopes;
 
 /// The model checker, which knows nothing of this protocol.
 pub use paxos_engine as engine;
-/// The Go original, which is a crate of its own.
-pub use paxos_original as original;
 pub use paxos_rules::{display, properties, refinement};
 pub use properties::specified::Checkable;
 pub use scopes::laws::broken_law;

@@ -40,7 +40,7 @@ const CHECK: [Package; 4] = [
     ("paxos-rules", "spec/rules"),
     ("paxos-rules-core", "spec/rules/core"),
 ];
-const PACKAGES: [Package; 6] = [MODEL[0], MODEL[1], CHECK[0], CHECK[1], CHECK[2], CHECK[3]];
+const PACKAGES: [Package; 8] = [MODEL[0], MODEL[1], MODEL[2], MODEL[3], CHECK[0], CHECK[1], CHECK[2], CHECK[3]];
 
 /// Identifies the sources of a check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@
 
 pub use paxos_rules::scopes::{
     Losses, Scope, ScopeOf, SystemOf, Timers, Variation, anywhere, arrives_once, catalogue, comparisons, display,
-    explanation, laws, machine, prefix, referee, standalone, witness,
+    explanation, laws, machine, oracle, prefix, standalone, witness,
 };
 
 /// The scopes of any state machine, for the command line.

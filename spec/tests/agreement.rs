@@ -5,10 +5,10 @@
 //! and the search stops at that earlier violation. So these tests write conflicting votes directly
 //! into the record of history, on which `agreement` is evaluated.
 
-use paxos_model::kv::{Command, Put};
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_consensus::kv::{Command, Put};
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
 use paxos_spec::properties::audit::Tagged;
 use paxos_spec::properties::effect::Effect;
 use paxos_spec::properties::record::Record;
@@ -49,7 +49,7 @@ fn two_values_with_a_quorum_each_are_a_disagreement_whatever_their_ballots() {
 /// description of a violation must still name the ballot of each of the two values.
 #[test]
 fn a_violation_names_both_values_with_their_ballots() {
-    let checker = catalogue::find("one-slot-three-owners").expect("it is in the catalogue").judge();
+    let checker = catalogue::find("one-slot-three-owners").expect("it is in the catalogue").step_checker();
     assert!(checker.collapse, "this scope forgets the votes for a chosen value");
     let vote = |(node, round, tag): (usize, u64, u8)| Effect {
         node: node.into(),

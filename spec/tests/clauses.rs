@@ -9,7 +9,7 @@
 
 #![allow(clippy::disallowed_types, reason = "the order of a set of states does not matter")]
 
-use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
 use paxos_spec::refinement::explore::Instance;
 use paxos_spec::refinement::invariant::clauses;
 use paxos_spec::refinement::protocol::Protocol;

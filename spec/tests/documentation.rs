@@ -142,10 +142,10 @@ fn scopes_of(checked_in: &str) -> BTreeSet<String> {
     };
     let described = match first {
         "every scope" => with_store(those(&|_| true), &|_| true),
-        "scopes with clients" => with_store(those(&|scope| !scope.judge().scripts.is_empty()), &|_| true),
-        "scopes with local reads" => those(&|scope| scope.judge().reads_locally),
+        "scopes with clients" => with_store(those(&|scope| !scope.step_checker().scripts.is_empty()), &|_| true),
+        "scopes with local reads" => those(&|scope| scope.step_checker().reads_locally),
         "scopes with snapshots" => with_store(those(&|scope| scope.options.snapshot_every > 0), &|every| every > 0),
-        "scopes in which members change" => those(&|scope| scope.judge().names_members),
+        "scopes in which members change" => those(&|scope| scope.step_checker().names_members),
         "scopes with stores for a new cluster" => those(&|scope| scope.bounds().contains("a new store at")),
         "scopes of identity" => set(paxos_rules::scopes::identity::scopes().iter().map(|scope| scope.name)),
         "scopes of replacement" => set(paxos_rules::scopes::identity::replacement::scopes().iter().map(|it| it.name)),
@@ -202,7 +202,8 @@ fn every_rule_of_a_replay_has_its_row() {
 
 #[test]
 fn every_name_in_backquotes_exists() {
-    let crates = "agreement client consensus digest embed faults model rules rules-core runtime simulation spec storage store tests";
+    let crates =
+        "agreement client consensus digest embed harness rules rules-core runtime simulation spec storage store tests";
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["docker-compose", "paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
     let values = set(["abandoned-recovery", "allowed-cn", "github-pages", "new-number", "no-op", "too-late"]);
@@ -225,9 +226,9 @@ fn every_name_in_backquotes_exists() {
 #[test]
 fn every_name_in_the_page_about_the_original_exists() {
     let exhibit: String =
-        ["actor", "lib", "tests", "trace"].map(|file| read(&format!("spec/original/src/{file}.rs"))).concat();
+        ["actor", "mod", "tests", "trace"].map(|file| read(&format!("spec/src/original/{file}.rs"))).concat();
     let known: BTreeSet<String> = [scope_names(), mutant_names(), properties()].into_iter().flatten().collect();
-    for word in quoted(&read("spec/original/README.md")).into_iter().filter(|word| !word.starts_with('_')) {
+    for word in quoted(&read("spec/original.md")).into_iter().filter(|word| !word.starts_with('_')) {
         if is_name(word) {
             assert!(known.contains(word) || exhibit.contains(&format!("\"{word}\"")), "there is no {word}");
         } else if word.matches('_').count() > 2 && word.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') {
@@ -300,12 +301,11 @@ fn every_command_in_the_documentation_exists() {
                     assert!(exists, "{file}: {line}");
                 }
                 ["cargo", "run", "-p", package, "--example", name] => {
-                    let directory = package.trim_start_matches("paxos-");
+                    let directory = package.replace("paxos-", "model/");
                     assert!(root().join(format!("{directory}/examples/{name}.rs")).exists(), "{file}: {line}");
                 }
                 ["cargo", "run", "-p", package, rest @ ..] => {
                     let directory = match *package {
-                        "paxos-faults" => "tests/faults/src".into(),
                         "paxos-harness" => "tests/harness/src".into(),
                         example => format!("examples/{}/src", example.replace('-', "_")),
                     };

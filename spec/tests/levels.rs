@@ -1,11 +1,11 @@
 //! Tests that a cluster enters a feature level only once, however often clients request it.
 
-use paxos_model::kv::{Command, Kv};
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::kv::{Command, Kv};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_consensus::replica::settings::Settings;
 use std::sync::Arc;
 
 #[test]

@@ -1,6 +1,6 @@
 //! Tests that the scopes with membership changes reach the steps that they were written for.
 
-use paxos_model::replica::Role;
+use paxos_consensus::replica::Role;
 use paxos_spec::scopes::{Variation, catalogue};
 use stateright::Model;
 

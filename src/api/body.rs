@@ -11,11 +11,12 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::stream::unfold;
-use paxos_model::mvcc::{self, Event, Revision};
+use parking_lot::Mutex;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::MemoryPressure;
+use paxos_store::{Event, Revision};
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::task::yield_now;
@@ -104,8 +105,8 @@ pub(super) struct ResponseBody {
 }
 
 /// Converts the store's `bytes` to [`Bytes`] without copying them.
-pub(super) fn to_shared_bytes(bytes: mvcc::Bytes) -> Bytes {
-    struct StoreBytesOwner(mvcc::Bytes);
+pub(super) fn to_shared_bytes(bytes: paxos_store::Bytes) -> Bytes {
+    struct StoreBytesOwner(paxos_store::Bytes);
 
     impl AsRef<[u8]> for StoreBytesOwner {
         fn as_ref(&self) -> &[u8] {
@@ -210,7 +211,7 @@ impl ResponseBody {
     }
 
     /// Appends `bytes` without encoding them. Long values are shared rather than copied.
-    pub(super) fn push_bytes(&mut self, bytes: &mvcc::Bytes) {
+    pub(super) fn push_bytes(&mut self, bytes: &paxos_store::Bytes) {
         match bytes.len() {
             ..=VALUE_PIECE_BYTES_MAX => self.tail.extend_from_slice(bytes),
             length => self.queue_part(length, Some(BodyPart::Encoded(to_shared_bytes(bytes.clone())))),
@@ -218,7 +219,7 @@ impl ResponseBody {
     }
 
     /// Appends `bytes` as a JSON string: as escaped text if `is_text`, and otherwise in base64.
-    pub(super) fn push_json_string(&mut self, bytes: &mvcc::Bytes, is_text: bool) {
+    pub(super) fn push_json_string(&mut self, bytes: &paxos_store::Bytes, is_text: bool) {
         /// Encodes up to [`VALUE_PIECE_BYTES_MAX`] of `bytes`. Returns the number of input bytes
         /// consumed.
         fn encode_value_piece(bytes: &[u8], is_text: bool, to: &mut Vec<u8>) -> usize {
@@ -400,7 +401,7 @@ struct EventId {
     version: i64,
     /// Whether the event includes the previous record, which changes its encoding.
     has_previous: bool,
-    key: mvcc::Bytes,
+    key: paxos_store::Bytes,
 }
 
 impl EventId {
@@ -447,12 +448,12 @@ impl EventEncodingCache {
         let has_same_events = |batch: &&CachedEventBatch| {
             batch.ids.len() == events.len() && batch.ids.iter().zip(events).all(|(id, event)| id.matches(event))
         };
-        let mut batches = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut batches = self.0.lock();
         if let Some(batch) = batches.iter().find(has_same_events) {
             return Some(batch.encoded.clone());
         }
         let records = events.iter().flat_map(|event| [&event.record].into_iter().chain(&event.previous));
-        if records.map(mvcc::Record::size).sum::<usize>() > EventEncodingCache::BATCH_BYTES_MAX {
+        if records.map(paxos_store::Record::size).sum::<usize>() > EventEncodingCache::BATCH_BYTES_MAX {
             return None;
         }
         let mut body = ResponseBody::default();
@@ -483,7 +484,7 @@ mod tests {
             &"y".repeat(VALUE_PIECE_BYTES_MAX + 1),
         ];
         let texts: Vec<&str> = texts.into_iter().chain(std::iter::repeat_n("z", 1000)).collect();
-        let items = InMemoryPages::from(Vec::from_iter(texts.iter().map(|text| mvcc::Bytes::from(*text))));
+        let items = InMemoryPages::from(Vec::from_iter(texts.iter().map(|text| paxos_store::Bytes::from(*text))));
         for (is_text, bytes) in [(true, 1), (true, CHUNK_BYTES), (false, 1), (false, CHUNK_BYTES)] {
             let mut body = ResponseBody::from(b"[".to_vec());
             let mut all = Vec::new();

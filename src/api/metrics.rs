@@ -107,12 +107,7 @@ pub const METRICS: &[Metric] = &[
         "node",
         "number of tombstones: deleted keys whose last version is still stored",
     ),
-    define_metric(
-        "paxos_revision",
-        Kind::Gauge,
-        "node",
-        "the latest revision that this node has applied",
-    ),
+    define_metric("paxos_revision", Kind::Gauge, "node", "the latest revision that this node has applied"),
     define_metric("paxos_compacted_revision", Kind::Gauge, "node", "oldest revision that can still be read or watched"),
     define_metric("paxos_history_bytes", Kind::Gauge, "node", "bytes used only by old revisions"),
     define_metric("paxos_leases", Kind::Gauge, "node", "number of leases in the cluster"),

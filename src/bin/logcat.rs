@@ -5,20 +5,20 @@
 //! printed in Rust's `Debug` format, as in the first release, so that scripts keep working.
 
 use clap::Parser;
-use paxos_model::kv::{Put, StoreKey};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Bytes, Command, ItemKey, KeyRange, Maintenance, Mvcc, Request};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Operation};
-use paxos_model::replica::snapshot::Arriving;
-use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
-use paxos_model::replica::{Options, Replica};
+use paxos_consensus::kv::{Put, StoreKey};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Operation};
+use paxos_consensus::replica::snapshot::Arriving;
+use paxos_consensus::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
+use paxos_consensus::replica::{Options, Replica};
 use paxos_runtime::memory::run_beside_node;
 use paxos_runtime::storage::identity::Identity;
 use paxos_runtime::storage::{OpenError, disk};
 use paxos_runtime::storage::{STORE_FILE, is_in_use, resolve_data_directory};
+use paxos_store::{Bytes, Command, ItemKey, KeyRange, Maintenance, Mvcc, Request};
 use std::fmt::Debug;
 use std::fs;
 use std::io::{self, BufWriter, ErrorKind, IsTerminal, Write};
@@ -333,7 +333,7 @@ fn quote_and_shorten(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::mvcc::{Caller, DeclaredNodeLimits, LeaseAge, MemberLabel, MemberLabelKind, UserRolesAndPassword};
+    use paxos_store::{Caller, DeclaredNodeLimits, LeaseAge, MemberLabel, MemberLabelKind, UserRolesAndPassword};
 
     #[test]
     fn the_fixed_format_keeps_the_released_names() {

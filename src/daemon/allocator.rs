@@ -11,7 +11,6 @@ pub use tikv_jemallocator::Jemalloc;
 
 /// Makes jemalloc the allocator of a binary. It is a macro because a library must not choose the
 /// allocator of its users.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! use_jemalloc {
     () => {

@@ -156,14 +156,14 @@ impl DevCluster {
         for (index, sockets) in sockets.into_iter().enumerate() {
             let local_node = LocalNodeId::InFile(index);
             let trace = open_trace_files(trace, &config, local_node)?;
-            let (store, pins) = open_store(&config, local_node, overrides.allow_network_disk)
+            let (store, peer_disk_ids) = open_store(&config, local_node, overrides.allow_network_disk)
                 .map_err(|why| format!("{}. {OTHER_DIRECTORY_HINT}", String::from(why)))?;
             if is_first_start {
-                pins.init(false)?;
+                peer_disk_ids.init(false)?;
             }
             servers.push((
                 local_node.number(),
-                start_server(&config, local_node, store, pins, sockets, metrics.clone(), trace)?,
+                start_server(&config, local_node, store, peer_disk_ids, sockets, metrics.clone(), trace)?,
             ));
         }
         super::files::write(&root.join(NODE_COUNT_FILE), self.nodes.to_string().as_bytes())

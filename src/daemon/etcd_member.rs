@@ -33,7 +33,7 @@ async fn announce_readiness(
     mut status: watch::Receiver<Status>,
     data: &Path,
 ) {
-    let has_level = |status: &Status| status.level >= paxos_model::mvcc::LEVEL_MIN;
+    let has_level = |status: &Status| status.level >= paxos_store::LEVEL_MIN;
     // A deployment tool may start the last initial members only once the first ones are ready.
     let has_started =
         |phase: &LifecyclePhase| matches!(phase, LifecyclePhase::Serving | LifecyclePhase::AwaitingMembers);

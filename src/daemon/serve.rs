@@ -7,7 +7,6 @@ use super::signals::SignalHandler;
 use super::started_with::LastStartOptions;
 use super::{etcd_member, migration, service_manager, spare_bootstrap};
 use crate::metrics;
-use crate::model::mvcc::Mvcc;
 use crate::server::{self, NodeStorage, Server};
 use clap::Args;
 use metrics_exporter_prometheus::PrometheusHandle;
@@ -28,7 +27,8 @@ use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::memory::MemoryStore;
 use paxos_runtime::storage::process_limits::{SmallerStore, store_mib_max};
 use paxos_runtime::telemetry::trace::Trace;
-use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
+use paxos_store::Mvcc;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -190,8 +190,8 @@ pub async fn run_node_with_signals(
         let serve = async {
             let sockets = sockets;
             let opened_trace = opened_trace;
-            let (store, pins) = open_store(&config, local_node, overrides.allow_network_disk)?;
-            pins.refused.setup.get_or_init(|| setup.clone());
+            let (store, peer_disk_ids) = open_store(&config, local_node, overrides.allow_network_disk)?;
+            peer_disk_ids.refused.setup.get_or_init(|| setup.clone());
             // `node recover` and `node replace` need the configuration file only if the node uses
             // TLS or has joined later. For any other node, the default options are enough.
             let must_record_file = config.tls.is_some() || matches!(local_node, LocalNodeId::Joining { .. });
@@ -200,9 +200,10 @@ pub async fn run_node_with_signals(
                 .save_if_changed(&config.nodes[index].data);
             spare_bootstrap::update_spare_copy(&config.nodes[index].data);
             if requires_init {
-                pins.require_init();
+                peer_disk_ids.require_init();
             }
-            let server = start_server(&config, local_node, store, pins, sockets, metrics.clone(), opened_trace)?;
+            let server =
+                start_server(&config, local_node, store, peer_disk_ids, sockets, metrics.clone(), opened_trace)?;
             if service_manager::expects_notifications() {
                 host::spawn(report_leader_to_service_manager(local_node.number(), server.status()));
             }
@@ -219,7 +220,8 @@ pub async fn run_node_with_signals(
             Ok(mut servers) => {
                 let data = &config.nodes[index].data;
                 let removal = etcd_member::wait_until_member_removed(&servers[0].1, data.clone());
-                let repair = reverted_disk::wait_for_repair(servers[0].1.pins.clone(), data.clone(), may_repair);
+                let repair =
+                    reverted_disk::wait_for_repair(servers[0].1.peer_disk_ids.clone(), data.clone(), may_repair);
                 let successor = async {
                     tokio::select! {
                         () = removal => None,
@@ -244,14 +246,14 @@ pub async fn run_node_with_signals(
             let config = Options { stays_out: true, ..config.clone() };
             tracing::error!("this node stays out of its cluster: {INSUFFICIENT_MEMORY_MESSAGE}");
             let empty_store = MemoryStore::of_machine(&config.cluster, local_node.number());
-            let pins = Pins::load_from_directory(None, 0, false, false)?;
+            let peer_disk_ids = PeerDiskIds::load_from_directory(None, 0, false, false)?;
             let mut idle = vec![(
                 local_node.number(),
                 start_server(
                     &config,
                     local_node,
                     empty_store,
-                    pins,
+                    peer_disk_ids,
                     retry_until_resources_released(bind).await?,
                     metrics.clone(),
                     None,
@@ -268,9 +270,9 @@ pub async fn run_node_with_signals(
             (sockets, opened_trace) = reopen().await?;
             continue;
         }
-        let paxos_runtime::cluster::repair::StartedRepair { mut repair, store, pins } =
+        let paxos_runtime::cluster::repair::StartedRepair { mut repair, store, peer_disk_ids } =
             Repair::begin(&config, index, local_node.number(), may_repair, error, &setup)?;
-        pins.refused.setup.get_or_init(|| setup.clone());
+        peer_disk_ids.refused.setup.get_or_init(|| setup.clone());
         for (_, server) in failed {
             // Ignore the result: it is the error that `Repair::begin` has just handled.
             let _ = server.stop().await;
@@ -281,7 +283,7 @@ pub async fn run_node_with_signals(
                 &config,
                 local_node,
                 store,
-                pins,
+                peer_disk_ids,
                 retry_until_resources_released(bind).await?,
                 metrics.clone(),
                 None,
@@ -386,13 +388,13 @@ pub(super) fn open_trace_files(
     flags.trace.as_ref().map(create).transpose()
 }
 
-/// Starts a node on a store that is already open. The parameter `pins` holds the disk ID that the
+/// Starts a node on a store that is already open. The parameter `peer_disk_ids` holds the disk ID that the
 /// node has recorded for each peer.
 pub(super) fn start_server(
     config: &Options,
     local_node: LocalNodeId,
     store: impl Store<Mvcc>,
-    pins: Pins,
+    peer_disk_ids: PeerDiskIds,
     sockets: impl Into<NodeSockets>,
     metrics: PrometheusHandle,
     trace: Option<Trace<Mvcc>>,
@@ -401,7 +403,7 @@ pub(super) fn start_server(
         LocalNodeId::InFile(index) => server::node_identity_from_config(&config.nodes, index),
         LocalNodeId::Joining { number, cluster_id } => server::identity_of_joining_node(number, cluster_id),
     };
-    let storage = NodeStorage { store: Box::new(store), pins };
+    let storage = NodeStorage { store: Box::new(store), peer_disk_ids };
     Server::start(config, local_node.index(), identity, storage, sockets.into(), metrics, trace)
 }
 
@@ -410,7 +412,7 @@ pub fn open_store(
     config: &Options,
     local_node: LocalNodeId,
     allow_network_disk: bool,
-) -> Result<(DiskStore<Mvcc>, Pins), Failure> {
+) -> Result<(DiskStore<Mvcc>, PeerDiskIds), Failure> {
     let joins = matches!(local_node, LocalNodeId::Joining { .. });
     paxos_runtime::running::open_data_directory(
         config,

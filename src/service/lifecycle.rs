@@ -8,10 +8,10 @@
 use super::admin::seed;
 use super::assembly::Service;
 use super::node::{INTERNAL_OPERATION_TIMEOUT, Node};
-use paxos_model::identity::Fence;
-use paxos_model::mvcc::MemberLabelKind;
+use paxos_consensus::identity::Fence;
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::node::Consistency;
+use paxos_store::MemberLabelKind;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -83,7 +83,7 @@ impl Service {
     /// Logs a warning if this node's disk ID or cluster ID is not the one that its peers expect.
     /// Returns whether it logged one.
     fn warn_if_id_mismatch(&self) -> bool {
-        let fence = self.node.deployment.transport.as_ref().and_then(|(_, pins)| pins.fence());
+        let fence = self.node.deployment.transport.as_ref().and_then(|(_, peer_disk_ids)| peer_disk_ids.fence());
         if matches!(fence, Some(Fence::OtherStore { .. } | Fence::Copy { .. })) {
             tracing::warn!("ignored streaming request; ID mismatch: the member has another data directory");
         } else if matches!(fence, Some(Fence::Succeeded { .. })) || self.is_displaced_by_other_cluster() {
@@ -100,7 +100,12 @@ impl Service {
         let start = async {
             let report_wait = async {
                 sleep(BOOTSTRAP_WAIT_BEFORE_REPORT).await;
-                while !node.deployment.transport.as_ref().is_some_and(|(_, pins)| pins.waits_beside_a_majority()) {
+                while !node
+                    .deployment
+                    .transport
+                    .as_ref()
+                    .is_some_and(|(_, peer_disk_ids)| peer_disk_ids.waits_beside_a_majority())
+                {
                     sleep(REMOVAL_POLL_INTERVAL).await;
                 }
                 phase.send_replace(LifecyclePhase::AwaitingMembers);

@@ -46,7 +46,6 @@ mod store;
 mod tests;
 mod watch;
 
-#[doc(hidden)]
 pub use admin::root_password::hash_password_in_file as hash_of_password_file;
 pub(crate) use admin::{
     ClusterSettings, ListedMember, LoginOutcome, MemberChangeReport, MemberLabels, MemberState,
@@ -54,13 +53,11 @@ pub(crate) use admin::{
 };
 pub use admin::{first_token, join_command};
 pub use assembly::Service;
-#[doc(hidden)]
 pub use backup::etcd_snapshot;
 pub use backup::format as backup_format;
 pub(crate) use backup::{
     BackupFormat, BackupSource, RestoreBatchResult, permissions_required_for_restore, revision_jump,
 };
-#[doc(hidden)]
 pub use backup::{DirectoryBackup, backup_from_data_directory as backup_of_directory};
 pub(crate) use lifecycle::LifecyclePhase;
 pub(crate) use monitor::{ApiLimits, EtcdMetrics, NodeStatus};
@@ -69,9 +66,9 @@ pub use node::About;
 pub(crate) use node::queue_deadline;
 #[cfg(test)]
 pub(crate) use node::{Node, NodeEnvironment};
-pub(crate) use paxos_model::mvcc::Required;
 pub(crate) use paxos_runtime::cluster::desired::Desired;
 pub(crate) use paxos_runtime::node::Consistency;
+pub(crate) use paxos_store::Required;
 pub(crate) use request::{
     Caller, Context, Error, IdempotencyKey, Identity, Key, RejectionReason, SessionOperationId, UnavailableReason,
     UnknownOutcomeReason, UserChangeOutcome, VersionCondition, WithRevision, WriteRequest, WriteResult,

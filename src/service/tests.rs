@@ -7,12 +7,11 @@ use super::*;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use metrics_exporter_prometheus::PrometheusBuilder;
-use paxos_model::kv::Entry;
-use paxos_model::mvcc::{self, FirstToken, KeyRange, Mvcc, Range, Request, WithLease};
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Act;
+use paxos_consensus::kv::Entry;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Act;
 use paxos_runtime::MessageOf;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::cluster::leases::Timers;
@@ -22,6 +21,7 @@ use paxos_runtime::node::deadlines::DefaultTimeout;
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::Store as _;
 use paxos_runtime::storage::memory::MemoryStore;
+use paxos_store::{FirstToken, KeyRange, Mvcc, Range, Request, WithLease};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Peers<Mvcc> for NoPeers {
 
 /// Starts a single-node cluster.
 fn start() -> NodeHandle<Mvcc> {
-    start_at_level(1, mvcc::LEVEL_MIN)
+    start_at_level(1, paxos_store::LEVEL_MIN)
 }
 
 /// Starts node 0 of a cluster with `voters` voters. The node is not connected to any peer.
@@ -46,7 +46,7 @@ fn start_at_level(voters: usize, level: u32) -> NodeHandle<Mvcc> {
     let options = Options::default();
     let settings = Settings { id: Id::from(0), configuration, options, inputs_max: 64 };
     let mut store = MemoryStore::of_machine("c", 0);
-    store.commit(&Arc::new(Durable::of_founder_at(1, level))).expect("it has space");
+    store.commit(&Arc::new(Durable::of_initial_member_at(1, level))).expect("it has space");
     node::fake::start_loop(settings, store, Arc::new(NoPeers), None).expect("it starts").0
 }
 
@@ -82,7 +82,7 @@ fn context(caller: &Caller) -> Context<'_> {
 }
 
 async fn raise_level(service: &Service, level: u32) {
-    let settings = paxos_model::replica::settings::Settings { level, ..(*service.node.deployment.file).clone() };
+    let settings = paxos_consensus::replica::settings::Settings { level, ..(*service.node.deployment.file).clone() };
     let deadline = Instant::now() + Duration::from_secs(60);
     service.node.submit_in_temporary_session(deadline, Act::RaiseLevel(settings.into())).await.expect("it is raised");
 }
@@ -206,7 +206,7 @@ async fn a_request_waits_at_the_gate_until_the_cluster_is_raised() {
     };
     let requests = async {
         service.node.run_read_barrier(context(&caller).deadline, Consistency::Linearizable).await.expect("a leader");
-        for level in 2..=mvcc::LEVEL_MIN {
+        for level in 2..=paxos_store::LEVEL_MIN {
             let soon = || Context { deadline: Instant::now() + Duration::from_millis(300), ..context(&caller) };
             let errors = [
                 service.store.write(&soon(), write()).await.err(),
@@ -217,13 +217,13 @@ async fn a_request_waits_at_the_gate_until_the_cluster_is_raised() {
                 assert!(matches!(&error, Some(Error::Unavailable(_, why)) if why.contains("migrating")), "{error:?}");
             }
             assert_eq!(service.monitor.status(&soon(), false).await.expect("a status").replica.level, level - 1);
-            if level < mvcc::LEVEL_MIN {
+            if level < paxos_store::LEVEL_MIN {
                 raise_level(&service, level).await;
             }
         }
         let patient = context(&caller);
         let (written, ()) =
-            tokio::join!(service.store.write(&patient, write()), raise_level(&service, mvcc::LEVEL_MIN));
+            tokio::join!(service.store.write(&patient, write()), raise_level(&service, paxos_store::LEVEL_MIN));
         assert_eq!(written.expect("it is written").record.ver, 1, "the refused writes were never done");
     };
     tokio::select! {
@@ -251,7 +251,7 @@ async fn a_lease_grant_picks_another_id_if_the_first_is_in_use() {
                 .grant_lease_with_unused_id(context, 60, key, || ids.next().expect("an ID"))
                 .await
                 .expect("a lease");
-            assert_eq!(returned.result, Ok(mvcc::Response::Granted { id, ttl: 60 }));
+            assert_eq!(returned.result, Ok(paxos_store::Response::Granted { id, ttl: 60 }));
         }
     };
     tokio::select! {
@@ -279,7 +279,7 @@ async fn a_node_without_a_leader_allows_a_local_backup_only_after_waiting_for_on
     // In the second case the service is told that the cluster has only one member. The service then
     // considers a quorum to be connected, and waits longer for a leader.
     for (voters, wait) in [(3, Duration::from_secs(4)), (1, Duration::from_secs(30))] {
-        let (service, _stop) = service_with_members(voters, start_at_level(3, mvcc::LEVEL_MIN));
+        let (service, _stop) = service_with_members(voters, start_at_level(3, paxos_store::LEVEL_MIN));
         let ask = async |uptime| {
             let deadline = Instant::now() + Duration::from_millis(100);
             service

@@ -14,7 +14,7 @@ class Faulty(Cluster):
     """Its nodes have certificates, and disks that can be slowed."""
 
     def __init__(self, j):
-        j.run("cc", "-shared", "-fPIC", "-o", "shim.so", ROOT / "tests/faults/src/shim.c", "-ldl")
+        j.run("cc", "-shared", "-fPIC", "-o", "shim.so", ROOT / "tests/harness/src/faults/shim.c", "-ldl")
         tls = {"certificate": "tls/node{node}.pem", "key": "tls/node{node}.key", "ca": "tls/ca.pem"}
         options = {"cluster": "orders", "election_timeout_ms": [1000, 1500], "tls": {**tls, "clients": "optional"}}
         super().__init__(j, options=options, links=Links())

@@ -2,13 +2,13 @@
 //! its source.
 
 use super::pages;
-use paxos::model::kv::{FLOOR_MAX, VERSION_MAX};
-use paxos::model::mvcc::limits::RESTORE_BATCH_MAX;
 use paxos::{KEY_MAX, TIMEOUT_MS_MAX, VALUE_MAX, backup};
+use paxos_consensus::kv::{FLOOR_MAX, VERSION_MAX};
 use paxos_harness::programs::workspace;
 use paxos_harness::text;
 use paxos_runtime::storage::identity;
 use paxos_runtime::transport::versions::NEWEST;
+use paxos_store::limits::RESTORE_BATCH_MAX;
 use std::fs;
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Tests that imports point one way: `api` → `service` → `paxos-runtime` → `paxos-model`. Cargo
+//! Tests that imports point one way: `api` → `service` → `paxos-runtime` → `model/`. Cargo
 //! enforces that between crates; these tests do it within `paxos` and the runtime. They also keep
 //! the feature levels below 5 in directories named `migration`, and system-specific code in
 //! `platform`.

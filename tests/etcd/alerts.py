@@ -52,7 +52,7 @@ def promtool():
 class Members:
     def __init__(self, j):
         self.j, self.promtool = j, promtool()
-        j.run("cc", "-shared", "-fPIC", "-o", "shim.so", ROOT / "tests/faults/src/shim.c", "-ldl")
+        j.run("cc", "-shared", "-fPIC", "-o", "shim.so", ROOT / "tests/harness/src/faults/shim.c", "-ldl")
         peers, self.clients, self.metrics = ([f"127.0.0.1:{j.port()}" for _ in range(3)] for _ in range(3))
         self.processes = []
         for n in range(3):

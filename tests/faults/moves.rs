@@ -3,7 +3,7 @@
 //! This test has its own binary because it measures time, and other tests load the disks and
 //! processors. Cargo runs test binaries one at a time, so no other test can disturb this one.
 
-use paxos_faults::moving;
+use paxos_harness::faults::moving;
 use paxos_harness::programs::{self, program};
 use std::time::Duration;
 

@@ -1,11 +1,11 @@
 //! Runs real nodes under load and injected faults for a short time. `cargo soak` does the same
 //! for longer. Three faults that need a certain order of events have tests of their own.
 
-use paxos_faults::Settings;
-use paxos_faults::network::Network;
-use paxos_faults::nodes::Nodes;
-use paxos_faults::request::{Attempt, HttpRequest, Sender};
 use paxos_harness::background::until_idle;
+use paxos_harness::faults::Settings;
+use paxos_harness::faults::network::Network;
+use paxos_harness::faults::nodes::Nodes;
+use paxos_harness::faults::request::{Attempt, HttpRequest, Sender};
 use paxos_harness::programs::program;
 use paxos_harness::{programs, until};
 use std::time::{Duration, Instant};
@@ -163,7 +163,7 @@ fn the_cluster_serves_promptly_after_a_long_network_outage() {
 #[allow(clippy::disallowed_methods, clippy::disallowed_types, reason = "it times a real connection")]
 fn a_slow_link_has_its_latency_and_its_bandwidth() {
     use std::io::{Read, Write};
-    let slow = paxos_faults::proxy::SlowLinks { round_trip_ms: 400, mbit: 8 };
+    let slow = paxos_harness::faults::proxy::SlowLinks { round_trip_ms: 400, mbit: 8 };
     let network = Network::new(2, false, 1, Some(slow)).unwrap();
     let listener = std::net::TcpListener::bind(network.rpc(1)).unwrap();
     let began = Instant::now();
@@ -193,7 +193,7 @@ fn settings(seconds: u64, members: bool) -> Settings {
 /// Three nodes have faults for twenty seconds.
 #[test]
 fn three_nodes_with_faults_keep_every_guarantee() {
-    let report = paxos_faults::run(&settings(20, false)).expect("the run can be completed");
+    let report = paxos_harness::faults::run(&settings(20, false)).expect("the run can be completed");
     println!("{report}");
     assert!(report.failures().is_empty(), "{report}\nagain: cargo soak --seconds 20 --seed 1 --clients 6");
     assert!(report.operations() > 1000 && report.kinds() > 5, "{report}");
@@ -202,7 +202,7 @@ fn three_nodes_with_faults_keep_every_guarantee() {
 #[test]
 #[ignore = "a load test: `.ci/run slow`"]
 fn nodes_with_faults_and_role_changes_keep_every_guarantee() {
-    let report = paxos_faults::run(&settings(15, true)).expect("the run can be completed");
+    let report = paxos_harness::faults::run(&settings(15, true)).expect("the run can be completed");
     println!("{report}");
     let again = "cargo soak --seconds 15 --seed 1 --clients 6 --members";
     assert!(report.failures().is_empty(), "{report}\nagain: {again}");

@@ -1,10 +1,10 @@
 //! Tests a lone node that a program has put together from the parts of the runtime.
 
 use paxos::Msg;
-use paxos::model::kv::{Command, Put};
-use paxos::model::replica::Options;
-use paxos::model::replica::configuration::Configuration;
-use paxos::model::replica::message::{Act, Outcome, Request};
+use paxos_consensus::kv::{Command, Put};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Act, Outcome, Request};
 use paxos_runtime::node::{ClientAnswer, Peers, Settings, fake::start_loop};
 use paxos_runtime::storage::memory::MemoryStore;
 use stateright::actor::Id;

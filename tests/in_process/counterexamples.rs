@@ -5,11 +5,11 @@
 //! `cargo must-fail --by round-trip` writes new counterexamples below `target/faults/`, and
 //! shows that nodes built from the mutants do reproduce the last step.
 
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::message::Message;
 use paxos_harness::programs::workspace;
 use paxos_harness::replay::file::{Counterexample, Input, ReplayStep, ReportedState, SavedState, read};
 use paxos_harness::replay::{Difference, Verdict, run_replay, run_replay_with};
-use paxos_model::replica::Timer;
-use paxos_model::replica::message::Message;
 
 fn example(name: &str) -> Counterexample {
     let path = workspace().join("tests/data/counterexamples").join(name);

@@ -1,7 +1,7 @@
 //! Tests nodes that are embedded in an application through `paxos::embed`.
 
 use paxos::embed::{Config, Node, StartError};
-use paxos::model::kv::{Answer, Command, Kv, Put, Query};
+use paxos_consensus::kv::{Answer, Command, Kv, Put, Query};
 use paxos_harness::until;
 use tokio::runtime::Runtime;
 

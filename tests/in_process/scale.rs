@@ -4,12 +4,12 @@
 
 #![allow(clippy::disallowed_methods, reason = "the ratio of two durations is what is tested")]
 
-use paxos::model::kv::{Command, Put};
-use paxos::model::replica::ballot::Ballot;
-use paxos::model::replica::configuration::Configuration;
-use paxos::model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId};
-use paxos::model::replica::{Options, Replica, State};
 use paxos::{Machine, Msg};
+use paxos_consensus::kv::{Command, Put};
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId};
+use paxos_consensus::replica::{Options, Replica, State};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::disk::DiskStore;
 use stateright::actor::{Actor, Command as Output, Id, Out};

@@ -4,18 +4,18 @@
 #![allow(clippy::disallowed_methods, reason = "this code runs on real sockets only")]
 #![allow(clippy::disallowed_types, reason = "sockets are what is tested")]
 
-use paxos::model::replica::Options;
-use paxos::model::replica::ballot::Ballot;
-use paxos::model::replica::configuration::Configuration;
-use paxos::model::replica::message::{Entry, Message};
 use paxos::{Command, Msg};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Entry, Message};
 use paxos_harness::{Cluster, WAIT_TIMEOUT, peer, until};
 use paxos_runtime::node::{self, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::identity::StoreId;
 use paxos_runtime::storage::memory::MemoryStore;
-use paxos_runtime::transport::codec::{self, HEADER, Hello, MESSAGE_MAX, PROTOCOL, Seal};
-use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::codec::{self, HEADER, HandshakeHeader, MESSAGE_MAX, PROTOCOL, Seal};
+use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
 use paxos_runtime::transport::{AddressBook, Kind, Network, Rejection, tcp, udp};
 use serde_json::{Value, json};
 use stateright::actor::Id;
@@ -65,8 +65,8 @@ struct Listener {
     store: StoreId,
 }
 
-fn hello(from: u64, to: u64, store: u128) -> Hello {
-    Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: 3, from, to, store: StoreId(store) }
+fn hello(from: u64, to: u64, store: u128) -> HandshakeHeader {
+    HandshakeHeader { protocol: PROTOCOL, cluster: "c".into(), nodes: 3, from, to, store: StoreId(store) }
 }
 
 fn runtime() -> Runtime {
@@ -74,16 +74,16 @@ fn runtime() -> Runtime {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap()
 }
 
-fn book(me: Hello, addresses: BTreeMap<u64, String>) -> Arc<AddressBook> {
+fn book(me: HandshakeHeader, addresses: BTreeMap<u64, String>) -> Arc<AddressBook> {
     Arc::new(AddressBook { me, addresses })
 }
 
 impl Listener {
     fn new() -> Listener {
-        Listener::with_peer_disk_ids(Pins::load_from_directory(None, 3, false, false).unwrap())
+        Listener::with_peer_disk_ids(PeerDiskIds::load_from_directory(None, 3, false, false).unwrap())
     }
 
-    fn with_peer_disk_ids(pins: impl Into<Arc<Pins>>) -> Listener {
+    fn with_peer_disk_ids(peer_disk_ids: impl Into<Arc<PeerDiskIds>>) -> Listener {
         dropped("nothing");
         let store = MemoryStore::new("c", 0);
         let number = store.identity().store;
@@ -95,22 +95,22 @@ impl Listener {
         let (node, _) = node::fake::start_loop(settings, store, Arc::new(sent.clone()), None).unwrap();
         let runtime = runtime();
         let addresses = BTreeMap::from([(1, "127.0.0.1:1".to_owned()), (2, "127.0.0.1:1".to_owned())]);
-        let book = book(Hello { store: number, ..hello(0, 0, 0) }, addresses);
-        let pins = pins.into();
+        let book = book(HandshakeHeader { store: number, ..hello(0, 0, 0) }, addresses);
+        let peer_disk_ids = peer_disk_ids.into();
         let (listener, datagrams, address) = listen_for_both();
         listener.set_nonblocking(true).unwrap();
         datagrams.set_nonblocking(true).unwrap();
         runtime.block_on(async {
             let listener = tokio::net::TcpListener::from_std(listener).unwrap();
             let datagrams = Arc::new(tokio::net::UdpSocket::from_std(datagrams).unwrap());
-            tokio::spawn(tcp::listen(listener, book.clone(), pins.clone(), node.clone()));
-            tokio::spawn(udp::listen(datagrams, book, pins, node.clone()));
+            tokio::spawn(tcp::listen(listener, book.clone(), peer_disk_ids.clone(), node.clone()));
+            tokio::spawn(udp::listen(datagrams, book, peer_disk_ids, node.clone()));
         });
         Listener { runtime, address, node, sent, store: number }
     }
 
     /// Opens a connection and introduces itself by `hello`. Also returns the node's answer.
-    fn handshake(&self, hello: &Hello) -> (TcpStream, Result<Hello, Rejection>) {
+    fn handshake(&self, hello: &HandshakeHeader) -> (TcpStream, Result<HandshakeHeader, Rejection>) {
         let mut stream = connect(self.address);
         stream.write_all(&framed(Seal::NONE, &peer::handshake(hello))).unwrap();
         let answer = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).expect("an answer")).unwrap();
@@ -121,7 +121,7 @@ impl Listener {
     fn peer(&self, from: u64) -> (TcpStream, Seal) {
         let hello = hello(from, 0, from.into());
         let (stream, answer) = self.handshake(&hello);
-        assert_eq!(answer, Ok(Hello { store: self.store, ..self::hello(0, from, 0) }));
+        assert_eq!(answer, Ok(HandshakeHeader { store: self.store, ..self::hello(0, from, 0) }));
         (stream, Seal::of(&hello))
     }
 
@@ -195,9 +195,9 @@ fn a_rejected_handshake_reports_the_reason() {
     let listener = Listener::new();
     listener.peer(1);
     for (wrong, rejection) in [
-        (Hello { protocol: PROTOCOL + 1, ..hello(1, 0, 1) }, Rejection::Protocol(PROTOCOL + 1)),
-        (Hello { cluster: "d".into(), ..hello(1, 0, 1) }, Rejection::Cluster("d".into())),
-        (Hello { nodes: 5, ..hello(1, 0, 1) }, Rejection::Members(5, 3)),
+        (HandshakeHeader { protocol: PROTOCOL + 1, ..hello(1, 0, 1) }, Rejection::Protocol(PROTOCOL + 1)),
+        (HandshakeHeader { cluster: "d".into(), ..hello(1, 0, 1) }, Rejection::Cluster("d".into())),
+        (HandshakeHeader { nodes: 5, ..hello(1, 0, 1) }, Rejection::Members(5, 3)),
         (hello(1, 2, 1), Rejection::Recipient(2)),
         (hello(7, 0, 7), Rejection::Sender(7)),
         (hello(0, 0, 1), Rejection::Sender(0)),
@@ -230,9 +230,9 @@ fn a_release_before_0_6_is_refused_with_the_remedy() {
 fn a_rejected_handshake_saves_no_disk_id() {
     let listener = Listener::new();
     for wrong in [
-        Hello { protocol: PROTOCOL + 1, ..hello(1, 0, 99) },
-        Hello { cluster: "d".into(), ..hello(1, 0, 99) },
-        Hello { nodes: 5, ..hello(1, 0, 99) },
+        HandshakeHeader { protocol: PROTOCOL + 1, ..hello(1, 0, 99) },
+        HandshakeHeader { cluster: "d".into(), ..hello(1, 0, 99) },
+        HandshakeHeader { nodes: 5, ..hello(1, 0, 99) },
         hello(1, 2, 99),
     ] {
         assert!(listener.handshake(&wrong).1.is_err(), "{wrong:?}");
@@ -249,7 +249,7 @@ fn a_handshake_with_a_wrong_disk_id_does_not_disturb_the_real_peer() {
     }
     peer.write_all(&framed(seal, &prepare(1, 1))).unwrap();
     listener.promises(ballot(1, 1));
-    // The checksum of each frame is seeded with the `Hello` that opened its connection. So a frame
+    // The checksum of each frame is seeded with the `HandshakeHeader` that opened its connection. So a frame
     // made for the connection of peer 1 is refused on that of peer 2.
     let (mut other, _) = listener.peer(2);
     assert_dropped("frame", || other.write_all(&framed(seal, &prepare(2, 1))).unwrap());
@@ -259,17 +259,17 @@ fn a_handshake_with_a_wrong_disk_id_does_not_disturb_the_real_peer() {
 #[test]
 fn a_different_disk_id_is_refused_until_the_node_is_replaced() {
     let directory = tempfile::tempdir().unwrap();
-    let pins = || Pins::load_from_directory(Some(directory.path()), 3, false, false).unwrap();
-    let listener = Listener::with_peer_disk_ids(pins());
+    let peer_disk_ids = || PeerDiskIds::load_from_directory(Some(directory.path()), 3, false, false).unwrap();
+    let listener = Listener::with_peer_disk_ids(peer_disk_ids());
     listener.peer(1);
     drop(listener);
-    let listener = Listener::with_peer_disk_ids(pins());
+    let listener = Listener::with_peer_disk_ids(peer_disk_ids());
     assert_eq!(listener.handshake(&hello(1, 0, 2)).1, Err(Rejection::Store(1)), "the node remembers the first store");
     drop(listener);
-    let other = Pins::load_from_directory(Some(directory.path()), 5, true, false).unwrap_err();
+    let other = PeerDiskIds::load_from_directory(Some(directory.path()), 5, true, false).unwrap_err();
     assert!(other.to_string().contains("a cluster of 3 nodes, and the configuration has 5"), "{other}");
-    assert!(pins().forget(1).unwrap());
-    let listener = Listener::with_peer_disk_ids(pins());
+    assert!(peer_disk_ids().forget(1).unwrap());
+    let listener = Listener::with_peer_disk_ids(peer_disk_ids());
     assert!(listener.handshake(&hello(1, 0, 2)).1.is_ok());
     assert_eq!(listener.handshake(&hello(1, 0, 1)).1, Err(Rejection::Store(1)));
 }
@@ -296,7 +296,7 @@ fn an_invalid_frame_closes_only_its_own_connection() {
     };
     let undecodable = |seal| framed(seal, &[0xff; 30]);
     let request = |seal| {
-        let request = paxos::Request::Read(paxos::model::kv::Query::Get("k".into()));
+        let request = paxos::Request::Read(paxos_consensus::kv::Query::Get("k".into()));
         framed(seal, &codec::encode(&Message::Request { number: 1, timeout_ms: 1, request }).unwrap())
     };
     type Bytes<'a> = &'a dyn Fn(Seal) -> Vec<u8>;
@@ -346,7 +346,7 @@ fn silent_connections_are_bounded_and_do_not_block_peers() {
 fn datagrams_are_validated_like_connections() {
     let listener = Listener::new();
     let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
-    let datagram = |hello: &Hello, message: &[u8]| {
+    let datagram = |hello: &HandshakeHeader, message: &[u8]| {
         framed(Seal::NONE, &[postcard::to_vec(hello).unwrap().as_slice(), message].concat())
     };
     let send = |bytes: &[u8]| {
@@ -363,8 +363,8 @@ fn datagrams_are_validated_like_connections() {
         ("frame", vec![1, 2, 3]),
         ("frame", Vec::new()),
         ("introduction", framed(Seal::NONE, &[0xff; 7])),
-        ("protocol", datagram(&Hello { protocol: 0, ..hello(1, 0, 1) }, &prepare(2, 1))),
-        ("cluster", datagram(&Hello { cluster: "d".into(), ..hello(1, 0, 1) }, &prepare(2, 1))),
+        ("protocol", datagram(&HandshakeHeader { protocol: 0, ..hello(1, 0, 1) }, &prepare(2, 1))),
+        ("cluster", datagram(&HandshakeHeader { cluster: "d".into(), ..hello(1, 0, 1) }, &prepare(2, 1))),
         ("recipient", datagram(&hello(1, 1, 1), &prepare(2, 1))),
         ("store", datagram(&hello(3, 0, 3), &prepare(2, 3))),
         ("store", datagram(&hello(1, 0, 9), &prepare(2, 1))),
@@ -381,7 +381,7 @@ fn datagrams_are_validated_like_connections() {
 struct Sender {
     runtime: Runtime,
     network: Network,
-    pins: Arc<Pins>,
+    peer_disk_ids: Arc<PeerDiskIds>,
 }
 
 impl Sender {
@@ -390,16 +390,16 @@ impl Sender {
         let runtime = runtime();
         let addresses = peers.iter().map(|(node, address)| (*node, address.to_string())).collect();
         let book = book(hello(0, 0, 0), addresses);
-        let pins = Arc::new(Pins::load_from_directory(None, 3, false, false).unwrap());
+        let peer_disk_ids = Arc::new(PeerDiskIds::load_from_directory(None, 3, false, false).unwrap());
         let network = runtime.block_on(async {
             let datagrams = Arc::new(tokio::net::UdpSocket::bind("127.0.0.1:0").await.unwrap());
             Network::new(
                 kind,
-                tcp::start_peer_queues(&book, &pins, Default::default()),
+                tcp::start_peer_queues(&book, &peer_disk_ids, Default::default()),
                 udp::start_peer_queues(&book, (&datagrams).into(), Default::default()),
             )
         });
-        Sender { runtime, network, pins }
+        Sender { runtime, network, peer_disk_ids }
     }
 
     fn send(&self, dst: usize, message: &Msg) {
@@ -427,10 +427,10 @@ fn accept(listener: &TcpListener, number: u64) -> (TcpStream, Seal) {
     accept_as(listener, &hello(number, 0, number.into()))
 }
 
-fn accept_as(listener: &TcpListener, me: &Hello) -> (TcpStream, Seal) {
+fn accept_as(listener: &TcpListener, me: &HandshakeHeader) -> (TcpStream, Seal) {
     let (mut stream, _) = listener.accept().unwrap();
     stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
-    let theirs: Hello = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).unwrap()).unwrap();
+    let theirs: HandshakeHeader = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE).unwrap()).unwrap();
     stream.write_all(&framed(Seal::NONE, &peer::acceptance(me))).unwrap();
     (stream, Seal::of(&theirs))
 }
@@ -451,12 +451,12 @@ fn heartbeat(round: u64) -> Msg {
 
 /// A message of about `bytes` bytes. Messages for different slots are different.
 fn large(bytes: usize, slot: u64) -> Msg {
-    let put = paxos::model::kv::Put { key: "k".into(), val: "v".repeat(bytes).into(), ver: None };
-    let act = paxos::model::replica::message::Act::Apply(Command::Write { puts: vec![put], atomic: false });
-    let session = paxos::model::replica::message::SessionId { slot: 0, position: 0 };
-    let id = paxos::model::replica::message::OperationId { session, sequence: 1 };
+    let put = paxos_consensus::kv::Put { key: "k".into(), val: "v".repeat(bytes).into(), ver: None };
+    let act = paxos_consensus::replica::message::Act::Apply(Command::Write { puts: vec![put], atomic: false });
+    let session = paxos_consensus::replica::message::SessionId { slot: 0, position: 0 };
+    let id = paxos_consensus::replica::message::OperationId { session, sequence: 1 };
     let operation =
-        paxos::model::replica::message::Operation::InSession { id, by_node: true, acknowledged_below: 1, act };
+        paxos_consensus::replica::message::Operation::InSession { id, by_node: true, acknowledged_below: 1, act };
     Message::Accept { ballot: ballot(1, 0), slot, entry: Entry::Batch([operation].into()) }
 }
 
@@ -487,7 +487,7 @@ fn a_node_reconnects_to_a_restarted_peer() {
 fn a_node_dials_a_peer_at_once_when_that_peer_connects() {
     let (peer, address) = listen();
     let sender = Sender::new(Kind::Tcp, &[(1, address)]);
-    let node = Listener::with_peer_disk_ids(sender.pins.clone());
+    let node = Listener::with_peer_disk_ids(sender.peer_disk_ids.clone());
     // Connections that do not last make the pauses grow to a second.
     (0..7).for_each(|_| drop(accept(&peer, 1)));
     let begin = Instant::now();
@@ -506,8 +506,8 @@ fn a_dialed_peer_with_the_wrong_identity_gets_no_messages() {
     for wrong in [
         hello(2, 0, 2),
         hello(1, 1, 1),
-        Hello { protocol: PROTOCOL + 1, ..hello(1, 0, 1) },
-        Hello { cluster: "d".into(), ..hello(1, 0, 1) },
+        HandshakeHeader { protocol: PROTOCOL + 1, ..hello(1, 0, 1) },
+        HandshakeHeader { cluster: "d".into(), ..hello(1, 0, 1) },
     ] {
         assert!(is_closed(&mut accept_as(&listener, &wrong).0), "{wrong:?}");
     }
@@ -574,7 +574,7 @@ fn datagrams_carry_what_fits_and_tcp_the_rest() {
         // The packet fits into each path of IPv6, so no network cuts it into fragments.
         assert!(length <= 1232, "{length}");
         let body = read_frame(&mut &buffer[..length], Seal::NONE).unwrap();
-        let (theirs, rest) = postcard::take_from_bytes::<Hello>(&body).unwrap();
+        let (theirs, rest) = postcard::take_from_bytes::<HandshakeHeader>(&body).unwrap();
         assert_eq!((theirs, codec::decode(rest)), (hello(0, 1, 0), Some(message)));
     }
     // No promise may outlast its connection: see `spec/tests/rules/replacement.rs`.

@@ -8,7 +8,7 @@
 
 use paxos::embed::{Config, Node, Session};
 use paxos::machine::Hosted;
-use paxos::model::machine::StateMachine;
+use paxos_consensus::machine::StateMachine;
 use std::ops::Bound::{Excluded, Unbounded};
 use std::sync::Arc;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};

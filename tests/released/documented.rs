@@ -9,7 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-const HERE: &str = env!("CARGO_MANIFEST_DIR");
+const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/released");
+/// The crates that the programs use.
+const CRATES: &str =
+    "paxos paxos_client paxos_embed paxos_simulation paxos_spec serde serde_json tempfile tokio tracing_subscriber";
 
 /// Runs a command that must succeed, and returns its output.
 fn run(command: &mut Command) -> String {
@@ -30,11 +33,11 @@ fn cargo(arguments: &str) -> String {
     run(cargo.args(arguments.split(' ')).current_dir(Path::new(HERE).join("../..")))
 }
 
-/// The compiled dependencies of this package.
+/// The compiled libraries.
 struct Libraries {
-    /// The metadata of the direct ones, by their names in Rust.
+    /// The metadata of [`CRATES`], by name.
     direct: BTreeMap<String, PathBuf>,
-    /// Where the compiler finds the indirect ones. Each has a directory of its own.
+    /// Where the compiler finds their dependencies. Each has a directory of its own.
     directories: BTreeSet<PathBuf>,
 }
 
@@ -43,25 +46,19 @@ fn libraries() -> Libraries {
     let program = std::env::current_exe().expect("this test has a path");
     let directory = program.ancestors().nth(5).and_then(Path::file_name).expect("it is in PROFILE/build/*/*/out");
     let profile = if directory == "debug" { "dev".into() } else { directory.to_string_lossy() };
-    let messages = cargo(&format!("build --locked --test documented --profile {profile} --message-format json"));
+    let messages = cargo(&format!("build --locked --lib --test documented --profile {profile} --message-format json"));
     let messages: Vec<Value> = messages.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
 
-    let tree = cargo("tree --locked --package paxos-released --edges dev --depth 1 --prefix none");
-    let libraries = tree.lines().skip(1).map(|line| {
-        let (name, rest) = line.split_once(" v").expect("a name and a version");
-        let name = name.replace('-', "_");
-        let version = rest.split(' ').next().unwrap_or_default();
+    let libraries = CRATES.split(' ').map(|name| {
         let built = messages.iter().filter(|message| {
-            message["reason"] == "compiler-artifact"
-                && message["target"]["name"] == name
-                && message["package_id"].as_str().is_some_and(|id| id.ends_with(version))
+            let target = &message["target"];
+            message["reason"] == "compiler-artifact" && target["name"] == name && target["kind"][0] == "lib"
         });
         // Build scripts have copies of some libraries. Those are not optimised.
         let built = built.max_by_key(|message| message["profile"]["opt_level"].as_str());
-        // A procedural macro has no file of metadata.
         let file =
             built.into_iter().flat_map(files).max_by_key(|file| file.extension().is_some_and(|it| it == "rmeta"));
-        (name, file.unwrap_or_else(|| panic!("cargo has not built {line}")).into())
+        (name.to_owned(), file.unwrap_or_else(|| panic!("cargo has not built {name}")).into())
     });
     let directories = messages.iter().flat_map(files).filter_map(Path::parent).map(PathBuf::from).collect();
     Libraries { direct: libraries.collect(), directories }

@@ -59,7 +59,7 @@ const EXCERPT_CHARS_MAX: usize = 200;
 /// Returns `body` if the answer shows that a node carried out the request, and otherwise the kind
 /// of failure. `expected` tests whether a body has the form that a node sends for this request with
 /// status 200.
-pub fn judge(status: u16, body: Value, expected: fn(&Value) -> bool) -> Result<Value, Failure> {
+pub fn interpret(status: u16, body: Value, expected: fn(&Value) -> bool) -> Result<Value, Failure> {
     match status {
         200 if expected(&body) => return Ok(body),
         409 if is_entry(&body) => return Err(Failure::Conflict(body)),
@@ -179,7 +179,7 @@ mod tests {
             (503, &json!({"code": 503, "error": "Service Unavailable"}), "unknown"),
             (503, &json!({"error": {"code": 503}}), "unknown"),
         ] {
-            let found = match judge(status, body.clone(), is_entry) {
+            let found = match interpret(status, body.clone(), is_entry) {
                 Ok(_) => "done",
                 Err(Failure::Refused(_)) => "refused",
                 Err(Failure::Declined(_)) => "declined",

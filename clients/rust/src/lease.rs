@@ -9,9 +9,10 @@
 use crate::nodes::from_base64;
 use crate::records::seconds;
 use crate::store::{Error, Store};
+use parking_lot::Mutex;
 use serde_json::{Value, json};
+use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -114,7 +115,7 @@ impl Store {
                         continue;
                     }
                 };
-                *last_renewal_sent.lock().unwrap_or_else(PoisonError::into_inner) = last_renewal;
+                *last_renewal_sent.lock() = last_renewal;
                 if last_renewal.is_none() {
                     return;
                 }
@@ -165,6 +166,6 @@ impl KeptLease {
     }
 
     fn last_renewal_sent(&self) -> Option<Instant> {
-        *self.last_renewal_sent.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.last_renewal_sent.lock()
     }
 }

@@ -5,7 +5,7 @@
 //! safely reach several nodes in this way: it carries a session and a sequence number, so the
 //! cluster applies it at most once.
 
-use crate::answer::{self, Failure, judge};
+use crate::answer::{self, Failure, interpret};
 use crate::no_answer::{self, InWords};
 use crate::renewal::TokenRenewal;
 use crate::{not_sent, proxies};
@@ -266,7 +266,7 @@ impl Endpoint {
         if has_code(&body, codes) {
             return Ok(OpenedStream::Error(body));
         }
-        judge(response.status().as_u16(), body, request.expected).map(OpenedStream::Error)
+        interpret(response.status().as_u16(), body, request.expected).map(OpenedStream::Error)
     }
 
     /// Sends a request, and returns the body of the answer if the node carried out the request.
@@ -292,7 +292,7 @@ impl Endpoint {
         if has_code(&received.body, codes) {
             return Ok(Answer { body: received.body, cluster: received.cluster });
         }
-        let body = judge(received.status, received.body, request.expected)?;
+        let body = interpret(received.status, received.body, request.expected)?;
         Ok(Answer { body, cluster: received.cluster })
     }
 

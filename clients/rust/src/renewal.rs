@@ -4,7 +4,7 @@
 //! or a lock would fail as soon as it has to switch to another node.
 
 use crate::answer::Failure;
-use std::sync::{Mutex, PoisonError};
+use parking_lot::Mutex;
 
 /// A callback that logs in and returns the new token, or `None` if the cluster requires no token.
 type LogIn = Box<dyn Fn() -> Result<Option<String>, Failure> + Send + Sync>;
@@ -21,13 +21,13 @@ impl TokenRenewal {
     }
 
     pub(crate) fn token(&self) -> Option<String> {
-        self.token.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.token.lock().clone()
     }
 
     /// Returns a token to use instead of `rejected`. Logs in only if no other request has replaced
     /// that token yet, so concurrent requests share one login.
     pub(crate) fn replace(&self, rejected: Option<&str>) -> Result<Option<String>, Failure> {
-        let mut token = self.token.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut token = self.token.lock();
         if token.as_deref() == rejected {
             *token = (self.log_in)()?;
         }

@@ -4,7 +4,6 @@
 #![forbid(unsafe_code)]
 
 pub mod pem;
-#[doc(hidden)]
 pub mod tls_errors;
 
 use rustls::crypto::{CryptoProvider, ring};
@@ -24,7 +23,6 @@ pub fn provider() -> Arc<CryptoProvider> {
 
 /// Loads the CAs that the operating system trusts, or those that `SSL_CERT_FILE` and `SSL_CERT_DIR`
 /// name. The user cannot fix the system's list, so unusable certificates are left out.
-#[doc(hidden)]
 pub fn system_roots() -> Result<Vec<CertificateDer<'static>>, String> {
     let rustls_native_certs::CertificateResult { mut certs, errors, .. } = rustls_native_certs::load_native_certs();
     certs.retain(|root| webpki::anchor_from_trusted_cert(root).is_ok());
@@ -36,7 +34,6 @@ pub fn system_roots() -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 /// Builds a store that trusts all of `roots`. Fails if one of them is unusable.
-#[doc(hidden)]
 pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore>, String> {
     let mut store = RootCertStore::empty();
     for (number, root) in (1..).zip(roots) {
@@ -48,7 +45,6 @@ pub fn root_store(roots: &[CertificateDer<'static>]) -> Result<Arc<RootCertStore
 }
 
 /// Parses a private key so that it can be used for signing.
-#[doc(hidden)]
 pub fn load_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, String> {
     provider().key_provider.load_private_key(key).map_err(|_| {
         format!(
@@ -58,7 +54,6 @@ pub fn load_key(key: PrivateKeyDer<'static>) -> Result<Arc<dyn SigningKey>, Stri
 }
 
 /// Why a certificate and a key cannot be used together.
-#[doc(hidden)]
 #[derive(Debug)]
 pub struct KeyPairError {
     /// The file that is at fault: "certificate" or "key".
@@ -68,7 +63,6 @@ pub struct KeyPairError {
 }
 
 /// Checks that `key` belongs to the first certificate of `chain`, which was read from `chain_path`.
-#[doc(hidden)]
 pub fn check_key_matches_certificate(
     chain: &[CertificateDer<'static>],
     chain_path: &Path,

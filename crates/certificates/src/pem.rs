@@ -18,7 +18,6 @@ const ENCRYPTED_KEY_ERROR: &str = "the key is encrypted: remove the passphrase w
                                    the file readable only by its owner";
 
 /// A decoded PEM block.
-#[doc(hidden)]
 pub struct PemBlock {
     kind: SectionKind,
     /// The content of the block.
@@ -88,7 +87,6 @@ fn normalize(bytes: &[u8]) -> String {
 
 /// Decodes the PEM blocks in `text`. Text between blocks is ignored, and so are the blocks that
 /// OpenSSL writes beside others: parameters, and an encrypted key.
-#[doc(hidden)]
 pub fn parse_pem_blocks(text: &str) -> Result<Vec<PemBlock>, String> {
     let text = normalize(text.as_bytes());
     let blocks: Result<Vec<_>, _> = <(SectionKind, Vec<u8>)>::pem_slice_iter(text.as_bytes()).collect();
@@ -124,7 +122,6 @@ pub fn certificates(text: &str) -> Result<Vec<CertificateDer<'static>>, String> 
 }
 
 /// Like [`certificates`], for blocks that are already decoded.
-#[doc(hidden)]
 pub fn certificates_among(blocks: Vec<PemBlock>) -> Result<Vec<CertificateDer<'static>>, String> {
     let mut found = Vec::new();
     for block in blocks {

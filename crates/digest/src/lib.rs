@@ -9,26 +9,26 @@
 pub mod code;
 pub mod protocol;
 
-#[doc(hidden)]
 pub use source_snapshot::FileContentsByPath;
 
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// A package: its name, and its directory below the workspace.
 pub type Package = (&'static str, &'static str);
 
-/// The packages that implement the consensus protocol. Nodes run the code of both packages. A
-/// digest of `paxos-model` also covers the crates that it re-exports, which are in the
-/// subdirectories of `model/`.
-pub const MODEL: [Package; 2] = [("paxos-model", "model"), ("actor-step", "crates/step")];
+/// The packages of the model, whose code nodes run.
+pub const MODEL: [Package; 4] = [
+    ("paxos-consensus", "model/consensus"),
+    ("paxos-storage", "model/storage"),
+    ("paxos-store", "model/store"),
+    ("actor-step", "crates/step"),
+];
 
 /// The source files of each crate, keyed by crate name. Their paths begin with `src/`.
-#[doc(hidden)]
 pub type SourcesByCrate = BTreeMap<String, FileContentsByPath>;
 
 /// Returns the output of `rustc -Vv`, joined into one line. An error is a one-line message.
@@ -54,31 +54,21 @@ pub fn digest(root: &Path, packages: &[Package], left_out: &[&str], _compiler: &
 
 /// Reads the source files of `packages`, given by name and directory. Skips the files for which
 /// `is_included` returns false.
-#[doc(hidden)]
 pub fn read_crate_sources(
     packages: &[(&str, PathBuf)],
     is_included: impl Fn(&Path) -> bool,
 ) -> Result<SourcesByCrate, String> {
-    let mut all: Vec<_> = packages.iter().map(|(name, directory)| ((*name).to_owned(), directory.clone())).collect();
-    if let Some((_, model)) = packages.iter().find(|(name, _)| *name == MODEL[0].0) {
-        // Add the crates that `paxos-model` re-exports. Each crate `paxos-NAME` is in `model/NAME`,
-        // so listing that directory also finds crates that are added later.
-        let subdirectories =
-            fs::read_dir(model).into_iter().flatten().flatten().filter(|entry| entry.path().join("src").is_dir());
-        all.extend(subdirectories.map(|entry| (format!("paxos-{}", entry.file_name().display()), entry.path())));
-    }
-    let read = |(name, directory): (String, PathBuf)| {
+    let read = |(name, directory): &(&str, PathBuf)| {
         let mut files = FileContentsByPath::new();
         source_snapshot::read(&directory.join("src"), "src/", &mut files)
             .map_err(|error| format!("cannot read the sources of {name}: {error}"))?;
         files.retain(|path, _| is_included(&directory.join(path)));
-        Ok((name, files))
+        Ok(((*name).to_owned(), files))
     };
-    all.into_iter().map(read).collect()
+    packages.iter().map(read).collect()
 }
 
 /// Returns the digest of each crate's code, keyed by crate name.
-#[doc(hidden)]
 pub fn digests_by_crate(sources: &SourcesByCrate) -> Result<BTreeMap<String, String>, String> {
     let mut digests = BTreeMap::new();
     for (name, mut files) in sources.clone() {
@@ -92,7 +82,6 @@ pub fn digests_by_crate(sources: &SourcesByCrate) -> Result<BTreeMap<String, Str
 }
 
 /// Returns the SHA-256 digest of named byte strings, in hexadecimal.
-#[doc(hidden)]
 pub fn sha256_of_named_parts(parts: &BTreeMap<String, impl AsRef<[u8]>>) -> String {
     let mut digest = Sha256::new();
     for (name, content) in parts {

@@ -13,7 +13,7 @@ pub const RECORD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/", env!("RECORD")
 
 /// The result of comparing the protocol's sources with the record of the last model check.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judged {
+pub struct BuildVerdict {
     /// The digest of the protocol, or `unknown`.
     pub digest: String,
     /// Whether the last successful model check recorded this digest, which means that it checked
@@ -37,7 +37,6 @@ pub struct Scopes {
 
 /// How many scopes are checked by each method. The verdict of `check`, `--version` and the Explorer
 /// all print this, so that they count in the same way.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScopesByMethod {
     /// Searches that visit every reachable state.
@@ -79,24 +78,28 @@ fn read_model_check_record(record: &Path) -> serde_json::Value {
 }
 
 /// Returns the name and the source directory of each package of the protocol. Call this from the
-/// build script of a package that depends on `paxos-model`. The directories hold copies of the
-/// sources that the model was compiled from, and cargo runs the build script again when they
-/// change.
-pub fn watched_packages() -> [(&'static str, PathBuf); 2] {
-    let snapshot = std::env::var_os("DEP_PAXOS_MODEL_SOURCE_SNAPSHOT").unwrap_or_else(|| "no-snapshot".into());
-    MODEL.map(|(name, directory)| (name, Path::new(&snapshot).join(directory)))
+/// build script of a package that depends on the three crates in `model/`. The directories hold
+/// copies of the sources that the model was compiled from, and cargo runs the build script again
+/// when they change.
+pub fn watched_packages() -> [(&'static str, PathBuf); 4] {
+    MODEL.map(|(name, directory)| {
+        // The snapshot of a crate includes those of its dependencies, such as `actor-step`.
+        let exporter = if directory.starts_with("model/") { name } else { "paxos-consensus" };
+        let variable = format!("DEP_{}_SOURCE_SNAPSHOT", exporter.to_uppercase().replace('-', "_"));
+        (name, Path::new(&std::env::var_os(variable).unwrap_or_else(|| "no-snapshot".into())).join(directory))
+    })
 }
 
 /// Computes the digest of the protocol's `packages`, given by name and directory, and compares it
 /// with the digest saved in the file `record`. If the sources cannot be read, the protocol is
 /// reported as unchecked. A compiler that differs from the recorded one is mentioned in the
 /// verdict, but does not make the protocol unchecked.
-pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString>) -> Judged {
+pub fn verdict_on(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString>) -> BuildVerdict {
     let crates = match read_crate_sources(packages, |_| true).and_then(|sources| digests_by_crate(&sources)) {
         Ok(crates) => crates,
         Err(why) => {
             let verdict = format!("NOT checked as far as this binary can tell: {}", why.replace('\n', " "));
-            return Judged { digest: "unknown".into(), checked: false, verdict };
+            return BuildVerdict { digest: "unknown".into(), checked: false, verdict };
         }
     };
     let scopes = scopes(record);
@@ -135,7 +138,7 @@ pub fn judge(packages: &[(&str, PathBuf)], record: &Path, rustc: Option<OsString
             "NOT checked, since spec/record.json records another {other}; run `check --record` to model-check these sources"
         )
     };
-    Judged { digest, checked, verdict }
+    BuildVerdict { digest, checked, verdict }
 }
 
 /// Extracts the version and the host from the output of [`compiler`].

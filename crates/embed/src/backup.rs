@@ -6,8 +6,8 @@
 
 use crate::shared::SharedMachine;
 use crate::{Error, Handle};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::util::private_files::NewFile;
 use std::fs;

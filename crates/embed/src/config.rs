@@ -1,7 +1,7 @@
 //! The configuration of an embedded cluster, and the derivation of one node's options from it.
 
 use crate::Ticket;
-use paxos_model::identity::lineage::{have_common_ancestor_cluster, recovered_cluster_name};
+use paxos_consensus::identity::lineage::{have_common_ancestor_cluster, recovered_cluster_name};
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::options::{CLUSTER_NAME_BYTES_MAX, NodeConfig, Options, TlsMode, TlsOptions};
 use std::path::{Path, PathBuf};

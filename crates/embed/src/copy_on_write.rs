@@ -6,10 +6,11 @@
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use parking_lot::Mutex;
 use paxos_runtime::machine::{Hosted, changed_items};
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 /// Changed items, each with `None` if it was removed.
 type Changes<'a, M> = Box<dyn Iterator<Item = (Place<M>, Option<Item<M>>)> + 'a>;
@@ -48,7 +49,7 @@ impl<M: Hosted> Parts<M> {
 
 impl<M: Hosted> Collected<M> {
     fn parts(&self) -> Option<Parts<M>> {
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.parts.lock().clone()
     }
 
     fn machine(&self) -> &Arc<M> {
@@ -58,7 +59,7 @@ impl<M: Hosted> Collected<M> {
             items.iter().for_each(|(place, item)| machine.put(place.clone(), Item::<M>::clone(item)));
             base
         });
-        self.parts.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.parts.lock().take();
         machine
     }
 }

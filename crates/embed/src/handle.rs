@@ -5,9 +5,9 @@ use crate::json::FloatFindings;
 use crate::session::reply_from_write_outcome;
 use crate::shared::{Answer, ProcessLocal, Query, SharedMachine, SizedCommand};
 use crate::{Error, Health, NodeState, Session};
-use paxos_model::identity::Participation;
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::message::{Act, Outcome, OutcomeOf, Request};
+use paxos_consensus::identity::Participation;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::message::{Act, Outcome, OutcomeOf, Request};
 use paxos_runtime::RequestOf;
 use paxos_runtime::cluster::Members;
 use paxos_runtime::host::Home;
@@ -18,7 +18,7 @@ use paxos_runtime::node::{NodeHandle, Status};
 use paxos_runtime::options::Options;
 use paxos_runtime::running::Running;
 use paxos_runtime::transport::AddressBook;
-use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{oneshot, watch};
@@ -31,7 +31,7 @@ pub struct Handle<M: Hosted> {
     pub(crate) node: NodeHandle<SharedMachine<M>>,
     pub(crate) members: Members,
     pub(crate) book: Arc<AddressBook>,
-    pub(crate) pins: Arc<Pins>,
+    pub(crate) peer_disk_ids: Arc<PeerDiskIds>,
     pub(crate) timeout: DefaultTimeout,
     /// A session that has been idle for this long is replaced by a new one before its next write.
     pub(crate) session_idle_max: Duration,
@@ -46,7 +46,7 @@ impl<M: Hosted> Handle<M> {
             node: running.node.clone(),
             members: running.members.clone(),
             book: running.book.clone(),
-            pins: running.pins.clone(),
+            peer_disk_ids: running.peer_disk_ids.clone(),
             timeout: DefaultTimeout::from_options(options),
             session_idle_max: options.limits().session_timeout.map_or(Duration::MAX, |time| time / 2),
             home: Home::of_caller(),
@@ -91,7 +91,7 @@ impl<M: Hosted> Handle<M> {
     /// Like [`Handle::read_local`], but needs no other member, even after a restart. The answer may
     /// then come from **an older state than an answer before the restart**, or from an empty one.
     pub async fn read_local_may_go_back(&self, query: M::Query) -> Result<M::Answer, Error> {
-        if let Some(why) = self.pins.explain_bootstrap_wait() {
+        if let Some(why) = self.peer_disk_ids.explain_bootstrap_wait() {
             return Err(Error::NotDone(why));
         }
         let (sender, answer) = oneshot::channel();

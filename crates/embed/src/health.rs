@@ -2,7 +2,7 @@
 
 use crate::Handle;
 use crate::shared::SharedMachine;
-use paxos_model::replica::message::Act;
+use paxos_consensus::replica::message::Act;
 use paxos_runtime::advice::EMBEDDED_LOST_DISK_ADVICE;
 use paxos_runtime::cluster::maintenance::submit_in_shared_session;
 use paxos_runtime::cluster::repair::EMBEDDED_DAMAGE_ADVICE;
@@ -163,12 +163,12 @@ impl<M: Hosted> HealthMonitor<M> {
 
     /// Publishes the node's health for as long as it can serve, and returns its final state.
     async fn publish_health_until_node_ends(&self) -> NodeState {
-        let Handle { node, pins, .. } = &self.handle;
+        let Handle { node, peer_disk_ids, .. } = &self.handle;
         loop {
             let status = node.status().borrow().clone();
             let state = match (node.fenced(), status.leader) {
                 _ if node.is_removed() => break NodeState::Removed,
-                (Some(why), _) if pins.is_permanently_fenced() => break NodeState::Refused(why.to_string()),
+                (Some(why), _) if peer_disk_ids.is_permanently_fenced() => break NodeState::Refused(why.to_string()),
                 _ if node.has_ended() => break NodeState::Stopped,
                 (Some(why), _) => NodeState::Paused(why.to_string()),
                 _ if status.role == "leader" => NodeState::Leading,
@@ -189,7 +189,7 @@ impl<M: Hosted> HealthMonitor<M> {
             snapshot_failure.filter(|failure| failure.is_log_full).map(|_| Warning::LogFull),
             health_samples.disagreement.load().map(|_| Warning::StatesDiffer),
             reading.damage.map(Warning::Damaged),
-            self.handle.pins.explain_bootstrap_wait().map(Warning::AwaitsMembers),
+            self.handle.peer_disk_ids.explain_bootstrap_wait().map(Warning::AwaitsMembers),
         ];
         let silent = health_samples
             .silent_peers
@@ -213,7 +213,7 @@ impl<M: Hosted> HealthMonitor<M> {
         group::within(Some(self.group.clone()), || {
             gauges::set_node_gauges(number, &status, node.queued(), Some(node.health_samples().disk_space().0.used));
             shared_limits::set_gauges(number, &limits);
-            metrics::tell_fenced(number, node.fenced().is_some());
+            metrics::report_fenced(number, node.fenced().is_some());
         });
         self.health.send_if_modified(|published| {
             !published.state.has_ended() && std::mem::replace(published, health) != *published

@@ -84,7 +84,7 @@ pub use json::Json;
 pub use members::Member;
 pub use node::{Node, StartError};
 #[doc(inline)]
-pub use paxos_model::machine::{StateMachine, Value};
+pub use paxos_consensus::machine::{StateMachine, Value};
 #[doc(inline)]
 pub use paxos_runtime::machine::{COMMAND_MAX, Hosted, ITEM_MAX, broken_law};
 #[doc(inline)]

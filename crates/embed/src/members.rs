@@ -2,9 +2,9 @@
 //! change, as it does for the standalone server.
 
 use crate::{Error, Handle, Ticket};
-use paxos_model::replica::message::Request;
-use paxos_model::replica::registration::Promotion;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::message::Request;
+use paxos_consensus::replica::registration::Promotion;
+use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::cluster::desired::{Desired, Step, cast_operation_command_type, voters_after_operation};
 use paxos_runtime::cluster::leadership::{Transfer, TransferError};
 use paxos_runtime::machine::Hosted;
@@ -221,7 +221,7 @@ impl<M: Hosted> Handle<M> {
                 Step::Wait => changes.changed().await.map_err(|_| self.node_ended_message())?,
                 Step::Act(act) => {
                     if let Some(voters) = voters_after_operation(&settings, &act)
-                        && !has_quorum(&voters, &self.book, &self.pins).await
+                        && !has_quorum(&voters, &self.book, &self.peer_disk_ids).await
                     {
                         return Err(
                             "too few of the future voters respond, so the cluster would have no quorum after this change"

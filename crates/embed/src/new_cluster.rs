@@ -12,14 +12,13 @@ use crate::node::{
 };
 use crate::shared::SharedMachine;
 use crate::{Backup, Config, Node, StartError, Ticket};
-use paxos_model::identity::lineage;
-use paxos_model::identity::succession::must_retire_survivor_directory;
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::settings::Settings;
-use paxos_model::storage::planner::{DataDirectoryState, Refusal, Request, plan};
+use paxos_consensus::identity::lineage;
+use paxos_consensus::identity::succession::must_retire_survivor_directory;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::cluster::recovery::{OldStore, RETIREMENT_MARKER_FILE};
 use paxos_runtime::cluster::retirement::write_retirement_marker;
 use paxos_runtime::machine::Hosted;
@@ -30,8 +29,9 @@ use paxos_runtime::storage::location::{
 use paxos_runtime::storage::unused_directory::UnusedDirectory;
 use paxos_runtime::storage::{OpenError, STORE_FILE, Store, has_no_earlier_store_files, is_in_use, refuse_network};
 use paxos_runtime::tls;
-use paxos_runtime::transport::pins::{Pins, joined_existing_cluster, last_configured_peer_address};
+use paxos_runtime::transport::peer_disk_ids::{PeerDiskIds, joined_existing_cluster, last_configured_peer_address};
 use paxos_runtime::transport::predecessors::PredecessorFile;
+use paxos_storage::planner::{DataDirectoryState, Refusal, Request, plan};
 use stateright::actor::Id;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -189,7 +189,7 @@ impl<M: Hosted> Node<M> {
             let store =
                 building.insert(DiskStore::<SharedMachine<M>>::open(directory, &ticket.cluster, number, bytes_max)?);
             store.load()?;
-            Pins::load_from_directory(Some(directory), 0, false, false)?;
+            PeerDiskIds::load_from_directory(Some(directory), 0, false, false)?;
             old.iter().try_for_each(|old| PredecessorFile::write(directory, &old.predecessors()))?;
             store.commit(&Arc::new(state))?;
             if let Some(data) = to_retire {

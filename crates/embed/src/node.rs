@@ -19,7 +19,7 @@ use paxos_runtime::running::{NodeIdentity, PeerSockets, Running, open_data_direc
 use paxos_runtime::storage::disk::peek_with_optional_lock;
 use paxos_runtime::storage::{OpenError, STORE_FILE, Store, identity_in, is_in_use, lock_for_reading};
 use paxos_runtime::telemetry::group;
-use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -107,7 +107,7 @@ impl NodeStart<'_> {
     pub(crate) fn run<M: Hosted>(
         &self,
         store: Box<dyn Store<M>>,
-        pins: Pins,
+        peer_disk_ids: PeerDiskIds,
         sockets: NodeSockets,
     ) -> Result<Running<M>, Failure> {
         let initial_members = self.config.addresses.iter().map(|rpc| Member { rpc: rpc.clone(), store: String::new() });
@@ -117,9 +117,9 @@ impl NodeStart<'_> {
         };
         let mut options = self.options.clone();
         options.nodes[self.index].store.clear();
-        pins.refused.setup.get_or_init(|| self.setup());
+        peer_disk_ids.refused.setup.get_or_init(|| self.setup());
         let sockets = PeerSockets { listeners: sockets.peers, datagrams: sockets.datagrams };
-        Running::launch(&options, self.index, identity, store, pins, sockets, None)
+        Running::launch(&options, self.index, identity, store, peer_disk_ids, sockets, None)
     }
 }
 
@@ -250,12 +250,12 @@ impl<M: Hosted> Node<M> {
         let NodeStart { ref options, index, ticket, .. } = *start;
         let directory = &options.nodes[index].data;
         let (running, span) = start.enter::<M, _>(&thread, || {
-            let (store, pins) =
+            let (store, peer_disk_ids) =
                 open_data_directory::<SharedMachine<M>>(options, index, start.number(), ticket.is_some(), false)
                     .map_err(|failure| SpawnError::new(failure, StartError::Storage))?;
             let saved = ticket.map_or(Ok(()), |ticket| ticket.save(directory));
             saved.map_err(|why| SpawnError::Other(StartError::Storage(why)))?;
-            let running = start.run(Box::new(store), pins, sockets);
+            let running = start.run(Box::new(store), peer_disk_ids, sockets);
             Ok((running.map_err(|failure| SpawnError::new(failure, StartError::Launch))?, Span::current()))
         })?;
         Ok(SpawnedNode { node: StartingNode::new(running), span, thread })

@@ -42,16 +42,18 @@ impl<M: Hosted> StartingNode<M> {
     /// If the peers find that this node's disk has gone back, asks them for a repair. If they agree,
     /// stops the node and returns true. The next start then sets the old files in `data` aside.
     pub(crate) async fn repair_if_reverted(&mut self, data: &Path) -> Result<bool, StartError> {
-        let Some(Running { pins, node, .. }) = &self.0 else { return Ok(false) };
-        if !reverted_disk::is_found_at_start(pins).await {
+        let Some(Running { peer_disk_ids, node, .. }) = &self.0 else { return Ok(false) };
+        if !reverted_disk::is_found_at_start(peer_disk_ids).await {
             return Ok(false);
         }
-        if let Err(why) = reverted_disk::ask_for_repair(pins, data, true) {
+        if let Err(why) = reverted_disk::ask_for_repair(peer_disk_ids, data, true) {
             tracing::warn!("{why}");
             return Ok(false);
         }
         let wait_max = node.timeouts().add_request_latency(REPAIR_GRANT_TIMEOUT);
-        let Ok(record) = timeout(wait_max, reverted_disk::wait_for_grant(pins)).await else { return Ok(false) };
+        let Ok(record) = timeout(wait_max, reverted_disk::wait_for_grant(peer_disk_ids)).await else {
+            return Ok(false);
+        };
         self.stop().await;
         save_successor(data, record).map(|()| true).map_err(StartError::Storage)
     }
@@ -70,10 +72,10 @@ pub(crate) async fn ask_peers<M: Hosted>(start: &NodeStart<'_>, mut damage: Fail
     let cause = damage.message_mut().clone();
     let bound = bind_node_sockets(start.config, &start.options, start.index).await?;
     let (mut repair, running) = start.enter::<M, _>(&bound.thread, || {
-        let StartedRepair { repair, store, pins } =
+        let StartedRepair { repair, store, peer_disk_ids } =
             Repair::begin(&start.options, start.index, start.number(), true, damage, &start.setup())
                 .map_err(StartError::Storage)?;
-        let running = start.run(Box::new(store), pins, bound.sockets);
+        let running = start.run(Box::new(store), peer_disk_ids, bound.sockets);
         Ok::<_, StartError>((repair, running.map_err(|failure| StartError::Launch(failure.to_string()))?))
     })?;
     let wait_max = running.node.timeouts().add_request_latency(REPAIR_GRANT_TIMEOUT);

@@ -2,8 +2,8 @@
 
 use crate::Handle;
 use crate::shared::SharedMachine;
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, SessionId, Uncertainty};
 use paxos_runtime::cluster::maintenance::submit_in_shared_session;
 use paxos_runtime::host;
 use paxos_runtime::machine::Hosted;

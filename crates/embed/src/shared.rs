@@ -6,10 +6,10 @@
 
 use crate::copy_on_write::CopyOnWrite;
 use crate::json::FloatFindings;
-use paxos_model::encoding::{EncodingFormat, ITEM_MAX, encoded_bytes};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::Done;
+use paxos_consensus::encoding::{EncodingFormat, ITEM_MAX, encoded_bytes};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::Done;
 use paxos_runtime::machine::readable::{check_item_is_decodable, check_reply_is_decodable};
 use paxos_runtime::machine::{Hosted, RequestConstraints};
 use paxos_runtime::node::kept_log::BYTES_COUNTED_AS_ONE_SLOT;

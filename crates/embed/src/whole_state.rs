@@ -1,6 +1,6 @@
 //! Snapshots of a small machine as one item, through serde.
 
-use paxos_model::encoding::Digest;
+use paxos_consensus::encoding::Digest;
 use serde::{Deserialize, Serialize, Serializer};
 use std::cmp::Ordering;
 

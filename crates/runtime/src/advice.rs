@@ -9,7 +9,7 @@
 #![allow(clippy::disallowed_types, reason = "commands name files")]
 
 use crate::options::{Options, TlsMode};
-use paxos_model::mvcc::MemberLabelKind;
+use paxos_store::MemberLabelKind;
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
@@ -34,6 +34,7 @@ pub fn shell_quote(text: &str) -> String {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeSetup {
+    /// The number of the node that the advice is about.
     pub node: u64,
     /// The address on which the node listens for peers.
     pub rpc: String,
@@ -127,6 +128,7 @@ impl NodeSetup {
         setup
     }
 
+    /// Whether the node runs as `paxos-etcd`.
     pub fn is_paxos_etcd(&self) -> bool {
         self.etcd.is_some()
     }
@@ -183,6 +185,7 @@ impl NodeSetup {
         )
     }
 
+    /// Returns the command that renews the node's certificates.
     pub fn renew_certificates_command(&self) -> String {
         format!("`node certs {} --renew`", shell_quote(self.file.as_deref().unwrap_or("CONFIG")))
     }

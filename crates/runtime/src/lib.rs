@@ -1,4 +1,4 @@
-//! Runs the replica of `paxos-model` for any state machine, with a clock, a disk and a network.
+//! Runs the checked replica for any state machine, with a clock, a disk and a network.
 //!
 //! This crate contains no protocol rules and serves no client API. [`running::Running`] starts and
 //! stops all parts of a node. [`node`] ensures that no output of a replica step is sent before the
@@ -7,37 +7,29 @@
 //! This crate is internal. Programs use it through `paxos-embed`.
 
 pub mod addresses;
-#[doc(hidden)]
 pub mod advice;
 pub mod cluster;
-#[doc(hidden)]
 pub mod errors;
-#[doc(hidden)]
 pub mod host;
 mod identity;
-#[doc(hidden)]
 pub mod image_paths;
 pub mod machine;
-#[doc(hidden)]
 pub mod memory;
 pub mod node;
-#[doc(hidden)]
 pub mod options;
-#[doc(hidden)]
 pub mod platform;
 pub mod running;
 pub mod storage;
 pub mod telemetry;
 pub mod tls;
 pub mod transport;
-#[doc(hidden)]
 pub mod typed;
 pub mod util;
 mod wire;
 
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
-pub use paxos_model::replica::message::{MessageOf, OutcomeOf};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
+pub use paxos_consensus::replica::message::{MessageOf, OutcomeOf};
 use std::sync::Arc;
 
 /// The longest key, in bytes.
@@ -54,24 +46,24 @@ pub const TIMEOUT_MS_MAX: u32 = 600_000;
 pub(crate) const CLUSTER_MEMBERS_MAX: usize = 64;
 
 /// The default state machine of this crate's generic types: [`Kv`], the key-value store of feature
-/// levels 0 and 1. The binaries replicate [`Mvcc`](paxos_model::mvcc::Mvcc) instead, and pass it as
+/// levels 0 and 1. The binaries replicate [`Mvcc`](paxos_store::Mvcc) instead, and pass it as
 /// an explicit type argument. The module [`machine`] explains how a node runs a state machine of
 /// your own.
 // The public functions that are specific to `Kv` are `#[inline]`. The node's generic code is
 // therefore compiled for `Kv` only in programs that call these functions.
 pub type Machine = Kv;
 /// A command of [`Kv`].
-pub type Command = paxos_model::kv::Command;
+pub type Command = paxos_consensus::kv::Command;
 /// The state that a replica of [`Kv`] saves.
 pub type Stored = StoredOf<Kv>;
 /// The state that a replica of machine `M` saves.
-pub type StoredOf<M> = Arc<paxos_model::replica::durable::Durable<M>>;
+pub type StoredOf<M> = Arc<paxos_consensus::replica::durable::Durable<M>>;
 /// A message between replicas of [`Kv`], or between such a replica and its clients.
 pub type Msg = MessageOf<Kv>;
 /// An operation that a client of [`Kv`] asks for.
 pub type Request = RequestOf<Kv>;
 /// An operation that a client of machine `M` asks for.
 pub type RequestOf<M> =
-    paxos_model::replica::message::Request<<M as StateMachine>::Command, <M as StateMachine>::Query>;
+    paxos_consensus::replica::message::Request<<M as StateMachine>::Command, <M as StateMachine>::Query>;
 /// The outcome of a request to [`Kv`].
 pub type Outcome = OutcomeOf<Kv>;

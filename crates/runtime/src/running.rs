@@ -12,7 +12,7 @@ use crate::cluster::scrubbing::ScrubThread;
 use crate::cluster::{Members, promote, register, removal, repair, slow_disk};
 use crate::errors::Failure;
 use crate::host::{self, DatagramSocket};
-use crate::identity::pins::Pins;
+use crate::identity::peer_disk_ids::PeerDiskIds;
 use crate::machine::Hosted;
 use crate::node::health::differing_state;
 use crate::node::health_samples::HealthMeasurements;
@@ -25,13 +25,13 @@ use crate::storage::{Store, refuse_network};
 use crate::telemetry::trace::Trace;
 use crate::tls::{self, Tls};
 use crate::transport::{self, AddressBook, Network, OwnNodeProperties, PeerRoster, tcp, udp};
-use crate::wire::codec::{Hello, PROTOCOL};
+use crate::wire::codec::{HandshakeHeader, PROTOCOL};
 use crate::wire::versions::state_digest_kind;
-use paxos_model::identity::Opened;
-use paxos_model::identity::Position;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::settings::Settings as CommonSettings;
+use paxos_consensus::identity::Opened;
+use paxos_consensus::identity::Position;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::registration::{Promotion, Registration};
+use paxos_consensus::replica::settings::Settings as CommonSettings;
 use stateright::actor::Id;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -64,14 +64,13 @@ pub struct NodeIdentity {
 /// Opens the data directory of node `number`: its database, and the files that hold its peers' disk
 /// IDs. `joins` is true if the node joins an existing cluster. Such a node takes the list of
 /// members from the log instead of from `config`.
-#[doc(hidden)]
 pub fn open_data_directory<M: Hosted>(
     config: &Options,
     index: usize,
     number: u64,
     joins: bool,
     allow_network_disk: bool,
-) -> Result<(DiskStore<M>, Pins), Failure> {
+) -> Result<(DiskStore<M>, PeerDiskIds), Failure> {
     let data = &config.nodes[index].data;
     let open = || {
         differing_state::check_no_state_differs_marker(data)?;
@@ -84,22 +83,26 @@ pub fn open_data_directory<M: Hosted>(
         let is_store_used = store.is_used()?;
         let is_first_start = !joins && level::mark_store_if_first_start(&mut store, data)?;
         let nodes = config.nodes.len();
-        let (pins, is_edited) = match joins {
-            true => (Pins::load_from_directory(Some(data), 0, is_store_used, true)?, false),
-            false => match Pins::load_from_directory(Some(data), nodes as u64, is_store_used && !is_first_start, false)
-            {
+        let (peer_disk_ids, is_edited) = match joins {
+            true => (PeerDiskIds::load_from_directory(Some(data), 0, is_store_used, true)?, false),
+            false => match PeerDiskIds::load_from_directory(
+                Some(data),
+                nodes as u64,
+                is_store_used && !is_first_start,
+                false,
+            ) {
                 // The cluster size saved in the data directory may differ from the number of nodes
                 // in the configuration file, because that file was edited. Tolerate this if the log
                 // already defines the membership.
                 Err(_) if store.names_members()? => {
-                    (Pins::load_from_directory(Some(data), 0, is_store_used, true)?, true)
+                    (PeerDiskIds::load_from_directory(Some(data), 0, is_store_used, true)?, true)
                 }
-                pins => (pins?, false),
+                peer_disk_ids => (peer_disk_ids?, false),
             },
         };
         let stored = store.load_for_startup_checks()?;
-        pins.bind_to_store(number, store.identity().store, Opened::of(&stored, joins))?;
-        if is_edited && !pins.knows_at_least_half_of_disk_ids(nodes) {
+        peer_disk_ids.bind_to_store(number, store.identity().store, Opened::of(&stored, joins))?;
+        if is_edited && !peer_disk_ids.knows_at_least_half_of_disk_ids(nodes) {
             return Err(format!(
                 "the configuration has {nodes} nodes, and this node has never met most of them: the members of a \
                 cluster cannot be changed by editing its configuration. Restore the original list of nodes, and add \
@@ -108,14 +111,13 @@ pub fn open_data_directory<M: Hosted>(
             )
             .into());
         }
-        Ok::<_, Failure>((store, pins))
+        Ok::<_, Failure>((store, peer_disk_ids))
     };
     let context = if M::IS_EMBEDDED { format!("node {number}") } else { config.field(index, "data") };
     open().map_err(|failure| failure.context(context))
 }
 
 /// The sockets on which a node receives messages from its peers.
-#[doc(hidden)]
 pub struct PeerSockets {
     /// The TCP listeners.
     pub listeners: Listeners,
@@ -133,12 +135,11 @@ pub struct Running<M: Hosted> {
     /// this node sends to them.
     pub book: Arc<AddressBook>,
     /// What the node knows about the disk IDs and versions of its peers.
-    pub pins: Arc<Pins>,
+    pub peer_disk_ids: Arc<PeerDiskIds>,
     /// The node's certificates, if it uses TLS.
     pub tls: Option<Arc<Tls>>,
     /// The certificates for connections between nodes, if they are configured separately from the
     /// certificates in `tls`.
-    #[doc(hidden)]
     pub peer_tls: Option<Arc<Tls>>,
     /// The settings in the configuration file.
     pub settings: Arc<CommonSettings>,
@@ -155,13 +156,12 @@ pub struct Running<M: Hosted> {
 
 impl<M: Hosted> Running<M> {
     /// Starts a node from the state in `store`, with the options in `config.nodes[index]`.
-    #[doc(hidden)]
     pub fn launch(
         config: &Options,
         index: usize,
         identity: NodeIdentity,
         mut store: Box<dyn Store<M>>,
-        mut pins: Pins,
+        mut peer_disk_ids: PeerDiskIds,
         PeerSockets { listeners, datagrams }: PeerSockets,
         trace: Option<Trace<M>>,
     ) -> Result<Running<M>, Failure> {
@@ -177,11 +177,11 @@ impl<M: Hosted> Running<M> {
         let open = |options, rules| tls::open(config, options, rules, number, &own.rpc).map(Arc::new);
         let tls = config.tls.as_ref().map(|options| open(options, serving.tls.clone())).transpose()?;
         let peer_tls = serving.peer_tls.as_ref().map(|(options, rules)| open(options, rules.clone())).transpose()?;
-        pins.is_restored = serving.seed.is_some();
-        pins.bootstraps_with_majority = serving.bootstraps_with_majority;
-        pins.source = serving.peer_source;
-        pins.tls = peer_tls.clone().or(tls.clone());
-        let hello = Hello {
+        peer_disk_ids.is_restored = serving.seed.is_some();
+        peer_disk_ids.bootstraps_with_majority = serving.bootstraps_with_majority;
+        peer_disk_ids.source = serving.peer_source;
+        peer_disk_ids.tls = peer_tls.clone().or(tls.clone());
+        let hello = HandshakeHeader {
             protocol: PROTOCOL,
             cluster: config.cluster_of::<M>(),
             nodes: file.len() as u64,
@@ -196,7 +196,7 @@ impl<M: Hosted> Running<M> {
         // empty placeholder store. Give it no peer addresses, so that no peer ever sees that store.
         let stays_out = config.stays_out;
         let addresses = member_addresses.chain(config.details(index).peers).filter(|_| !stays_out).collect();
-        pins.roster = PeerRoster::new(OwnNodeProperties {
+        peer_disk_ids.roster = PeerRoster::new(OwnNodeProperties {
             joins: file.is_empty(),
             follows_log: true,
             number,
@@ -206,20 +206,21 @@ impl<M: Hosted> Running<M> {
             founders: serving.initial_members_digest,
             leaves_address_to_operator: serving.is_like_etcd,
         });
-        pins.versions
+        peer_disk_ids
+            .versions
             .update_capabilities(number, |it| it.snapshot_every_max = Some(config.snapshot_interval_slots_max()));
-        pins.versions.update_capabilities(number, |it| it.digests = state_digest_kind::<M>());
-        pins.versions.set_supported_feature_level(M::highest_level());
+        peer_disk_ids.versions.update_capabilities(number, |it| it.digests = state_digest_kind::<M>());
+        peer_disk_ids.versions.set_supported_feature_level(M::highest_level());
         // Load the store before `record_node_start` records this start of the node. A start on a
         // damaged store must not be recorded, because peers verify a store by comparing its
         // recorded starts with the starts that they have seen.
         let stored = store.load()?;
-        pins.record_node_start(number, store_id, cluster_id);
+        peer_disk_ids.record_node_start(number, store_id, cluster_id);
         if let Some(stored) = &stored {
-            pins.end_earlier_runs(Position::of(stored));
+            peer_disk_ids.end_earlier_runs(Position::of(stored));
         }
         let book = Arc::new(AddressBook { me: hello, addresses });
-        let pins = Arc::new(pins);
+        let peer_disk_ids = Arc::new(peer_disk_ids);
         let transport_kind = own.transport.unwrap_or(config.transport);
         let peer_thread = TaskThread::start("peers")?;
         let datagrams = match host::simulated() {
@@ -232,7 +233,7 @@ impl<M: Hosted> Running<M> {
         let datagrams = datagrams.map_err(|error| format!("cannot listen for UDP datagrams from peers: {error}"))?;
         let queues = peer_thread.enter(|| {
             [
-                tcp::start_peer_queues(&book, &pins, config.memory),
+                tcp::start_peer_queues(&book, &peer_disk_ids, config.memory),
                 udp::start_peer_queues(&book, udp::UdpSockets(datagrams.clone()), config.memory),
             ]
         });
@@ -248,7 +249,7 @@ impl<M: Hosted> Running<M> {
         let admission = if stays_out {
             watch::channel(ParticipationStatus::for_insufficient_memory()).1
         } else {
-            pins.admission.subscribe()
+            peer_disk_ids.admission.subscribe()
         };
         let (node, thread) = node::spawn_node_threads(
             settings,
@@ -257,8 +258,8 @@ impl<M: Hosted> Running<M> {
             admission,
             config,
         )?;
-        pins.subscribe_to_replica_view(node.view.clone());
-        pins.timeouts.set_source(node.health_samples());
+        peer_disk_ids.subscribe_to_replica_view(node.view.clone());
+        peer_disk_ids.timeouts.set_source(node.health_samples());
         let remedy = if M::IS_EMBEDDED { repair::EMBEDDED_DAMAGE_ADVICE } else { "`kv doctor` says what to do" };
         let scrubbing =
             scrub.map(|scrub| ScrubThread::start(scrub, node.health_samples(), number, remedy)).transpose()?;
@@ -272,38 +273,44 @@ impl<M: Hosted> Running<M> {
             store: store_id.to_string().into(),
             promotion: Promotion::default(),
         };
-        let refused = pins.refused.clone();
+        let refused = peer_disk_ids.refused.clone();
         let node_for_counting = node.clone();
         let mut background = vec![
             spawn_in_current_span(async move {
                 refused.other_clusters.serve_data_summary_requests(node_for_counting).await
             }),
-            spawn_in_current_span(transport::keep_identity_record_updated(pins.clone())),
-            spawn_in_current_span(register::register_own_node(node.clone(), id, registration, pins.clone())),
-            spawn_in_current_span(promote::run_learner_promotion(node.clone(), book.clone(), pins.clone())),
+            spawn_in_current_span(transport::keep_identity_record_updated(peer_disk_ids.clone())),
+            spawn_in_current_span(register::register_own_node(node.clone(), id, registration, peer_disk_ids.clone())),
+            spawn_in_current_span(promote::run_learner_promotion(node.clone(), book.clone(), peer_disk_ids.clone())),
             spawn_in_current_span(removal::interrupt_requests_on_removal(
                 node.clone(),
-                pins.versions.clone(),
-                pins.refused.removed(),
+                peer_disk_ids.versions.clone(),
+                peer_disk_ids.refused.removed(),
             )),
-            spawn_in_current_span(replacement::run_replacement_disk_admission(pins.clone(), node.clone())),
-            spawn_in_current_span(repair::serve_repair_requests(pins.clone(), node.clone())),
+            spawn_in_current_span(replacement::run_replacement_disk_admission(peer_disk_ids.clone(), node.clone())),
+            spawn_in_current_span(repair::serve_repair_requests(peer_disk_ids.clone(), node.clone())),
             spawn_in_current_span(config.memory.poll_cgroup_limit()),
             spawn_in_current_span(slow_disk::run_slow_disk_monitor(node.clone(), number)),
             spawn_in_current_span(maintenance::run(node.clone(), config.limits())),
         ];
         if !stays_out {
-            let raise = level::raise_to_lowest_level(node.clone(), pins.versions.clone(), file_settings.clone());
+            let raise =
+                level::raise_to_lowest_level(node.clone(), peer_disk_ids.versions.clone(), file_settings.clone());
             background.push(spawn_in_current_span(raise));
             let follow_cluster_settings = transport::follow_cluster_settings(
                 book.clone(),
-                pins.clone(),
+                peer_disk_ids.clone(),
                 queues,
                 node.clone(),
                 serving.named_peers,
             );
             background.push(peer_thread.spawn(follow_cluster_settings));
-            background.push(peer_thread.spawn(tcp::listen(listeners, book.clone(), pins.clone(), node.clone())));
+            background.push(peer_thread.spawn(tcp::listen(
+                listeners,
+                book.clone(),
+                peer_disk_ids.clone(),
+                node.clone(),
+            )));
         }
         background
             .extend(tls.iter().chain(&peer_tls).map(|tls| spawn_in_current_span(tls::reload_on_change(tls.clone()))));
@@ -311,18 +318,18 @@ impl<M: Hosted> Running<M> {
             let delay = Duration::from_millis(config.raise_level_after_ms);
             background.push(spawn_in_current_span(level::run_feature_level_upgrades(
                 node.clone(),
-                pins.versions.clone(),
+                peer_disk_ids.versions.clone(),
                 number,
                 file_settings.clone(),
                 delay,
             )));
         }
-        let accepts_datagrams = pins.tls.as_ref().is_none_or(|tls| tls.peer_tls_mode() != TlsMode::Required);
+        let accepts_datagrams = peer_disk_ids.tls.as_ref().is_none_or(|tls| tls.peer_tls_mode() != TlsMode::Required);
         for socket in datagrams.into_iter().filter(|_| accepts_datagrams && !stays_out) {
             background.push(peer_thread.spawn(udp::receive_datagrams(
                 socket,
                 book.clone(),
-                pins.clone(),
+                peer_disk_ids.clone(),
                 node.clone(),
             )));
         }
@@ -335,7 +342,7 @@ impl<M: Hosted> Running<M> {
             node,
             members,
             book,
-            pins,
+            peer_disk_ids,
             tls,
             peer_tls,
             settings: file_settings,
@@ -366,7 +373,6 @@ impl<M: Hosted> Running<M> {
     }
 
     /// Waits until the node stops with a fatal error, and returns the reason.
-    #[doc(hidden)]
     pub async fn failure(&mut self) -> Failure {
         let mut failure = self
             .wait_for_result()
@@ -417,7 +423,6 @@ impl<M: Hosted> Running<M> {
     }
 
     /// Waits until no task uses the ports or the data directory. Call this after [`Running::stop`].
-    #[doc(hidden)]
     pub async fn close(self) {
         self.peer_thread.shut_down().await;
         for task in self.background {
@@ -426,13 +431,12 @@ impl<M: Hosted> Running<M> {
     }
 
     /// Hands over the leadership if the node leads, ends the node loop, and closes the store.
-    #[doc(hidden)]
     pub async fn stop(&mut self) -> Result<(), Failure> {
         self.hand_over_leadership().await;
         let close_timeout = self.node.timeouts().add_request_latency(STORE_CLOSE_TIMEOUT);
-        let pins = self.pins.clone();
+        let peer_disk_ids = self.peer_disk_ids.clone();
         // The store is still open, so no other process uses the data directory.
-        let _ = timeout(POSITIONS_SAVE_TIMEOUT, host::spawn_blocking(move || pins.save_positions())).await;
+        let _ = timeout(POSITIONS_SAVE_TIMEOUT, host::spawn_blocking(move || peer_disk_ids.save_positions())).await;
         self.end();
         match timeout(close_timeout, self.wait_for_result()).await {
             Ok(ended) => ended,

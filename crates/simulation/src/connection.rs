@@ -4,16 +4,17 @@
 //! One task for each connection moves its bytes. That task belongs to no machine, so it goes on
 //! while a machine is paused, and after it has crashed.
 
+use crate::Network;
 use crate::congestion::{Ack, CongestionWindow, PACKET_BYTES, WINDOW_BYTES_MAX};
 use crate::network::{NetworkState, Route};
-use crate::{Network, lock};
 use bytes::{Buf, Bytes, BytesMut};
+use parking_lot::Mutex;
 use paxos_runtime::host::SimulatedStream;
 use std::collections::VecDeque;
 use std::fmt;
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::io::ReadBuf;
@@ -234,7 +235,7 @@ impl Connection {
     pub(crate) fn close_ends_at(&self, host: IpAddr, loses_power: bool) {
         let close = if loses_power { End::abort } else { End::close };
         for end in (0..2).filter(|end| self.addresses[*end].ip() == host) {
-            close(&mut lock(&self.ends)[end], ErrorKind::ConnectionAborted);
+            close(&mut self.ends.lock()[end], ErrorKind::ConnectionAborted);
             self.changed.notify_one();
         }
     }
@@ -244,7 +245,7 @@ impl Connection {
     }
 
     pub(crate) fn reset(&self) {
-        for end in &mut *lock(&self.ends) {
+        for end in &mut *self.ends.lock() {
             end.abort(ErrorKind::ConnectionReset);
             end.in_transit.clear();
         }
@@ -259,7 +260,7 @@ impl Connection {
         loop {
             match self.advance(Instant::now()) {
                 Some(at) => drop(timeout_at(at, self.changed.notified()).await),
-                None if lock(&self.ends).iter().all(|end| end.closed.is_some()) => return,
+                None if self.ends.lock().iter().all(|end| end.closed.is_some()) => return,
                 None => self.changed.notified().await,
             }
         }
@@ -267,10 +268,10 @@ impl Connection {
 
     /// Does all that is due by `now`. Returns when more will be due.
     fn advance(&self, now: Instant) -> Option<Instant> {
-        let [first, second] = &mut *lock(&self.ends);
+        let [first, second] = &mut *self.ends.lock();
         first.deliver(second, now);
         second.deliver(first, now);
-        let network = &mut *lock(&self.network.0);
+        let network = &mut *self.network.0.lock();
         first.send(second, self.route_from(0), network, now);
         second.send(first, self.route_from(1), network, now);
         first.next_event().into_iter().chain(second.next_event()).min()
@@ -285,14 +286,14 @@ pub(crate) struct Socket {
 
 impl Socket {
     fn change_end(&self, change: impl FnOnce(&mut End)) {
-        change(&mut lock(&self.connection.ends)[self.end]);
+        change(&mut self.connection.ends.lock()[self.end]);
         self.connection.changed.notify_one();
     }
 }
 
 impl SimulatedStream for Socket {
     fn poll_read(&self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let end = &mut lock(&self.connection.ends)[self.end];
+        let end = &mut self.connection.ends.lock()[self.end];
         end.closed.map_or(Ok(()), Err)?;
         if end.received.is_empty() && !end.has_received_end {
             end.reader = Some(cx.waker().clone());
@@ -308,7 +309,7 @@ impl SimulatedStream for Socket {
     }
 
     fn poll_write(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        let end = &mut lock(&self.connection.ends)[self.end];
+        let end = &mut self.connection.ends.lock()[self.end];
         end.closed.map_or(Ok(()), Err)?;
         if end.writing != Writing::Open {
             return Poll::Ready(Err(ErrorKind::BrokenPipe.into()));
@@ -320,7 +321,7 @@ impl SimulatedStream for Socket {
         }
         let written = &bytes[..bytes.len().min(free)];
         end.unsent.extend_from_slice(written);
-        lock(&self.connection.network.0).record_write(self.connection.route_from(self.end), written);
+        self.connection.network.0.lock().record_write(self.connection.route_from(self.end), written);
         self.connection.changed.notify_one();
         Poll::Ready(Ok(written.len()))
     }

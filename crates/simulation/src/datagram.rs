@@ -1,11 +1,12 @@
 //! Simulated UDP: datagrams are delayed, reordered, lost, repeated and corrupted.
 
+use crate::Network;
 use crate::network::Route;
-use crate::{Network, lock};
+use parking_lot::Mutex;
 use paxos_runtime::host::SimulatedUdpSocket;
 use rand::RngExt;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use std::{fmt, io};
@@ -33,7 +34,7 @@ pub(crate) struct UdpSocket {
 
 impl UdpSocket {
     pub(crate) fn bind(network: &Network, address: SocketAddr) -> io::Result<Arc<dyn SimulatedUdpSocket>> {
-        let sockets = &mut lock(&network.0).udp_sockets;
+        let sockets = &mut network.0.lock().udp_sockets;
         if sockets.get(&address).is_some_and(|queue| !queue.is_closed()) {
             return Err(io::ErrorKind::AddrInUse.into());
         }
@@ -48,7 +49,7 @@ impl UdpSocket {
         #[allow(clippy::disallowed_methods, reason = "this task must not belong to the caller's machine")]
         tokio::spawn(async move {
             sleep_until(at).await;
-            if let Some(queue) = lock(&network.0).udp_sockets.get(&to) {
+            if let Some(queue) = network.0.lock().udp_sockets.get(&to) {
                 // A full queue drops the datagram.
                 let _ = queue.try_send(datagram);
             }
@@ -59,7 +60,7 @@ impl UdpSocket {
 impl SimulatedUdpSocket for UdpSocket {
     fn send_to(&self, datagram: &[u8], to: SocketAddr) {
         let route = Route { from: self.address.ip(), to: to.ip() };
-        let network = &mut *lock(&self.network.0);
+        let network = &mut *self.network.0.lock();
         // The socket is no longer listed if its process has just been killed.
         if !network.udp_sockets.contains_key(&self.address) {
             return;
@@ -83,7 +84,7 @@ impl SimulatedUdpSocket for UdpSocket {
     }
 
     fn poll_receive(&self, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<SocketAddr> {
-        let Poll::Ready(Some(Datagram { from, bytes })) = lock(&self.received).poll_recv(cx) else {
+        let Poll::Ready(Some(Datagram { from, bytes })) = self.received.lock().poll_recv(cx) else {
             return Poll::Pending;
         };
         buffer.put_slice(&bytes[..bytes.len().min(buffer.remaining())]);

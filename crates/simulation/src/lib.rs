@@ -20,10 +20,3 @@ pub use cluster::Cluster;
 pub use machine::{Disk, Machine};
 #[doc(hidden)]
 pub use network::{Link, Network};
-
-use std::sync::{Mutex, MutexGuard, PoisonError};
-
-/// Locks `mutex`, even after a panic. A failed test must still be able to drop its nodes.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}

@@ -1,7 +1,8 @@
 //! A simulated machine. It has an address and a disk, and runs one process at a time.
 
+use crate::Network;
 use crate::datagram::UdpSocket;
-use crate::{Network, lock};
+use parking_lot::Mutex;
 use paxos_embed::Hosted;
 use paxos_runtime::host::{self, Connecting, Host, Process, SimulatedListener, SimulatedUdpSocket, Work};
 use paxos_runtime::node::observer::Observer;
@@ -9,7 +10,7 @@ use std::any::Any;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::{fs, io};
@@ -102,7 +103,7 @@ impl Machine {
 
     /// Starts a new process without tasks. The previous one must have [ended](Machine::ended).
     pub fn boot(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         assert!(state.process.is_none(), "the previous process on {} has not ended", self.address);
         state.process = self.this.upgrade().map(|this| Process::new(this));
         state.is_running = true;
@@ -111,7 +112,7 @@ impl Machine {
 
     /// Whether the machine has a process that has not been killed.
     pub fn is_running(&self) -> bool {
-        lock(&self.state).is_running
+        self.state.lock().is_running
     }
 
     /// Starts a task in the machine's process.
@@ -119,7 +120,7 @@ impl Machine {
     where
         F: Future<Output: Send> + Send + 'static,
     {
-        let process = lock(&self.state).process.clone().expect("the machine should have been booted");
+        let process = self.state.lock().process.clone().expect("the machine should have been booted");
         process.enter(|| host::spawn(future))
     }
 
@@ -136,7 +137,7 @@ impl Machine {
     fn end_process(&self, loses_power: bool) {
         // Close the sockets first, so that the destructors of the tasks send nothing.
         self.network.close_sockets_of(self.address, loses_power);
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         state.is_running = false;
         state.paused = None;
         let process = state.process.clone();
@@ -146,16 +147,16 @@ impl Machine {
 
     /// Waits until the process that was killed has released all its files.
     pub async fn ended(&self) {
-        let process = lock(&self.state).process.clone();
+        let process = self.state.lock().process.clone();
         if let Some(process) = process {
             process.ended().await;
         }
-        lock(&self.state).process = None;
+        self.state.lock().process = None;
     }
 
     /// Stops the process as `SIGSTOP` does. Its connections stay open, and fill their buffers.
     pub fn pause(&self) {
-        let mut state = lock(&self.state);
+        let mut state = self.state.lock();
         if state.is_running {
             state.paused.get_or_insert_default();
         }
@@ -163,13 +164,13 @@ impl Machine {
 
     /// Lets a paused process go on.
     pub fn resume(&self) {
-        let waiting = lock(&self.state).paused.take();
+        let waiting = self.state.lock().paused.take();
         waiting.into_iter().flatten().for_each(Waker::wake);
     }
 
     /// Changes the properties of the disk.
     pub fn change_disk(&self, change: impl FnOnce(&mut Disk)) {
-        change(&mut lock(&self.state).disk);
+        change(&mut self.state.lock().disk);
     }
 
     /// Returns the total length of the machine's files.
@@ -179,7 +180,7 @@ impl Machine {
 
     /// Returns the free space of the disk, if its size is limited.
     pub fn free_bytes(&self) -> Option<u64> {
-        let capacity = lock(&self.state).disk.capacity_bytes?;
+        let capacity = self.state.lock().disk.capacity_bytes?;
         Some(capacity.saturating_sub(self.used_bytes()))
     }
 }
@@ -190,7 +191,7 @@ impl Host for Machine {
     }
 
     fn poll_running(&self, cx: &mut Context<'_>) -> Poll<()> {
-        let Some(waiting) = &mut lock(&self.state).paused else { return Poll::Ready(()) };
+        let Some(waiting) = &mut self.state.lock().paused else { return Poll::Ready(()) };
         waiting.push(cx.waker().clone());
         Poll::Pending
     }
@@ -212,7 +213,7 @@ impl Host for Machine {
     }
 
     fn duration_of(&self, work: Work) -> Duration {
-        let Disk { commit_time, hangs_until, .. } = lock(&self.state).disk.clone();
+        let Disk { commit_time, hangs_until, .. } = self.state.lock().disk.clone();
         let hang = hangs_until.map_or(Duration::ZERO, |end| end.saturating_duration_since(Instant::now()));
         match work {
             Work::Commit => hang + self.network.random_duration(&commit_time),

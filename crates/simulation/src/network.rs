@@ -1,9 +1,10 @@
 //! The links between simulated machines, and their listening sockets.
 
+use crate::Machine;
 use crate::congestion::PACKET_BYTES;
 use crate::connection::{Connection, Socket};
 use crate::datagram::Datagram;
-use crate::{Machine, lock};
+use parking_lot::Mutex;
 use paxos_runtime::host::{SimulatedListener, SimulatedStream};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -14,7 +15,7 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -170,12 +171,12 @@ impl Network {
 
     /// Sets the properties of all links for which [`Network::set_link`] has set none.
     pub fn set_default_link(&self, link: Link) {
-        lock(&self.0).default_link = link;
+        self.0.lock().default_link = link;
     }
 
     /// Sets the properties of one direction of a link. `None` restores the default.
     pub fn set_link(&self, from: IpAddr, to: IpAddr, link: Option<Link>) {
-        let links = &mut lock(&self.0).links;
+        let links = &mut self.0.lock().links;
         match link {
             Some(link) => links.insert(Route { from, to }, link),
             None => links.remove(&Route { from, to }),
@@ -185,7 +186,7 @@ impl Network {
     /// Cuts or restores one direction of a link. TCP's acknowledgements still pass a cut, so that
     /// connections keep carrying data in the other direction.
     pub fn set_cut(&self, from: IpAddr, to: IpAddr, is_cut: bool) {
-        let cut = &mut lock(&self.0).cut;
+        let cut = &mut self.0.lock().cut;
         if is_cut {
             cut.insert(Route { from, to });
         } else {
@@ -195,39 +196,39 @@ impl Network {
 
     /// Restores all links that were cut.
     pub fn heal(&self) {
-        lock(&self.0).cut.clear();
+        self.0.lock().cut.clear();
     }
 
     /// Breaks all connections between two machines, as a firewall does that has lost its state.
     /// Both ends get an error, and the bytes on their way are lost.
     pub fn reset_connections(&self, first: IpAddr, second: IpAddr) {
-        let connections = Vec::from_iter(lock(&self.0).connections.iter().filter_map(Weak::upgrade));
+        let connections = Vec::from_iter(self.0.lock().connections.iter().filter_map(Weak::upgrade));
         let route = Route { from: first, to: second };
         connections.iter().filter(|connection| connection.uses(route)).for_each(|connection| connection.reset());
     }
 
     /// Returns how many bytes `from` has written to its connections with `to`.
     pub fn sent_bytes(&self, from: IpAddr, to: IpAddr) -> u64 {
-        lock(&self.0).sent_bytes.get(&Route { from, to }).copied().unwrap_or(0)
+        self.0.lock().sent_bytes.get(&Route { from, to }).copied().unwrap_or(0)
     }
 
     /// Returns a digest of all bytes that were written to connections, and of their times.
     pub fn digest(&self) -> u64 {
-        lock(&self.0).digest.finish()
+        self.0.lock().digest.finish()
     }
 
     pub(crate) fn random_duration(&self, range: &Range<Duration>) -> Duration {
-        if range.is_empty() { range.start } else { lock(&self.0).random.random_range(range.clone()) }
+        if range.is_empty() { range.start } else { self.0.lock().random.random_range(range.clone()) }
     }
 
     pub(crate) fn power_on(&self, host: IpAddr) {
-        lock(&self.0).powered_off.remove(&host);
+        self.0.lock().powered_off.remove(&host);
     }
 
     /// Closes all sockets of `host`. If it loses power, it sends nothing more, so its peers do not
     /// learn of that.
     pub(crate) fn close_sockets_of(&self, host: IpAddr, loses_power: bool) {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         state.powered_off.extend(loses_power.then_some(host));
         state.udp_sockets.retain(|address, _| address.ip() != host);
         let backlogs = Vec::from_iter(state.listeners.extract_if(.., |address, _| address.ip() == host));
@@ -239,7 +240,7 @@ impl Network {
     }
 
     pub(crate) fn listen(&self, host: IpAddr, port: u16) -> io::Result<Box<dyn SimulatedListener>> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let address = if port == 0 { state.ephemeral_address(host) } else { SocketAddr::new(host, port) };
         if state.listeners.contains_key(&address) {
             return Err(io::ErrorKind::AddrInUse.into());
@@ -253,7 +254,7 @@ impl Network {
     pub(crate) async fn connect(self, host: IpAddr, peer: SocketAddr) -> io::Result<Arc<dyn SimulatedStream>> {
         let route = Route { from: host, to: peer.ip() };
         for pause in CONNECT_RETRY_SECONDS {
-            let round_trip = lock(&self.0).round_trip(route);
+            let round_trip = self.0.lock().round_trip(route);
             sleep(round_trip).await;
             if self.is_open_both_ways(route) {
                 return self.open_connection(host, peer);
@@ -264,12 +265,12 @@ impl Network {
     }
 
     fn is_open_both_ways(&self, route: Route) -> bool {
-        let state = lock(&self.0);
+        let state = self.0.lock();
         state.is_open(route) && state.is_open(route.reversed())
     }
 
     fn open_connection(&self, host: IpAddr, peer: SocketAddr) -> io::Result<Arc<dyn SimulatedStream>> {
-        let mut state = lock(&self.0);
+        let mut state = self.0.lock();
         let local = state.ephemeral_address(host);
         let backlog = state.listeners.get_mut(&peer).ok_or(io::ErrorKind::ConnectionRefused)?;
         let connection = Connection::open(self.clone(), [local, peer]);
@@ -296,7 +297,7 @@ impl Listener {
 
 impl SimulatedListener for Listener {
     fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<Arc<dyn SimulatedStream>> {
-        let mut state = lock(&self.network.0);
+        let mut state = self.network.0.lock();
         let Some(backlog) = state.listeners.get_mut(&self.address).filter(|backlog| self.owns(backlog)) else {
             return Poll::Pending;
         };
@@ -311,7 +312,7 @@ impl SimulatedListener for Listener {
 
 impl Drop for Listener {
     fn drop(&mut self) {
-        let mut state = lock(&self.network.0);
+        let mut state = self.network.0.lock();
         let is_listed = state.listeners.get(&self.address).is_some_and(|backlog| self.owns(backlog));
         let backlog = is_listed.then(|| state.listeners.remove(&self.address));
         // Closing the waiting connections locks them, so release the network first.

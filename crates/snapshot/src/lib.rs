@@ -15,14 +15,12 @@ use std::path::{Path, PathBuf};
 use std::{env, fs, io};
 
 /// The contents of files, by relative path.
-#[doc(hidden)]
 pub type FileContentsByPath = BTreeMap<String, Vec<u8>>;
 
 /// Copies the sources of the calling build script's package and of its dependencies to `OUT_DIR`,
 /// in the layout of the workspace. `directory` is the package's path in the workspace. Cargo passes
 /// the location of the copy to the build scripts of dependent packages, provided that the package's
 /// manifest has a `links` key.
-#[doc(hidden)]
 pub fn export_sources(directory: &str) -> io::Result<()> {
     println!("cargo::rerun-if-changed=src");
     let mut files = dependency_sources()?;
@@ -41,7 +39,6 @@ pub fn export_sources(directory: &str) -> io::Result<()> {
 }
 
 /// Returns the files that the dependencies of the calling build script's package have exported.
-#[doc(hidden)]
 pub fn dependency_sources() -> io::Result<FileContentsByPath> {
     let mut files = FileContentsByPath::new();
     for (name, snapshot) in env::vars_os() {
@@ -54,7 +51,6 @@ pub fn dependency_sources() -> io::Result<FileContentsByPath> {
 
 /// Adds the files below `directory` to `files`, and prepends `prefix` to their paths. Skips hidden
 /// files and editor backups.
-#[doc(hidden)]
 pub fn read(directory: &Path, prefix: &str, files: &mut FileContentsByPath) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();

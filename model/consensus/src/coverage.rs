@@ -10,7 +10,6 @@
 use std::cell::Cell;
 
 /// Declares an enum of coverage points, each with its description.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! coverage_points {
     ($(#[$meta:meta])* pub enum $points:ident; $($(#[doc = $doc:literal])+ $name:ident,)+) => {
@@ -41,7 +40,6 @@ macro_rules! coverage_points {
             /// Records that this point was reached, but only if `applies` is true. Use it where the
             /// code evaluates a condition without branching on it, so that there is no place to
             /// call `hit`.
-            #[doc(hidden)]
             #[inline]
             pub fn hit_if(self, applies: bool) {
                 if applies {
@@ -476,7 +474,7 @@ coverage_points! {
     ForceFlagForgotten,
     /// A node that was restored from a snapshot suspends its service, because another initial
     /// member has restored the same snapshot as a cluster without the other members.
-    FounderRestoredAlone,
+    InitialMemberRestoredAlone,
     /// When the resend timer fires, the replica saves decided entries that its disk lacks. The disk
     /// has either no vote for their slots, or a vote for a different entry.
     LearnedSaved,
@@ -503,7 +501,6 @@ pub fn unseen<T>(run: impl FnOnce() -> T) -> T {
 }
 
 /// Whether coverage points are being recorded. False inside [`unseen`].
-#[doc(hidden)]
 pub fn is_recording() -> bool {
     !IS_SUPPRESSED.get()
 }

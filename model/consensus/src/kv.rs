@@ -245,16 +245,17 @@ impl Kv {
 }
 
 /// A deleted key, and the version at which it was deleted.
-#[doc(hidden)]
 pub struct Tombstone {
+    /// The version of the key.
     pub ver: u64,
+    /// The key.
     pub key: Arc<str>,
 }
 
 /// These methods exist for the crate `paxos-store`, which keeps its data in a `Kv` while the
 /// cluster is at feature level 0 or 1.
-#[doc(hidden)]
 impl Kv {
+    /// Returns every key with its value and version.
     #[inline]
     pub fn entries(&self) -> &OrdMap<Arc<str>, Versioned> {
         &self.entries
@@ -279,6 +280,7 @@ impl Kv {
         self.apply(&Command::RaiseFloor { to });
     }
 
+    /// Returns the size of a command that consists of `puts`, in bytes.
     pub fn size_of_puts(puts: &[Put]) -> usize {
         puts.iter().map(|put| put.key.len() + put.val.len() + 24).sum()
     }

@@ -6,13 +6,26 @@
 //! nodes run. So a change to that store cannot invalidate what the model checker has shown about
 //! consensus.
 //!
-//! Applications use these modules through the crate `paxos-model`. Only the paths in that crate are
-//! a stable API.
+//! A replica is one `stateright::actor::Actor`, [`replica::Replica`]. The checker in `spec/` and
+//! the node in `src/` call the same three functions: `on_start`, `on_msg` and `on_timeout`. Begin
+//! with [`replica`], which follows a write and a read step by step. `docs/internals/code-map.md` is
+//! a guide to the code, and `docs/glossary.md` defines the terms.
+//!
+//! Sources of the protocol:
+//!
+//! - L. Lamport, *Paxos Made Simple* (2001), section 3: the protocol itself.
+//! - R. van Renesse and D. Altinbuken, *Paxos Made Moderately Complex* (2015): the log, the stable
+//!   leader, and the holes that a new leader fills.
+//! - D. Ongaro's thesis on Raft (2014): client sessions (section 6.3) and reads that a quorum
+//!   confirms (section 6.4).
+//!
+//! Purity: the outputs of a handler depend on the replica's state and on the input, and on nothing
+//! else. No clock, randomness, file, socket or hash map is used here; the workspace's lints forbid
+//! them.
 
 #![forbid(unsafe_code)]
 
 pub mod coverage;
-#[doc(hidden)]
 pub mod encoding;
 pub mod identity;
 pub mod kv;

@@ -1,7 +1,7 @@
 //! The interface between the replicated log and the state machine that it drives.
 //!
 //! The log knows commands, queries and snapshots only through [`StateMachine`]. The key-value store
-//! in [`crate::kv`] is one implementation; `model/examples/counter.rs` shows another.
+//! in [`crate::kv`] is one implementation; `model/consensus/examples/counter.rs` shows another.
 
 use crate::encoding::{EncodingFormat, encoded_bytes};
 use crate::replica::executor::Executor;
@@ -42,7 +42,6 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     type Item: Value;
 
     /// How the machine's values are encoded for digests and traces.
-    #[doc(hidden)]
     const ENCODING_FORMAT: EncodingFormat = EncodingFormat::Json;
 
     /// Applies `command` and returns its reply. This method must not panic on any command. An
@@ -84,7 +83,6 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// Whether this state is small enough that a snapshot every `slots` log slots is not too
     /// expensive. The result must depend only on the state and `slots`, so that all replicas take
     /// the same snapshots.
-    #[doc(hidden)]
     fn affords_snapshot(&self, _slots: u64) -> bool {
         true
     }
@@ -92,7 +90,6 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     /// Fails if a snapshot of `state` could not be decoded again, from disk or by a peer. The
     /// replica then takes no snapshot, and keeps its log. `before` is an earlier state that has
     /// passed this check.
-    #[doc(hidden)]
     fn check_snapshot(_state: &Executor<Self>, _before: &Executor<Self>) -> Result<(), String> {
         Ok(())
     }
@@ -134,11 +131,9 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
 
     /// Gives the machine the cluster's random ID. The replica calls this each time that the feature
     /// level is raised to 2 or higher.
-    #[doc(hidden)]
     fn set_cluster_id(&mut self, _cluster_id: u64) {}
 
     /// A number that changes whenever the machine's users or their permissions do.
-    #[doc(hidden)]
     fn permissions_version(&self) -> u64 {
         0
     }

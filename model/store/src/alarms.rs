@@ -32,7 +32,6 @@ pub struct Alarm {
 
 impl Mvcc {
     /// Returns the active alarms, oldest first.
-    #[doc(hidden)]
     pub fn alarms(&self) -> &[Alarm] {
         &self.alarms
     }

@@ -18,7 +18,6 @@ pub struct ReadBarrierQueue<R> {
 }
 
 /// A read barrier that has just begun.
-#[doc(hidden)]
 pub struct BegunBarrier<'a, R> {
     /// The number to pass to [`ReadBarrierQueue::end`].
     pub number: u64,

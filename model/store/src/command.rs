@@ -65,14 +65,11 @@ pub enum Maintenance {
     /// Makes a user an administrator, with a token that was created by the command `node token`.
     FirstToken(FirstToken),
     /// Reports to the other nodes how long ago leases were last renewed. Needs feature level 3.
-    #[doc(hidden)]
     Ages(Vec<LeaseAge>),
     /// Records a node's memory quota and request size limit. The first field is the node's number.
     /// Needs feature level 3.
-    #[doc(hidden)]
     Declare(u64, DeclaredNodeLimits),
     /// Records names and URLs of members. Needs feature level 3.
-    #[doc(hidden)]
     Label(Vec<MemberLabel>),
 }
 

@@ -40,8 +40,11 @@ pub struct Dispatcher {
 /// position.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Poll {
+    /// The state to read from.
     pub state: State,
+    /// The client that owns the watch.
     pub caller: Caller,
+    /// How far the watch has read.
     pub cursor: Cursor,
 }
 

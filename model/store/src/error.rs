@@ -86,14 +86,11 @@ pub enum Error {
     /// A restore or an import has begun and is not finished.
     RestoreUnfinished,
     /// The request is refused because an administrator has raised an alarm of this kind.
-    #[doc(hidden)]
     Alarm(AlarmKind),
     /// A change of roles or passwords was refused, for the enclosed reason.
-    #[doc(hidden)]
     Roles(RoleError),
     /// A member of a new cluster tried to restore the etcd snapshot in its data directory, but the
     /// cluster already has data.
-    #[doc(hidden)]
     Seeded,
 }
 

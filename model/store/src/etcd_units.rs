@@ -19,7 +19,6 @@ fn memory_to_etcd_bytes(memory_bytes: u64, count: u64) -> u64 {
 
 impl Record {
     /// Returns the size of this record in etcd's database, in bytes.
-    #[doc(hidden)]
     pub fn etcd_bytes(&self) -> u64 {
         memory_to_etcd_bytes(record_memory_bytes(self), 1)
     }
@@ -28,13 +27,11 @@ impl Record {
 impl Mvcc {
     /// Returns the size of the current keys in etcd's database, in bytes. Keys last written before
     /// feature level 2 are not included.
-    #[doc(hidden)]
     pub fn current_keys_etcd_bytes(&self) -> u64 {
         memory_to_etcd_bytes(self.keyspace.totals.bytes, self.keyspace.totals.keys)
     }
 
     /// Returns the size of the history in etcd's database, in bytes.
-    #[doc(hidden)]
     pub fn history_etcd_bytes(&self) -> u64 {
         let old_records = (self.keyspace.history.len() as u64).saturating_sub(self.keyspace.totals.keys);
         memory_to_etcd_bytes(self.history_bytes(), old_records)

@@ -52,7 +52,6 @@ impl MemoryFootprint {
     }
 
     /// Adds the memory of `count` leases to the estimate.
-    #[doc(hidden)]
     pub fn add_memory_of_leases(&mut self, count: usize) {
         self.data += MEMORY_BYTES_PER_LEASE * count as u64;
     }
@@ -107,7 +106,6 @@ impl MemoryFootprint {
 impl Mvcc {
     /// Estimates the memory of the current keys and leases. Keys last written before feature level
     /// 2 are not included.
-    #[doc(hidden)]
     pub fn memory_footprint(&self) -> MemoryFootprint {
         let mut footprint = MemoryFootprint::default();
         footprint.add_memory_of_leases(self.lease_count());
@@ -116,7 +114,6 @@ impl Mvcc {
     }
 
     /// Returns the memory of the current keys and leases in bytes: see [`MemoryFootprint::data`].
-    #[doc(hidden)]
     pub fn data_memory_bytes(&self) -> u64 {
         self.memory_footprint().data
     }

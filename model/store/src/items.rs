@@ -53,31 +53,23 @@ pub enum ItemKey {
     /// number.
     Remembered(u64),
     /// The owner of a lease, from feature level 3 on.
-    #[doc(hidden)]
     Ownership(LeaseId),
     /// The last report of how long ago each lease was renewed, from feature level 3 on.
-    #[doc(hidden)]
     AgeReport,
     /// The cluster's request limits and each node's memory quota, from feature level 3 on.
-    #[doc(hidden)]
     Quotas,
     /// Identifies the latest very large write, which is exempt from the size limit of the history.
     /// Exists from feature level 3 on.
-    #[doc(hidden)]
     Spared,
     /// The names and URLs of the members, from feature level 3 on.
-    #[doc(hidden)]
     Labels,
     /// Identifies the cluster's active alarms, such as etcd's `NOSPACE`. Exists from feature level
     /// 3 on.
-    #[doc(hidden)]
     Alarms,
     /// The roles and the passwords, from feature level 3 on.
-    #[doc(hidden)]
     Roles,
     /// Identifies a lease that may be renewed in memory, from feature level 5 on. It takes the
     /// place of [`ItemKey::Lease`].
-    #[doc(hidden)]
     MarkedLease(LeaseId),
 }
 
@@ -111,25 +103,18 @@ pub enum TableItem {
     /// The remembered result of a request with an idempotency key.
     Remembered(Arc<Remembered>),
     /// The owner of a lease.
-    #[doc(hidden)]
     Ownership(LeaseOwnership),
     /// The last report of how long ago each lease was renewed.
-    #[doc(hidden)]
     AgeReport(Arc<LeaseAgeReport>),
     /// The cluster's request limits and each node's memory quota.
-    #[doc(hidden)]
     Quotas(Arc<Quotas>),
     /// The latest very large write, which is exempt from the size limit of the history.
-    #[doc(hidden)]
     Spared(HistoryLimitExemption),
     /// The names and URLs of the members.
-    #[doc(hidden)]
     Labels(Arc<Vec<MemberLabel>>),
     /// The cluster's active alarms, such as etcd's `NOSPACE`.
-    #[doc(hidden)]
     Alarms(Arc<Vec<Alarm>>),
     /// The roles and the passwords.
-    #[doc(hidden)]
     Roles(Arc<Roles>),
 }
 

@@ -43,7 +43,6 @@ pub(super) fn encoded_labels_size(labels: &[MemberLabel]) -> usize {
 
 impl Mvcc {
     /// Returns the name, the peer URLs or the client URLs of member `node`, as selected by `kind`.
-    #[doc(hidden)]
     pub fn label(&self, node: u64, kind: MemberLabelKind) -> Option<&Arc<str>> {
         self.labels.iter().find(|label| (label.node, label.kind) == (node, kind)).map(|label| &label.text)
     }

@@ -58,7 +58,6 @@ impl Mvcc {
     }
 
     /// Returns the lease with this ID, if it exists and may be renewed in memory.
-    #[doc(hidden)]
     pub fn marked_lease(&self, id: LeaseId) -> Option<Lease> {
         self.marked_leases.get(&id).copied()
     }
@@ -80,7 +79,6 @@ impl Mvcc {
 
     /// Whether the store itself limits the number of leases. If not, each node refuses grants by
     /// its memory quota, before it proposes them.
-    #[doc(hidden)]
     pub fn has_fixed_lease_limit(&self) -> bool {
         !self.rules().renews_leases_in_memory
     }

@@ -163,7 +163,6 @@ impl LeaseTimers {
 
     /// Returns the report of lease ages that this node must propose, if one is due. The caller must
     /// pass the outcome to [`LeaseTimers::record_report_outcome`] before calling this method again.
-    #[doc(hidden)]
     pub fn take_report(&mut self) -> Option<Maintenance> {
         let exchange = &mut self.exchange;
         let has_missed = exchange.ms_until_report == 0;
@@ -183,7 +182,6 @@ impl LeaseTimers {
 
     /// Records whether the report from [`LeaseTimers::take_report`] was applied. If it was not, the
     /// node must report again.
-    #[doc(hidden)]
     pub fn record_report_outcome(&mut self, is_applied: bool) {
         if is_applied {
             let wait_ms =
@@ -197,7 +195,6 @@ impl LeaseTimers {
     /// Whether [`LeaseTimers::remaining_ms`] may be far too high, because this node's timers have
     /// missed time and the other nodes have not yet reported theirs. `since_tick_ms` is the time
     /// since the last tick, and `level` is the cluster's feature level.
-    #[doc(hidden)]
     pub fn may_overstate_remaining_ttl(&self, since_tick_ms: u64, level: u32) -> bool {
         let LeaseAgeExchangeState { ms_until_report, answer_deadline_ms, .. } = self.exchange;
         let may_have_missed =

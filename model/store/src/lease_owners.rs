@@ -212,7 +212,6 @@ impl Mvcc {
     }
 
     /// Returns the number of leases without the abandoned ones, which must not prevent a grant.
-    #[doc(hidden)]
     pub fn leases_in_use(&self) -> usize {
         self.lease_count().saturating_sub(self.owners.abandoned.len())
     }

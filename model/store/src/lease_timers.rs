@@ -43,9 +43,9 @@ pub(super) const QUORUM_SILENCE_MS_MAX: u64 = 2000;
 
 /// The evidence that a node has, since the lease timers were last advanced, that its cluster has a
 /// leader or a quorum.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Contact {
+    /// No leader is known.
     NoLeader,
     /// The node knows a leader, which may have lost its quorum.
     Leader,
@@ -54,11 +54,11 @@ pub enum Contact {
 }
 
 /// What a node knows at one tick of its lease timers: see [`LeaseTimers::advance`].
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseTimerInput {
     /// The milliseconds since the previous tick.
     pub elapsed_ms: u64,
+    /// Whether this node knows a leader.
     pub knows_leader: bool,
     /// Whether a linearizable read barrier has passed since the previous tick.
     pub has_barrier_passed: bool,
@@ -103,7 +103,6 @@ impl LeaseTimers {
     ///
     /// The allowance is adopted only together with a sign of a quorum. A node's timeouts grow
     /// during an outage, and with those the timers would count the outage against the leases.
-    #[doc(hidden)]
     pub fn advance(&mut self, input: LeaseTimerInput, state: &Executor<Mvcc>) {
         let has_sign_of_quorum = input.has_barrier_passed || self.applied < state.applied;
         let contact = match (input.knows_leader, input.has_barrier_passed) {
@@ -119,14 +118,12 @@ impl LeaseTimers {
 
     /// Sets the extra time, in milliseconds, that requests currently need because links or disks
     /// are slow. The lease timers extend their time limits accordingly.
-    #[doc(hidden)]
     pub fn set_latency_allowance_ms(&mut self, ms: u32) {
         self.allowance_ms = ms.into();
         self.schedule_report_if_peer_lags();
     }
 
     /// Returns the lease with this ID, as of the last tick.
-    #[doc(hidden)]
     pub fn lease(&self, id: LeaseId) -> Option<Lease> {
         self.leases.get(&id).copied()
     }
@@ -162,7 +159,6 @@ impl LeaseTimers {
     /// Accumulates elapsed time, and passes it to [`LeaseTimers::tick`] once there is evidence of a
     /// quorum: a newly applied slot, or a read barrier that has passed. Applying a renewal is such
     /// evidence, so time from before a renewal never counts against the renewed lease.
-    #[doc(hidden)]
     pub fn observe(&mut self, elapsed_ms: u64, contact: Contact, state: &Executor<Mvcc>) {
         let has_applied = std::mem::replace(&mut self.applied, state.applied) < state.applied;
         let silence_ms = std::mem::take(&mut self.unconfirmed_ms).saturating_add(elapsed_ms);
@@ -183,7 +179,6 @@ impl LeaseTimers {
     /// First, elapsed time may be waiting for that confirmation before it counts towards expiry.
     /// Second, the timers may have missed some time, for example in a restart, so that the node may
     /// not know all leases.
-    #[doc(hidden)]
     pub fn needs_read_barrier(&self) -> bool {
         self.unconfirmed_ms > 0 || self.exchange.is_enabled && self.exchange.ms_until_report == 0
     }

@@ -12,7 +12,7 @@
 //!
 //! The structs with public fields define wire and disk formats, so they never gain a field.
 //!
-//! Applications use this crate as `paxos_model::mvcc`. Only the paths under that name are stable.
+//! Applications use this crate as `paxos_store`. Only the paths under that name are stable.
 
 #![forbid(unsafe_code)]
 
@@ -22,9 +22,7 @@ mod barriers;
 mod bytes;
 mod command;
 mod coverage;
-#[doc(hidden)]
 pub mod delegation;
-#[doc(hidden)]
 pub mod dispatcher;
 mod draft;
 mod error;
@@ -39,14 +37,11 @@ mod labels;
 mod lease;
 mod lease_ages;
 mod lease_owners;
-#[doc(hidden)]
 pub mod lease_quorum;
 mod lease_timers;
 pub mod limits;
 mod listing;
-#[doc(hidden)]
 pub mod local_backup;
-#[doc(hidden)]
 pub mod lock;
 mod login_ages;
 pub mod migration;
@@ -68,55 +63,36 @@ mod watch;
 mod watch_search;
 mod write;
 
-#[doc(hidden)]
 pub use alarms::{Alarm, AlarmKind};
-#[doc(hidden)]
 pub use auto_compaction::{AutoCompaction, HistoryRetention};
-#[doc(hidden)]
-#[doc(hidden)]
 pub use barriers::BegunBarrier;
 pub use barriers::ReadBarrierQueue;
 pub use bytes::Bytes;
 pub use command::{Answer, Command, Maintenance, Query, Reply};
-#[doc(hidden)]
 pub use coverage::StoreCoveragePoint;
 pub use error::Error;
-#[doc(hidden)]
 pub use footprint::{MemoryFootprint, extra_memory_to_delete_key};
 pub use idempotency::{IdempotencyKey, Remembered};
 pub use items::{HeadItem, Item, ItemKey, TableItem};
-#[doc(hidden)]
 pub use labels::{LABEL_BYTES_MAX, MemberLabel, MemberLabelKind};
 pub use lease::{Expiry, Lease};
-#[doc(hidden)]
 pub use lease_ages::{LEASE_AGES_PER_REPORT_MAX, LeaseAge, LeaseAgeReport};
-#[doc(hidden)]
 pub use lease_owners::LeaseOwnership;
-#[doc(hidden)]
 pub use lease_timers::{Contact, LeaseTimerInput};
 pub use lease_timers::{FOLLOWER_DELAY_MS, LeaseTimers, TICK_MS_MAX};
-#[doc(hidden)]
 pub use listing::Listing;
-#[doc(hidden)]
 pub use login_ages::{LoginAgeEstimator, ReadBarrierTimes};
-#[doc(hidden)]
 pub use password::{LoginLifetime, PasswordHash};
 pub use permission::{Caller, ClosedAccess, ClosedFacts, Permission, Required};
-#[doc(hidden)]
 pub use quotas::{DeclaredNodeLimits, Quotas, REQUEST_OVERHEAD_BYTES_MAX, RequestLimits};
 pub use range::{Range, RangeResponse, SortOrder, SortTarget};
 pub use record::{KeyRange, LeaseId, Position, Record, Revision};
 pub use request::{Call, Read, Request, Response, Returned};
 pub use restore::Restore;
-#[doc(hidden)]
 pub use restore::{RestoreBeginFields, RevisionBumpOptions};
-#[doc(hidden)]
 pub use retention::{HistoryTrimScheduler, OLD_HISTORY_BYTES, RETAIN_BY_AGE};
-#[doc(hidden)]
 pub use role_change::{RoleChange, RoleError};
-#[doc(hidden)]
 pub use roles::{Grant, KeyAccessKind, ROOT_NAME, Role, Roles, UserRolesAndPassword};
-#[doc(hidden)]
 pub use seed::{EtcdDirectory, EtcdWal};
 pub use txn::{Compare, Delete, Operation, OperationResponse, Put, Relation, Target, Txn, TxnResponse};
 pub use users::{Account, FirstToken, TokenChange, User, UserChange, Users};
@@ -136,10 +112,8 @@ use std::sync::Arc;
 
 /// From this feature level on, leases are renewed in the memory of a quorum ([`lease_quorum`]), and
 /// only memory limits their number.
-#[doc(hidden)]
 pub const FEATURE_LEVEL_5: u32 = 5;
 /// The highest feature level.
-#[doc(hidden)]
 pub const NEWEST_LEVEL: u32 = FEATURE_LEVEL_5;
 /// The lowest feature level at which the store serves clients. A quorum raises an older cluster.
 pub const LEVEL_MIN: u32 = FEATURE_LEVEL_5;
@@ -214,7 +188,6 @@ impl Mvcc {
     }
 
     /// Returns the highest revision that a client has compacted to, or -1 if there is none.
-    #[doc(hidden)]
     pub fn client_compacted_revision(&self) -> Revision {
         self.keyspace.counters.compacted_by_client
     }
@@ -223,7 +196,6 @@ impl Mvcc {
     /// in the oldest readable revision ([`Mvcc::compacted`]). No read can return these values any
     /// more, but they stay in memory until the next compaction. The call takes time proportional to
     /// the number of records in that revision.
-    #[doc(hidden)]
     pub fn unreadable_bytes_at_compacted_revision(&self) -> u64 {
         self.keyspace.unreadable_bytes_at_compacted_revision()
     }

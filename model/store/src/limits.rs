@@ -38,7 +38,6 @@ pub const TTL_MIN: i64 = 2;
 pub const TTL_MAX: i64 = 9_000_000_000;
 /// The longest time to live of a lease that may be renewed in memory, in seconds. A restart of the
 /// voters gives such a lease its whole TTL again, and longer leases need few renewals anyway.
-#[doc(hidden)]
 pub const MARKED_TTL_MAX: i64 = 60;
 /// The maximum number of entries or records in one restore request. A larger backup is restored by
 /// several requests.

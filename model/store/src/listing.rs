@@ -239,14 +239,12 @@ impl Mvcc {
     }
 
     /// Counts the current keys in `keys`, without checking permissions.
-    #[doc(hidden)]
     pub fn count(&self, keys: &KeyRange) -> usize {
         self.keyspace.count_keys_at_position(keys, Position::last_in_revision(self.revision()))
     }
 
     /// Like [`Mvcc::read`], but gives up and returns `None` if the read is too expensive. `visits`
     /// is the maximum number of records, current or historical, that the read may examine.
-    #[doc(hidden)]
     pub fn read_with_visit_limit(&self, caller: &Caller, read: &Read, visits: usize) -> Option<Returned> {
         Some(self.answer_read_with_evaluator(caller, read, RequestEvaluator::for_bounded_read(self, visits)))
             .filter(|returned| returned.result != Err(Error::TooManyKeys))
@@ -255,7 +253,6 @@ impl Mvcc {
     /// Like [`Mvcc::read`], but leaves the record lists in the response empty, and returns a
     /// [`Listing`] for each, which reads the records page by page. The result may therefore have
     /// any size.
-    #[doc(hidden)]
     pub fn read_with_paged_listings(&self, caller: &Caller, read: &Read) -> (Returned, Vec<Listing>) {
         let mut returned = self.answer_read_with_evaluator(caller, read, RequestEvaluator::for_paged_read(self));
         let mut listing_builder = self.listing_builder();
@@ -272,7 +269,6 @@ impl Mvcc {
     ///
     /// First checks that `caller` still has the necessary permissions. `revision` is the revision
     /// of the response. The call fails if that revision has been compacted.
-    #[doc(hidden)]
     pub fn read_omitted_records(
         &self,
         caller: &Caller,

@@ -32,11 +32,9 @@ pub enum Caller {
     Node,
     /// A token that a node has signed after a password login. The fields are the user's name and
     /// the serial number of the password at that time. Needs feature level 3.
-    #[doc(hidden)]
     Login(Arc<str>, u64),
     /// An initial member of a new cluster, while it restores the etcd snapshot in its data
     /// directory: see [`Mvcc::has_finished_initial_load`]. Needs feature level 3.
-    #[doc(hidden)]
     #[serde(rename = "Founder")]
     InitialMember,
 }
@@ -160,7 +158,6 @@ impl Users {
     }
 
     /// Fails if `caller` lacks the `required` permission, even while permissions are not enforced.
-    #[doc(hidden)]
     pub fn require_permission(&self, caller: &Caller, required: &Required) -> Result<(), Error> {
         let (name, permissions) = self.identify(caller)?;
         let by_roles = || self.user_of(caller).is_some_and(|user| self.roles.allow(&user.name, required));
@@ -174,7 +171,6 @@ impl Users {
     /// Fails unless `caller` may see password hashes. Normally only administrators may, since they
     /// can also set passwords. Anybody may see the hashes if the cluster has no users. With
     /// `is_open` set, anybody may also see them while permissions are not enforced.
-    #[doc(hidden)]
     pub fn authorize_reading_password_hashes(&self, caller: &Caller, is_open: bool) -> Result<(), Error> {
         let is_public = self.all().is_empty() || is_open && !self.are_enforced();
         if is_public { Ok(()) } else { self.require_permission(caller, &Required::Admin) }
@@ -190,7 +186,6 @@ impl Users {
     /// Fails unless `caller` may ask `paxos-etcd` for a hash of the data. Any user may ask, with
     /// one exception: a user who has etcd's roles and no other permissions needs the role `root`,
     /// even if its roles allow it to read all keys.
-    #[doc(hidden)]
     pub fn authorize_data_hash_request(&self, caller: &Caller) -> Result<(), Error> {
         self.authorize(caller, if self.has_only_role_permissions(caller) { &Required::Admin } else { &Required::User })
     }

@@ -85,20 +85,17 @@ impl Mvcc {
     /// Returns the fixed request limits that the store enforces when it applies a request, whatever
     /// the nodes are configured to accept. Returns `None` below feature level 3: see
     /// [`super::Request::validate_with_limits`].
-    #[doc(hidden)]
     pub fn hard_request_limits(&self) -> Option<RequestLimits> {
         self.rules().has_request_limits.then_some(RequestLimits::HARD_LIMITS)
     }
 
     /// Returns the cluster's request limits, which apply at nodes that set none of their own.
     /// Returns `None` below feature level 3.
-    #[doc(hidden)]
     pub fn request_limits(&self) -> Option<RequestLimits> {
         self.hard_request_limits().and(Some(self.quotas.requests))
     }
 
     /// Returns the size of the largest request that any node accepts, in bytes.
-    #[doc(hidden)]
     pub fn request_bytes_max(&self) -> usize {
         let declared = self.quotas.declared.iter().filter_map(|(_, declaration)| declaration.request_bytes);
         declared.fold(self.quotas.requests.bytes, usize::max).min(RequestLimits::HARD_LIMITS.bytes)
@@ -106,14 +103,12 @@ impl Mvcc {
 
     /// Whether the store already had data when it was upgraded to feature level 3. Such data may
     /// exceed the memory quotas, which do not apply at lower feature levels.
-    #[doc(hidden)]
     pub fn has_pre_quota_data(&self) -> bool {
         self.quotas.is_upgraded
     }
 
     /// Returns the memory quota and the request size limit that `node` has last declared in the
     /// log. Both are `None` if it has declared nothing.
-    #[doc(hidden)]
     pub fn declared_node_limits(&self, node: u64) -> DeclaredNodeLimits {
         self.quotas
             .declared
@@ -134,7 +129,6 @@ impl Mvcc {
     }
 
     /// Returns the approximate disk space that the current keys need, in bytes.
-    #[doc(hidden)]
     pub fn current_keys_disk_bytes(&self) -> u64 {
         self.keyspace.totals.bytes
     }
@@ -146,7 +140,6 @@ impl Mvcc {
 
     /// Returns the cluster's memory quota: the largest quota that all voters of some quorum reach.
     /// For three voters with 1, 2 and 4 GiB, it is 2 GiB. Returns `None` if there is no limit.
-    #[doc(hidden)]
     pub fn cluster_memory_quota(state: &Executor<Mvcc>) -> Option<u64> {
         let mut quotas = smallvec::SmallVec::<u64, 9>::from_iter(
             voter_ids(state).map(|node| state.machine.declared_memory_quota(node)),
@@ -159,7 +152,6 @@ impl Mvcc {
     /// Whether `node` has too little memory for the cluster's data. This is the case if the keys
     /// and leases fill the node's memory quota, and the cluster's larger quota lets them grow
     /// further.
-    #[doc(hidden)]
     pub fn is_node_short_of_memory(state: &Executor<Mvcc>, node: u64) -> bool {
         let node_quota = state.machine.declared_memory_quota(node);
         StoreCoveragePoint::MemberFilled.hit_if(state.machine.memory_footprint().data >= node_quota / 2);
@@ -171,7 +163,6 @@ impl Mvcc {
     ///
     /// If the cluster has a memory quota, the learner must first have announced its own quota in
     /// the log. That is not required in a cluster that was upgraded from feature level 2.
-    #[doc(hidden)]
     pub fn has_memory_to_become_voter(state: &Executor<Mvcc>, learner: u64) -> bool {
         let will_declare = !state.machine.has_pre_quota_data() && Mvcc::cluster_memory_quota(state).is_some();
         let is_unknown = will_declare && state.machine.declared_memory_quota(learner) == u64::MAX;
@@ -181,7 +172,6 @@ impl Mvcc {
 
     /// Returns the voters other than `leader` whose memory quota exceeds `quota`. A leader that is
     /// out of memory may transfer the leadership to one of them.
-    #[doc(hidden)]
     pub fn voters_with_more_memory(state: &Executor<Mvcc>, leader: u64, quota: u64) -> Vec<u64> {
         StoreCoveragePoint::LargerVotersSought.hit();
         voter_ids(state).filter(|node| *node != leader && state.machine.declared_memory_quota(*node) > quota).collect()
@@ -189,13 +179,11 @@ impl Mvcc {
 
     /// Returns the value of [`Mvcc::data_memory_bytes`] at which the cluster's memory quota is
     /// full, and writes that add data are refused.
-    #[doc(hidden)]
     pub fn data_bytes_at_full_quota(state: &Executor<Mvcc>) -> Option<u64> {
         Mvcc::cluster_memory_quota(state).map(|quota| state.machine.memory_footprint().data_memory_max(quota))
     }
 
     /// Whether the cluster's memory quota is full, so that writes that add data must be refused.
-    #[doc(hidden)]
     pub fn is_memory_quota_exhausted(state: &Executor<Mvcc>) -> bool {
         Mvcc::data_bytes_at_full_quota(state).is_some_and(|limit| state.machine.data_memory_bytes() >= limit)
     }

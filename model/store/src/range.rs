@@ -86,13 +86,12 @@ impl Range {
         [self.min_mod_revision, self.max_mod_revision, self.min_create_revision, self.max_create_revision] != [0; 4]
     }
 
-    #[doc(hidden)]
+    /// Whether the records are returned in the order of their keys.
     pub fn is_in_key_order(&self) -> bool {
         self.sort_target == SortTarget::Key && self.sort_order != SortOrder::Descend
     }
 
     /// Returns the maximum number of records in the result, or `usize::MAX` if there is no limit.
-    #[doc(hidden)]
     pub fn result_records_max(&self) -> usize {
         usize::try_from(self.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
     }

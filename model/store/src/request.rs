@@ -77,10 +77,8 @@ pub enum Request {
     Restore(Restore),
     /// Sets the cluster-wide limits on requests, which apply at nodes that configure no limits
     /// themselves. Needs feature level 3. The response is [`Response::Done`].
-    #[doc(hidden)]
     LimitRequests(RequestLimits),
     /// Raises or disarms an alarm: [`Response::Done`]. It needs feature level 3.
-    #[doc(hidden)]
     Alarm {
         /// The alarm to raise or disarm.
         alarm: Alarm,
@@ -89,7 +87,6 @@ pub enum Request {
     },
     /// Changes users, passwords or roles as etcd does: [`Response::Done`]. It needs feature
     /// level 3.
-    #[doc(hidden)]
     Roles {
         /// The change to make to the users, passwords or roles.
         change: RoleChange,
@@ -105,7 +102,6 @@ pub enum Request {
     },
     /// Like [`Request::Renew`], and allows later renewals in the memory of a quorum: see
     /// [`super::lease_quorum`]. It needs feature level 5.
-    #[doc(hidden)]
     RenewAndMark(Vec<LeaseId>),
 }
 
@@ -180,7 +176,6 @@ pub enum Response {
     /// The result of a transaction with its key-value records left out, because they are too large
     /// to cache in the client's session. The node reads them from the history when it answers.
     /// Used only from feature level 3 on.
-    #[doc(hidden)]
     Abridged(TxnResponse),
 }
 
@@ -256,7 +251,6 @@ impl Request {
 
     /// Like [`Request::validate`], but with the given `limits`; `None` means those of level 2. A
     /// node checks a request before proposing it, and the store checks it again when applying it.
-    #[doc(hidden)]
     pub fn validate_with_limits(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
         let mut framing = CALL_OVERHEAD_BYTES;
         match self {
@@ -309,13 +303,11 @@ impl Request {
     }
 
     /// Whether the request only renews leases.
-    #[doc(hidden)]
     pub fn is_renewal(&self) -> bool {
         matches!(self, Request::Renew(_) | Request::RenewAndMark(_))
     }
 
     /// Whether the request grants a lease if it succeeds.
-    #[doc(hidden)]
     pub fn grants_lease(&self) -> bool {
         match self {
             Request::Write(Write { lease: WithLease::New(_), value, .. }) => !value.is_empty(),
@@ -357,7 +349,6 @@ impl Read {
     }
 
     /// Like [`Read::validate`], but with the given `limits`; `None` means those of level 2.
-    #[doc(hidden)]
     pub fn validate_with_limits(&self, limits: Option<RequestLimits>) -> Result<(), Error> {
         let (size, framing) = match self {
             Read::Get(key) => return check_key_length(key),
@@ -405,7 +396,6 @@ impl Returned {
     /// Whether this is a session's cached reply to an earlier submission of the request, and not to
     /// the submission numbered `attempt`. If so, [`super::Mvcc::may_show`] decides whether the
     /// caller may see the reply.
-    #[doc(hidden)]
     pub fn is_from_other_attempt(&self, attempt: u64) -> bool {
         self.attempt != attempt
     }

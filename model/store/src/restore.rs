@@ -84,7 +84,6 @@ pub enum Restore {
         secret: Arc<str>,
     },
     /// Like [`Restore::Users`], but with roles and passwords. Needs feature level 3.
-    #[doc(hidden)]
     Roles {
         /// The users in the backup.
         accounts: Vec<Account>,
@@ -291,7 +290,6 @@ impl Mvcc {
     /// Builds the initial state of a new cluster from `stored`, the durable state of the surviving
     /// node `id`. The entries that this node has accepted are applied before the revision is
     /// raised, so the writes that it has served keep their revisions.
-    #[doc(hidden)]
     pub fn recover(
         replica: &Replica<Mvcc>,
         id: usize,
@@ -311,7 +309,6 @@ impl Mvcc {
 
     /// Turns `recovered`, the result of `Replica::recover`, into the initial state of a new cluster
     /// with its own ID and revisions. `added` holds the peer and client address of each new member.
-    #[doc(hidden)]
     pub fn prepare_new_cluster(
         recovered: &mut Durable<Mvcc>,
         cluster_id: u64,
@@ -335,14 +332,12 @@ impl Mvcc {
     }
 
     /// Whether a restore began while this store had no keys, and is not finished.
-    #[doc(hidden)]
     pub fn is_restoring(&self) -> bool {
         self.head.is_restoring
     }
 
     /// Fails while a restore is unfinished, so that no client mistakes a part of the backup for the
     /// whole data.
-    #[doc(hidden)]
     pub fn check_no_unfinished_restore(&self) -> Result<(), Error> {
         if self.head.is_restoring && self.rules().restore_blocks_clients {
             Err(Error::RestoreUnfinished)
@@ -353,7 +348,6 @@ impl Mvcc {
 
     /// Like [`Mvcc::check_no_unfinished_restore`], but allows the requests that a restore itself
     /// needs.
-    #[doc(hidden)]
     pub fn check_allowed_during_restore(&self, request: &Request) -> Result<(), Error> {
         match request {
             Request::Restore(_) | Request::Users { .. } | Request::SetHistory(_) | Request::LimitRequests(_) => Ok(()),

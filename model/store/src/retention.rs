@@ -119,7 +119,6 @@ impl HistoryTrimScheduler {
 impl Mvcc {
     /// Returns the lowest revision up to which the history must be trimmed to free the given number
     /// of bytes. The result is at most `last`.
-    #[doc(hidden)]
     pub fn compaction_revision_for_bytes(&self, bytes: u64, last: Revision) -> Revision {
         self.keyspace.compaction_revision_for_bytes(bytes, last)
     }

@@ -32,7 +32,6 @@ impl EtcdWal {
 }
 
 /// A summary of a data directory on which etcd has run. Indexes refer to entries of its WAL.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
 pub struct EtcdDirectory {
     /// The ID of the member that has written the WAL.
@@ -69,7 +68,6 @@ impl Mvcc {
     /// bootstrapped from an etcd snapshot, each initial member may restore its copy of the snapshot
     /// only while this is false. Otherwise a slow member could bring back keys that a client has
     /// deleted since a faster member finished.
-    #[doc(hidden)]
     pub fn has_finished_initial_load(&self) -> bool {
         !self.head.is_restoring && (self.revision() > 1 || self.keyspace.key_count_upper_bound() > 0)
     }

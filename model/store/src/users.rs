@@ -191,7 +191,6 @@ impl Users {
     }
 
     /// Returns the roles, and the users who have roles or passwords.
-    #[doc(hidden)]
     pub fn roles(&self) -> &Arc<Roles> {
         &self.roles
     }
@@ -205,7 +204,6 @@ impl Users {
     }
 
     /// Whether the permissions or the roles of `user` meet the requirement.
-    #[doc(hidden)]
     pub fn allow(&self, user: &Account, required: &Required) -> bool {
         required.is_granted_by(&user.permissions) || self.roles.allow(&user.name, required)
     }

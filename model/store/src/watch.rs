@@ -27,10 +27,8 @@ pub struct Cursor {
     /// Whether events include [`Event::previous`]. The default is true.
     pub wants_previous: bool,
     /// Whether puts are events. The default is true.
-    #[doc(hidden)]
     pub wants_puts: bool,
     /// Whether deletions are events. The default is true.
-    #[doc(hidden)]
     pub wants_deletions: bool,
 }
 
@@ -66,7 +64,6 @@ pub struct Batch {
     pub progress: Option<Revision>,
     /// Where to continue if the batch ends in the middle of a revision: the position of that
     /// revision's next record. [`Mvcc::next_events_page`] fetches the remaining events.
-    #[doc(hidden)]
     pub rest: Option<Position>,
 }
 
@@ -87,7 +84,6 @@ impl Mvcc {
 
     /// Like [`Mvcc::poll`], but stops after `events_max` events, even within a revision.
     /// [`Batch::rest`] then says where to continue.
-    #[doc(hidden)]
     pub fn poll_with_event_limit(
         &self,
         caller: &Caller,
@@ -145,7 +141,6 @@ impl Mvcc {
     /// batch. Starts at [`Batch::rest`], and `visits` limits the number of records examined. The
     /// result may be empty if none of these records is watched. `batch` must come from this same
     /// store.
-    #[doc(hidden)]
     pub fn next_events_page(&self, batch: &mut Batch, visits: usize) {
         batch.events.clear();
         let Some(first) = batch.rest else { return };

@@ -5,14 +5,11 @@
 //! it. The binaries `agreement` and `check` both call that search. `linearizable.rs` is a similar
 //! model that adds clients. Nothing here is a stable API.
 
+#![allow(missing_docs, reason = "only the check uses most items; comments stand where a name does not say it all")]
 #![forbid(unsafe_code)]
 
-#[doc(hidden)]
 pub mod actor_model;
 mod display;
-#[doc(hidden)]
 pub mod linearizable;
-#[doc(hidden)]
 pub mod scopes;
-#[doc(hidden)]
 pub mod search;

@@ -53,7 +53,6 @@ impl<T: Eq + Hash> Arena<T> {
 }
 
 /// Returns a hash of `item` that is the same in every process.
-#[doc(hidden)]
 pub fn stable_hash(item: &impl Hash) -> u64 {
     let mut hasher = DefaultHasher::new();
     item.hash(&mut hasher);

@@ -1,9 +1,9 @@
 //! A per-thread cache in front of the checker's tables, which all threads share. A thread that
 //! repeats a lookup finds the result here, without taking a lock.
 
+use crate::interner::{HistoryUpdate, InputNumber};
 use crate::reduction::DeliveryEffectsInState;
 use crate::state::PredicateCacheKey;
-use crate::universe::{HistoryUpdate, InputNumber};
 use rustc_hash::FxHashMap;
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -11,7 +11,7 @@ use std::rc::Rc;
 /// A cached step, with its classification if it delivers a message.
 #[derive(Clone, Copy)]
 pub(crate) struct CachedStep {
-    /// The index of the step in the shared table of all distinct steps (`Universe::steps`).
+    /// The index of the step in the shared table of all distinct steps (`Interner::steps`).
     pub(crate) step: u32,
     /// If the step delivers a message, whether that delivery has any effect.
     pub(crate) delivery_kind: DeliveryLiveness,
@@ -47,11 +47,11 @@ pub(crate) struct CachedPredicates {
     pub(crate) true_predicates: u64,
 }
 
-/// One thread's cache of lookups in a `Universe`, the shared tables that assign numbers to states,
-/// inputs and steps. The cache is cleared when the thread starts to use another `Universe`.
+/// One thread's cache of lookups in a `Interner`, the shared tables that assign numbers to states,
+/// inputs and steps. The cache is cleared when the thread starts to use another `Interner`.
 #[derive(Default)]
 pub(crate) struct ThreadLookupCache {
-    universe: u32,
+    interner: u32,
     /// Caches the step that a node takes on each input, indexed by the number of the node's local
     /// state. Each local state has a small table of its own, because a search looks up many inputs
     /// of the same local state in a row.
@@ -93,17 +93,17 @@ thread_local! {
     static THREAD_CACHE: RefCell<ThreadLookupCache> = RefCell::default();
 }
 
-/// Calls `f` with this thread's cache for the `Universe` (the checker's shared tables) with the ID
-/// `universe`. The cache stays borrowed during the call, so `f` must not use it again, for example
+/// Calls `f` with this thread's cache for the `Interner` (the checker's shared tables) with the ID
+/// `interner`. The cache stays borrowed during the call, so `f` must not use it again, for example
 /// by running a node's message handler.
 #[inline]
-pub(crate) fn with_thread_cache<T>(universe: u32, f: impl FnOnce(&mut ThreadLookupCache) -> T) -> T {
+pub(crate) fn with_thread_cache<T>(interner: u32, f: impl FnOnce(&mut ThreadLookupCache) -> T) -> T {
     // Use `LocalKey::try_with` for speed: unlike `LocalKey::with`, it is inlined across codegen
     // units.
     let result = THREAD_CACHE.try_with(|cache| {
         let cache = &mut *cache.borrow_mut();
-        if cache.universe != universe {
-            reset_for_universe(cache, universe);
+        if cache.interner != interner {
+            reset_for_universe(cache, interner);
         }
         f(cache)
     });
@@ -111,6 +111,6 @@ pub(crate) fn with_thread_cache<T>(universe: u32, f: impl FnOnce(&mut ThreadLook
 }
 
 #[cold]
-fn reset_for_universe(cache: &mut ThreadLookupCache, universe: u32) {
-    *cache = ThreadLookupCache { universe, ..ThreadLookupCache::default() };
+fn reset_for_universe(cache: &mut ThreadLookupCache, interner: u32) {
+    *cache = ThreadLookupCache { interner, ..ThreadLookupCache::default() };
 }

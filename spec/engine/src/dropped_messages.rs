@@ -21,13 +21,13 @@
 //! steps that occurs in no real run. The property may therefore reject a harmless reduction, but it
 //! never accepts a harmful one.
 
+use crate::interner::{InternedNumbers, Interner};
 use crate::reduction::DeliveryEffect;
 use crate::text::node_name;
-use crate::universe::{InternedNumbers, Universe};
 use crate::{Ghost, Subject};
 use actor_step::Input;
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The maximum number of descriptions that are kept of messages that the search dropped wrongly.
 const DESCRIBED_VIOLATIONS_MAX: usize = 16;
@@ -55,7 +55,7 @@ struct DeadMessage {
     message: u32,
 }
 
-impl<A: Subject, G: Ghost<A>> Universe<A, G> {
+impl<A: Subject, G: Ghost<A>> Interner<A, G> {
     /// Records that `message` has no effect on a node in the local state `local`, so that the
     /// search drops it. Returns true if that violates `dead-stays-dead`: the steps explored so far
     /// lead from `local` to a local state in which delivering the message has an effect.
@@ -98,7 +98,7 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     }
 
     fn lock_dropped_messages(&self) -> MutexGuard<'_, DroppedMessageTables> {
-        self.dropped_messages.lock().unwrap_or_else(PoisonError::into_inner)
+        self.dropped_messages.lock()
     }
 
     /// Follows each dropped message in `work` along all known steps of its receiver. Returns true
@@ -161,10 +161,10 @@ impl<A: Subject, G: Ghost<A>> Universe<A, G> {
     /// delivery changes the receiver, breaks a rule or panics instead.
     #[cold]
     fn describe_violation(&self, step: u32, message: u32, new_output: Option<u32>) -> String {
-        let describe = |message: &A::Msg| self.ghost.tell_message(message);
+        let describe = |message: &A::Msg| self.ghost.describe_message(message);
         let cause = match self.decode_input(self.step(step).input) {
             Input::Start => "restarts".to_string(),
-            Input::Timeout(timer) => format!("handles its {} timer", self.ghost.tell_timer(&timer)),
+            Input::Timeout(timer) => format!("handles its {} timer", self.ghost.describe_timer(&timer)),
             Input::Deliver { src, msg } => format!("receives {} from {}", describe(&msg), node_name(self, src.into())),
         };
         let effect = match new_output {

@@ -1,7 +1,7 @@
 //! The interface through which the caller supplies everything except the actors: the recorded
 //! history of a run, the rules, and the bounds of the system.
 
-use crate::universe::{Envelope, Local, Universe};
+use crate::interner::{Envelope, Interner, Local};
 use crate::{State, Subject};
 use actor_step::Input;
 use stateright::Expectation;
@@ -62,7 +62,6 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
 
     /// Returns other implementations of the actor `node`. The search runs each step of the node
     /// once with the node's own actor, and once with each of these alternatives.
-    #[doc(hidden)]
     fn variants(&self, node: usize) -> &[A] {
         &[]
     }
@@ -70,14 +69,12 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// Returns the rules that `step` breaks as a bit mask, like [`Self::breaks`]. `variant` says
     /// which actor took the step: an index into the alternative actors of [`Self::variants`], or
     /// `None` for the node's own actor.
-    #[doc(hidden)]
     fn rules_broken_by_variant(&self, variant: Option<usize>, step: &StepView<'_, A>) -> u32 {
         self.breaks(step)
     }
 
     /// Returns text to append to the description of a step of `node`. The text says which of the
     /// alternative actors in [`Self::variants`] took the step.
-    #[doc(hidden)]
     fn describe_variant(&self, node: usize, variant: Option<usize>) -> String {
         String::new()
     }
@@ -85,21 +82,18 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
     /// Whether the search may remove `message`, which `src` has sent, from the network when its
     /// delivery to `receiver` has no effect. `by_kind` is the default answer, which
     /// [`Settings::reducible`](crate::Settings::reducible) gave by looking at the message alone.
-    #[doc(hidden)]
     fn may_remove(&self, src: Id, receiver: &Local<A>, message: &A::Msg, by_kind: bool) -> bool {
         by_kind
     }
 
     /// Returns a bit mask of the events that `step` may be. `effect` is what [`Self::effect`] gave
     /// for it. The engine also computes steps that no run takes, so this proves no event.
-    #[doc(hidden)]
     fn events(&self, step: &StepView<'_, A>, effect: Option<&Self::Effect>) -> u32 {
         0
     }
 
     /// Reports that `node` has taken a step with these [`events`](Self::events), within the bounds.
     /// `after` is the state that the step led to. This is called for every transition.
-    #[doc(hidden)]
     fn note_events(&self, events: u32, node: usize, after: &View<'_, A, Self>) {}
 
     /// Says whether the search may take `step`. If the step is of a kind that may occur only a
@@ -188,23 +182,23 @@ pub trait Ghost<A: Subject>: Sized + Send + Sync + 'static {
 
     /// Returns a short description of a message, for counterexamples and stateright's web
     /// interface.
-    fn tell_message(&self, message: &A::Msg) -> String {
+    fn describe_message(&self, message: &A::Msg) -> String {
         format!("{message:?}")
     }
 
     /// Returns a short description of a timer.
-    fn tell_timer(&self, timer: &A::Timer) -> String {
+    fn describe_timer(&self, timer: &A::Timer) -> String {
         format!("{timer:?}")
     }
 
     /// Describes the local state of a node, as pairs of field name and value.
-    fn tell_local(&self, local: &Local<A>) -> Vec<(String, String)> {
+    fn describe_local(&self, local: &Local<A>) -> Vec<(String, String)> {
         let field = |name: &str, value: &dyn Debug| (name.to_string(), format!("{value:?}"));
         vec![field("state", &local.state), field("stored", &local.stored), field("timers", &local.timers)]
     }
 
     /// Describes the recorded history, as pairs of field name and value.
-    fn tell_record(&self, record: &Self::Record) -> Vec<(String, String)> {
+    fn describe_record(&self, record: &Self::Record) -> Vec<(String, String)> {
         vec![("record".into(), format!("{record:?}"))]
     }
 }
@@ -375,7 +369,7 @@ pub struct StepView<'a, A: Subject> {
 
 /// A read-only view of a state, on which predicates are evaluated.
 pub struct View<'a, A: Subject, G: Ghost<A>> {
-    pub(crate) universe: &'a Universe<A, G>,
+    pub(crate) interner: &'a Interner<A, G>,
     pub(crate) state: &'a State,
 }
 
@@ -387,7 +381,7 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
 
     /// Returns the local state of a node.
     pub fn local(&self, node: usize) -> &'a Local<A> {
-        self.universe.local_state(self.state.locals[node])
+        self.interner.local_state(self.state.locals[node])
     }
 
     /// Returns the ID under which the engine stores the local state of `node`. Equal local states
@@ -398,30 +392,30 @@ impl<'a, A: Subject, G: Ghost<A>> View<'a, A, G> {
 
     /// Returns the local states of all nodes, in the order of their IDs.
     pub fn locals(&self) -> impl Iterator<Item = &'a Local<A>> + use<'a, A, G> {
-        let universe = self.universe;
-        self.state.locals.iter().map(move |local| universe.local_state(*local))
+        let interner = self.interner;
+        self.state.locals.iter().map(move |local| interner.local_state(*local))
     }
 
     /// Returns the recorded history.
     pub fn record(&self) -> &'a G::Record {
-        self.universe.history_record(self.state.ghost)
+        self.interner.history_record(self.state.ghost)
     }
 
     /// Returns the extracts of this state (*facts*) on which the predicates that declare
     /// [`Depends::Facts`] are evaluated. Each element holds the arguments of one call of
     /// [`Ghost::evaluate_facts`]: a topic, and a set of facts on it.
     pub fn facts_by_topic(&self) -> Vec<(G::Topic, Vec<&'a G::Facts>)> {
-        let universe = self.universe;
+        let interner = self.interner;
         let mut all = Vec::new();
-        universe.for_each_fact_set(&universe.fact_ids_of_state(self.state), |topic, numbers| {
-            all.push((topic, numbers.iter().map(|number| &universe.facts.get(*number).facts).collect()));
+        interner.for_each_fact_set(&interner.fact_ids_of_state(self.state), |topic, numbers| {
+            all.push((topic, numbers.iter().map(|number| &interner.facts.get(*number).facts).collect()));
         });
         all
     }
 
     /// Returns the messages in flight.
     pub fn messages(&self) -> impl Iterator<Item = &'a Envelope<A::Msg>> + use<'a, A, G> {
-        let universe = self.universe;
-        self.state.network.iter().map(move |message| universe.envelope(*message))
+        let interner = self.interner;
+        self.state.network.iter().map(move |message| interner.envelope(*message))
     }
 }

@@ -24,12 +24,13 @@
 #![forbid(unsafe_code)]
 
 mod arena;
-mod beginning;
 mod cache;
 mod depth_first;
 mod dropped_messages;
 mod facts;
 mod ghost;
+mod initial_state;
+mod interner;
 mod path;
 mod properties;
 mod reduction;
@@ -40,17 +41,16 @@ mod state;
 mod step;
 mod system;
 mod text;
-mod universe;
 mod variants;
 
 pub use arena::{Arena, stable_hash};
-pub use beginning::{Beginning, InitialNode};
 pub use ghost::{
     Cost, Depends, Ghost, NoGhost, Observed, Part, Predicate, Rule, StepView, TopicFacts, TopicFactsOf, View,
 };
+pub use initial_state::{InitialNode, InitialState};
+pub use interner::{Envelope, Interner, Local, LocalParts};
 pub use path::{StepRecord, decode, encode, replay, walk};
 pub use properties::{DEAD_STAYS_DEAD, NO_PANIC, PREDICATES_MAX, RULES_MAX};
-#[doc(hidden)]
 pub use run::{Limits, Outcome, Progress, RunOptions, Stop, Strategy, now, resident_bytes, run, seek, shorten, thin};
 pub use settings::Settings;
 pub use simulate::{Random, Simulation, SimulationOptions, random_path, simulate};
@@ -58,7 +58,6 @@ pub use state::{Action, State};
 pub use step::panic_text;
 pub use system::{Svg, System};
 pub use text::changes;
-pub use universe::{Envelope, Local, LocalParts, Universe};
 
 use stateright::actor::Actor;
 

@@ -1,9 +1,9 @@
 //! Replays paths step by step, for counterexamples and diagrams, and converts paths to and from
 //! links to stateright's web interface, the Explorer.
 
+use crate::interner::RESTART_INPUT;
 use crate::state::{Action, State};
 use crate::system::System;
-use crate::universe::RESTART_INPUT;
 use crate::{Ghost, Local, Subject};
 use actor_step::Input;
 use stateright::Model;
@@ -79,25 +79,25 @@ pub(crate) fn build_step_record<A: Subject, G: Ghost<A>>(
     action: Action,
     next: &State,
 ) -> StepRecord<A> {
-    let universe = system.universe();
-    let step = universe.step(system.cached_step_index(state, action));
-    let timers = |numbers: &[u32]| numbers.iter().map(|timer| universe.timer(*timer).clone()).collect();
+    let interner = system.interner();
+    let step = interner.step(system.cached_step_index(state, action));
+    let timers = |numbers: &[u32]| numbers.iter().map(|timer| interner.timer(*timer).clone()).collect();
     let was_in_flight = |message: &u32| state.network.contains(message);
     let delivered = |message: u32| action.plain() == Action::Deliver(message);
-    let consumed = matches!(action.plain(), Action::Deliver(message) if universe.envelope(message).once);
+    let consumed = matches!(action.plain(), Action::Deliver(message) if interner.envelope(message).once);
     let sent = step
         .sends_all
         .iter()
-        .map(|send| (universe.envelope(*send), !was_in_flight(send) && next.network.contains(send)));
+        .map(|send| (interner.envelope(*send), !was_in_flight(send) && next.network.contains(send)));
     let is_removed = |message: &&u32| !(next.network.contains(message) || consumed && delivered(**message));
-    let removed = state.network.iter().filter(is_removed).map(|message| universe.envelope(*message));
+    let removed = state.network.iter().filter(is_removed).map(|message| interner.envelope(*message));
     StepRecord {
         action,
         node: step.node,
-        input: universe.decode_input(step.input),
+        input: interner.decode_input(step.input),
         restart: step.input == RESTART_INPUT,
-        before: universe.local_state(step.local).clone(),
-        after: universe.local_state(step.next).clone(),
+        before: interner.local_state(step.local).clone(),
+        after: interner.local_state(step.next).clone(),
         sends: sent.map(|(envelope, new)| (envelope.dst, envelope.msg.clone(), new)).collect(),
         timers_set: timers(&step.timers_set),
         timers_cancelled: timers(&step.timers_cancelled),
@@ -135,7 +135,6 @@ pub fn encode<A: Subject, G: Ghost<A>>(system: &System<A, G>, actions: &[Action]
 /// Decodes a path from `indexes`, a list such as `2/1`. Each number selects one of the actions that
 /// are possible at that point. Returns `None` if a number is invalid or its action has no successor
 /// state.
-#[doc(hidden)]
 pub fn decode<A: Subject, G: Ghost<A>>(system: &System<A, G>, indexes: &str) -> Option<Vec<Action>> {
     let mut state = system.start().clone();
     let take = |index: &str| {

@@ -151,11 +151,11 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             self.property_tables.masks_by_dependency[Depends::Each as usize],
             |true_predicates, local| {
                 let known =
-                    cache::with_thread_cache(self.universe.number, |cache| cache.predicate_results.get(local).copied());
+                    cache::with_thread_cache(self.interner.number, |cache| cache.predicate_results.get(local).copied());
                 true_predicates
                     & known.unwrap_or_else(|| {
                         let true_predicates = self.evaluate_node_predicates(*local);
-                        cache::with_thread_cache(self.universe.number, |cache| {
+                        cache::with_thread_cache(self.interner.number, |cache| {
                             cache.predicate_results.insert(*local, true_predicates)
                         });
                         true_predicates
@@ -166,7 +166,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
 
     #[inline]
     fn evaluate_node_predicates(&self, local: u32) -> u64 {
-        let holds = |index: &usize| self.universe.ghost.evaluate_at(*index, self.universe.local_state(local));
+        let holds = |index: &usize| self.interner.ghost.evaluate_at(*index, self.interner.local_state(local));
         set_bit_indexes(self.property_tables.masks_by_dependency[Depends::Each as usize])
             .filter(holds)
             .fold(0, |true_predicates, index| true_predicates | 1 << index)
@@ -176,12 +176,12 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// returns a bit mask of those that hold in `state`. Uses cached results where possible.
     #[inline]
     fn true_fact_predicates(&self, state: &State) -> u64 {
-        let items = self.universe.fact_ids_of_state(state);
+        let items = self.interner.fact_ids_of_state(state);
         if let Some(true_predicates) = self.property_tables.results_by_state_facts.get(&items[..]) {
             return *true_predicates;
         }
         let mut true_predicates = self.property_tables.masks_by_dependency[Depends::Facts as usize];
-        self.universe.for_each_fact_set(&items, |topic, facts| {
+        self.interner.for_each_fact_set(&items, |topic, facts| {
             let known = self.property_tables.results_by_topic_facts.get(facts).map(|known| *known);
             true_predicates &= known.unwrap_or_else(|| {
                 let true_predicates = self.evaluate_topic_predicates(topic, facts);
@@ -195,13 +195,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
 
     /// Returns a bit mask of the [`Depends::Facts`] predicates that hold for `topic`. A fact is a
     /// value derived from a state, and a topic is a group of facts that one predicate reads.
-    /// `numbers` are the indexes of the topic's facts in `Universe::facts`.
+    /// `numbers` are the indexes of the topic's facts in `Interner::facts`.
     #[cold]
     #[inline]
     fn evaluate_topic_predicates(&self, topic: G::Topic, numbers: &[u32]) -> u64 {
-        let universe = &*self.universe;
-        let facts = || numbers.iter().map(|number| &universe.facts.get(*number).facts);
-        let holds = |index: &usize| universe.ghost.evaluate_facts(*index, topic, facts());
+        let interner = &*self.interner;
+        let facts = || numbers.iter().map(|number| &interner.facts.get(*number).facts);
+        let holds = |index: &usize| interner.ghost.evaluate_facts(*index, topic, facts());
         set_bit_indexes(self.property_tables.masks_by_dependency[Depends::Facts as usize])
             .filter(holds)
             .fold(0, |true_predicates, index| true_predicates | 1 << index)
@@ -215,7 +215,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let matches_state = |((locals, ghost), known): (&PredicateCacheKey, u64)| {
             *ghost == state.ghost && locals[..] == state.locals[..] && wanted & !known == 0
         };
-        let last_result = cache::with_thread_cache(self.universe.number, |cache| {
+        let last_result = cache::with_thread_cache(self.interner.number, |cache| {
             cache
                 .last_evaluation
                 .as_ref()
@@ -225,7 +225,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         last_result.unwrap_or_else(|| {
             let key: PredicateCacheKey = (copy_of(&state.locals), state.ghost);
             let true_predicates = self.true_predicates_via_shared_cache(state, &key, wanted);
-            cache::with_thread_cache(self.universe.number, |cache| {
+            cache::with_thread_cache(self.interner.number, |cache| {
                 cache.last_evaluation = Some(CachedPredicates { key, wanted, true_predicates })
             });
             true_predicates
@@ -261,8 +261,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns a bit mask of those that hold in `state`.
     #[inline]
     fn evaluate_predicate_group(&self, state: &State, depends: Depends) -> u64 {
-        let view = View { universe: &*self.universe, state };
-        let holds = |index: &usize| self.universe.ghost.evaluate(*index, &view);
+        let view = View { interner: &*self.interner, state };
+        let holds = |index: &usize| self.interner.ghost.evaluate(*index, &view);
         set_bit_indexes(self.property_tables.masks_by_dependency[depends as usize])
             .filter(holds)
             .fold(0, |true_predicates, index| true_predicates | 1 << index)

@@ -30,9 +30,9 @@
 //! [`dropped_messages`](crate::dropped_messages).
 
 use crate::cache::{self, CachedStep, DeliveryLiveness};
+use crate::interner::{HistoryUpdate, InternedNumbers, Interner, RESTART_INPUT};
 use crate::state::{State, copy_of};
 use crate::step::NodeLocalStep;
-use crate::universe::{HistoryUpdate, InternedNumbers, RESTART_INPUT, Universe};
 use crate::{Ghost, Subject, properties};
 use smallvec::SmallVec;
 use std::rc::Rc;
@@ -52,7 +52,7 @@ pub(crate) enum DeliveryEffect {
 pub(crate) struct DeliveryEffectsInState {
     locals: SmallVec<u32, 8>,
     network: SmallVec<u32, 24>,
-    /// For each message in `network`, the index in `Universe::steps` of the step that delivers it.
+    /// For each message in `network`, the index in `Interner::steps` of the step that delivers it.
     deliveries: SmallVec<u32, 24>,
     /// The messages in flight whose delivery changes the receiver or breaks a rule. Each pair holds
     /// the receiver and the message.
@@ -65,7 +65,7 @@ impl DeliveryEffectsInState {
         self.locals[..] == state.locals[..] && self.network[..] == state.network[..]
     }
 
-    /// Returns the index in `Universe::steps` of the step that delivers `message`, or `None` if the
+    /// Returns the index in `Interner::steps` of the step that delivers `message`, or `None` if the
     /// message is not in flight.
     #[inline]
     pub(crate) fn delivery_step_index(&self, message: u32) -> Option<u32> {
@@ -82,7 +82,7 @@ impl DeliveryEffectsInState {
     }
 }
 
-impl<A: Subject, G: Ghost<A>> Universe<A, G> {
+impl<A: Subject, G: Ghost<A>> Interner<A, G> {
     /// Looks up the effect of delivering each message in flight in `state`. All successors of the
     /// state need this data, so the thread caches it until it expands another state.
     #[inline]

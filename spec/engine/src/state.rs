@@ -1,5 +1,5 @@
 //! The states and actions of the model. To keep them small, they refer to node states, messages and
-//! timers by number. A [`Universe`](crate::Universe) stores the values behind the numbers.
+//! timers by number. An [`Interner`](crate::Interner) stores the values behind the numbers.
 
 use smallvec::SmallVec;
 use std::fmt::{self, Debug, Formatter};
@@ -19,14 +19,14 @@ pub(crate) type PredicateCacheKey = (SmallVec<u32, 8>, u32);
 /// second run with another salt exposes an accidental collision.
 #[derive(PartialEq, Eq)]
 pub struct State {
-    /// Identifies the interner (`Universe`) that stores the values which the other fields refer to
+    /// Identifies the interner (`Interner`) that stores the values which the other fields refer to
     /// by number.
-    pub(crate) universe: u32,
+    pub(crate) interner: u32,
     pub(crate) salt: u64,
     /// For each node, the interned number of its local state.
     pub(crate) locals: SmallVec<u32, 8>,
     /// The messages in flight, without duplicates, sorted by
-    /// [`Universe::compare_messages`](crate::Universe).
+    /// [`Interner::compare_messages`](crate::Interner).
     pub(crate) network: SmallVec<u32, 24>,
     /// The number that identifies the history of the run, as recorded by the observer (`Ghost`)
     /// that checks the rules.
@@ -94,8 +94,8 @@ impl Hash for State {
 impl Debug for State {
     #[inline]
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match find_universe(self.universe) {
-            Some(universe) => universe.describe(self, f),
+        match find_universe(self.interner) {
+            Some(interner) => interner.describe(self, f),
             None => write!(f, "State(locals {:?}, network {:?}, record {})", self.locals, self.network, self.ghost),
         }
     }
@@ -112,29 +112,29 @@ pub enum Action {
     Restart(u32),
 }
 
-/// Formats a [`State`] for its `Debug` implementation. The interner (`Universe`) implements this
+/// Formats a [`State`] for its `Debug` implementation. The interner (`Interner`) implements this
 /// trait, so that `State` can call it without knowing its type parameters.
 pub(crate) trait DescribeState: Send + Sync {
     /// Writes the nodes, messages and history that `state` refers to by number.
     fn describe(&self, state: &State, f: &mut Formatter<'_>) -> fmt::Result;
 }
 
-/// All interners (`Universe`s) of this process. A `State` holds only interned numbers, so its
+/// All interners (`Interner`s) of this process. A `State` holds only interned numbers, so its
 /// `Debug` implementation looks up its interner here to print the actual values.
-static UNIVERSES: RwLock<Vec<Weak<dyn DescribeState>>> = RwLock::new(Vec::new());
+static INTERNERS: RwLock<Vec<Weak<dyn DescribeState>>> = RwLock::new(Vec::new());
 
-/// Adds `universe`, a table of interned values, to the process-wide list [`UNIVERSES`]. Returns the
+/// Adds `interner`, a table of interned values, to the process-wide list [`INTERNERS`]. Returns the
 /// number that identifies the table. Numbers start from 1.
 #[inline]
-pub(crate) fn register_universe(universe: Weak<dyn DescribeState>) -> u32 {
-    let mut universes = UNIVERSES.write().unwrap_or_else(|e| e.into_inner());
-    universes.push(universe);
+pub(crate) fn register_universe(interner: Weak<dyn DescribeState>) -> u32 {
+    let mut universes = INTERNERS.write().unwrap_or_else(|e| e.into_inner());
+    universes.push(interner);
     crate::arena::index_to_u32(universes.len())
 }
 
 /// Returns the interner that was registered under `number`, unless it has been dropped.
 #[inline]
 fn find_universe(number: u32) -> Option<Arc<dyn DescribeState>> {
-    let universes = UNIVERSES.read().unwrap_or_else(|e| e.into_inner());
+    let universes = INTERNERS.read().unwrap_or_else(|e| e.into_inner());
     universes.get((number as usize).checked_sub(1)?)?.upgrade()
 }

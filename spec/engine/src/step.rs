@@ -3,7 +3,7 @@
 //! state and input.
 
 use crate::arena::index_to_u32;
-use crate::universe::{INPUT_IS_TIMER_BIT, InputNumber, InternedNumbers, RESTART_INPUT, Universe};
+use crate::interner::{INPUT_IS_TIMER_BIT, InputNumber, InternedNumbers, Interner, RESTART_INPUT};
 use crate::variants::{VARIANT_MASK, variant_of};
 use crate::{Cost, Ghost, StepView, Subject};
 use actor_step::OutputOf;
@@ -60,12 +60,12 @@ pub(crate) struct NodeLocalStep {
     /// message. No step is of both kinds, so one field is enough.
     pub(crate) violates_dead_stays_dead: OnceLock<bool>,
     /// The search can run a node with alternative implementations (variants). This field caches
-    /// which variants give this step a different result: see [`Universe::distinct_variants`].
+    /// which variants give this step a different result: see [`Interner::distinct_variants`].
     pub(crate) distinct_variants: OnceLock<Box<[InputNumber]>>,
 }
 
-impl<A: Subject, G: Ghost<A>> Universe<A, G> {
-    /// Starts a node for the first time, and returns the index of that step in `Universe::steps`.
+impl<A: Subject, G: Ghost<A>> Interner<A, G> {
+    /// Starts a node for the first time, and returns the index of that step in `Interner::steps`.
     #[inline]
     pub(crate) fn run_first_start_step(&self, node: usize) -> u32 {
         let step = self.run_handler(node, None, RESTART_INPUT);

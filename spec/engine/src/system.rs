@@ -2,13 +2,13 @@
 //! actions and the successor of each action.
 
 use crate::arena::SharedMap;
+use crate::interner::{HistoryUpdate, INPUT_IS_TIMER_BIT, Interner, RESTART_INPUT};
 use crate::path::StepRecord;
 use crate::properties::{
     DEAD_STAYS_DEAD, DROPPED_MESSAGE_VIOLATION_BIT, NO_PANIC, OUT_OF_BOUNDS_BIT, PANIC_BIT, PREDICATES_MAX, RULES_MAX,
 };
 use crate::reduction::DeliveryEffectsInState;
 use crate::state::{Action, PredicateCacheKey, State};
-use crate::universe::{HistoryUpdate, INPUT_IS_TIMER_BIT, RESTART_INPUT, Universe};
 use crate::variants::VARIANT_MASK;
 use crate::{Cost, Ghost, Predicate, Rule, Settings, Subject, path, text};
 use smallvec::SmallVec;
@@ -25,7 +25,7 @@ pub type Svg<A, G> = fn(&System<A, G>, &[StepRecord<A>]) -> Option<String>;
 ///
 /// Clones share their caches, such as the results of handlers and predicates.
 pub struct System<A: Subject, G: Ghost<A>> {
-    pub(crate) universe: Arc<Universe<A, G>>,
+    pub(crate) interner: Arc<Interner<A, G>>,
     pub(crate) property_tables: Arc<PropertyTables>,
     pub(crate) control: Arc<SearchControl>,
     pub(crate) initial: Arc<State>,
@@ -51,7 +51,7 @@ pub(crate) struct PropertyTables {
     pub(crate) predicate_results: [SharedMap<PredicateCacheKey, u64>; 3],
     /// Cached results of the predicates that read only *facts*: small extracts of a state, such as
     /// its votes (see `facts.rs`). The key identifies all facts of one state, as
-    /// [`Universe::fact_ids_of_state`] returns them. The value has a bit set for each predicate
+    /// [`Interner::fact_ids_of_state`] returns them. The value has a bit set for each predicate
     /// that holds.
     pub(crate) results_by_state_facts: SharedMap<Box<[u32]>, u64>,
     /// A finer-grained cache of predicate results, used after a miss in `results_by_state_facts`.
@@ -108,7 +108,7 @@ impl<A: Subject, G: Ghost<A>> Clone for System<A, G> {
     #[inline]
     fn clone(&self) -> Self {
         System {
-            universe: Arc::clone(&self.universe),
+            interner: Arc::clone(&self.interner),
             property_tables: Arc::clone(&self.property_tables),
             control: Arc::clone(&self.control),
             initial: Arc::clone(&self.initial),
@@ -163,10 +163,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
                 }
             }
         }
-        let universe = Universe::new(actors, ghost, settings);
-        let initial = Arc::new(initial_state(&universe));
+        let interner = Interner::new(actors, ghost, settings);
+        let initial = Arc::new(initial_state(&interner));
         System {
-            universe,
+            interner,
             property_tables: Arc::new(PropertyTables {
                 rules,
                 predicates,
@@ -237,8 +237,8 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns the table that stores each distinct node state, message and timer once. A [`State`]
     /// refers to these values by number.
     #[inline]
-    pub fn universe(&self) -> &Universe<A, G> {
-        &self.universe
+    pub fn interner(&self) -> &Interner<A, G> {
+        &self.interner
     }
 
     /// Returns the rules that steps can break, including the engine's built-in rules such as
@@ -285,31 +285,31 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     /// Returns the view of `state` on which predicates are evaluated.
     #[inline]
     pub fn view<'a>(&'a self, state: &'a State) -> crate::View<'a, A, G> {
-        crate::View { universe: &*self.universe, state }
+        crate::View { interner: &*self.interner, state }
     }
 
     /// Returns the display name of a node: the name of its actor, followed by its ID.
     #[inline]
     pub fn who(&self, node: usize) -> String {
-        text::node_name(&self.universe, node)
+        text::node_name(&self.interner, node)
     }
 
     /// Describes an action in one line.
     #[inline]
     pub fn name(&self, action: &Action) -> String {
-        text::describe_action(&self.universe, action)
+        text::describe_action(&self.interner, action)
     }
 
-    /// Returns the index under which `Universe::steps` caches the result of running a node's
+    /// Returns the index under which `Interner::steps` caches the result of running a node's
     /// handler for `action` in `state`.
     #[inline]
     pub(crate) fn cached_step_index(&self, state: &State, action: Action) -> u32 {
         let (node, input) = match action {
-            Action::Deliver(message) => (self.universe.destination_node(message & !VARIANT_MASK), message),
+            Action::Deliver(message) => (self.interner.destination_node(message & !VARIANT_MASK), message),
             Action::Timeout(node, timer) => (node as usize, INPUT_IS_TIMER_BIT | timer),
             Action::Restart(node) => (node as usize, RESTART_INPUT),
         };
-        self.universe.find_or_run_step(state.locals[node], input)
+        self.interner.find_or_run_step(state.locals[node], input)
     }
 
     /// Adds the actions that are possible in a state to `actions`. Their order is the same in every
@@ -319,15 +319,15 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         let first = actions.len();
         actions.extend(state.network.iter().map(|message| Action::Deliver(*message)));
         for (node, local) in state.locals.iter().enumerate() {
-            let timers = &self.universe.local_state(*local).timer_numbers;
+            let timers = &self.interner.local_state(*local).timer_numbers;
             actions.extend(timers.iter().map(|timer| Action::Timeout(node as u32, *timer)));
         }
-        let settings = &self.universe.settings;
+        let settings = &self.interner.settings;
         if settings.restarts_max.is_none_or(|max| state.restarts < max) {
             let nodes = (0..state.locals.len()).filter(|node| settings.may_restart(*node));
             actions.extend(nodes.map(|node| Action::Restart(node as u32)));
         }
-        if self.universe.has_variants {
+        if self.interner.has_variants {
             self.append_variant_actions(state, actions, first);
         }
     }
@@ -339,7 +339,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         match action {
             Action::Deliver(message) if message & VARIANT_MASK == 0 => state.network.contains(&message),
             Action::Timeout(node, timer) if timer & VARIANT_MASK == 0 => {
-                self.universe.local_state(state.locals[node as usize]).timer_numbers.contains(&timer)
+                self.interner.local_state(state.locals[node as usize]).timer_numbers.contains(&timer)
             }
             _ => {
                 let mut actions = Vec::new();
@@ -357,7 +357,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         actions: impl Iterator<Item = Action>,
         mut each: impl FnMut(Action, State),
     ) {
-        let expansion = self.universe.settings.reduce.then(|| self.universe.delivery_effects_in_state(state));
+        let expansion = self.interner.settings.reduce.then(|| self.interner.delivery_effects_in_state(state));
         for action in actions {
             if let Some(next) = self.successor(state, expansion.as_deref(), action) {
                 each(action, next);
@@ -372,21 +372,21 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         if state.broken & OUT_OF_BOUNDS_BIT != 0 {
             return None;
         }
-        let universe = &*self.universe;
+        let interner = &*self.interner;
         let number = match (expansion, action) {
             (Some(expansion), Action::Deliver(message)) => expansion.delivery_step_index(message),
             _ => None,
         };
         let number = number.unwrap_or_else(|| self.cached_step_index(state, action));
-        let step = universe.step(number);
+        let step = interner.step(number);
         let action = action.plain();
-        let HistoryUpdate { record: ghost, mut broken } = universe.update_history(state.ghost, step.effect);
+        let HistoryUpdate { record: ghost, mut broken } = interner.update_history(state.ghost, step.effect);
         broken |= step.breaks;
         if step.panicked.is_some() {
             broken |= PANIC_BIT;
         }
         let consumed = match action {
-            Action::Deliver(message) => universe.envelope(message).once,
+            Action::Deliver(message) => interner.envelope(message).once,
             _ => false,
         };
         let changes_node = step.next != step.local;
@@ -400,10 +400,10 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             Cost::Forbidden => true,
             Cost::Counter(index) => {
                 next.counters[index] += 1;
-                next.counters[index] > universe.settings.caps.get(index).copied().unwrap_or(0)
+                next.counters[index] > interner.settings.caps.get(index).copied().unwrap_or(0)
             }
         };
-        if let (Action::Restart(_), Some(max)) = (action, universe.settings.restarts_max) {
+        if let (Action::Restart(_), Some(max)) = (action, interner.settings.restarts_max) {
             next.restarts += 1;
             is_out_of_bounds |= next.restarts > max;
         }
@@ -421,13 +421,13 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
             next.network.retain(|present| *present != message);
         }
         for send in &step.sends {
-            insert_message(universe, &mut next.network, *send);
+            insert_message(interner, &mut next.network, *send);
         }
         if let Some(expansion) = expansion {
-            if changes_node && universe.record_step_and_detect_violation(number) {
+            if changes_node && interner.record_step_and_detect_violation(number) {
                 broken |= DROPPED_MESSAGE_VIOLATION_BIT;
             }
-            broken |= universe.remove_dead_messages(
+            broken |= interner.remove_dead_messages(
                 &mut next,
                 expansion.live_messages_except_to((changes_node || consumed).then_some(step.node)),
             );
@@ -440,7 +440,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
         }
         next.broken = broken;
         if !is_out_of_bounds {
-            universe.ghost.note_events(step.events, step.node, &self.view(&next));
+            interner.ghost.note_events(step.events, step.node, &self.view(&next));
         }
         Some(next)
     }
@@ -449,43 +449,43 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
 /// Inserts a message into the sorted list of messages in flight, unless it is already there.
 #[inline]
 pub(crate) fn insert_message<A: Subject, G: Ghost<A>>(
-    universe: &Universe<A, G>,
+    interner: &Interner<A, G>,
     network: &mut SmallVec<u32, 24>,
     message: u32,
 ) {
     if !network.contains(&message) {
-        let index = network.partition_point(|present| universe.compare_messages(*present, message).is_lt());
+        let index = network.partition_point(|present| interner.compare_messages(*present, message).is_lt());
         network.insert(index, message);
     }
 }
 
 /// Builds the state in which each node has just started with empty storage.
 #[inline]
-fn initial_state<A: Subject, G: Ghost<A>>(universe: &Universe<A, G>) -> State {
+fn initial_state<A: Subject, G: Ghost<A>>(interner: &Interner<A, G>) -> State {
     let mut state = State {
-        universe: universe.number,
-        salt: universe.settings.salt,
+        interner: interner.number,
+        salt: interner.settings.salt,
         locals: SmallVec::new(),
         network: SmallVec::new(),
-        ghost: universe.intern_history_record(universe.ghost.initial()),
-        counters: universe.settings.caps.iter().map(|_| 0).collect(),
+        ghost: interner.intern_history_record(interner.ghost.initial()),
+        counters: interner.settings.caps.iter().map(|_| 0).collect(),
         restarts: 0,
         broken: 0,
     };
-    for node in 0..universe.actors.len() {
-        let number = universe.run_first_start_step(node);
-        let step = universe.step(number);
+    for node in 0..interner.actors.len() {
+        let number = interner.run_first_start_step(node);
+        let step = interner.step(number);
         state.locals.push(step.next);
         state.broken |= step.breaks;
-        let HistoryUpdate { record: ghost, broken } = universe.update_history(state.ghost, step.effect);
+        let HistoryUpdate { record: ghost, broken } = interner.update_history(state.ghost, step.effect);
         state.ghost = ghost;
         state.broken |= broken;
         for send in &step.sends {
-            insert_message(universe, &mut state.network, *send);
+            insert_message(interner, &mut state.network, *send);
         }
     }
-    if universe.settings.reduce {
-        state.broken |= universe.remove_dead_messages(&mut state, std::iter::empty());
+    if interner.settings.reduce {
+        state.broken |= interner.remove_dead_messages(&mut state, std::iter::empty());
     }
     state
 }
@@ -515,7 +515,7 @@ impl<A: Subject, G: Ghost<A>> Model for System<A, G> {
 
     #[inline]
     fn next_state(&self, state: &State, action: Action) -> Option<State> {
-        let expansion = self.universe.settings.reduce.then(|| self.universe.delivery_effects_in_state(state));
+        let expansion = self.interner.settings.reduce.then(|| self.interner.delivery_effects_in_state(state));
         self.successor(state, expansion.as_deref(), action)
     }
 

@@ -2,9 +2,9 @@
 //! [`Ghost::variants`]. In this way a search can vary an input that is neither a message nor a
 //! timer, without adding that input to the state.
 
+use crate::interner::{InputNumber, Interner, RESTART_INPUT};
 use crate::state::{Action, State};
 use crate::step::NodeLocalStep;
-use crate::universe::{InputNumber, RESTART_INPUT, Universe};
 use crate::{Ghost, Subject, System};
 
 /// The bits of an input number (which identifies a message or a timer) that select the actor that
@@ -22,7 +22,6 @@ pub(crate) fn variant_of(input: InputNumber) -> Option<usize> {
 impl Action {
     /// Returns the index in [`Ghost::variants`] of the actor that takes this step, or `None` for
     /// the node's own actor.
-    #[doc(hidden)]
     pub fn variant(self) -> Option<usize> {
         match self {
             Action::Deliver(number) | Action::Timeout(_, number) => variant_of(number),
@@ -32,7 +31,6 @@ impl Action {
 
     /// Returns the same action, taken by the node's own actor instead of an alternative actor from
     /// [`Ghost::variants`].
-    #[doc(hidden)]
     #[inline]
     pub fn plain(self) -> Action {
         self.with_variant_bits(0)
@@ -56,7 +54,7 @@ impl NodeLocalStep {
     }
 }
 
-impl<A: Subject, G: Ghost<A>> Universe<A, G> {
+impl<A: Subject, G: Ghost<A>> Interner<A, G> {
     /// Tries `step` with each alternative actor (variant) of its node. Returns the variants whose
     /// result differs from that of the node's own actor and from those of all earlier variants.
     /// Each variant is returned as the bits of `VARIANT_MASK` that select it.
@@ -82,7 +80,7 @@ impl<A: Subject, G: Ghost<A>> System<A, G> {
     pub(crate) fn append_variant_actions(&self, state: &State, actions: &mut Vec<Action>, first: usize) {
         for index in first..actions.len() {
             let action = actions[index];
-            for bits in self.universe.distinct_variants(self.universe.step(self.cached_step_index(state, action))) {
+            for bits in self.interner.distinct_variants(self.interner.step(self.cached_step_index(state, action))) {
                 actions.push(action.with_variant_bits(*bits));
             }
         }

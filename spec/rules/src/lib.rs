@@ -18,10 +18,8 @@
 #![forbid(unsafe_code)]
 
 pub mod scopes;
-#[doc(hidden)]
 pub mod store;
 
-#[doc(hidden)]
 pub use paxos_rules_core::{actor_model, collections};
 #[doc(inline)]
 pub use paxos_rules_core::{bounds, display, properties, recorded, refinement, verdict};

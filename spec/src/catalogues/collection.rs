@@ -4,8 +4,8 @@
 use crate::cli::{Bounds, Catalogue, Events, Exhibit, RunOptions, ScopeInfo, ScopeRun, SimulateOptions};
 use crate::explorer::original::{ORIGINALS, Original};
 use crate::explorer::source::Source;
+use crate::original::AGREEMENT;
 use crate::report::{Counterexample, files, progress::Observer, violations::Violation};
-use paxos_original::AGREEMENT;
 use std::path::Path;
 use std::time::Duration;
 

@@ -6,9 +6,9 @@ use crate::explorer::original::Original;
 use crate::explorer::source::Source;
 use crate::explorer::stateright_page::BesideStateright;
 use crate::explorer::stepwise;
+use crate::original::AGREEMENT;
 use crate::report::progress::Observer;
 use crate::report::{Counterexample, PropertyReport, Verdict};
-use paxos_original::AGREEMENT;
 use paxos_rules::scopes::standalone::Found;
 use std::path::Path;
 
@@ -40,7 +40,7 @@ impl Catalogue for Original {
 
     fn source(&self, _: &str) -> Result<Box<dyn Source>, String> {
         let scope = self.scope;
-        let ui = std::sync::Arc::new(move |address| paxos_original::serve(scope, address));
+        let ui = std::sync::Arc::new(move |address| crate::original::serve(scope, address));
         Ok(Box::new(BesideStateright { walk: Some(Box::new(*self)), ui, unexercised: Box::new(Vec::new) }))
     }
 

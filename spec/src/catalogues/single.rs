@@ -9,7 +9,7 @@ use crate::report::violations::Violation;
 use paxos_rules::properties::specified::Specified;
 use paxos_rules::scopes::prefix::BEGINNING;
 use paxos_rules::scopes::run::Search;
-use paxos_rules::scopes::standalone::Alone;
+use paxos_rules::scopes::standalone::StandaloneScope;
 use paxos_rules::scopes::{Losses, ScopeOf};
 use std::path::Path;
 use std::time::Duration;
@@ -84,7 +84,7 @@ impl<M: Specified> Catalogue for Single<M> {
     }
 }
 
-impl Catalogue for Alone {
+impl Catalogue for StandaloneScope {
     fn scopes(&self) -> Vec<ScopeInfo> {
         let name = self.name.into();
         let description = self.description.into();
@@ -126,11 +126,11 @@ impl Catalogue for Alone {
 #[cfg(test)]
 mod tests {
     use crate::cli::{Catalogue, SimulateOptions};
-    use paxos_rules::scopes::standalone::{Alone, Found};
+    use paxos_rules::scopes::standalone::{Found, StandaloneScope};
 
     #[test]
     fn a_list_of_cases_runs_in_full_when_simulated_and_cannot_be_explored() {
-        let alone = Alone {
+        let alone = StandaloneScope {
             method: paxos_rules::scopes::standalone::Method::SingleSteps,
             name: "toy",
             description: "",

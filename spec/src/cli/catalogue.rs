@@ -74,7 +74,6 @@ pub trait Catalogue: Sync {
 
     /// Like [`Self::write`], and also returns the counterexample in the form that its text file
     /// has.
-    #[doc(hidden)]
     fn violation(&self, directory: &Path, example: &Counterexample) -> Result<Violation, String> {
         Ok(Violation { files: self.write(directory, example)?, example: example.clone() })
     }
@@ -122,7 +121,6 @@ pub trait Catalogue: Sync {
 
     /// Returns the data source of the Explorer's page for scope `name`. An error is a one-line
     /// message.
-    #[doc(hidden)]
     fn source(&self, _name: &str) -> Result<Box<dyn crate::explorer::source::Source>, String> {
         Err("it has no page in the Explorer".into())
     }

@@ -191,7 +191,7 @@ fn describe_search_coverage(tasks: &[Task], reports: &[ScopeReport]) -> String {
 
 /// Fails before the long run if its result could not be recorded.
 fn ensure_recordable(arguments: &CheckArguments, root: &Path) -> Result<(), String> {
-    let built = built::digests_for(root, paxos_model::has_overflow_checks())?;
+    let built = built::digests_for(root, paxos_consensus::has_overflow_checks())?;
     if !arguments.scopes.is_empty() && record::status(root, &built.fingerprint) != Ok(Status::Matches) {
         let why = format!("{} is not the record of these sources", record::FILE);
         return Err(format!("{why}, so no scope can be added; run `check --record` first"));
@@ -219,7 +219,7 @@ fn compare(
 ) -> RecordComparison {
     let is_whole = arguments.scopes.is_empty();
     let larger = (arguments.full || !is_whole).then_some(&larger[..]);
-    let status = built::digests_for(root, paxos_model::has_overflow_checks()).and_then(|built| {
+    let status = built::digests_for(root, paxos_consensus::has_overflow_checks()).and_then(|built| {
         if arguments.record && exit_status == 0 {
             if is_whole {
                 record::write_with_names(root, built.clone(), &default, larger, Some(all_larger))?;

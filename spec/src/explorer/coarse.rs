@@ -28,7 +28,7 @@ pub(crate) trait DescribeWorld: Coarse + Send + Sync {
     fn step(&self, scope: &CoarseScope<Self>, taken: &TakenStep<Self>) -> Value;
 
     /// Returns the data for the card that shows `host` on the page.
-    fn card(&self, host: usize, seat: &Self::Seat) -> Value;
+    fn card(&self, host: usize, host_config: &Self::HostConfig) -> Value;
 }
 
 pub(super) fn host_name(host: usize) -> String {
@@ -151,8 +151,8 @@ impl<W: DescribeWorld> Stepwise for CoarseScope<W> {
             "bounds": self.bounds(),
             "beginning": self.script.iter().map(ToString::to_string).collect::<Vec<_>>(),
             "sources": "",
-            "replicas": self.seats.len(),
-            "nodes": (0..self.seats.len()).map(host_name).collect::<Vec<_>>(),
+            "replicas": self.host_configs.len(),
+            "nodes": (0..self.host_configs.len()).map(host_name).collect::<Vec<_>>(),
             "properties": super::properties::meanings(self.properties()),
             "witnesses": self.witnesses.iter().map(witness).collect::<Vec<_>>(),
         })
@@ -160,7 +160,7 @@ impl<W: DescribeWorld> Stepwise for CoarseScope<W> {
 
     fn beginning(&self) -> (Vec<CoarseState<W>>, CoarseState<W>) {
         let mut state = CoarseState {
-            world: Rc::new(W::new(&self.seats)),
+            world: Rc::new(W::new(&self.host_configs)),
             by: None,
             left: self.moves.iter().map(|(steps, _)| *steps).collect(),
             violated: BTreeMap::new(),
@@ -197,14 +197,19 @@ impl<W: DescribeWorld> Stepwise for CoarseScope<W> {
         let mut state = state.clone();
         let is_searched = state.by.as_ref().is_some_and(|by| !by.is_scripted || by.number == self.script.len());
         if is_searched && !self.recovering.is_empty() {
-            let recovery = caught(|| state.world.judge_recovery(&self.recovering));
+            let recovery = caught(|| state.world.check_recovery(&self.recovering));
             state.note(&recovery);
             state.by.iter_mut().for_each(|by| by.findings.violated.extend(recovery.violated.clone()));
         }
         let rule =
             |name| json!({"name": name, "broken": state.violated.get(name), "asked": state.exercised.contains(name)});
         let mut moment = state.by.as_ref().map_or_else(|| json!({}), |by| state.world.step(self, by));
-        moment["nodes"] = self.seats.iter().enumerate().map(|(host, seat)| state.world.card(host, seat)).collect();
+        moment["nodes"] = self
+            .host_configs
+            .iter()
+            .enumerate()
+            .map(|(host, host_config)| state.world.card(host, host_config))
+            .collect();
         moment["chosen"] = json!([]);
         moment["rules"] = self.properties().into_iter().map(rule).collect();
         moment

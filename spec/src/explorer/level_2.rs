@@ -3,11 +3,11 @@
 
 use super::coarse::{DescribeWorld, TakenStep};
 use crate::display::listed;
-use paxos_model::mvcc::KeyRange;
-use paxos_model::replica::Role;
+use paxos_consensus::replica::Role;
 use paxos_rules::collections::collect;
 use paxos_rules::scopes::identity::Event;
-use paxos_rules::scopes::level_2::{Action, Level2Scope, Seat, World};
+use paxos_rules::scopes::level_2::{Action, HostConfig, Level2Scope, World};
+use paxos_store::KeyRange;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -41,7 +41,7 @@ impl DescribeWorld for World {
     }
 
     fn step(&self, scope: &Level2Scope, taken: &TakenStep<World>) -> Value {
-        let changes = [taken.changes(self, scope.seats.len(), fields), taken.findings.answers.clone()].concat();
+        let changes = [taken.changes(self, scope.host_configs.len(), fields), taken.findings.answers.clone()].concat();
         let pair = |event: &Event| match *event {
             Event::Message([from, to]) => Some((from.min(to), from.max(to))),
             _ => None,
@@ -51,7 +51,7 @@ impl DescribeWorld for World {
         taken.to_step_json(changes, meets.collect(), &taken.action.to_string())
     }
 
-    fn card(&self, host: usize, _: &Seat) -> Value {
+    fn card(&self, host: usize, _: &HostConfig) -> Value {
         let role = role(self, host);
         let revision = self.state(host).executor.machine.revision();
         json!({"role": role, "summary": format!("node {host} at revision {revision}"), "fields": fields(self, host)})

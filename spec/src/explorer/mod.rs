@@ -88,7 +88,7 @@ pub(crate) fn both_pages<M: Specified>(scope: &ScopeOf<M>, system: SystemOf<M>) 
         walk: Some(Box::new(Walk::new(scope, system.clone()))),
         ui: Arc::new(move |address| drop(searched.clone().checker().threads(2).serve(address))),
         unexercised: Box::new(move || {
-            system.violations_named().into_iter().filter(|name| !system.universe().ghost().was_asked(name)).collect()
+            system.violations_named().into_iter().filter(|name| !system.interner().ghost().was_asked(name)).collect()
         }),
     }
 }
@@ -127,7 +127,7 @@ pub(crate) fn embed(page: &str, data: &Value) -> String {
 
 /// The sequence diagram of a path, for the Explorer.
 pub fn svg<M: Specified>(system: &SystemOf<M>, records: &[StepRecord<ParticipantOf<M>>]) -> Option<String> {
-    let lanes: Vec<String> = (0..system.universe().actors().len()).map(|index| system.who(index)).collect();
+    let lanes: Vec<String> = (0..system.interner().actors().len()).map(|index| system.who(index)).collect();
     let steps: Vec<StoryStep> =
         (1..).zip(records).map(|(number, record)| story::step(system, number, record)).collect();
     Some(sequence_diagram(&lanes, &steps))

@@ -9,11 +9,11 @@ use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StepKind, StoryStep};
 use crate::scopes::{ScopeOf, display as states};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Role as Membership;
-use paxos_model::replica::message::Entry;
-use paxos_model::replica::{Role, State as Replica, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Role as Membership;
+use paxos_consensus::replica::message::Entry;
+use paxos_consensus::replica::{Role, State as Replica, Timer};
+use paxos_consensus::trace::Input;
 use serde_json::{Value, json};
 use stateright::actor::Id;
 
@@ -25,7 +25,7 @@ pub(super) struct ParticipantView<'a, M: Specified> {
 }
 
 /// The role of a replica in words, with its ballot.
-fn role<C: paxos_model::machine::Value>(role: &Role<C>) -> (&'static str, Option<Ballot>) {
+fn role<C: paxos_consensus::machine::Value>(role: &Role<C>) -> (&'static str, Option<Ballot>) {
     match role {
         Role::Following => ("follower", None),
         Role::Polling { ballot, .. } => ("asks for pre-votes", Some(*ballot)),

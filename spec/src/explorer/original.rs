@@ -1,11 +1,11 @@
 //! Shows the Go original in the Explorer, and describes the steps of its counterexamples.
 
 use super::stepwise::{self, BEYOND_THE_BOUNDS, Choice, Stepwise};
-use crate::report::{Counterexample, StepKind, StoryStep};
-use crate::scopes::display;
-use paxos_original::{
+use crate::original::{
     AGREEMENT, COMMITTED, Event, Exhibit, INITIAL, Mechanism, NODES, Run, SCOPES, Scope, Step, Write, ballot, find_run,
 };
+use crate::report::{Counterexample, StepKind, StoryStep};
+use crate::scopes::display;
 use serde_json::{Value, json};
 
 /// A scope of the Go original.
@@ -158,7 +158,7 @@ impl Stepwise for Original {
     fn about(&self) -> Value {
         let writers = (0..NODES as u8).filter(|node| self.scope.attempts[usize::from(*node)] > 0);
         let value = |node| {
-            let letter = paxos_original::Value(node).letter();
+            let letter = crate::original::Value(node).letter();
             json!({"letter": letter, "meaning": format!("a client's write at node {node}")})
         };
         json!({

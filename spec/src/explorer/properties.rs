@@ -176,7 +176,7 @@ mod tests {
         names.extend(identity::scopes().iter().flat_map(|scope| Scopes.properties(scope.name, true)));
         names.extend(level_2::scopes().iter().flat_map(|scope| Scopes.properties(scope.name, true)));
         names.extend(standalone::all().iter().map(|scope| scope.property.into()));
-        names.extend(["machine-laws", paxos_original::ONE_COMMITTED].map(String::from));
+        names.extend(["machine-laws", crate::original::ONE_COMMITTED].map(String::from));
         assert!(names.len() > 40, "{names:?}");
         for name in names {
             let sentence = meaning(&name).unwrap_or_else(|| panic!("`{name}` has no sentence"));

@@ -9,12 +9,12 @@ use super::vocabulary::Vocabulary;
 use crate::engine::NO_PANIC;
 use crate::gallery::narrator;
 use crate::properties::effect::Effect;
-use crate::properties::judge::Rule;
 use crate::properties::specified::Specified;
+use crate::properties::step_checker::Rule;
 use crate::report::Counterexample;
-use crate::scopes::prefix::{self, BEGINNING, Beginning, Broken};
+use crate::scopes::prefix::{self, BEGINNING, Broken, InitialState};
 use crate::scopes::{ScopeOf, story};
-use paxos_model::trace::Input;
+use paxos_consensus::trace::Input;
 use serde_json::{Value, json};
 use stateright::actor::Actor;
 
@@ -41,12 +41,12 @@ impl<M: Specified> Script<M> {
     /// `played` lists.
     fn played(scope: &ScopeOf<M>, played: &Broken<M>, names: &[&str]) -> Option<Self> {
         let parties = scope.parties();
-        let checker = scope.judge();
+        let checker = scope.step_checker();
         let mut now = prefix::play(&parties, &checker, Some(BEGINNING), &[]).ok()?;
         let mut words = Vocabulary::new(scope);
         played.steps.iter().for_each(|step| words.note_state(&step.after.state));
-        let moment = |now: &Beginning<M>, asked: u32, violated: &[(&str, String)]| {
-            let participants = now.seats.iter().map(|node| ParticipantView {
+        let moment = |now: &InitialState<M>, asked: u32, violated: &[(&str, String)]| {
+            let participants = now.hosts.iter().map(|node| ParticipantView {
                 state: &node.state,
                 stored: &node.stored,
                 timers: node.timers.iter().collect(),
@@ -60,11 +60,11 @@ impl<M: Specified> Script<M> {
         let mut asked = 0;
         for (step, mut exact) in played.steps.iter().zip(story::played(&parties, played)) {
             // Only the script itself changes a disk between two steps.
-            let has_new_disk = step.input == Input::Start && step.before.stored != now.seats[step.node].stored;
+            let has_new_disk = step.input == Input::Start && step.before.stored != now.hosts[step.node].stored;
             if has_new_disk {
                 exact.what = format!("{} starts with a new, empty disk", exact.actor);
             }
-            now.seats[step.node] = step.after.clone();
+            now.hosts[step.node] = step.after.clone();
             let mut violated = if moments.len() == played.steps.len() { played.properties.clone() } else { Vec::new() };
             let chosen = now.record.chosen.clone();
             let has_ended = violated.iter().all(|(name, _)| *name != NO_PANIC);
@@ -141,14 +141,14 @@ fn badges<M: Specified>(names: &[&str], asked: u32, violated: &[(&str, String)],
 mod tests {
     use crate::explorer::page_of;
     use crate::report::{Counterexample, samples};
-    use crate::scopes::prefix::Play;
+    use crate::scopes::prefix::SetupStep;
     use crate::scopes::{Scope, catalogue, story};
     use serde_json::Value;
 
     #[test]
     fn a_violation_in_a_script_has_a_page_with_the_state_after_each_step() {
         let mut scope: Scope = catalogue::find("members-amid-decisions").unwrap();
-        scope.prefix.push(Play::Admit(0));
+        scope.prefix.push(SetupStep::Admit(0));
         let broken = scope.begin(None).expect_err("node 0 is no client");
         let steps = story::played(&scope.parties(), &broken);
         let example = &Counterexample { steps, explore: String::new(), ..samples::counterexample() };

@@ -9,10 +9,10 @@ use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantStateO
 use crate::properties::specified::Specified;
 use crate::report::folding::unquoted;
 use crate::scopes::ScopeOf;
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::message::{Act, Done, Entry, Message, Operation, OperationId, Outcome, Request, Vote};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::message::{Act, Done, Entry, Message, Operation, OperationId, Outcome, Request, Vote};
 use paxos_rules::collections::collect;
 use serde_json::{Value, json};
 use stateright::actor::Id;
@@ -259,7 +259,7 @@ impl<M: Specified> Vocabulary<M> {
                     Outcome::Done(Done::Applied(reply)) if M::is_conflict(reply) => format!("reply({asked}conflicts)"),
                     Outcome::Done(Done::Set { allowed: false, .. }) => "reply(not allowed)".into(),
                     Outcome::Done(_) => format!("reply({asked}done)"),
-                    Outcome::Answer { answer, .. } => format!("reply({})", M::tell_answer(answer)),
+                    Outcome::Answer { answer, .. } => format!("reply({})", M::describe_answer(answer)),
                     Outcome::Passed { .. } => "reply(passed)".into(),
                     Outcome::Refused(_) => format!("reply({asked}refused)"),
                     Outcome::Unknown(_) => format!("reply({asked}outcome unknown)"),

@@ -12,15 +12,15 @@ use crate::engine::{self, Action, Cost, Ghost, State, StepRecord, StepView};
 use crate::gallery::narrator;
 use crate::properties::audit::AuditOf;
 use crate::properties::effect::{Effect, digest};
-use crate::properties::judge::Rule;
 use crate::properties::participants::{MsgOf, ParticipantOf};
 use crate::properties::specified::Specified;
+use crate::properties::step_checker::Rule;
 use crate::report::{Counterexample, StoryStep};
-use crate::scopes::referee::Referee;
+use crate::scopes::oracle::Oracle;
 use crate::scopes::{ScopeOf, SystemOf, story};
-use paxos_model::kv::Kv;
-use paxos_model::replica::Timer;
-use paxos_model::trace::{Input, step};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::trace::{Input, step};
 use serde_json::{Value, json};
 use stateright::Model;
 use stateright::actor::Command;
@@ -48,7 +48,7 @@ fn checksum(name: &str) -> String {
 /// Returns a bit for each rule that `step` exercises.
 fn exercised_by<M: Specified>(step: &StepRecord<ParticipantOf<M>>) -> u32 {
     let sends: Vec<_> = step.sends.iter().map(|(dst, message, _)| (*dst, message.clone())).collect();
-    let seen = Referee::seen_of_path(step, &sends).filter(|_| step.panicked.is_none());
+    let seen = Oracle::seen_of_path(step, &sends).filter(|_| step.panicked.is_none());
     seen.map_or(0, |seen| Rule::asked::<M>(&seen, &Effect::of(&seen)))
 }
 
@@ -57,7 +57,7 @@ impl<M: Specified> Walk<M> {
     pub fn new(scope: &ScopeOf<M>, system: SystemOf<M>) -> Walk<M> {
         let names = system.violations_named();
         let script = Box::new(Script::of(scope, &names));
-        let nodes = (0..system.universe().actors().len()).map(|node| system.who(node)).collect();
+        let nodes = (0..system.interner().actors().len()).map(|node| system.who(node)).collect();
         let mut about = moment::about(scope, &script.words, nodes);
         about["scripted"] = script.moments.len().saturating_sub(1).into();
         about["properties"] = meanings(names);
@@ -184,7 +184,7 @@ impl<M: Specified> Walk<M> {
                     let Some(message) = view.messages().nth(plain) else { return Value::Null };
                     let src = usize::from(message.src);
                     let dst = usize::from(message.dst);
-                    let measured = self.system.universe().ghost().describe_variant(dst, action.variant());
+                    let measured = self.system.interner().ghost().describe_variant(dst, action.variant());
                     let label = words.message(message.dst, &message.msg) + &measured;
                     let detail = display::message::<AuditOf<M>>(&message.msg);
                     let input = Input::Deliver { src: message.src, msg: message.msg.clone() };
@@ -233,9 +233,9 @@ impl<M: Specified> Walk<M> {
         if self.system.rules().iter().fold(state.broken(), |bits, rule| bits & !rule.bit) != 0 {
             return true;
         }
-        let universe = self.system.universe();
+        let interner = self.system.interner();
         let before = self.system.view(state).local(node);
-        let taken = step(&universe.actors()[node], node.into(), Some(&before.state), &before.stored, input);
+        let taken = step(&interner.actors()[node], node.into(), Some(&before.state), &before.stored, input);
         let mut sends = Vec::new();
         let mut stored = before.stored.clone();
         for output in &taken.outputs {
@@ -256,7 +256,7 @@ impl<M: Specified> Walk<M> {
             restart: *input == Input::Start,
             first: false,
         };
-        universe.ghost().cost(&view) != Cost::Free
+        interner.ghost().cost(&view) != Cost::Free
     }
 }
 

@@ -7,12 +7,12 @@ use crate::properties::participants::{ClientOf, WantOf};
 use crate::properties::specified::Specified;
 use crate::report::table::thousands;
 use crate::scopes::ScopeOf;
-use crate::scopes::referee::Referee;
+use crate::scopes::oracle::Oracle;
 use crate::scopes::witness::{self, Witness};
+use parking_lot::Mutex;
 use paxos_rules::scopes::shortest;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 /// How long one search may take.
@@ -40,12 +40,12 @@ impl Witnesses {
     pub(super) fn path<M: Specified>(&self, scope: &ScopeOf<M>, wanted: &str) -> Result<Path, String> {
         let witness = offered(scope).into_iter().find(|witness| name::<M>(*witness) == wanted);
         let witness = witness.ok_or_else(|| format!("The scope {} has no such witness.", scope.name))?;
-        let found = || self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let found = || self.0.lock();
         let known = || found().get(wanted).cloned();
         if let Some(path) = known() {
             return Ok(path);
         }
-        let _alone = SEARCHING.lock().unwrap_or_else(PoisonError::into_inner);
+        let _alone = SEARCHING.lock();
         let path = known().map_or_else(|| search(scope, witness, TIME_MAX), Ok)?;
         found().insert(name::<M>(witness), path.clone());
         Ok(path)
@@ -53,7 +53,7 @@ impl Witnesses {
 }
 
 fn name<M: Specified>(witness: Witness) -> &'static str {
-    witness::rules::<M, Referee<M>>()[witness as usize].0
+    witness::rules::<M, Oracle<M>>()[witness as usize].0
 }
 
 /// The witnesses of `scope`. A scope of `check run` has none, and gets those that its bounds

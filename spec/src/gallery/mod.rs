@@ -21,10 +21,11 @@ use crate::cli::Catalogue;
 use crate::explorer::stateright_page::StaterightServer;
 use crate::explorer::{embed, source::Source};
 use crate::report::method::{Method, describe_default_run, method_in};
+use parking_lot::Mutex;
 use paxos_rules::scopes::standalone;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use stories::{STORIES, Story};
 use story_walk::StoryWalk;
 
@@ -142,10 +143,10 @@ impl<'a> Gallery<'a> {
 
     /// The scope `name`, which must be among [`Self::scopes`]. The error is one line.
     fn scope(&self, name: &str) -> Result<Arc<dyn Source>, String> {
-        if let Some((source, _)) = self.shown.lock().unwrap_or_else(PoisonError::into_inner).get(name) {
+        if let Some((source, _)) = self.shown.lock().get(name) {
             return Ok(Arc::clone(source));
         }
-        let open = || self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let open = || self.open.lock();
         let known = open().iter().find(|(other, _)| other == name).map(|(_, source)| Arc::clone(source));
         let source = match known {
             Some(source) => source,
@@ -165,7 +166,7 @@ impl<'a> Gallery<'a> {
 
     /// Stateright's server for the scope `name`, which is started at the first request.
     fn stateright(&self, name: &str, source: Arc<dyn Source>) -> Result<StaterightServer, String> {
-        let mut shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut shown = self.shown.lock();
         if !shown.contains_key(name) {
             let server = StaterightServer::start(source.ui().ok_or("this scope has no stateright model")?)?;
             shown.insert(name.into(), (source, server));

@@ -9,14 +9,14 @@ use crate::explorer::vocabulary::Vocabulary;
 use crate::properties::audit::{AuditOf, EntryOf, Tagged};
 use crate::properties::participants::{MsgOf, ParticipantStateOf};
 use crate::properties::specified::Specified;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::client_requests::ReadStage;
-use paxos_model::replica::configuration::Configurations;
-use paxos_model::replica::message::{
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::client_requests::ReadStage;
+use paxos_consensus::replica::configuration::Configurations;
+use paxos_consensus::replica::message::{
     Act, Done, Entry, Message, Operation, OperationId, Outcome, OutcomeOf, Request, Uncertainty, Vote,
 };
-use paxos_model::replica::{Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::{Role, State, Timer};
+use paxos_consensus::trace::Input;
 use paxos_rules::collections::collect;
 use paxos_rules::scopes::explanation::sentence;
 use stateright::actor::Id;
@@ -114,7 +114,7 @@ impl<M: Specified> NarratedStep<'_, M> {
             Outcome::Done(Done::Set { allowed: false, .. }) => "that its change was not allowed".into(),
             Outcome::Done(Done::Applied(reply)) if M::is_conflict(reply) => "that its write met a conflict".into(),
             Outcome::Done(_) => "that its request is done, which no crash can undo".into(),
-            Outcome::Answer { answer, .. } => format!("the answer to its read ({})", M::tell_answer(answer)),
+            Outcome::Answer { answer, .. } => format!("the answer to its read ({})", M::describe_answer(answer)),
             Outcome::Passed { .. } => "that its barrier has passed".into(),
             Outcome::Refused(_) => "that its request was refused and will never take effect".into(),
             Outcome::Unknown(Uncertainty::SessionExpired) => NO_SESSION.into(),

@@ -3,8 +3,8 @@
 use crate::engine::{Action, State, View};
 use crate::properties::participants::Participant;
 use crate::scopes::SystemOf;
-use crate::scopes::referee::Referee;
-use paxos_model::kv::Kv;
+use crate::scopes::oracle::Oracle;
+use paxos_consensus::kv::Kv;
 use stateright::{Checker, Model, Property};
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use std::sync::Arc;
 const STEPS_MAX: usize = 200_000;
 
 /// A state, as a goal sees it.
-pub(super) type StateView<'a> = View<'a, Participant, Referee<Kv>>;
+pub(super) type StateView<'a> = View<'a, Participant, Oracle<Kv>>;
 
 /// A situation through which a story leads.
 #[derive(Clone)]

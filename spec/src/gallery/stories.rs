@@ -6,15 +6,15 @@ use super::search::{Goal, StateView, until};
 use crate::catalogues::own::{item, members::ask_for_change, source};
 use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::participants::{Client, ParticipantState, Want};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers, catalogue};
-use paxos_model::kv::{Command, Kv, Put, Query};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::client_requests::ReadStage;
-use paxos_model::replica::configuration::Role as MemberRole;
-use paxos_model::replica::message::{Act, OperationId, SessionId};
-use paxos_model::replica::{Options, Role, State, Timer};
+use paxos_consensus::kv::{Command, Kv, Put, Query};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::client_requests::ReadStage;
+use paxos_consensus::replica::configuration::Role as MemberRole;
+use paxos_consensus::replica::message::{Act, OperationId, SessionId};
+use paxos_consensus::replica::{Options, Role, State, Timer};
 use stateright::actor::Id;
 
 /// A path through a model that makes one point.
@@ -310,7 +310,10 @@ fn crash(base: Scope) -> (Scope, Vec<Goal>) {
         has_decided(2, 1),
     ];
     let witnesses = vec![Witness::Chosen, Witness::Recovered];
-    (Scope { clients: vec![hands_to(0, A)], prefix: vec![Play::Fire(0, Timer::Election)], witnesses, ..base }, goals)
+    (
+        Scope { clients: vec![hands_to(0, A)], prefix: vec![SetupStep::Fire(0, Timer::Election)], witnesses, ..base },
+        goals,
+    )
 }
 
 fn read(base: Scope) -> (Scope, Vec<Goal>) {
@@ -335,7 +338,7 @@ fn read(base: Scope) -> (Scope, Vec<Goal>) {
         vec![item(Want::Session, 0), item(Want::Command(put(A)), 0), item(Want::Read(Query::Get("k".into())), 2)];
     let scope = Scope {
         clients: vec![Client::Script(script)],
-        prefix: vec![Play::Fire(0, Timer::Election), Play::Admit(3)],
+        prefix: vec![SetupStep::Fire(0, Timer::Election), SetupStep::Admit(3)],
         witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
         ..base
     };
@@ -363,7 +366,7 @@ fn snapshot(base: Scope) -> (Scope, Vec<Goal>) {
         // The snapshot then has two chunks.
         options: Options { snapshot_every: 3, bytes_max: 220, ..base.options.clone() },
         clients: vec![Client::Script(vec![item(Want::Session, 0), item(Want::Command(put(A)), 0)])],
-        prefix: vec![Play::FireWithout(0, Timer::Election, vec![2]), Play::AdmitWithout(3, vec![2])],
+        prefix: vec![SetupStep::FireWithout(0, Timer::Election, vec![2]), SetupStep::AdmitWithout(3, vec![2])],
         witnesses: vec![Witness::Truncated, Witness::Installed],
         ..base
     };

@@ -49,7 +49,7 @@ impl StoryWalk {
             }
             Plot::Original(name) => {
                 let model = Scopes.source(name)?;
-                let steps = model.witness(paxos_original::AGREEMENT)?;
+                let steps = model.witness(crate::original::AGREEMENT)?;
                 (model, steps, Vec::new())
             }
             Plot::LostChunk(plot, say, sequels) => {

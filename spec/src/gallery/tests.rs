@@ -242,7 +242,7 @@ fn scopes_are_built_on_demand_and_only_a_few_are_kept() {
         let answer = gallery.answer(&Method::Get, &format!("/scope/{name}/walk/data?steps="));
         assert!(matches!(answer, Answer::Data(data) if data["about"]["gallery"] == "../../"));
     }
-    assert_eq!(gallery.open.lock().unwrap().len(), OPEN_MAX);
+    assert_eq!(gallery.open.lock().len(), OPEN_MAX);
     for url in [
         "/scope/none/walk",
         "/scope/replica-cases/walk",

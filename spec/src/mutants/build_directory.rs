@@ -26,7 +26,7 @@ const COPY_SECONDS: u64 = 600;
 /// The copy of the workspace in which mutants are built, and the directory for their executables.
 pub(super) struct BuildDirectory {
     root: PathBuf,
-    sources: mutant_patch::Workshop,
+    sources: mutant_patch::MutantWorkspace,
     checks: PathBuf,
 }
 
@@ -42,7 +42,7 @@ impl BuildDirectory {
     /// Creates or updates the copy of the workspace in which mutants are built. Removes the
     /// programs and reports of the previous run.
     pub(super) fn open(root: &Path) -> Result<BuildDirectory, String> {
-        let sources = mutant_patch::Workshop::open(root)?;
+        let sources = mutant_patch::MutantWorkspace::open(root)?;
         let checks = empty(&root.join(CHECKS)).map_err(|error| format!("cannot empty {CHECKS}: {error}"))?;
         Ok(BuildDirectory { root: root.to_path_buf(), sources, checks })
     }

@@ -14,7 +14,7 @@ fn sources() -> SourcesByCrate {
     for (path, content) in FILES {
         let (directory, file) = path.split_once("/src/").expect("a snapshot has only sources");
         let package = PACKAGES.iter().find(|(_, known)| *known == directory);
-        let name = package.map_or_else(|| directory.replace("model/", "paxos-"), |(name, _)| (*name).into());
+        let name = package.map_or(directory, |(name, _)| name).to_owned();
         sources.entry(name).or_default().insert(format!("src/{file}"), content.to_vec());
     }
     sources

@@ -7,7 +7,7 @@ use std::{fs, path::Path};
 
 fn workspace() -> tempfile::TempDir {
     let root = tempfile::tempdir().unwrap();
-    put(root.path(), "model/src/lib.rs", "pub use paxos_store as mvcc;");
+    put(root.path(), "model/storage/src/lib.rs", "fn journal() {}");
     put(root.path(), "model/store/src/range.rs", "fn range() { fail(\"no such key\") }");
     put(root.path(), "spec/rules/core/src/store/mod.rs", "fn leases() {}");
     put(root.path(), "model/consensus/src/replica/paxos/acceptor.rs", "/// Votes.\nfn acceptor() {} // comment");
@@ -27,15 +27,15 @@ fn only_the_code_of_the_model_and_of_its_check_changes_the_digests() {
         ("model/consensus/src/replica/paxos/acceptor.rs", "fn other() {}", true, true),
         ("model/consensus/src/replica/notes.txt", "// other", true, true),
         ("model/store/src/range.rs", "fn range() { fail(\"not found\") }", true, true),
-        ("model/new/src/lib.rs", "", true, true),
-        ("model/src/lib.rs", "", true, true),
+        ("model/store/src/new.rs", "", true, true),
+        ("model/storage/src/lib.rs", "", true, true),
         ("crates/step/src/lib.rs", "", true, true),
         ("spec/rules/core/src/store/mod.rs", "", true, false),
         ("spec/agreement/src/lib.rs", "", true, false),
         ("spec/engine/src/lib.rs", "", true, false),
         ("spec/rules/src/scopes/mod.rs", "const SCOPES: &str = \"// other\";", true, false),
         ("model/consensus/src/replica/paxos/acceptor.rs", "/// Casts a vote.\nfn acceptor() {}", false, false),
-        ("model/src/.lib.rs.swp", "", false, false),
+        ("model/storage/src/.lib.rs.swp", "", false, false),
         ("spec/src/report/table.rs", "", false, false),
         ("Cargo.lock", "version = 4", false, false),
         ("Cargo.toml", "profile.dev.opt-level = 3", false, false),
@@ -47,7 +47,7 @@ fn only_the_code_of_the_model_and_of_its_check_changes_the_digests() {
         assert_eq!(paxos_digest::digest(root.path(), &PACKAGES, &[], "any"), Ok(now.digest));
     }
     let root = workspace();
-    fs::rename(root.path().join("model/src/lib.rs"), root.path().join("model/src/moved.rs")).unwrap();
+    fs::rename(root.path().join("model/storage/src/lib.rs"), root.path().join("model/storage/src/moved.rs")).unwrap();
     assert_ne!(fingerprint(root.path()), Ok(first), "a file that moved");
 }
 

@@ -1,10 +1,10 @@
 //! Determines which rules a step of a trace exercises, as [`Rule::asked`] does for scopes.
 
-use crate::properties::judge::Rule;
 use crate::properties::step::Seen;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::message::Message::{Accept, Prepare, Reply, Request};
-use paxos_model::replica::message::Request::Write;
+use crate::properties::step_checker::Rule;
+use paxos_consensus::replica::message::Message::{Accept, Prepare, Reply, Request};
+use paxos_consensus::replica::message::Request::Write;
+use paxos_store::Mvcc;
 
 /// The names of the rules about single steps that apply to this step.
 pub(super) fn by_step(seen: &Seen<'_, Mvcc>) -> impl Iterator<Item = &'static str> {

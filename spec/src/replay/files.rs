@@ -2,13 +2,13 @@
 
 #![allow(clippy::disallowed_types, reason = "a trace is files")]
 
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::trace::file::FileName;
-use paxos_model::trace::line::{At, Begin, Digest, FORMAT, Line, StepTraceLine, Taken};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::trace::file::FileName;
+use paxos_consensus::trace::line::{At, Begin, Digest, FORMAT, Line, StepTraceLine, Taken};
+use paxos_store::Mvcc;
 use rustc_hash::FxHashSet;
 use serde::Deserialize;
 use stateright::actor::Id;
@@ -214,7 +214,7 @@ fn is_new(at: &At<Mvcc>) -> bool {
     match at {
         At::Start(None) => true,
         At::Start(Some(stored)) => (1..=Mvcc::highest_level())
-            .map(|level| Durable::of_founder_at(0, level))
+            .map(|level| Durable::of_initial_member_at(0, level))
             .chain([Durable::default()])
             .any(|first| **stored == Durable { incarnation: stored.incarnation, ..first }),
         At::Middle { .. } => false,

@@ -3,16 +3,16 @@
 
 use super::verdicts::Violations;
 use crate::display;
-use crate::properties::founding::{founds, is_vote};
-use crate::properties::judge::Rule;
+use crate::properties::bootstrap::{founds, is_vote};
+use crate::properties::step_checker::Rule;
 use imbl::ordmap::DiffItem;
-use paxos_model::mvcc::{Command, Mvcc};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{self, Act, Message, MessageOf, Operation, Request};
-use paxos_model::replica::settings::Settings;
-use paxos_model::trace::line::Digest;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{self, Act, Message, MessageOf, Operation, Request};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::trace::line::Digest;
+use paxos_store::{Command, Mvcc};
 use rustc_hash::FxHashSet;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,12 +6,12 @@ use super::history::History;
 use super::verdicts::{RELEASED_AFTER_COMMIT, STARTS_FROM_SAVED, Violations};
 use crate::properties::participants::Stored;
 use crate::properties::transition::{storage_goes_back, stored_or_empty};
-use paxos_model::identity;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::storage::equivalence::starts_alike;
-use paxos_model::trace::line::{At, Begin, Digest};
+use paxos_consensus::identity;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::{Replica, State, Timer};
+use paxos_consensus::trace::line::{At, Begin, Digest};
+use paxos_storage::equivalence::starts_alike;
+use paxos_store::Mvcc;
 use stateright::actor::Id;
 use std::collections::{BTreeSet, VecDeque};
 
@@ -122,7 +122,7 @@ impl Incarnation {
     pub(super) fn is_followed_by_new_store(&self, at: &At<Mvcc>) -> bool {
         let At::Start(Some(next)) = at else { return false };
         let is_apart = |from: u64| next.incarnation.abs_diff(from) > u32::MAX.into();
-        identity::History::of_stored(next) == identity::History::Blank
+        identity::History::of_stored(next) == identity::History::Empty
             && is_apart(0)
             && is_apart(stored_or_empty(&self.saved).incarnation)
     }

@@ -42,4 +42,4 @@ const SHOWN_ON_PAGE: usize = 50_000;
 
 pub use explore::Playback;
 pub use play::{replay, replay_for_page};
-pub use verdicts::{Judged, Replayed, names};
+pub use verdicts::{CheckedRule, Replayed, names};

@@ -14,14 +14,14 @@ use crate::display;
 use crate::engine::{NO_PANIC, panic_text};
 use crate::properties::participants::Stored;
 use crate::properties::step::Seen;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::MessageOf;
-use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::trace::line::{At, Begin, Digest, Line, Outputs, Taken};
-use paxos_model::trace::{self, Input, OutputOf};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::MessageOf;
+use paxos_consensus::replica::{Replica, State, Timer};
+use paxos_consensus::trace::line::{At, Begin, Digest, Line, Outputs, Taken};
+use paxos_consensus::trace::{self, Input, OutputOf};
 use paxos_rules::collections::collect;
 use paxos_rules::recorded::broken_rules;
+use paxos_store::Mvcc;
 use rustc_hash::FxHashSet;
 use stateright::actor::{Command as Output, Id};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -503,7 +503,7 @@ fn split_outputs(outputs: Vec<OutputOf<Replica<Mvcc>>>) -> (Sends, Option<Stored
 mod tests {
     use super::*;
     use crate::replay::tests::{ballot, begins, entry, history, incarnation, voted};
-    use paxos_model::replica::message::Message;
+    use paxos_consensus::replica::message::Message;
     use std::sync::Arc;
 
     /// If a trace begins with a replica that starts from a stored state, the votes in that state

@@ -3,9 +3,9 @@
 use super::files::{Lines, TraceFile};
 use super::incarnation::Incarnation;
 use super::timeline::Absence;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::trace::line::Line;
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::trace::line::Line;
+use paxos_store::Mvcc;
 use stateright::actor::Id;
 use std::collections::VecDeque;
 

@@ -5,16 +5,16 @@ use crate::properties::participants::Stored;
 use crate::report::StoryStep;
 use crate::scopes::display::{self, Fields};
 use imbl::ordmap::DiffItem;
-use paxos_model::kv::{Entry, Kv, StoreKey, Versioned};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::{Executor, Session};
-use paxos_model::replica::message::{MessageOf, SessionId};
-use paxos_model::replica::{State, Timer};
-use paxos_model::trace::Input;
-use paxos_rules::scopes::story::Told;
+use paxos_consensus::kv::{Entry, Kv, StoreKey, Versioned};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::{Executor, Session};
+use paxos_consensus::replica::message::{MessageOf, SessionId};
+use paxos_consensus::replica::{State, Timer};
+use paxos_consensus::trace::Input;
+use paxos_rules::scopes::story::StepDescription;
+use paxos_store::Mvcc;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -207,7 +207,7 @@ impl ReplayedStep {
         let who = |node: usize| if is_member(node.into()) { format!("node {node}") } else { "client".to_owned() };
         let both: Vec<&NodeState> = self.before.iter().chain([&self.after]).collect();
         let cut = Selection::of(&both);
-        let description = Told::<Mvcc> {
+        let description = StepDescription::<Mvcc> {
             node: self.node.into(),
             input: &self.input,
             before: self.before.as_ref().map(|before| before.cut(&cut).fields()).unwrap_or_default(),

@@ -5,15 +5,15 @@ use super::history::History;
 use super::incarnation::Incarnation;
 use super::verdicts::Violations;
 use crate::properties::participants::Stored;
-use paxos_model::kv::Put;
-use paxos_model::mvcc::{Command, Mvcc};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, Request, SessionId};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Replica};
-use paxos_model::trace::line::{At, Begin, Digest, FORMAT};
+use paxos_consensus::kv::Put;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation, OperationId, Request, SessionId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Replica};
+use paxos_consensus::trace::line::{At, Begin, Digest, FORMAT};
+use paxos_store::{Command, Mvcc};
 use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
 
@@ -152,7 +152,7 @@ fn one_slot_with_two_states_is_refused() {
     assert!(broken.0.is_empty());
     stored.snapshot.sessions.insert(
         SessionId { slot: 1, position: 0 },
-        paxos_model::replica::executor::Session {
+        paxos_consensus::replica::executor::Session {
             owner: None,
             used: 1,
             acknowledged_below: 1,

@@ -8,11 +8,11 @@
 mod tests;
 
 use super::shown::ReplayedStep;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::{Configuration, Role as Member};
-use paxos_model::replica::{Role, State};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::{Configuration, Role as Member};
+use paxos_consensus::replica::{Role, State};
+use paxos_consensus::trace::Input;
+use paxos_store::Mvcc;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;

@@ -3,10 +3,10 @@
 use super::shown::Steps;
 use super::timeline::Timeline;
 use crate::engine::NO_PANIC;
-use crate::properties::judge::Rule;
+use crate::properties::step_checker::Rule;
 use crate::report::{Counterexample, StoryStep};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::trace::line::Digest;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::trace::line::Digest;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -56,7 +56,7 @@ pub struct Replayed {
     /// The number of slots in which votes in the traces chose a value.
     pub chosen: usize,
     /// All rules, in order, each with a note if missing traces limited its check.
-    pub rules: Vec<Judged>,
+    pub rules: Vec<CheckedRule>,
     /// The rules that were broken, each with the reason. The replay ended there.
     pub broken: Vec<(String, String)>,
     /// The latest steps, up to the first violation.
@@ -112,7 +112,7 @@ impl Replayed {
 
 /// A rule, and how completely the replay could check it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Judged {
+pub struct CheckedRule {
     /// Its name.
     pub name: &'static str,
     /// Why the rule was checked only in part, or not at all; `None` if it was checked everywhere.
@@ -138,15 +138,16 @@ fn boundary_rule_limit(name: &str) -> Option<&'static str> {
 
 /// Every rule that a replay checks, each with a note if missing traces limit that check. `complete`
 /// says whether all traces are there, and `unseen` whether votes may be missing.
-pub(super) fn rules(complete: bool, unseen: bool) -> Vec<Judged> {
+pub(super) fn rules(complete: bool, unseen: bool) -> Vec<CheckedRule> {
     let limited = |rule: Rule| match rule {
         Rule::Validity if !complete => Some("not checked: requests of clients may be missing from the traces"),
         Rule::DecidedIsChosen if unseen => Some("checked only in slots whose votes are all in the traces"),
         Rule::Agreement | Rule::OneValueABallot if !complete => Some("checked only for the votes in the traces"),
         _ => None,
     };
-    let border = |name: &'static str| Judged { name, limited: if complete { None } else { boundary_rule_limit(name) } };
-    let of = |rule: &Rule| Judged { name: rule.name(), limited: limited(*rule) };
-    let rules = BOUNDARY_RULES.into_iter().map(border).chain([Judged { name: NO_PANIC, limited: None }]);
+    let border =
+        |name: &'static str| CheckedRule { name, limited: if complete { None } else { boundary_rule_limit(name) } };
+    let of = |rule: &Rule| CheckedRule { name: rule.name(), limited: limited(*rule) };
+    let rules = BOUNDARY_RULES.into_iter().map(border).chain([CheckedRule { name: NO_PANIC, limited: None }]);
     rules.chain(super::exercised::of_steps().map(|(rule, _)| rule).iter().chain(&OF_HISTORY).map(of)).collect()
 }

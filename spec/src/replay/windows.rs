@@ -5,7 +5,7 @@ use super::time::Period;
 use super::timeline::{Absence, Point, TimelineEvent};
 use super::verdicts::Replayed;
 use crate::explorer::{self, server::decode};
-use paxos_model::trace::line::Digest;
+use paxos_consensus::trace::line::Digest;
 use serde_json::{Value, json};
 use stateright::actor::Id;
 

@@ -9,13 +9,13 @@ use crate::properties::audit::{AuditOf, EntryOf};
 use crate::properties::participants::{MsgOf, ParticipantOf, ParticipantStateOf, Stored};
 use crate::properties::specified::Specified;
 use crate::report::{Counterexample, StoryStep};
-use crate::scopes::prefix::{Play, Played};
+use crate::scopes::prefix::{Played, SetupStep};
 use crate::scopes::{ScopeOf, SystemOf, Variation, catalogue, story};
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Options, Replica, Role, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::{Options, Replica, Role, Timer};
+use paxos_consensus::trace::Input;
 use serde::Serialize;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
@@ -149,7 +149,7 @@ impl<M: Specified> Replay<M> {
     /// Like [`Replay::of`], for a scope that need not be in the catalogue.
     pub fn of_scope(scope: &ScopeOf<M>, example: &Counterexample) -> Option<Replay<M>> {
         // A `Step` cannot express a lost disk or a node's measurements.
-        if !scope.measured.is_empty() || scope.prefix.iter().any(|play| matches!(play, Play::ReplaceDisk(..))) {
+        if !scope.measured.is_empty() || scope.prefix.iter().any(|play| matches!(play, SetupStep::ReplaceDisk(..))) {
             return None;
         }
         let mut steps = Vec::new();
@@ -173,7 +173,7 @@ impl<M: Specified> Replay<M> {
             }
         }
         let Replica { options, .. } = scope.nodes().into_iter().next()?;
-        let configuration = scope.judge().configuration;
+        let configuration = scope.step_checker().configuration;
         Some(Replay { replicas: scope.replicas, configuration, options, beginning, steps })
     }
 }
@@ -252,10 +252,10 @@ mod tests {
         let (replay, steps) = example(scope.name, 2);
         assert_eq!(replay.steps[replay.beginning..], steps[..]);
         let begun = scope.begin(None).unwrap();
-        for (node, seat) in begun.seats[..replay.replicas].iter().enumerate() {
+        for (node, host) in begun.hosts[..replay.replicas].iter().enumerate() {
             let last = replay.steps[..replay.beginning].iter().rev();
             let saved = last.filter(|step| step.node == node).find_map(|step| step.saves.as_ref());
-            assert_eq!(saved, seat.stored.as_ref().map(Saved::of).as_ref(), "{}", scope.name);
+            assert_eq!(saved, host.stored.as_ref().map(Saved::of).as_ref(), "{}", scope.name);
         }
     }
 

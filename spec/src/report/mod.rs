@@ -20,7 +20,7 @@ pub mod violations;
 
 pub use paxos_rules::bounds::OWN;
 pub use paxos_rules::verdict::{
-    Counterexample, MarksReport, PropertyReport, ScopeReport, StepKind, StoryStep, UnreachedMark, Verdict,
+    Counterexample, CoverageReport, PropertyReport, ScopeReport, StepKind, StoryStep, UnreachedCoveragePoint, Verdict,
     collision_odds,
 };
 
@@ -64,7 +64,7 @@ pub struct RunReport {
     /// The sums over these scopes.
     pub totals: Totals,
     /// The coverage of the replica, if every default scope ran.
-    pub marks: Option<MarksReport>,
+    pub marks: Option<CoverageReport>,
     /// The counterexamples, one for each property that a scope violates.
     pub counterexamples: Vec<CounterexampleSummary>,
     /// A text that says whether this run's source files and state counts match those that the last

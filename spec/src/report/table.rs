@@ -192,12 +192,12 @@ pub fn odds(probability: f64) -> String {
 #[cfg(test)]
 mod tests {
     use super::{duration, odds, table, thousands, verdict};
-    use crate::report::{MarksReport, PropertyReport, RunReport, UnreachedMark, Verdict, samples};
+    use crate::report::{CoverageReport, PropertyReport, RunReport, UnreachedCoveragePoint, Verdict, samples};
 
     fn run() -> RunReport {
         let scopes = vec![samples::report("one-slot"), samples::report("five-replicas")];
-        let unreached = vec![UnreachedMark { name: "HoleFilled".into(), meaning: "a hole is filled".into() }];
-        let marks = Some(MarksReport { total: 60, unreached });
+        let unreached = vec![UnreachedCoveragePoint { name: "HoleFilled".into(), meaning: "a hole is filled".into() }];
+        let marks = Some(CoverageReport { total: 60, unreached });
         RunReport { marks, record: Some("matches".into()), ..samples::run(scopes, 1) }
     }
 

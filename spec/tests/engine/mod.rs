@@ -104,7 +104,7 @@ fn the_reduction_hides_nothing() {
         let project = |reduce| {
             let system = paxos(1, Settings { restarts: vec![restarts; NODES], ..restarting(reduce) });
             let states = reachable(&system, State::clone);
-            assert_eq!(system.universe().revived(), Vec::<String>::new());
+            assert_eq!(system.interner().revived(), Vec::<String>::new());
             let projections: BTreeSet<_> = states.iter().map(|state| projection(&system, state, false)).collect();
             (states.len(), projections)
         };
@@ -143,7 +143,7 @@ fn verdicts_are_the_same_with_and_without_the_reduction() {
                 outcome.violations,
                 ["agreement"],
                 "reduce {reduce}, {bug:?}: {:?}",
-                system.universe().revived()
+                system.interner().revived()
             );
             let path = &outcome.discoveries["agreement"];
             assert_eq!(replay(&system, path).last().unwrap().broken & 1, 1);
@@ -188,7 +188,7 @@ fn a_removed_message_that_later_has_an_effect_is_detected() {
     assert_eq!(outcome.violations, ["dead-stays-dead"]);
     assert!(!outcome.exhausted);
     assert_eq!(walk(&system, &outcome.discoveries["dead-stays-dead"]).last().unwrap().broken(), 1 << 31);
-    assert!(system.universe().revived()[0].contains("is not ignored"), "{:?}", system.universe().revived());
+    assert!(system.interner().revived()[0].contains("is not ignored"), "{:?}", system.interner().revived());
 }
 
 #[test]

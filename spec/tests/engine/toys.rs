@@ -1,7 +1,7 @@
 //! Small actors and checkers for the engine's own tests.
 
+use paxos_consensus::trace::Input;
 use paxos_engine::{Cost, Depends, Ghost, Observed, Predicate, Rule, StepView, Subject, View};
-use paxos_model::trace::Input;
 use stateright::Expectation;
 use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;

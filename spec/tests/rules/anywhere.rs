@@ -1,12 +1,12 @@
 //! Tests of the scopes that take one step from every state that the invariant allows.
 
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::leader::Proposal;
-use paxos_model::replica::message::{Entry, Message};
-use paxos_model::replica::{Options, Replica, Role};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::leader::Proposal;
+use paxos_consensus::replica::message::{Entry, Message};
+use paxos_consensus::replica::{Options, Replica, Role};
+use paxos_consensus::trace::Input;
 use paxos_rules::properties::audit::{Audit, Tagged};
 use paxos_rules::refinement::invariant::clauses;
 use paxos_rules::scopes::anywhere::closed::Closed;

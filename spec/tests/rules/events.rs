@@ -1,10 +1,10 @@
 //! Tests that a scope exercises a main property only if it reaches that property's event.
 
 use paxos_rules::bounds::{Ballots, Bounds};
-use paxos_rules::scopes::identity::{Action, Founding, IdentityScope};
+use paxos_rules::scopes::identity::{Action, Bootstrap, IdentityScope};
 use paxos_rules::scopes::run::{RunOptions, compiled};
 use paxos_rules::scopes::sequences::Commands;
-use paxos_rules::scopes::standalone::Alone;
+use paxos_rules::scopes::standalone::StandaloneScope;
 use paxos_rules::scopes::{Scope, catalogue, identity, level_2, machine};
 use paxos_rules::verdict::{ScopeReport, Verdict};
 
@@ -76,7 +76,7 @@ fn the_scope_that_was_written_for_a_property_exercises_it() {
 fn answered_writes_are_at_risk_only_if_a_disk_is_lost() {
     let scope = |moves: Vec<Action>| {
         let mut scope: IdentityScope = identity::find("replaced-at-level-1").unwrap();
-        scope.script = (0..3).map(|host| Action::Empty(host, Founding::Init)).collect();
+        scope.script = (0..3).map(|host| Action::Empty(host, Bootstrap::Init)).collect();
         scope.script.push(Action::Write(0, vec![0, 1, 2]));
         scope.moves = vec![(2, moves)];
         scope.recovering.clear();
@@ -85,7 +85,7 @@ fn answered_writes_are_at_risk_only_if_a_disk_is_lost() {
     };
     let read = Action::Read(0, vec![0, 1]);
     assert!(!is_exercised(&scope(vec![read.clone()]), "no-answered-write-lost"));
-    assert!(is_exercised(&scope(vec![read, Action::Empty(2, Founding::RequireInit)]), "no-answered-write-lost"));
+    assert!(is_exercised(&scope(vec![read, Action::Empty(2, Bootstrap::RequireInit)]), "no-answered-write-lost"));
 }
 
 #[test]
@@ -100,6 +100,6 @@ fn a_standalone_search_without_a_step_exercises_nothing() {
         let commands = Commands::<(String, ())> { steps: Vec::new(), depth: 1, last: Vec::new() };
         commands.search(vec![(Vec::new(), Ok(0))], |_, _| Ok(()), |_, _| Ok(()))
     };
-    let idle = Alone { explore, ..machine::SCOPE };
+    let idle = StandaloneScope { explore, ..machine::SCOPE };
     assert!(!is_exercised(&idle.run().0, idle.property));
 }

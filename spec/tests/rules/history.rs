@@ -7,17 +7,17 @@
 //! satisfy the proved invariant. It must also contain everything that the replicas store, send and
 //! know.
 
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::Entry;
 use paxos_engine::{self as engine, random_path};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::Entry;
 use paxos_rules::properties::audit::{Audit, Tagged};
 use paxos_rules::properties::refines::{self, Known, Value};
 use paxos_rules::properties::sessions;
 use paxos_rules::properties::step::Seen;
 use paxos_rules::refinement::invariant::clauses;
 use paxos_rules::refinement::protocol::{Action, Domain, majorities};
-use paxos_rules::scopes::referee::Referee;
+use paxos_rules::scopes::oracle::Oracle;
 use paxos_rules::scopes::{Scope, Variation, catalogue};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -49,7 +49,7 @@ struct History {
 
 impl History {
     fn new(scope: &Scope) -> Self {
-        let configuration = scope.judge().configuration;
+        let configuration = scope.step_checker().configuration;
         let quorums = refines::quorums_always(&configuration);
         let domain = Domain::of_quorums(quorums, Vec::new(), 0..scope.slots + BEYOND);
         History { configuration, domain, state: Known::<Audit>::default() }
@@ -145,7 +145,7 @@ fn on_steps(scope: &Scope, runs: Range<u64>, mut each: impl FnMut(&History, &See
         let mut history = begun.clone();
         for record in engine::replay(&system, &random_path(&system, 1, run)) {
             let sends: Vec<_> = record.sends.iter().map(|(dst, message, _)| (*dst, message.clone())).collect();
-            if let Some(seen) = Referee::seen_of_path(&record, &sends) {
+            if let Some(seen) = Oracle::seen_of_path(&record, &sends) {
                 each(&history, &seen);
                 step(&mut history, &seen, &format!("run {run}"))?;
             }

@@ -1,9 +1,9 @@
 //! Tests the clauses of the invariant on hand-built facts.
 
 use crate::agreement::ballot;
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Entry, Message, MessageOf, Vote};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Entry, Message, MessageOf, Vote};
 use paxos_rules::properties::audit::{Audit, Tagged};
 use paxos_rules::properties::effect::digest;
 use paxos_rules::properties::invariant::{ClauseFacts, Facts, Topic, broken_together};

@@ -1,6 +1,6 @@
 //! Tests that the laws of a state machine are checked, using machines that deliberately break them.
 
-use paxos_model::machine::StateMachine;
+use paxos_consensus::machine::StateMachine;
 use paxos_rules::properties::specified::Checkable;
 use paxos_rules::scopes::laws::broken_law;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! Tests the scope that compares the key-value store with its sequential specification.
 
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
 use paxos_rules::properties::sequential::{Op, Store};
 use paxos_rules::scopes::machine::{carry_out, commands};
 use stateright::semantics::SequentialSpec;

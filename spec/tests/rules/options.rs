@@ -1,11 +1,11 @@
 //! Tests of the options and the measurements that scopes give their replicas.
 
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::{Options, Replica, Timer};
-use paxos_model::trace::{Input, step};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::{Options, Replica, Timer};
+use paxos_consensus::trace::{Input, step};
 use paxos_rules::properties::step::{Extent, Seen, broken_anyway};
 use paxos_rules::scopes::run::{RunOptions, compiled};
 use paxos_rules::scopes::{PLAIN_PAXOS, Scope, catalogue, cluster};

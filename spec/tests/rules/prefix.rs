@@ -1,9 +1,9 @@
 //! Tests of the setup scripts that lead to a scope's initial state.
 
+use paxos_consensus::replica::Timer;
 use paxos_engine::NO_PANIC;
-use paxos_model::replica::Timer;
 use paxos_rules::properties::participants::Client;
-use paxos_rules::scopes::prefix::{BEGINNING, Broken, Play, play};
+use paxos_rules::scopes::prefix::{BEGINNING, Broken, SetupStep, play};
 use paxos_rules::scopes::run::{RunOptions, compiled};
 use paxos_rules::scopes::{Scope, Variation, catalogue, story};
 use paxos_rules::verdict::Verdict;
@@ -27,10 +27,10 @@ fn every_scope_of_the_catalogue_can_begin() {
 fn a_script_that_cannot_be_played_is_a_violation_that_says_why() {
     for (script, why) in [
         (
-            vec![Play::Admit(4), Play::Admit(4)],
+            vec![SetupStep::Admit(4), SetupStep::Admit(4)],
             "the request of client 4 arrives, and all that follows happens: client 4 has no request in flight",
         ),
-        (vec![Play::Fire(1, Timer::Deadline(7))], "the deadline of request 7 timer of node 1 runs out"),
+        (vec![SetupStep::Fire(1, Timer::Deadline(7))], "the deadline of request 7 timer of node 1 runs out"),
     ] {
         let broken = broken(&Scope { prefix: script, ..scope() });
         assert_eq!(broken.properties.iter().map(|(name, _)| *name).collect::<Vec<_>>(), [BEGINNING]);
@@ -41,7 +41,7 @@ fn a_script_that_cannot_be_played_is_a_violation_that_says_why() {
 #[test]
 fn a_violation_during_the_script_is_reported_with_the_relevant_steps() {
     let scope = scope();
-    let mut checker = scope.judge();
+    let mut checker = scope.step_checker();
     checker.scripts.clear();
     let broken = play(&scope.parties(), &checker, None, &scope.prefix).expect_err("nobody asked for what is decided");
     assert_eq!(broken.properties[0].0, "validity", "{}", broken.why());
@@ -77,7 +77,7 @@ fn a_panic_is_a_violation_at_the_start_and_during_the_script() {
 
 #[test]
 fn a_run_and_random_runs_report_a_broken_beginning() {
-    let scope = Scope { prefix: vec![Play::Admit(0)], ..scope() };
+    let scope = Scope { prefix: vec![SetupStep::Admit(0)], ..scope() };
     assert!(scope.system(Variation::default()).is_err());
     let run = compiled(&scope).search(&RunOptions::default(), None, &mut |_| {});
     let verdict = |name: &str| run.report.properties.iter().find(|p| p.name == name).unwrap().verdict;

@@ -1,10 +1,10 @@
 //! Tests of the schedule under which the `progress` rule runs the replicas. The schedule must be
 //! fair. It must succeed if the cluster can recover, and fail if no request can be answered.
 
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::{Input, Step, step};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::{Options, Replica, State, Timer};
+use paxos_consensus::trace::{Input, Step, step};
 use paxos_rules::properties::audit::Audit;
 use paxos_rules::properties::progress::schedule::{ELECTION_ROUNDS, Schedule, Timeouts};
 use paxos_rules::properties::progress::{Frozen, Links, Memo, check, tell};
@@ -181,7 +181,7 @@ fn a_panic_in_the_schedule_is_a_failure() {
     // A slot that is decided but not applied, so that the next slot cannot be applied in order.
     let durable = std::sync::Arc::make_mut(&mut broken.durable);
     durable.decided = 1;
-    durable.log.insert(0, paxos_model::replica::message::Entry::Noop);
+    durable.log.insert(0, paxos_consensus::replica::message::Entry::Noop);
     node.state = memo.number_of(broken);
     let why = check(&memo, &frozen, &Links::among(&[0, 1, 2]), 0).expect_err("a handler panics");
     assert!(why.starts_with("a handler panicked: "), "{why}");

@@ -2,7 +2,7 @@
 
 use crate::agreement::ballot;
 use crate::clauses::read;
-use paxos_model::replica::ballot::Ballot;
+use paxos_consensus::replica::ballot::Ballot;
 use paxos_rules::refinement::explore::{Found, Instance};
 use paxos_rules::refinement::invariant::clauses;
 use paxos_rules::refinement::protocol::Protocol;

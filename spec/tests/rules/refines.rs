@@ -1,11 +1,11 @@
 //! Tests of the rule `refines-spec`.
 
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Entry, Message, Vote};
-use paxos_model::replica::{Options, Replica, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Entry, Message, Vote};
+use paxos_consensus::replica::{Options, Replica, Timer};
+use paxos_consensus::trace::Input;
 use paxos_rules::properties::refines::{Known, is_sent, quorums_always};
 use paxos_rules::properties::seen::Seen;
 use paxos_rules::refinement::protocol::Domain;

@@ -2,13 +2,13 @@
 //! reaches its successor. A datagram identifies its receiver only by node number, which is why
 //! promises are never sent in datagrams.
 
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::{Role, State, Timer};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::{Role, State, Timer};
 use paxos_rules::properties::audit::Audit;
 use paxos_rules::scopes::coarse::Coarse;
 use paxos_rules::scopes::identity::replacement::Step::{Call, Deliver, Fire, Open, Stray, Write};
 use paxos_rules::scopes::identity::replacement::{Cluster, Step};
-use paxos_rules::scopes::identity::{Action, Founding, Seat};
+use paxos_rules::scopes::identity::{Action, Bootstrap, HostConfig};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -51,11 +51,11 @@ impl Run {
 
 #[test]
 fn promises_to_the_lost_store_that_reach_its_successor_break_agreement() {
-    let mut identities = Seat::old_disks(5, 5);
+    let mut identities = HostConfig::old_disks(5, 5);
     identities.push(identities[LOST].clone());
     let mut run = Run { cluster: Cluster::new(&identities), violated: BTreeMap::new() };
     let all = Vec::from_iter(0..5);
-    run.take(all.iter().map(|host| Step::Coarse(Action::Empty(*host, Founding::Implicit))));
+    run.take(all.iter().map(|host| Step::Coarse(Action::Empty(*host, Bootstrap::Implicit))));
     run.take([Action::Listen, Action::Run(all.clone())].map(Step::Coarse));
     run.take([Step::Raise { horizon: 1, snapshot_every: 0 }, Step::Coarse(Action::Chores(all))]);
 
@@ -75,7 +75,7 @@ fn promises_to_the_lost_store_that_reach_its_successor_break_agreement() {
     // promotion, but has neither promised nor voted.
     let others = vec![0, 2, 3, SUCCESSOR];
     let declared =
-        [Action::Empty(SUCCESSOR, Founding::RequireInit), Action::Replace(0, LOST), Action::Run(others.clone())];
+        [Action::Empty(SUCCESSOR, Bootstrap::RequireInit), Action::Replace(0, LOST), Action::Run(others.clone())];
     run.take(declared.map(Step::Coarse));
     run.take([Open { hosts: others, slots: 20 }]);
     let is_promoted = |run: &Run| {

@@ -2,11 +2,11 @@
 //!
 //! `STORE_RUNS=1000 cargo test --test spec rules::store::` makes more seeded runs.
 
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Caller, KeyRange, Request};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
 use paxos_rules::store::standalone::requests::{call, put, txn};
 use paxos_rules::store::standalone::{Pair, Questions, seeded_runs};
+use paxos_store::{Caller, KeyRange, Request};
 
 /// The scope `store-seeded` has the lowest seeds.
 #[test]

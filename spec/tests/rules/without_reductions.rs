@@ -36,7 +36,7 @@ struct Exploration {
 fn visit(scope: &Scope, reduce: bool) -> Exploration {
     let system =
         scope.system(Variation { reduce, ..Variation::default() }).unwrap_or_else(|broken| panic!("{}", broken.why()));
-    let predicates = system.universe().ghost().predicates();
+    let predicates = system.interner().ghost().predicates();
     let mut seen = Exploration::default();
     let mut known = BTreeSet::new();
     let mut digests = BTreeMap::new();
@@ -63,7 +63,7 @@ fn visit(scope: &Scope, reduce: bool) -> Exploration {
         // Witnesses depend on the projection alone.
         if seen.together.insert(digest(&parts)) {
             for (index, predicate) in predicates.iter().enumerate() {
-                if predicate.expectation == Expectation::Sometimes && system.universe().ghost().evaluate(index, &view) {
+                if predicate.expectation == Expectation::Sometimes && system.interner().ghost().evaluate(index, &view) {
                     seen.witnessed.insert(predicate.name);
                 }
             }

@@ -3,13 +3,13 @@
 
 use super::values::Layout;
 use super::{Fields, NODE, ONLY_WIDTH, assert_constants, variants};
+use paxos_consensus::kv::{Command, Query};
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::message::{Act, Done, Entry, Operation, Outcome, Refusal, Request, Uncertainty};
+use paxos_consensus::replica::registration::Promotion;
+use paxos_consensus::replica::settings::Change;
+use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotKey};
 use paxos_engine::Random;
-use paxos_model::kv::{Command, Query};
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::message::{Act, Done, Entry, Operation, Outcome, Refusal, Request, Uncertainty};
-use paxos_model::replica::registration::Promotion;
-use paxos_model::replica::settings::Change;
-use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotKey};
 use paxos_rules::properties::effect::digest;
 use paxos_rules::properties::participants::Msg;
 use paxos_rules::scopes::{Variation, catalogue, fields};

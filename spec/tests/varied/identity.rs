@@ -2,7 +2,7 @@
 
 use super::values::Layout;
 use super::{Fields, NODE, ONLY_WIDTH, variants};
-use paxos_model::identity::{Fence, History, Holder, Known, Origin, Refusal};
+use paxos_consensus::identity::{Fence, History, Holder, Known, Origin, Refusal};
 use paxos_rules::scopes::identity;
 use paxos_rules::scopes::run::RunOptions;
 

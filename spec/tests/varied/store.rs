@@ -2,11 +2,11 @@
 
 use super::values::Layout;
 use super::{Fields, assert_constants, variants};
-use paxos_model::mvcc::{
+use paxos_rules::scopes::standalone;
+use paxos_store::{
     Caller, Command, ItemKey, Maintenance, Operation, Read, Relation, Request, Restore, RoleChange, SortOrder,
     SortTarget, TableItem, Target, TokenChange, UserChange, Versions, WithLease,
 };
-use paxos_rules::scopes::standalone;
 
 const LAYOUT: Layout = Layout {
     roots: &["Command", "Read", "Watch", "ItemKey", "Item"],

@@ -9,8 +9,8 @@ use super::range_stream::FinalRangeMessageFields;
 use crate::api::body::{self, EventEncodingCache, ResponseBody};
 use crate::service::{DeferredRecords, InMemoryPages, PageIterator, PagedRecords};
 use bytes::Bytes;
-use paxos_model::mvcc::{self, Event, OperationResponse, Record, Revision};
 use paxos_runtime::host::PerProcess;
+use paxos_store::{Event, OperationResponse, Record, Revision};
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, int64};
 
 /// etcd's enum values for the two event types. The watch filters `NOPUT` and `NODELETE` have the
@@ -109,7 +109,7 @@ impl<'a> FieldWriter<'a> {
         self.write_scalar(name, is_set.into(), "true");
     }
 
-    fn write_bytes(&mut self, name: FieldId, bytes: &mvcc::Bytes) {
+    fn write_bytes(&mut self, name: FieldId, bytes: &paxos_store::Bytes) {
         if !bytes.is_empty() {
             self.write_field_prefix(name, Some(bytes.len()));
             write_bytes(self.format, bytes, self.to);
@@ -205,14 +205,14 @@ async fn measure_protobuf_list<P: PageIterator<Item: ListElement>>(items: P) -> 
     MeasuredList { items, length }
 }
 
-fn write_bytes(format: WireFormat, bytes: &mvcc::Bytes, to: &mut ResponseBody) {
+fn write_bytes(format: WireFormat, bytes: &paxos_store::Bytes, to: &mut ResponseBody) {
     match format {
         WireFormat::Protobuf => to.push_bytes(bytes),
         WireFormat::Json => to.push_json_string(bytes, false),
     }
 }
 
-impl ListElement for mvcc::Bytes {
+impl ListElement for paxos_store::Bytes {
     fn protobuf_len(&self) -> usize {
         self.len()
     }
@@ -287,7 +287,7 @@ pub(super) struct KvResponse {
 /// Returns the total size of the records in the range and delete results of `response`.
 fn operation_result_record_bytes(response: &OperationResponse) -> usize {
     match response {
-        OperationResponse::Range(mvcc::RangeResponse { records, .. })
+        OperationResponse::Range(paxos_store::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } => records.iter().map(Record::size).sum(),
         OperationResponse::Txn(txn) => txn.responses.iter().map(operation_result_record_bytes).sum(),
         _ => 0,
@@ -303,7 +303,7 @@ fn take_record_lists(
     lists: &mut Vec<MeasuredList<PagedRecords>>,
 ) {
     match response {
-        OperationResponse::Range(mvcc::RangeResponse { records, .. })
+        OperationResponse::Range(paxos_store::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } => lists
             .push(MeasuredList { items: deferred_records.next_deferred_or_inline(std::mem::take(records)), length: 0 }),
         OperationResponse::Txn(txn) => {
@@ -431,7 +431,7 @@ pub(super) fn encode_range_stream_message(
 /// A [`LeaseTimeToLiveResponse`] together with the keys attached to the lease.
 pub(super) struct LeaseWithKeys {
     pub(super) response: LeaseTimeToLiveResponse,
-    pub(super) keys: Vec<mvcc::Bytes>,
+    pub(super) keys: Vec<paxos_store::Bytes>,
 }
 
 impl EncodeResponse for LeaseWithKeys {
@@ -505,8 +505,8 @@ mod tests {
     use super::*;
     use crate::api::etcd::encoding::{self, messages};
     use crate::api::etcd::messages::KeyValue;
-    use paxos_model::machine::StateMachine;
-    use paxos_model::mvcc::{Call, Caller, KeyRange, LEVEL_MIN, Mvcc, Request, WithLease, Write};
+    use paxos_consensus::machine::StateMachine;
+    use paxos_store::{Call, Caller, KeyRange, LEVEL_MIN, Mvcc, Request, WithLease, Write};
     use serde_json::Value;
 
     // etcd's messages, declared with `prost`. The tests compare this module's hand-written encoding
@@ -571,15 +571,15 @@ mod tests {
         let records = Vec::from_iter(events().into_iter().map(|event| event.record).cycle().take(300));
         let kvs = Vec::from_iter(records.iter().cloned().map(KeyValue::from));
         let last = records[4].clone();
-        let txn = |succeeded, responses| OperationResponse::Txn(mvcc::TxnResponse { succeeded, responses });
+        let txn = |succeeded, responses| OperationResponse::Txn(paxos_store::TxnResponse { succeeded, responses });
         let responses = vec![
-            OperationResponse::Range(mvcc::RangeResponse {
+            OperationResponse::Range(paxos_store::RangeResponse {
                 revision: 1,
                 records: records.clone(),
                 more: true,
                 count: 9,
             }),
-            OperationResponse::Range(mvcc::RangeResponse::default()),
+            OperationResponse::Range(paxos_store::RangeResponse::default()),
             txn(false, vec![]),
             txn(true, vec![OperationResponse::Put { revision: 2, previous: Some(last.clone().into()) }]),
             OperationResponse::Delete { revision: 2, deleted: 300, previous: records },

@@ -12,7 +12,7 @@ use crate::api::body::to_shared_bytes;
 use crate::service::LoginOutcome;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use paxos_model::mvcc::{Caller, Error, Grant, KeyAccessKind, PasswordHash, Required, RoleChange, Users};
+use paxos_store::{Caller, Error, Grant, KeyAccessKind, PasswordHash, Required, RoleChange, Users};
 use std::sync::Arc;
 
 type AuthChangeResult = Result<HeaderResponse, Status>;

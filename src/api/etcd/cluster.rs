@@ -8,9 +8,9 @@ use super::status::{Code, MEMBER_NOT_FOUND, Status};
 use crate::service::{
     Consistency, Desired, ListedMember, MemberState, MembershipChangeOptions, NewMember, PreparedMembershipChange,
 };
-use paxos_model::mvcc::LABEL_BYTES_MAX;
-use paxos_model::replica::configuration::Role;
+use paxos_consensus::replica::configuration::Role;
 use paxos_runtime::options::check_address;
+use paxos_store::LABEL_BYTES_MAX;
 use stateright::actor::Id;
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! etcd's `Lock` and `Election` services, built on the transactions in [`mvcc::lock`].
+//! etcd's `Lock` and `Election` services, built on the transactions in [`paxos_store::lock`].
 
 use super::call::Call;
 use super::inbox::RequestReceiver;
@@ -12,9 +12,9 @@ use super::status::{Code, OUTCOME_UNKNOWN, REVISION_COMPACTED, Status};
 use super::watch_requests::wait_for_read_barrier;
 use crate::api::body::to_shared_bytes;
 use crate::service::{Consistency, DeferredRecords, Error, EventOptions, PageIterator, PolledEvents, WithRevision};
-use paxos_model::mvcc::lock::{self, LockStatus};
-use paxos_model::mvcc::{self, Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use paxos_runtime::host;
+use paxos_store::lock::{self, LockStatus};
+use paxos_store::{Bytes, KeyRange, OperationResponse, Range, Record, Revision, Txn, TxnResponse};
 use tokio::sync::oneshot;
 
 /// If a `Lock` or `Campaign` request names no lease, the node grants one with this TTL, in seconds.
@@ -38,7 +38,7 @@ async fn execute_txn_and_collect(call: &Call, txn: Txn) -> Result<WithRevision<T
     let done = call.service().store.transact(&call.context(), txn, Consistency::Linearizable, None).await?;
     let WithRevision { revision, repeated, value: (mut value, mut deferred_records) } = done;
     for response in &mut value.responses {
-        if let OperationResponse::Range(mvcc::RangeResponse { records, .. })
+        if let OperationResponse::Range(paxos_store::RangeResponse { records, .. })
         | OperationResponse::Delete { previous: records, .. } = response
         {
             *records = collect_records(&mut deferred_records, std::mem::take(records));
@@ -54,7 +54,7 @@ async fn wait_for_key_change(call: &Call, keys: KeyRange, revision: Revision) ->
     let confirmed = call.service().watches.read_barrier(&call.context()).await?;
     group.add(&call.context(), confirmed, keys, revision + 1, EventOptions::default()).await?;
     match group.next_events().await.events {
-        Ok(_) | Err(Error::Store(mvcc::Error::Compacted(_))) => Ok(()),
+        Ok(_) | Err(Error::Store(paxos_store::Error::Compacted(_))) => Ok(()),
         Err(error) => Err(error.into()),
     }
 }
@@ -247,7 +247,7 @@ async fn stream_election_leaders(
                 .await?;
             last_sent.clone_from(&leader);
         }
-        let Some(mvcc::Event { record, .. }) = events.next() else {
+        let Some(paxos_store::Event { record, .. }) = events.next() else {
             match pages.as_mut().and_then(PageIterator::next_page) {
                 Some(page) => events = page.into_iter(),
                 None => pages = Some(group.next_events().await.events?),

@@ -7,7 +7,7 @@ use crate::api::body::ResponseBody;
 use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD, URL_SAFE_NO_PAD};
 use bytes::Bytes;
-use paxos_model::mvcc::RequestLimits;
+use paxos_store::RequestLimits;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 use serde_json::Value;
 use std::fmt::Write;

@@ -12,7 +12,7 @@ use flate2::read::GzDecoder;
 use futures_util::future::OptionFuture;
 use hyper::body::Body;
 use metrics::Counter;
-use paxos_model::mvcc::RequestLimits;
+use paxos_store::RequestLimits;
 use std::future::poll_fn;
 use std::io::Read;
 use std::pin::{Pin, pin};

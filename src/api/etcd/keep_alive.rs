@@ -16,7 +16,7 @@ use crate::service::{Error, RejectionReason};
 use futures_util::future::{join_all, try_join};
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
-use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
+use paxos_store::limits::LEASE_BATCH_MAX;
 use std::collections::{BTreeMap, VecDeque};
 use std::iter::repeat_n;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};

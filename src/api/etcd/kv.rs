@@ -9,10 +9,9 @@ use super::messages::{
 use super::status::{Code, KEY_NOT_FOUND, LEASE_NOT_FOUND, Status};
 use crate::api::body::to_shared_bytes;
 use crate::service::{Consistency, DeferredRecords, WithRevision};
-use paxos_model::mvcc::limits::KEY_BYTES_MAX;
-use paxos_model::mvcc::{
-    self, Delete, KeyRange, Operation, OperationResponse, Put, Range, Record, Relation, SortOrder, SortTarget, Target,
-    Txn,
+use paxos_store::limits::KEY_BYTES_MAX;
+use paxos_store::{
+    Delete, KeyRange, Operation, OperationResponse, Put, Range, Record, Relation, SortOrder, SortTarget, Target, Txn,
 };
 
 impl From<Record> for KeyValue {
@@ -78,7 +77,7 @@ fn to_delete_operation(request: &DeleteRangeRequest) -> Operation {
     Operation::Delete(Delete { keys: key_range(&request.key, &request.range_end), previous: request.prev_kv })
 }
 
-fn to_store_compare(compare: &Compare) -> Result<mvcc::Compare, Status> {
+fn to_store_compare(compare: &Compare) -> Result<paxos_store::Compare, Status> {
     let relations = [Relation::Equal, Relation::Greater, Relation::Less, Relation::NotEqual];
     let targets = [
         Target::Version(compare.version),
@@ -87,7 +86,7 @@ fn to_store_compare(compare: &Compare) -> Result<mvcc::Compare, Status> {
         Target::Value(compare.value[..].into()),
         Target::Lease(compare.lease),
     ];
-    Ok(mvcc::Compare {
+    Ok(paxos_store::Compare {
         keys: key_range(&compare.key, &compare.range_end),
         relation: decode_protobuf_enum(
             &relations,
@@ -181,10 +180,10 @@ pub(super) async fn txn(call: &Call, request: TxnRequest) -> Result<KvResponse, 
     let mut empty_placeholder = None;
     let txn = to_store_txn(request, &mut empty_placeholder)?;
     if empty_placeholder.is_some() {
-        let other = mvcc::Request::Txn(txn)
+        let other = paxos_store::Request::Txn(txn)
             .validate_with_limits(Some(call.service().request_limits()))
             .err()
-            .filter(|error| *error != mvcc::Error::KeyTooLong);
+            .filter(|error| *error != paxos_store::Error::KeyTooLong);
         return Err(other.map_or(KEY_NOT_FOUND, Status::from));
     }
     let answer = call.service().store.transact(&call.context(), txn, consistency, None).await?;

@@ -13,7 +13,7 @@ use super::slow_reader::{CLIENT_READ_STALL_TIMEOUT, wait_for_large_compaction};
 use super::status::{Code, SERVER_STOPPED, Status};
 use super::{ETCD_CLUSTER_VERSION, VERSION};
 use crate::service::{Consistency, MemberState};
-use paxos_model::mvcc::{Alarm, AlarmKind, Revision};
+use paxos_store::{Alarm, AlarmKind, Revision};
 use sha2::{Digest, Sha256};
 use tokio::time::sleep;
 

@@ -14,9 +14,9 @@
 //! call for each Kubernetes object. This socket therefore buffers writes until
 //! [`PacedSocket::try_flush`] is called.
 
+use parking_lot::{Mutex, MutexGuard};
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
@@ -88,7 +88,7 @@ impl<S> PacedSocket<S> {
     }
 
     fn lock(&self) -> MutexGuard<'_, SocketState<S>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Allows `h2` to read another [`READ_BURST_BYTES`]. The connection's task must poll its calls

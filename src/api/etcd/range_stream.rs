@@ -13,7 +13,7 @@ use super::outbox::{ResponseSender, append_length_prefixed_message};
 use super::status::{Code, Status};
 use crate::api::body::{self, CHUNK_BYTES, ResponseBody};
 use crate::service::{MemoryHeldByResponse, PageIterator, PagedRecords};
-use paxos_model::mvcc::{OperationResponse, Record};
+use paxos_store::{OperationResponse, Record};
 use std::collections::VecDeque;
 
 /// The value of `ASCEND` in etcd's enum `RangeRequest.SortOrder`, in which `NONE` is 0.

@@ -10,10 +10,11 @@ use crate::api::shares::MemoryReservation;
 use bytes::{Bytes, BytesMut};
 use h2::RecvStream;
 use hyper::body::{Body, Frame, SizeHint};
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 /// Small frames are merged into chunks of up to this many bytes.
@@ -101,7 +102,7 @@ impl RequestBody {
     }
 
     fn lock(&self) -> MutexGuard<'_, ReceiveState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Runs `call`, and keeps receiving the stream's frames even while the call waits for something

@@ -10,10 +10,11 @@ use bytes::Bytes;
 use h2::server::SendResponse;
 use h2::{Reason, SendStream};
 use hyper::http::{HeaderMap, Response};
+use parking_lot::{Mutex, MutexGuard};
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use tokio::sync::Semaphore;
 
@@ -106,7 +107,7 @@ impl ResponseStream {
     }
 
     fn lock(&self) -> MutexGuard<'_, SendHandles> {
-        self.handles.lock().unwrap_or_else(PoisonError::into_inner)
+        self.handles.lock()
     }
 
     fn with_send_stream<T>(&self, work: impl FnOnce(&mut SendStream<Bytes>) -> T) -> Result<T, Status> {

@@ -10,10 +10,11 @@ use crate::api::body::{CHUNK_BYTES, ChunkSource, ResponseBody, SourceChunk};
 use crate::api::shares::{ConnectionMemoryShare, MemoryReservation};
 use crate::service::{MemoryHeldByResponse, Service};
 use bytes::Bytes;
+use parking_lot::{Mutex, MutexGuard};
 use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::yield_now;
 use tokio::time::{Instant, sleep};
@@ -43,7 +44,7 @@ struct UnreadResponse {
 
 impl SharedUnreadResponse {
     fn lock(&self) -> MutexGuard<'_, UnreadResponse> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Moves one chunk from `rest` to `copied_chunks`. Returns false if no chunk was left.

@@ -6,7 +6,6 @@
 //! time left.
 
 use crate::service::{Error, RejectionReason, UnavailableReason};
-use paxos_model::mvcc;
 use std::borrow::Cow;
 
 /// gRPC's status codes.
@@ -107,9 +106,9 @@ impl Status {
     }
 }
 
-impl From<mvcc::Error> for Status {
-    fn from(error: mvcc::Error) -> Status {
-        use mvcc::{Error as E, RoleError};
+impl From<paxos_store::Error> for Status {
+    fn from(error: paxos_store::Error) -> Status {
+        use paxos_store::{Error as E, RoleError};
         let invalid = |text| Code::InvalidArgument.with_static_message(text);
         match error {
             E::EmptyKey => invalid("etcdserver: key is not provided"),

@@ -22,8 +22,8 @@ use crate::service::{
     WatchPollResult,
 };
 use futures_util::future::OptionFuture;
-use paxos_model::mvcc::{self, Event, Revision};
 use paxos_runtime::memory::MemoryPressure;
+use paxos_store::{Event, Revision};
 use std::collections::BTreeMap;
 use std::mem::replace;
 use std::pin::pin;
@@ -477,14 +477,14 @@ impl WatchStream<'_> {
         let Watch { id, has_client_id, .. } = self.watches[&number];
         // As in etcd, if a compaction ends a watch whose ID the client chose, that ID stays in use
         // until the client cancels the watch.
-        if has_client_id && matches!(error, Error::Store(mvcc::Error::Compacted(_))) {
+        if has_client_id && matches!(error, Error::Store(paxos_store::Error::Compacted(_))) {
             self.group.remove(number);
         } else {
             self.remove_watch(id);
         }
         let mut response = WatchResponse { canceled: true, ..self.empty_response(id, 0) };
         match error {
-            Error::Store(mvcc::Error::Compacted(oldest)) => response.compact_revision = oldest,
+            Error::Store(paxos_store::Error::Compacted(oldest)) => response.compact_revision = oldest,
             _ => response.cancel_reason = to_cancel_reason(self.call, error)?,
         }
         self.outbox.send(response).await

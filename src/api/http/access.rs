@@ -5,7 +5,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, SESSION_HEADER};
 use crate::service::{Consistency, Identity, Required, Service, permissions_required_for_restore};
-use paxos_model::mvcc::KeyRange;
+use paxos_store::KeyRange;
 use serde::Deserialize;
 use std::sync::Arc;
 

@@ -9,7 +9,7 @@
 use super::errors::{ErrorCode, HttpError};
 use super::request::{HttpRequest, UNSUPPORTED_HEADERS};
 use crate::service::VersionCondition;
-use paxos_model::mvcc::Versions;
+use paxos_store::Versions;
 use warp::http::HeaderValue;
 
 const IF_MATCH: &str = "if-match";
@@ -87,7 +87,7 @@ pub(super) fn refuse_unsupported_headers(request: &HttpRequest, supports_conditi
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::mvcc::Record;
+    use paxos_store::Record;
 
     fn entry(val: &str, ver: u64) -> Record {
         Record { key: "k".into(), value: val.into(), ver, ..Record::default() }

@@ -4,7 +4,7 @@ use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use paxos_model::mvcc::Bytes;
+use paxos_store::Bytes;
 
 /// How keys and values are represented in a request and its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -12,7 +12,7 @@
 //! | 500 | it may have been carried out: the node has a bug |
 
 use crate::service::{Error, RejectionReason, UnavailableReason, UnknownOutcomeReason};
-use paxos_model::mvcc::{self, Revision};
+use paxos_store::Revision;
 use serde::Serialize;
 use warp::http::header::{ALLOW, ETAG, HeaderName, WWW_AUTHENTICATE};
 
@@ -227,8 +227,8 @@ pub(super) fn entity_tag(ver: u64) -> String {
     format!("\"{ver}\"")
 }
 
-fn store_error_code(error: &mvcc::Error) -> StatusAndErrorName {
-    use mvcc::Error::*;
+fn store_error_code(error: &paxos_store::Error) -> StatusAndErrorName {
+    use paxos_store::Error::*;
 
     match error {
         Compacted(_) => StoreCode::Compacted.into(),
@@ -273,7 +273,7 @@ impl From<Error> for HttpError {
                 RejectionReason::NoSuchNode => ErrorCode::BadParameter,
             },
             Error::Store(error) => {
-                let oldest = if let mvcc::Error::Compacted(oldest) = error { Some(oldest) } else { None };
+                let oldest = if let paxos_store::Error::Compacted(oldest) = error { Some(oldest) } else { None };
                 return HttpError { oldest, ..HttpError::new(store_error_code(&error), message) };
             }
             Error::ConditionFailed(ver) => {

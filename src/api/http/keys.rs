@@ -9,7 +9,7 @@ use super::response::{self, HandlerResult, HttpResponse};
 use crate::api::body::ResponseBody;
 use crate::service::{Error, IdempotencyKey, Key, KeyReadResult, Service, WriteRequest, WriteResult};
 use crate::typed::{SECONDS, duration, parse_lease_id};
-use paxos_model::mvcc::{Bytes, Record, WithLease};
+use paxos_store::{Bytes, Record, WithLease};
 use warp::http::HeaderValue;
 
 /// A key with its value and version, to be written as the JSON body of a `/kvstore/` response.

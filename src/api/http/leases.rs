@@ -11,8 +11,8 @@ use super::response::HandlerResult;
 use crate::api::body::ResponseBody;
 use crate::service::{Error, InMemoryPages, Service};
 use crate::typed::{SECONDS, deserialize_duration, parse_lease_id};
-use paxos_model::mvcc::{self, LeaseId};
 use paxos_runtime::util::strict_json::Object;
+use paxos_store::LeaseId;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -22,7 +22,7 @@ fn lease_id_from_path(text: &str) -> Result<LeaseId, HttpError> {
 }
 
 fn lease_not_found_error() -> Error {
-    mvcc::Error::LeaseNotFound.into()
+    paxos_store::Error::LeaseNotFound.into()
 }
 
 /// `POST /leases`: grants a lease.

@@ -4,7 +4,7 @@ use super::errors::{ErrorCode, HttpError};
 use super::request::HttpRequest;
 use super::response::{self, HandlerResult, HttpResponse, json_response};
 use crate::service::{Consistency, Error, Service};
-use paxos_model::mvcc::AlarmKind;
+use paxos_store::AlarmKind;
 use serde_json::json;
 
 /// The checks that `/readyz` runs, under etcd's names.

@@ -11,8 +11,8 @@ use super::request::HttpRequest;
 use super::response::HandlerResult;
 use crate::api::body::ResponseBody;
 use crate::service::{PagedRecords, Service};
-use paxos_model::mvcc::{Range, RangeResponse, SortOrder, SortTarget};
 use paxos_runtime::util::strict_json::{Object, present};
+use paxos_store::{Range, RangeResponse, SortOrder, SortTarget};
 use serde::Deserialize;
 use serde_json::json;
 

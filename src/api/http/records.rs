@@ -6,7 +6,7 @@ use super::errors::{HttpError, StoreCode};
 use super::response::{self, HttpResponse, streamed_json_response};
 use crate::api::body::{self, ResponseBody};
 use crate::service::{PageIterator, PagedRecords, WithRevision};
-use paxos_model::mvcc::{Bytes, KeyRange, Record};
+use paxos_store::{Bytes, KeyRange, Record};
 use serde_json::Value;
 use warp::http::HeaderValue;
 

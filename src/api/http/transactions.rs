@@ -11,12 +11,12 @@ use super::request::HttpRequest;
 use super::response::HandlerResult;
 use crate::api::body::ResponseBody;
 use crate::service::{Consistency, DeferredRecords, Error, PagedRecords, Service};
-use paxos_model::mvcc::limits::DEPTH_MAX;
-use paxos_model::mvcc::{
-    self, Compare, Delete, LeaseId, Operation, OperationResponse, Put, Relation, RequestLimits, Revision, Target, Txn,
+use paxos_runtime::util::strict_json::{Object, present};
+use paxos_store::limits::DEPTH_MAX;
+use paxos_store::{
+    Compare, Delete, LeaseId, Operation, OperationResponse, Put, Relation, RequestLimits, Revision, Target, Txn,
     TxnResponse,
 };
-use paxos_runtime::util::strict_json::{Object, present};
 use serde::Deserialize;
 
 #[derive(Default, Deserialize)]
@@ -146,7 +146,7 @@ impl OperationBody {
 /// Refuses JSON with more objects, or deeper nesting, than a valid transaction can have. This runs
 /// before parsing, because the parsed form takes many times the size of the text. The limits are
 /// doubled because each operation consists of two JSON objects, as in `{"put": {...}}`.
-fn check_object_count_and_depth(json: &str, limits: RequestLimits) -> Result<(), mvcc::Error> {
+fn check_object_count_and_depth(json: &str, limits: RequestLimits) -> Result<(), paxos_store::Error> {
     let mut objects = 0;
     let mut depth = 0_usize;
     let mut is_in_string = false;
@@ -155,8 +155,10 @@ fn check_object_count_and_depth(json: &str, limits: RequestLimits) -> Result<(),
         match (byte, is_in_string) {
             (b'"', _) => is_in_string = !is_in_string,
             (b'\\', true) => _ = bytes.next(),
-            (b'{', false) if depth > 2 * DEPTH_MAX => return Err(mvcc::Error::TooDeep),
-            (b'{', false) if objects > 2 * limits.total_operations_max() => return Err(mvcc::Error::TooManyOperations),
+            (b'{', false) if depth > 2 * DEPTH_MAX => return Err(paxos_store::Error::TooDeep),
+            (b'{', false) if objects > 2 * limits.total_operations_max() => {
+                return Err(paxos_store::Error::TooManyOperations);
+            }
             (b'{', false) => {
                 objects += 1;
                 depth += 1;

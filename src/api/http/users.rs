@@ -6,8 +6,8 @@ use super::response::{HandlerResult, json_response};
 use crate::service::{Required, Service, TokenAction, UserChangeOutcome, UserUpdateResult};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use paxos_model::mvcc::{Account, Grant, KeyAccessKind, Permission};
 use paxos_runtime::util::strict_json::{Object, present};
+use paxos_store::{Account, Grant, KeyAccessKind, Permission};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -14,11 +14,12 @@
 use super::load::{ClientIdentity, ClosedConnectionTotals, LoadCounters, LoadTotals};
 use super::stalls::{EvictionRank, StallTracker};
 use crate::api::shares::{ConnectionMemoryShare, MemoryPools};
+use parking_lot::{Mutex, MutexGuard};
 use paxos_runtime::telemetry::log_throttle;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -258,7 +259,7 @@ impl OpenConnections {
     }
 
     fn lock_table(&self) -> MutexGuard<'_, ConnectionTable> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock()
     }
 
     /// Starts tracking a new connection from the client address `host`.

@@ -7,8 +7,8 @@ use super::save::SaveArgs;
 use super::selection::KeySelectionArgs;
 use clap::builder::NonEmptyStringValueParser;
 use clap::{Args, Parser, Subcommand};
-use paxos::model::mvcc::limits::TTL_MAX;
 use paxos::typed::{SECONDS, duration, parse_etcdctl_lease_id, parse_lease_id};
+use paxos_store::limits::TTL_MAX;
 use std::ffi::OsString;
 use std::path::PathBuf;
 

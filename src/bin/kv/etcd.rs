@@ -5,9 +5,9 @@
 use super::import_options::{EtcdCredentials, EtcdEndpoint, ImportArgs};
 use super::output::ErrorExit;
 use paxos::backup::format2::{EtcdPermission, role_from_etcd};
-use paxos::model::mvcc::{KeyRange, LeaseId, Record, Revision, Roles, UserRolesAndPassword};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Credentials, from_base64, to_base64};
+use paxos_store::{KeyRange, LeaseId, Record, Revision, Roles, UserRolesAndPassword};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::Duration;

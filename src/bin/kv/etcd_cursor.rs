@@ -8,7 +8,7 @@
 //! keys, so that the next range holds a few pages. Whenever a range has no more keys, the prefix is
 //! shortened further, so that a gap between keys takes few requests to cross.
 
-use paxos::model::mvcc::{KeyRange, Record};
+use paxos_store::{KeyRange, Record};
 
 /// How much wider the next key range is than the range that a full page of keys has just covered,
 /// in bits of key prefix. Each bit doubles the width.

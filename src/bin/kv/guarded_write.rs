@@ -8,10 +8,10 @@ use super::lock_guard::{GuardedFailure, LockGuards};
 use super::output::{self, ErrorExit};
 use super::records::set_bytes_field;
 use paxos::KEY_MAX;
-use paxos::model::kv::VERSION_MAX;
 use paxos_client::Store;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, to_base64};
+use paxos_consensus::kv::VERSION_MAX;
 use serde_json::{Value, json};
 use std::time::Duration;
 

@@ -2,10 +2,10 @@
 //!
 //! Unlike `Store::list`, this holds only one page in memory, and can leave out the values.
 
-use paxos::model::mvcc::limits::KEY_BYTES_MAX;
 use paxos_client::HistoryError;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, Request, encode, from_base64, to_base64};
+use paxos_store::limits::KEY_BYTES_MAX;
 use serde_json::{Value, json};
 use std::thread;
 use std::time::Duration;

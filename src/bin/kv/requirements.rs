@@ -5,10 +5,10 @@ use super::output;
 use super::restore::fetch_users;
 use super::status::query_every_node;
 use paxos::backup::format2::Line;
-use paxos::model::mvcc::{Account, Record, Required, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
 use paxos_runtime::storage::{RestoreLimit, RestoreLimits, RestoreNeed, RestoreSize, RestoreSizeCounter};
+use paxos_store::{Account, Record, Required, Roles};
 use serde::Deserialize;
 use serde_json::Value;
 

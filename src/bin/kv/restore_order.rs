@@ -7,7 +7,7 @@
 
 use super::backup_input::{BackupInput, LinePlace};
 use paxos::backup::format2::Line;
-use paxos::model::mvcc::Revision;
+use paxos_store::Revision;
 
 /// The target size of one restore request, in bytes of keys and values.
 const RESTORE_BATCH_TARGET_BYTES: usize = 256 << 10;

@@ -7,9 +7,9 @@
 
 use super::{backup, output};
 use paxos::backup::format2::{Line, Reader};
-use paxos::model::mvcc::{Account, LeaseId, Record, Revision, Roles};
 use paxos_client::answer::Failure;
 use paxos_client::nodes::Client;
+use paxos_store::{Account, LeaseId, Record, Revision, Roles};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader};
@@ -176,9 +176,8 @@ pub(super) fn check_earlier_restore(
     }
     // Only the restore of a file can count as finished here. An import may always be resumed, to
     // add keys that etcd has gained since: it has no users or settings to overwrite.
-    let has_no_restore_running = input_kind == RestoreSource::File
-        && cluster.revision().is_some()
-        && !has_unfinished_restore(client)?;
+    let has_no_restore_running =
+        input_kind == RestoreSource::File && cluster.revision().is_some() && !has_unfinished_restore(client)?;
     let has_ended = has_restored_users || has_no_restore_running && has_revisions && !never_begun;
     match first_missing {
         // A restore writes all keys without a lease before it raises the version floor (the version

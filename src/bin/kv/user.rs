@@ -2,9 +2,9 @@
 
 use super::cli::UserSubcommand;
 use super::output;
-use paxos::model::mvcc::Permission;
 use paxos_client::answer::Failure;
 use paxos_client::nodes::{Client, encode};
+use paxos_store::Permission;
 use serde_json::{Value, json};
 
 fn is_users_response(body: &Value) -> bool {

@@ -1,7 +1,7 @@
 //! `node init`: creates a node's store for a new cluster.
 //!
 //! An empty data directory can mean either a first start or a lost disk. By running this command,
-//! the operator declares that it is a first start; see [`crate::model::identity`].
+//! the operator declares that it is a first start; see [`paxos_consensus::identity`].
 
 use crate::daemon::directory::nothing_changed;
 use crate::daemon::output::print_line;
@@ -9,7 +9,7 @@ use crate::daemon::serve::SafetyOverrides;
 use crate::daemon::serve::{LocalNodeId, open_store};
 use paxos_runtime::storage::location::{check_can_create_store, check_no_broken_link};
 use paxos_runtime::storage::{STORE_FILE, identity_in, resolve_data_directory};
-use paxos_runtime::transport::pins::unfence_directory;
+use paxos_runtime::transport::peer_disk_ids::unfence_directory;
 use std::path::Path;
 
 /// Creates the store of node `index` of the configuration in `file`. If the node has stopped voting
@@ -26,8 +26,8 @@ pub fn init(file: &Path, index: usize, force: bool, overrides: SafetyOverrides) 
             .map_err(|why| nothing_changed(format!("{}: {why}", config.field(index, "data"))))?;
     }
     config.limit_store(1)?;
-    let (_store, pins) = open_store(&config, LocalNodeId::InFile(index), overrides.allow_network_disk)?;
-    if pins.init(force)? {
+    let (_store, peer_disk_ids) = open_store(&config, LocalNodeId::InFile(index), overrides.allow_network_disk)?;
+    if peer_disk_ids.init(force)? {
         print_line(format_args!("node {index} of cluster {:?} is ready to start", config.cluster));
     } else {
         print_line(format_args!(

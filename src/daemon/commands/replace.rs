@@ -14,7 +14,7 @@ use paxos_runtime::cluster::replacement::StoppedNode;
 use paxos_runtime::options::{Listen, NodeConfig, Options};
 use paxos_runtime::storage::location::{check_no_broken_link, check_writable_store};
 use paxos_runtime::storage::{Store, identity_in};
-use paxos_runtime::transport::pins::joined_existing_cluster;
+use paxos_runtime::transport::peer_disk_ids::joined_existing_cluster;
 use std::path::Path;
 
 /// Builds the configuration of node `index`, which was started with `node join` and has the data
@@ -82,32 +82,32 @@ pub fn replace(from: &Path, options: Option<&Path>, index: usize, peer: usize) -
     // The node must be stopped, because a running node would not notice this command's change.
     // Opening the node's store enforces that: it fails if the node is running, and it keeps the
     // node from starting until this command ends.
-    let (mut store, pins) = open_store(&config, local_node, true)?;
+    let (mut store, peer_disk_ids) = open_store(&config, local_node, true)?;
     let stored = store.load().map_err(|error| format!("{field}: {error}"))?;
     let node = StoppedNode::new(&config, index, has_joined, stored.as_ref());
     // A peer that joined later is listed only in the log, not in the configuration file.
     if peer_in_file.is_err() && !node.is_member(peer as u64) {
         return peer_in_file;
     }
-    if !pins.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
+    if !peer_disk_ids.is_whole(stored.as_ref().map_or(0, |stored| stored.decided)) {
         return Err(format!(
             "node {peer} is not replaced, because acknowledged writes could be lost: node {index} is fenced \
              (barred from voting), or is itself on a new data directory that has not caught up. \
              Run the command at another node. If no other node is left, run `node recover`"
         ));
     }
-    if let Some(known) = pins.known(peer as u64) {
+    if let Some(known) = peer_disk_ids.known(peer as u64) {
         // The operator may run this command at each node in turn. By then, this node may already
         // have learned of the peer's new store from the replicated log, and there is nothing left
         // to do.
-        if pins.is_successor(peer as u64) && node.fetch_peer_status_if_disk_matches(peer, known)?.is_some() {
+        if peer_disk_ids.is_successor(peer as u64) && node.fetch_peer_status_if_disk_matches(peer, known)?.is_some() {
             print_line(format_args!(
                 "node {index} has already admitted the new data directory that node {peer} runs on"
             ));
             return Ok(());
         }
         node.check_peer_disk_is_lost(peer, known).map_err(|why| format!("node {peer} is not replaced: {why}"))?;
-        let checked = match pins.expected().find(|other| *other != peer as u64 && node.is_member(*other)) {
+        let checked = match peer_disk_ids.expected().find(|other| *other != peer as u64 && node.is_member(*other)) {
             Some(other) => {
                 Err(format!("node {other} was replaced as well, and is not back yet. Wait until node {other} is ready"))
             }
@@ -122,7 +122,8 @@ pub fn replace(from: &Path, options: Option<&Path>, index: usize, peer: usize) -
             format!("node {peer} is not replaced, because acknowledged writes could be lost: {why}. {remedy}")
         })?;
     }
-    let known = if node.is_pair(peer) { pins.forget(peer as u64) } else { pins.expect_new(peer as u64) };
+    let known =
+        if node.is_pair(peer) { peer_disk_ids.forget(peer as u64) } else { peer_disk_ids.expect_new(peer as u64) };
     match known {
         Ok(true) => {
             print_line(format_args!("node {index} will accept the next data directory with which node {peer} connects"))

@@ -1,4 +1,4 @@
-//! Executes the steps of a plan from [`paxos_model::storage::planner`] on the file system.
+//! Executes the steps of a plan from [`paxos_storage::planner`] on the file system.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::inspect::{DataDirectoryInspection, FORCE_NEW_CLUSTER_MARKER_FILE, StorePaths};
@@ -10,8 +10,6 @@ use super::survivor::{OldStore, RecoveredClusterState};
 use crate::daemon::{files, placeholders};
 use crate::service::revision_jump;
 use futures_util::future::LocalBoxFuture;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::storage::planner::{DataDirectoryPlan, Outcome, Precondition, Step};
 use paxos_runtime::addresses::NodeSockets;
 use paxos_runtime::cluster::retirement::{REPLACED_STORE_DIRECTORY_PREFIX, write_retirement_marker};
 use paxos_runtime::options::Options;
@@ -21,8 +19,10 @@ use paxos_runtime::storage::unused_directory::UnusedDirectory;
 use paxos_runtime::storage::{BOOTSTRAP_FILE, free_bytes_required_for_store, snapshot_page_bytes};
 use paxos_runtime::storage::{SaveError, Store};
 use paxos_runtime::transport::joining::find_running_member;
-use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
 use paxos_runtime::transport::predecessors::PredecessorFile;
+use paxos_storage::planner::{DataDirectoryPlan, Outcome, Precondition, Step};
+use paxos_store::Mvcc;
 use std::error::Error;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -322,7 +322,7 @@ impl PlanExecution<'_> {
         let store = DiskStore::open(data, &new.name, new.node, new.config.store_max_mib << 20)?;
         self.building.insert(store).load()?;
         new.origin.write_to_directory(data)?;
-        Pins::load_from_directory(Some(data), 0, false, false)?;
+        PeerDiskIds::load_from_directory(Some(data), 0, false, false)?;
         new.started.save_if_changed(data);
         Ok(PredecessorFile::write(data, &new.predecessors)?)
     }

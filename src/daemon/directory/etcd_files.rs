@@ -10,10 +10,10 @@
 
 use crate::daemon::{files, placeholders};
 use crate::etcd_snapshot::{RestoredCluster, wal_files};
-use paxos_model::storage::planner::EtcdFilesState;
 use paxos_runtime::options::BootstrapSnapshot;
 use paxos_runtime::storage::location::{check_no_broken_link, is_same_file};
 use paxos_runtime::util::text_file;
+use paxos_storage::planner::EtcdFilesState;
 use rustix::fs::{FlockOperation, fcntl_lock};
 use rustix::io::Errno;
 use std::fs::{self, File, TryLockError};

@@ -1,13 +1,11 @@
 //! Inspects the data directories before a start or a recovery, so that
-//! [`paxos_model::storage::planner`] can decide what to do with them. Nothing is written.
+//! [`paxos_storage::planner`] can decide what to do with them. Nothing is written.
 
 use super::etcd_files::{EtcdData, EtcdDirectory};
 use super::origin::{ORIGIN_FILE, RecoveryOrigin, find_successor_of_source, find_unmarked_successor};
 use super::survivor::{OldStore, Settings};
 use crate::StoredOf;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::settings::Settings as ClusterSettings;
-use paxos_model::storage::planner::{DataDirectoryState, NewStoreContents, Request, Source};
+use paxos_consensus::replica::settings::Settings as ClusterSettings;
 use paxos_runtime::cluster::recovery::{digest, retirement_marker_checksum};
 use paxos_runtime::cluster::retirement::{REPLACED_STORE_DIRECTORY_PREFIX, Successor};
 use paxos_runtime::storage::disk::peek_with_optional_lock;
@@ -16,9 +14,11 @@ use paxos_runtime::storage::location::{LOST_AND_FOUND, check_no_broken_link, is_
 use paxos_runtime::storage::{
     BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, STORE_FILE, has_no_earlier_store_files, is_in_use, lock_for_reading,
 };
-use paxos_runtime::transport::pins::was_ever_started;
+use paxos_runtime::transport::peer_disk_ids::was_ever_started;
 use paxos_runtime::transport::predecessors::PredecessorFile;
 use paxos_runtime::util::private_files::is_temporary_file_name;
+use paxos_storage::planner::{DataDirectoryState, NewStoreContents, Request, Source};
+use paxos_store::Mvcc;
 use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

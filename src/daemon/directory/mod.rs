@@ -1,7 +1,7 @@
 //! Executes the operations that replace a node's store, such as a disaster recovery or the
 //! conversion of an etcd data directory. Both `node` and `paxos-etcd` use this module.
 //!
-//! `inspect` examines the directories, [`paxos_model::storage::planner`] chooses the steps, and
+//! `inspect` examines the directories, [`paxos_storage::planner`] chooses the steps, and
 //! `apply` changes the files. Only the planner decides what is done, and in which order.
 //! `permissions` and `space` carry out its checks. If a step still fails before the operation is
 //! committed, `rollback` undoes the earlier ones.
@@ -26,10 +26,10 @@ pub(crate) use space::check_space_for_first_start;
 pub use survivor::{OldStore, RecoveredClusterState, Settings};
 
 use origin::RecoveryOrigin;
-use paxos_model::identity::succession::must_retire_survivor_directory;
-use paxos_model::storage::planner::{Refusal, Request, plan};
+use paxos_consensus::identity::succession::must_retire_survivor_directory;
 use paxos_runtime::options::Options;
-use paxos_runtime::transport::pins::was_ever_started;
+use paxos_runtime::transport::peer_disk_ids::was_ever_started;
+use paxos_storage::planner::{Refusal, Request, plan};
 
 /// Returns whether `node recover` created the store in `data`, and the old data directory has not
 /// yet been marked as retired (see [`retire_old_data_directory`]).

@@ -3,8 +3,8 @@
 
 use super::inspect::{DataDirectoryInspection, StorePaths};
 use crate::daemon::placeholders::is_placeholder;
-use paxos_model::storage::planner::{DataDirectoryPlan, Step};
 use paxos_runtime::storage::location::{check_removable, check_writable_directory, check_writable_store};
+use paxos_storage::planner::{DataDirectoryPlan, Step};
 use std::path::PathBuf;
 
 /// Returns the message of an operation that was refused for the reason `why`.

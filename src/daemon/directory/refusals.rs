@@ -5,11 +5,11 @@ use super::inspect::DataDirectoryInspection;
 use super::origin::retirement_message;
 use super::permissions::nothing_changed;
 use crate::join_command::shell_quote;
-use paxos_model::storage::planner::{DataDirectoryPlan, NewStoreContents, Refusal, Request, plan};
 use paxos_runtime::cluster::retirement::Successor;
 use paxos_runtime::storage::OpenError;
 use paxos_runtime::storage::{STORE_FILE, resolve_data_directory};
-use paxos_runtime::transport::pins::was_ever_started;
+use paxos_runtime::transport::peer_disk_ids::was_ever_started;
+use paxos_storage::planner::{DataDirectoryPlan, NewStoreContents, Refusal, Request, plan};
 
 impl DataDirectoryInspection {
     /// Returns the steps that carry out the request, given what the inspection found. If the

@@ -5,10 +5,10 @@
 use super::inspect::StorePaths;
 use super::origin::ORIGIN_FILE;
 use crate::daemon::files;
-use paxos_model::mvcc::Mvcc;
 use paxos_runtime::storage::STORE_FILE;
 use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::unused_directory::UnusedDirectory;
+use paxos_store::Mvcc;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -6,7 +6,7 @@ use super::discovery;
 use super::flags::Flags;
 use super::initial_cluster::InitialCluster;
 use super::urls::{self, Url};
-use crate::model::identity::lineage;
+use paxos_consensus::identity::lineage;
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::joining::{ClusterJoinParameters, InitialMemberId, fetch_join_parameters};
 use serde::{Deserialize, Serialize};

@@ -4,7 +4,7 @@
 //! peer can tell the difference. Operators normally change `--initial-cluster-state` from `new` to
 //! `existing` after the first start, but a Docker Compose file has the same flags at every start.
 //! With this flag, the state is `new` until the marker file exists, and `existing` afterwards.
-//! [`crate::model::identity`] has the rules for each state.
+//! [`paxos_consensus::identity`] has the rules for each state.
 
 use super::flags::Flags;
 use crate::daemon::files;

@@ -8,7 +8,7 @@ use crate::daemon::placeholders;
 use paxos_runtime::image_paths;
 use paxos_runtime::storage::identity_in;
 use paxos_runtime::storage::{BOOTSTRAP_FILE as FILE, ETCD_SUBDIRECTORY, STORE_FILE};
-use paxos_runtime::transport::pins::joined_existing_cluster;
+use paxos_runtime::transport::peer_disk_ids::joined_existing_cluster;
 use paxos_runtime::util::text_file;
 use std::io::ErrorKind;
 use std::path::Path;

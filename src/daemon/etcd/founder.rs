@@ -7,7 +7,7 @@ use super::options::NodeLimits;
 use super::urls::{self, Url};
 use crate::daemon::directory::EtcdData;
 use crate::etcd_snapshot::{EtcdSnapshot, SnapshotDigestAndSize};
-use crate::model::identity::lineage;
+use paxos_consensus::identity::lineage;
 use paxos_runtime::storage::RestoreLimit;
 use std::fs::File;
 

@@ -7,10 +7,6 @@ use super::urls::{self, Url};
 use super::{feature_gates, security};
 use crate::daemon::directory::EtcdDirectory;
 use crate::daemon::serve::LocalNodeId;
-use crate::model::mvcc::{
-    HistoryRetention, LABEL_BYTES_MAX, LoginLifetime, MemberLabel, MemberLabelKind, PasswordHash, RequestLimits,
-    RevisionBumpOptions,
-};
 use crate::typed::{MILLISECONDS, SECONDS, parse_go_duration};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::options::{
@@ -18,6 +14,10 @@ use paxos_runtime::options::{
 };
 use paxos_runtime::storage::ETCD_SUBDIRECTORY;
 use paxos_runtime::storage::{EtcdQuota, RestoreLimits, restore_limit_bytes};
+use paxos_store::{
+    HistoryRetention, LABEL_BYTES_MAX, LoginLifetime, MemberLabel, MemberLabelKind, PasswordHash, RequestLimits,
+    RevisionBumpOptions,
+};
 use std::path::Path;
 use std::time::Duration;
 

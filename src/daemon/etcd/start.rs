@@ -1,4 +1,4 @@
-//! Prepares the data directory for a start. [`crate::model::storage::planner`] decides which steps
+//! Prepares the data directory for a start. [`paxos_storage::planner`] decides which steps
 //! are needed.
 
 use super::bootstrap::{BootstrapIdentity, own_peer_urls};
@@ -12,9 +12,9 @@ use crate::daemon::directory::{
 };
 use crate::daemon::serve::{LocalNodeId, SafetyOverrides, check_start_preconditions};
 use crate::daemon::spare_bootstrap;
-use crate::model::storage::planner::{Outcome, Request, Step};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::options::Options;
+use paxos_storage::planner::{Outcome, Request, Step};
 
 /// Prepares the data directory. Returns the cluster's configuration, and which node of that
 /// configuration this member is. A new member of an existing cluster first asks the other members

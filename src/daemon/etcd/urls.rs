@@ -1,8 +1,8 @@
 //! Parses the URLs in etcd's flags, and derives the ports on which the node listens.
 
 use super::flags::Flags;
-use crate::model::mvcc::LABEL_BYTES_MAX;
 use paxos_runtime::options::{EndpointTraffic, ListenEndpoint, check_address, split_host_port};
+use paxos_store::LABEL_BYTES_MAX;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 

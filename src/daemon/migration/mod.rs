@@ -2,11 +2,11 @@
 
 use super::started_with::LastStartOptions;
 use crate::first_token;
-use paxos_model::identity::History;
-use paxos_model::mvcc::{Mvcc, Users};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Options, Replica};
+use paxos_consensus::identity::History;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::{Options, Replica};
 use paxos_runtime::storage::disk::peek_of;
+use paxos_store::{Mvcc, Users};
 use std::path::Path;
 
 /// Fails if a release up to 0.6 has served clients without credentials from `data`. Call this before
@@ -19,7 +19,7 @@ pub(super) fn refuse_to_lock_out_clients(data: &Path) -> Result<(), String> {
     }
     // A directory that cannot be read is new, or its start reports the reason.
     let Ok((identity, Some(stored))) = peek_of::<Mvcc>(data) else { return Ok(()) };
-    if History::of_stored(&stored) == History::Blank {
+    if History::of_stored(&stored) == History::Empty {
         return Ok(());
     }
     let replica = Replica::new(Configuration::of_voters(0), Options::default());

@@ -4,12 +4,12 @@ use crate::service::auth::{AuditLog, Authorizer};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, RejectionReason, UnavailableReason, UnknownOutcomeReason};
 use crate::service::store::{Store, store_settings};
-use paxos_model::mvcc::{Mvcc, Required};
-use paxos_model::replica::message::{Act, Done};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::message::{Act, Done};
+use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::cluster::leadership::{Transfer, TransferError};
 use paxos_runtime::cluster::level::{self, Next};
 use paxos_runtime::node::{Common, Consistency, Status, cluster_settings};
+use paxos_store::{Mvcc, Required};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
 //! Builds shell commands that are printed for the operator, such as the `node join` command that
 //! starts a newly added node.
 
-#[doc(hidden)]
 pub use paxos_runtime::advice::shell_quote;
 use paxos_runtime::options::split_host_port;
 use std::borrow::Cow;
@@ -31,7 +30,6 @@ static INSTALLED_NAME_PREFIX: LazyLock<&str> = LazyLock::new(|| {
 
 /// Rewrites the backquoted `node` and `kv` commands in `text` to use the installed names of these
 /// binaries.
-#[doc(hidden)]
 pub fn with_installed_binary_names(text: &str) -> Cow<'_, str> {
     match *INSTALLED_NAME_PREFIX {
         "" => text.into(),
@@ -40,7 +38,6 @@ pub fn with_installed_binary_names(text: &str) -> Cow<'_, str> {
 }
 
 /// Formats ` --name value`, quoted for the shell, for appending to a command.
-#[doc(hidden)]
 pub fn option(name: &str, value: &str) -> String {
     // As a separate argument, a value that begins with `-` would be parsed as an option.
     let separator = if value.starts_with('-') { '=' } else { ' ' };
@@ -59,7 +56,6 @@ pub fn join_command(cluster: (&str, u64), node: u64, rpc: &str, http: &str, data
 
 /// Returns the command that creates the certificate of node `node`, which is reachable at
 /// `addresses`. `addresses` may be empty if the configuration `file` lists the node.
-#[doc(hidden)]
 pub fn certs_command(file: Option<&Path>, node: u64, addresses: &[&str]) -> String {
     let host = |address: &&str| shell_quote(split_host_port(address).map_or(*address, |(host, _)| host));
     let mut hosts: Vec<String> = addresses.iter().map(|it| format!(" --node {node}={}", host(it))).collect();
@@ -69,7 +65,6 @@ pub fn certs_command(file: Option<&Path>, node: u64, addresses: &[&str]) -> Stri
 }
 
 /// Returns whether `address`, with or without a port, is reachable only from its own host.
-#[doc(hidden)]
 pub fn is_loopback(address: &str) -> bool {
     let is_loopback_host = |host: &str| {
         let ip = host.trim_matches(['[', ']']).parse::<IpAddr>();
@@ -80,7 +75,6 @@ pub fn is_loopback(address: &str) -> bool {
 
 /// The peer and client addresses of an existing node. [`guess_client_address`] assumes that a new
 /// node has the same difference between its two ports.
-#[doc(hidden)]
 pub struct ExistingNodeAddresses<'a> {
     /// The address for peers.
     pub rpc: &'a str,
@@ -92,7 +86,6 @@ pub struct ExistingNodeAddresses<'a> {
 ///
 /// `example` has the peer and client addresses of another node, and the guess uses the same offset
 /// between the two ports. If that gives no usable port, the port is 4000.
-#[doc(hidden)]
 pub fn guess_client_address(rpc: &str, example: Option<ExistingNodeAddresses<'_>>) -> String {
     let port_of = |address: &str| split_host_port(address).map(|(_, port)| i32::from(port));
     let offset =

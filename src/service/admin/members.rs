@@ -2,12 +2,12 @@
 
 use super::cluster::ClusterAdmin;
 use crate::service::request::{Context, Error};
-use paxos_model::mvcc::{MemberLabelKind, Required};
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::registration::Promotion;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::registration::Promotion;
+use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::cluster::Member;
 use paxos_runtime::node::{Common, Consistency};
+use paxos_store::{MemberLabelKind, Required};
 use stateright::actor::Id;
 use std::sync::Arc;
 use tokio::time::timeout_at;

@@ -6,10 +6,10 @@ use crate::service::auth::issue_login_token;
 use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
 use crate::service::request::{Context, Error, WithRevision};
 use futures_util::future::OptionFuture;
-use paxos_model::mvcc::{self, Caller, PasswordHash, ROOT_NAME, Request, Required, Revision, RoleChange, Users};
 use paxos_runtime::machine::tokens::{hash, random_hex};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::options::PasswordLogin;
+use paxos_store::{Caller, PasswordHash, ROOT_NAME, Request, Required, Revision, RoleChange, Users};
 
 /// The outcome of a login.
 pub(crate) enum LoginOutcome {
@@ -78,7 +78,7 @@ impl UserAdmin {
     pub(crate) async fn read_users_with_revision<T>(
         &self,
         context: &Context<'_>,
-        inspect: impl FnOnce(&Users, &Caller) -> Result<T, mvcc::Error>,
+        inspect: impl FnOnce(&Users, &Caller) -> Result<T, paxos_store::Error>,
     ) -> Result<(Revision, T), Error> {
         self.auth.authorize(context, &Required::User, Consistency::Linearizable).await?;
         let store =

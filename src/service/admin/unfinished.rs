@@ -9,13 +9,13 @@
 use super::cluster::ClusterAdmin;
 use crate::service::node::INTERNAL_OPERATION_TIMEOUT;
 use crate::service::request::{Context, Error, UnavailableReason};
-use paxos_model::mvcc::{Command, Maintenance, MemberLabel, MemberLabelKind};
-use paxos_model::replica::message::{Act, Done};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::message::{Act, Done};
+use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::cluster::desired::cast_operation_command_type;
 use paxos_runtime::cluster::desired::{Desired, Step, voters_after_operation};
 use paxos_runtime::host;
 use paxos_runtime::node::Common;
+use paxos_store::{Command, Maintenance, MemberLabel, MemberLabelKind};
 use stateright::actor::Id;
 use std::sync::Arc;
 use std::time::Duration;

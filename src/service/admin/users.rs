@@ -6,9 +6,9 @@ use crate::service::auth::{AuditLog, Authorizer, PasswordHasher};
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::{Context, Error, RejectionReason, UserChangeOutcome, UserChangeResult};
 use crate::service::store::Store;
-use paxos_model::mvcc::{Account, Permission, Required, TokenChange, UserChange, Users};
 use paxos_runtime::machine::tokens::{check_user_name, hash, new_token};
 use paxos_runtime::node::Consistency;
+use paxos_store::{Account, Permission, Required, TokenChange, UserChange, Users};
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
@@ -148,7 +148,7 @@ impl UserAdmin {
             _ => Arc::default(),
         };
         let request =
-            paxos_model::mvcc::Request::Users { change, takes_certificates: self.node.deployment.takes_certificates };
+            paxos_store::Request::Users { change, takes_certificates: self.node.deployment.takes_certificates };
         match UserChangeResult::from_reply(self.store.submit(context, request, None).await) {
             unknown @ Ok(UserChangeResult { progress: UserChangeOutcome::Unknown(_), .. }) => unknown,
             Err(Error::Rejected(RejectionReason::NoSuchUser, _)) => audited

@@ -7,11 +7,12 @@
 use super::authorizer::Authorizer;
 use crate::service::node::Node;
 use crate::service::request::{Caller, Error};
+use parking_lot::Mutex;
 use paxos_runtime::host;
 use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tracing::field::display;
 
@@ -56,8 +57,7 @@ struct RateLimitWindowGuard {
 
 impl Drop for RateLimitWindowGuard {
     fn drop(&mut self) {
-        let RateLimitWindow { left_out, .. } =
-            std::mem::take(&mut *self.denials.0.lock().unwrap_or_else(PoisonError::into_inner));
+        let RateLimitWindow { left_out, .. } = std::mem::take(&mut *self.denials.0.lock());
         if left_out > 0 {
             tracing::warn!(target: AUDIT_LOG_TARGET, this_node = self.this_node, outcome = "denied", left_out, "audit");
         }
@@ -149,7 +149,7 @@ impl AuditLog {
         metrics::counter!("paxos_http_denied_total").increment(1);
         let this_node = self.node.about.node;
         let user = self.caller_user_name(caller);
-        let mut window = self.denials.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut window = self.denials.0.lock();
         let is_first = window.logged.is_empty();
         let host = caller.address.map(|from| from.ip());
         let key = DenialKey { user: user.clone(), host, request: request.to_owned() };

@@ -1,6 +1,6 @@
 //! Authenticates and authorizes callers.
 //!
-//! [`paxos_model::mvcc`] defines the rules. An operation is *admitted* when it begins: its caller
+//! [`paxos_store`] defines the rules. An operation is *admitted* when it begins: its caller
 //! is checked against the newest user table that this node has. The node may apply more of the log
 //! while the operation waits. An operation that returns data is therefore authorized again, against
 //! the state that the data comes from. Changes of members, settings and sessions are authorized by
@@ -18,9 +18,9 @@ use super::logins::{LoginTokenVerifier, is_login_token};
 use super::users_cache::UsersCache;
 use crate::service::node::{AppliedState, Node};
 use crate::service::request::{self, Context, Error, Identity, RejectionReason, UnavailableReason};
-use paxos_model::mvcc::{Caller, ClosedAccess, ClosedFacts, Request, Required, Returned, Users};
 use paxos_runtime::machine::PermissionsRecord;
 use paxos_runtime::node::Consistency;
+use paxos_store::{Caller, ClosedAccess, ClosedFacts, Request, Required, Returned, Users};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
@@ -116,7 +116,7 @@ impl Authorizer {
             ClosedAccess::Refused if caller.has_token() => {
                 Err(RejectionReason::UnknownCaller.into_error("no user has this token; `node token` makes one").into())
             }
-            ClosedAccess::Refused => Err(Error::from(paxos_model::mvcc::Error::NoCredentials).into()),
+            ClosedAccess::Refused => Err(Error::from(paxos_store::Error::NoCredentials).into()),
         }
     }
 

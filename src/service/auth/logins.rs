@@ -17,16 +17,14 @@ use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::Caller;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use paxos_model::mvcc::{
-    self, LoginAgeEstimator, LoginLifetime, Maintenance, ReadBarrierTimes, UserRolesAndPassword, Users,
-};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::message::Act;
+use parking_lot::Mutex;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::message::Act;
 use paxos_runtime::machine::tokens::{hash, owner_tag};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::options::{PasswordLogin, ServingOptions};
+use paxos_store::{LoginAgeEstimator, LoginLifetime, Maintenance, ReadBarrierTimes, UserRolesAndPassword, Users};
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, sleep};
 
@@ -167,7 +165,7 @@ impl LoginTokenVerifier {
             return sleep(TOKEN_AGE_BARRIER_INTERVAL_MIN).await;
         };
         let barrier = ReadBarrierTimes { began, passed: self.uptime_ms(), applied };
-        self.usage.lock().unwrap_or_else(PoisonError::into_inner).ages.record_barrier(barrier, self.lifetime);
+        self.usage.lock().ages.record_barrier(barrier, self.lifetime);
         let (LoginLifetime::Unused(ms) | LoginLifetime::Fixed(ms)) = self.lifetime;
         sleep(TOKEN_AGE_BARRIER_INTERVAL_MIN.max(Duration::from_millis(ms / BARRIERS_PER_TOKEN_LIFETIME))).await;
     }
@@ -195,7 +193,7 @@ impl LoginTokenVerifier {
         };
         let slot = decode_token_issue_slot(node, number);
         let key = (time, number);
-        let mut usage = self.usage.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut usage = self.usage.lock();
         let now = Instant::now();
         let idle_ms = |last: &Instant| Some((now - *last).as_millis() as u64);
         let by_wall_clocks = now_ms().saturating_sub(time);
@@ -203,7 +201,7 @@ impl LoginTokenVerifier {
         if !self.lifetime.is_token_valid(age, usage.last_use.get(&key).and_then(idle_ms)) {
             return;
         }
-        caller.set_verified_login(mvcc::Caller::Login(holder.name.clone(), holder.serial));
+        caller.set_verified_login(paxos_store::Caller::Login(holder.name.clone(), holder.serial));
         if (now - usage.swept_at).as_secs() >= 10 {
             usage.last_use.retain(|_, last| self.lifetime.is_token_valid(u64::MAX, idle_ms(last)));
             usage.swept_at = now;

@@ -4,12 +4,13 @@
 //! host may have at most one hash per processor queued or running.
 
 use crate::service::request::{Context, Error, UnavailableReason};
-use paxos_model::mvcc::PasswordHash;
+use parking_lot::{Mutex, MutexGuard};
 use paxos_runtime::host;
 use paxos_runtime::machine::tokens::hash;
+use paxos_store::PasswordHash;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout_at};
@@ -46,7 +47,7 @@ pub(crate) struct PasswordHasher {
 }
 
 fn lock_ignoring_poison<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 fn too_many_attempts_error() -> Error {

@@ -1,8 +1,9 @@
 //! Caches the newest user table that this node has seen, so that requests need not parse it again.
 
-use paxos_model::mvcc::Users;
+use parking_lot::{Mutex, MutexGuard};
 use paxos_runtime::machine::PermissionsRecord;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use paxos_store::Users;
+use std::sync::Arc;
 
 #[derive(Default)]
 pub(super) struct UsersCache(Mutex<CachedUsers>);
@@ -17,7 +18,7 @@ impl UsersCache {
     /// Locks the cache, and updates it if `record` is newer than the cached users.
     fn lock_and_refresh_if_stale(&self, record: &PermissionsRecord) -> MutexGuard<'_, CachedUsers> {
         let (version, text) = record;
-        let mut cached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.0.lock();
         if cached.version < *version {
             let users = Arc::new(Users::parse(*version, text));
             *cached = CachedUsers { version: *version, users };

@@ -8,10 +8,10 @@ use crate::service::auth::{AuditLog, Authorizer};
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, RejectionReason, UnavailableReason};
 use crate::service::store::{Store, store_settings};
-use paxos_model::mvcc::{self, KeyRange, Mvcc, Required};
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::replica::executor::Executor;
 use paxos_runtime::host;
 use paxos_runtime::node::{Consistency, cluster_settings};
+use paxos_store::{KeyRange, Mvcc, Required};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io::{self, BufWriter, Write};
@@ -254,7 +254,7 @@ pub(super) fn start_backup_of_state(
     format: BackupFormat,
     cluster: &str,
     state: &Executor<Mvcc>,
-    caller: Option<&mvcc::Caller>,
+    caller: Option<&paxos_store::Caller>,
     is_guarded: bool,
 ) -> Result<Parts, Error> {
     let store = state.machine.clone();

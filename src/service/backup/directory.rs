@@ -7,11 +7,11 @@
 use super::format::Parts;
 use super::pipe;
 use super::stored::{DirectoryBackup, start_backup_with_votes};
-use paxos_model::mvcc::Mvcc;
 use paxos_runtime::memory::run_beside_node;
 use paxos_runtime::storage::disk::{peek_of, peek_with_optional_lock};
 use paxos_runtime::storage::location::check_no_broken_link;
 use paxos_runtime::storage::{OpenError, is_in_use, lock_for_reading};
+use paxos_store::Mvcc;
 use std::io::{self, BufRead, Read};
 use std::path::Path;
 

@@ -15,10 +15,10 @@
 //! lines, and white space at the ends of lines, so the reader ignores both.
 
 use crc32fast::Hasher;
-use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
-use paxos_model::mvcc::{KeyRange, Mvcc, Record, RequestLimits};
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
+use paxos_consensus::replica::ballot::Slot;
 use paxos_runtime::{KEY_MAX, VALUE_MAX};
+use paxos_store::{KeyRange, Mvcc, Record, RequestLimits};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead, Read};
@@ -307,8 +307,8 @@ impl<R: BufRead> Iterator for Entries<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::kv::{Command, Put};
-    use paxos_model::machine::StateMachine;
+    use paxos_consensus::kv::{Command, Put};
+    use paxos_consensus::machine::StateMachine;
 
     /// Returns a state machine with a version floor of 5 and many keys, of which one is large and
     /// one is deleted.

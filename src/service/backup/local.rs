@@ -1,11 +1,11 @@
 //! Decides when this node may serve a backup of its local state. A local backup needs no quorum, so
 //! it may lack recent writes. This module collects the inputs of the decision, and
-//! [`paxos_model::mvcc::local_backup`] has the rules.
+//! [`paxos_store::local_backup`] has the rules.
 
 use crate::service::node::Node;
 use crate::service::request::{Error, UnavailableReason};
-use paxos_model::mvcc::local_backup::{LocalBackupConditions, LocalBackupDecision};
 use paxos_runtime::node::Consistency;
+use paxos_store::local_backup::{LocalBackupConditions, LocalBackupDecision};
 use stateright::actor::Id;
 use std::sync::Arc;
 use std::time::Duration;

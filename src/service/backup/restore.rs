@@ -6,13 +6,11 @@ use super::format::format2::BackupPreamble;
 use super::revision_jump;
 use crate::service::auth::AuditRecord;
 use crate::service::request::{Context, Error, RejectionReason};
-use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
-use paxos_model::mvcc::limits::RESTORE_BATCH_MAX;
-use paxos_model::mvcc::{
-    Account, KeyRange, LeaseId, Mvcc, Record, Request, Required, Response, Restore, Revision, Roles,
-};
+use paxos_consensus::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::{KEY_MAX, VALUE_MAX};
+use paxos_store::limits::RESTORE_BATCH_MAX;
+use paxos_store::{Account, KeyRange, LeaseId, Mvcc, Record, Request, Required, Response, Restore, Revision, Roles};
 use std::sync::Arc;
 
 /// The maximum total size, in bytes, of the entries in one batch of a restore. This is enough for

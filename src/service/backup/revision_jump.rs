@@ -1,9 +1,9 @@
 //! Supplies the wall clock to a [`RevisionBumpOptions`], which raises the revision after a restore
 //! or recovery, and logs warnings about the resulting revision.
 
-use paxos_model::mvcc::{Mvcc, Revision, RevisionBumpOptions};
-use paxos_model::replica::Replica;
-use paxos_model::replica::durable::Durable;
+use paxos_consensus::replica::Replica;
+use paxos_consensus::replica::durable::Durable;
+use paxos_store::{Mvcc, Revision, RevisionBumpOptions};
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -2,12 +2,12 @@
 
 use super::backups::{BackupFormat, start_backup_of_state};
 use super::format::Parts;
-use paxos_model::identity::History;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Replica};
+use paxos_consensus::identity::History;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Replica};
 use paxos_runtime::StoredOf;
+use paxos_store::Mvcc;
 use serde::{Deserialize, Serialize};
 use std::io::Read;
 use std::path::Path;
@@ -38,7 +38,7 @@ pub(super) fn start_backup_with_votes(
     stored: StoredOf<Mvcc>,
     is_guarded: bool,
 ) -> Result<(BackupOrigin, Parts), String> {
-    if History::of_stored(&stored) == History::Blank {
+    if History::of_stored(&stored) == History::Empty {
         return Err(format!("the data directory {} has no data", data.display()));
     }
     let undecided_entries = stored.accepted.len();

@@ -27,10 +27,10 @@
 //! A table's rows are written sequentially, so idempotency keys are sharded by hash over several
 //! tables.
 
-use paxos_model::kv::Written;
-use paxos_model::mvcc::{Mvcc, Reply};
-use paxos_model::replica::executor::{Executor, Session};
-use paxos_model::replica::message::{Done, SessionId};
+use paxos_consensus::kv::Written;
+use paxos_consensus::replica::executor::{Executor, Session};
+use paxos_consensus::replica::message::{Done, SessionId};
+use paxos_store::{Mvcc, Reply};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::str::FromStr;

@@ -6,12 +6,12 @@
 //! the first user was created and when all users were removed, and a lookup tries both hashes.
 
 use super::deduplication::{DEDUPLICATION_TABLE_COUNT, DeduplicationTable, IdempotencyRecord};
-use super::reply_to_old_write;
+use super::replies::reply_to_old_write;
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, IdempotencyKey, RejectionReason, hash_idempotency_key};
 use parking_lot::Mutex;
-use paxos_model::mvcc::{KeyRange, Record, Required, Response, Returned, Write};
+use paxos_store::{KeyRange, Record, Required, Response, Returned, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 

@@ -3,8 +3,8 @@
 
 use super::status::Monitor;
 use crate::service::request::{Context, Error};
-use paxos_model::mvcc::{Alarm, AlarmKind, Request, Required, Revision};
 use paxos_runtime::node::Consistency;
+use paxos_store::{Alarm, AlarmKind, Request, Required, Revision};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -6,7 +6,7 @@
 //! panics, as it does in the model checker. A different compiler is reported, but does not make a
 //! build unchecked.
 
-use paxos_model::has_overflow_checks;
+use paxos_consensus::has_overflow_checks;
 use std::sync::LazyLock;
 
 /// The digest of the model's sources, or `unknown` if the build could not compute it.

@@ -5,7 +5,7 @@
 //! The prediction is only reported. No request is refused by it.
 
 use crate::service::node::AppliedState;
-use paxos_model::mvcc::{MemoryFootprint, Mvcc};
+use paxos_store::{MemoryFootprint, Mvcc};
 
 /// Returns the data limit in bytes, if further keys and values are like the present ones. Returns
 /// `None` if the cluster has no memory quota.
@@ -38,7 +38,7 @@ fn limit_for_similar_data(present: MemoryFootprint, quota: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::mvcc::Record;
+    use paxos_store::Record;
 
     const QUOTA: u64 = 400 << 20;
 

@@ -5,8 +5,8 @@
 //! frees their pages only at its next snapshot. The size is therefore derived from the applied
 //! state, in the units in which `--quota-backend-bytes` counts.
 
-use paxos_model::mvcc::{Mvcc, Revision};
 use paxos_runtime::host;
+use paxos_store::{Mvcc, Revision};
 use std::sync::Arc;
 use tokio::sync::Mutex;
 

@@ -4,7 +4,6 @@ mod alarms;
 pub mod checked_build;
 mod data_limit;
 mod database_size;
-#[doc(hidden)]
 pub mod diagnosis;
 mod leader;
 mod sampler;

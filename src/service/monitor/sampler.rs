@@ -3,13 +3,14 @@
 use super::diagnosis::status::{CertificateExpiry, MemberReplacement, ReportedHealth, RequestTotals};
 use crate::service::auth::Authorizer;
 use crate::service::node::Node;
-use paxos_model::replica::registration::Promotion;
+use parking_lot::Mutex;
+use paxos_consensus::replica::registration::Promotion;
 use paxos_runtime::host;
 use paxos_runtime::node::shared_limits::LimitUse;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -66,7 +67,7 @@ impl HealthSampler {
     pub(super) fn set_link_gauges(&self, members: impl Iterator<Item = u64>) {
         let own = self.node.about.node;
         let contacts = self.node.health_samples().read().peers;
-        let mut peers = self.past_and_current_members.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut peers = self.past_and_current_members.lock();
         peers.extend(members);
         for peer in peers.iter().filter(|peer| **peer != own) {
             let link = contacts.iter().find(|contact| contact.node == *peer).and_then(|contact| contact.link);
@@ -120,7 +121,7 @@ impl HealthSampler {
             users: self.auth.local_users().is_some_and(|users| users.are_enforced()),
             keys: deployment.refused_stores.other_clusters.own_data_summary().map(|extent| extent.keys),
             setup: deployment.refused_stores.setup.get().cloned(),
-            can_unfence: deployment.transport.as_ref().map(|(_, pins)| pins.can_unfence()),
+            can_unfence: deployment.transport.as_ref().map(|(_, peer_disk_ids)| peer_disk_ids.can_unfence()),
             limits: limits.iter().map(|(name, limit)| ((*name).to_owned(), *limit)).collect(),
             traffic: RequestTotals {
                 uptime_ms: host::now().duration_since(self.node.about.started).as_millis() as u64,

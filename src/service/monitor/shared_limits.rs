@@ -10,9 +10,9 @@
 use super::data_limit::predicted_data_limit;
 use crate::service::auth::Authorizer;
 use crate::service::node::{AppliedState, Node};
-use paxos_model::mvcc::Users;
-use paxos_model::mvcc::limits::{LEASES_MAX, USERS_BYTES_MAX, USERS_MAX};
 use paxos_runtime::node::shared_limits::{self, LimitUse};
+use paxos_store::Users;
+use paxos_store::limits::{LEASES_MAX, USERS_BYTES_MAX, USERS_MAX};
 use std::sync::{Arc, OnceLock};
 
 /// The size that a password hash counts as in [`USERS_BYTES_MAX`], whatever its length.

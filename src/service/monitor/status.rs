@@ -13,8 +13,7 @@ use crate::service::store::Store;
 use crate::service::watch::Watches;
 use futures_util::future::OptionFuture;
 use metrics_exporter_prometheus::PrometheusHandle;
-use paxos_model::mvcc::{self, Mvcc, Required, Revision};
-use paxos_model::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::configuration::{Configuration, Role};
 use paxos_runtime::cluster::Member;
 use paxos_runtime::host::{self, PerProcess};
 use paxos_runtime::machine::OperationTotals;
@@ -22,6 +21,7 @@ use paxos_runtime::memory;
 use paxos_runtime::node::{Consistency, Status, gauges, shared_limits};
 use paxos_runtime::storage::RestoreLimits;
 use paxos_runtime::telemetry::metrics;
+use paxos_store::{Mvcc, Required, Revision};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -220,7 +220,7 @@ impl Monitor {
         });
         let (kind, why) = match (confirmed, refused) {
             (Ok(_), _) if self.node.health_samples().request_constraints().awaits_restore => {
-                (UnavailableReason::NotReady, mvcc::Error::RestoreUnfinished.to_string())
+                (UnavailableReason::NotReady, paxos_store::Error::RestoreUnfinished.to_string())
             }
             (Ok(_), None) if self.store.has_learned_lease_ages(context.deadline).await => return Ok(()),
             (Ok(_), None) => (
@@ -270,7 +270,7 @@ impl Monitor {
                 voters: members.keys().copied().filter(votes).collect(),
                 members,
                 allowance_ms: self.node.timeouts().add_request_latency_ms(0),
-                highest_level: mvcc::NEWEST_LEVEL,
+                highest_level: paxos_store::NEWEST_LEVEL,
                 cluster_id: self.cluster_id(),
                 health_samples: probed.map(|()| self.sampler.health_report(&measure_limits())),
                 refuses: self.node.deployment.refused_stores.refused_peers_with_advice(self.node.about.node),
@@ -392,15 +392,15 @@ impl Monitor {
         self.set_quorum_gauges(&replica, &voters);
         shared_limits::set_gauges(about.node, &self.shared_limits.measure(revisions.map(|it| it.limits)));
         self.sampler.set_link_gauges(members.keys().copied());
-        metrics::tell_fenced(about.node, fenced.is_some());
+        metrics::report_fenced(about.node, fenced.is_some());
         // Include all peers that this node has ever refused, so that the gauge of a removed peer is
         // reset instead of keeping its last value.
         let peers = members.keys().copied().chain(self.node.deployment.refused_stores.peers_refused_since_start());
         for peer in peers.filter(|peer| *peer != about.node) {
             let is_refused = members.contains_key(&peer) && refuses.iter().any(|(node, _)| *node == peer);
-            metrics::tell_refused(about.node, peer, is_refused);
+            metrics::report_refused(about.node, peer, is_refused);
         }
-        metrics::tell_process();
+        metrics::report_process();
         Ok((self.metrics.render(), etcd_metrics))
     }
 
@@ -412,7 +412,7 @@ impl Monitor {
 
     async fn count_keys(&self) -> Option<u64> {
         let state = self.state_if_serving().await.ok()??;
-        let count = move || state.machine.count(&mvcc::KeyRange::all()) as u64;
+        let count = move || state.machine.count(&paxos_store::KeyRange::all()) as u64;
         host::spawn_blocking(count).await.ok()
     }
 

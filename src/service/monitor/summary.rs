@@ -5,9 +5,9 @@ use super::database_size::{PAGE_BYTES, database_bytes};
 use super::status::{Monitor, bytes_on_disk};
 use crate::service::node::AppliedState;
 use crate::service::request::{Context, Error};
-use paxos_model::mvcc::{Required, Revision};
 use paxos_runtime::cluster::Member;
 use paxos_runtime::node::{Consistency, Status};
+use paxos_store::{Required, Revision};
 use std::collections::BTreeMap;
 
 /// The status of a node, as etcd's API reports it.

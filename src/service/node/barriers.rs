@@ -1,17 +1,18 @@
 //! Batches reads, so that all waiting reads share one read barrier.
 //!
 //! A *read barrier* waits until this node has applied everything that a read must see.
-//! [`paxos_model::mvcc::ReadBarrierQueue`] decides which reads may share one.
+//! [`paxos_store::ReadBarrierQueue`] decides which reads may share one.
 
 use super::local::AppliedState;
 use super::local::Node;
 use super::reads::{BarrierToSubmit, ReadQueue, WaitingRead};
 use super::submit::{DEADLINE_GRACE_PERIOD, TIMED_OUT_MESSAGE};
 use crate::service::request::{Context, Error};
-use paxos_model::replica::message::Refusal;
+use parking_lot::MutexGuard;
+use paxos_consensus::replica::message::Refusal;
 use paxos_runtime::host;
 use paxos_runtime::node::{Consistency, WaitMode};
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
@@ -80,7 +81,7 @@ impl Drop for ReadBarrierTask {
 
 impl Node {
     fn lock_read_queue(&self, consistency: Consistency) -> MutexGuard<'_, ReadQueue> {
-        self.reads[consistency as usize].lock().unwrap_or_else(PoisonError::into_inner)
+        self.reads[consistency as usize].lock()
     }
 
     /// Returns the number of unanswered requests. The node's event loop counts each read barrier as

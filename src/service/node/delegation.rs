@@ -1,4 +1,4 @@
-//! Decides when a lease renewal is [delegated](paxos_model::mvcc::delegation) to the leader.
+//! Decides when a lease renewal is [delegated](paxos_store::delegation) to the leader.
 //!
 //! A member cannot detect by itself that it lags, because the messages that would show the lag are
 //! queued behind its backlog. So when the reply to a renewal is late, the member also sends the
@@ -8,7 +8,7 @@
 
 use super::local::Node;
 use crate::service::request::{Context, Error};
-use paxos_model::mvcc::{Command, Reply};
+use paxos_store::{Command, Reply};
 use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -5,8 +5,8 @@
 
 use super::local::{AppliedState, Node};
 use crate::service::request::{Error, UnavailableReason};
-use paxos_model::mvcc::LEVEL_MIN;
 use paxos_runtime::node::Consistency;
+use paxos_store::LEVEL_MIN;
 use std::sync::Arc;
 use tokio::time::{Instant, timeout_at};
 

@@ -3,11 +3,11 @@
 
 use super::admission::AdmissionControl;
 use super::reads::ReadQueue;
-use paxos_model::mvcc::{Mvcc, RequestLimits, Revision};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::settings::Settings;
+use parking_lot::Mutex;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::StoredOf;
 use paxos_runtime::cluster::removal::is_credible;
 use paxos_runtime::cluster::{Member, Members};
@@ -19,13 +19,14 @@ use paxos_runtime::node::{Common, NodeHandle, Status, Timeouts};
 use paxos_runtime::options::{CertificateLogin, Options, RequestLimitOverrides, ServingOptions, TlsMode};
 use paxos_runtime::running::Running;
 use paxos_runtime::tls::Tls;
-use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
 use paxos_runtime::transport::{AddressBook, DiskRefusals, PeerVersions};
+use paxos_store::{Mvcc, RequestLimits, Revision};
 use stateright::actor::Id;
 use std::fmt::Debug;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot, watch};
 
@@ -59,7 +60,7 @@ pub(crate) struct NodeEnvironment {
     /// The software versions that the peers have reported.
     pub(crate) versions: Arc<PeerVersions>,
     /// The peers' addresses and disk IDs, which a handshake with a peer needs.
-    pub(crate) transport: Option<(Arc<AddressBook>, Arc<Pins>)>,
+    pub(crate) transport: Option<(Arc<AddressBook>, Arc<PeerDiskIds>)>,
     /// The node's certificates, if it uses TLS.
     pub(crate) tls: Option<Arc<Tls>>,
     /// The certificates for peer connections, if they differ from `tls`.
@@ -124,9 +125,9 @@ impl NodeEnvironment {
             && tls.is_some_and(|tls| tls.clients != TlsMode::Off && tls.client_ca.is_some());
         let is_closed = is_exposed && config.is_closed_beyond_loopback();
         NodeEnvironment {
-            refused_stores: running.pins.refused.clone(),
-            versions: running.pins.versions.clone(),
-            transport: Some((running.book.clone(), running.pins.clone())),
+            refused_stores: running.peer_disk_ids.refused.clone(),
+            versions: running.peer_disk_ids.versions.clone(),
+            transport: Some((running.book.clone(), running.peer_disk_ids.clone())),
             tls: running.tls.clone(),
             peer_tls: running.peer_tls.clone(),
             requires_tls: config.requires_tls(),

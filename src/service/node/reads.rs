@@ -4,7 +4,7 @@
 
 use super::local::AppliedState;
 use crate::service::request::Error;
-use paxos_model::mvcc::{BegunBarrier, ReadBarrierQueue};
+use paxos_store::{BegunBarrier, ReadBarrierQueue};
 use std::collections::BTreeMap;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;

@@ -9,17 +9,17 @@ use super::local::Node;
 use crate::service::request::{Context, Error, UnavailableReason};
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt, StreamExt};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::delegation::is_safe_to_submit_twice;
-use paxos_model::mvcc::{self, Command, MemoryFootprint, Mvcc, Reply};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, Uncertainty};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::message::{Act, Done, OperationId, Outcome, Refusal, Request, Uncertainty};
 use paxos_runtime::host;
 use paxos_runtime::memory::MemoryPressure;
 use paxos_runtime::node::{BarrierError, ClientAnswer, Consistency, WaitMode};
 use paxos_runtime::telemetry::log_throttle;
-use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
 use paxos_runtime::{OutcomeOf, RequestOf};
+use paxos_store::delegation::is_safe_to_submit_twice;
+use paxos_store::{Command, MemoryFootprint, Mvcc, Reply};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::{Relaxed, Release};
@@ -64,8 +64,8 @@ fn memory_quota_exhausted_error() -> Error {
 
 /// Converts `refusal` to an error. If the request has found no leader because the cluster has not
 /// formed, the error names the members for which this node waits.
-fn explain_refusal(refusal: Refusal, pins: Option<&Pins>) -> Error {
-    match (refusal, pins.and_then(Pins::explain_bootstrap_wait)) {
+fn explain_refusal(refusal: Refusal, peer_disk_ids: Option<&PeerDiskIds>) -> Error {
+    match (refusal, peer_disk_ids.and_then(PeerDiskIds::explain_bootstrap_wait)) {
         (Refusal::Deadline, Some(why)) => {
             UnavailableReason::NoLeader.into_error(format!("{why}. The request was not carried out"))
         }
@@ -122,7 +122,7 @@ impl Node {
     }
 
     pub(super) fn explain_refusal(&self, refusal: Refusal) -> Error {
-        explain_refusal(refusal, self.deployment.transport.as_ref().map(|(_, pins)| &**pins))
+        explain_refusal(refusal, self.deployment.transport.as_ref().map(|(_, peer_disk_ids)| &**peer_disk_ids))
     }
 
     /// Submits an operation to the node loop and waits for its outcome.
@@ -227,7 +227,7 @@ impl Node {
         let why =
             format!("{leases} leases take a quarter of this node's memory quota: revoke some, or raise the quota");
         log_throttle::warn("a new lease is refused", "leases", why);
-        Err(mvcc::Error::TooManyLeases.into())
+        Err(paxos_store::Error::TooManyLeases.into())
     }
 
     /// Waits until the limit on concurrent writes admits a write of this size. If the request's
@@ -364,10 +364,10 @@ impl Node {
     ) -> Result<impl Future<Output = Result<Slot, Error>> + use<>, Error> {
         let barrier = self.handle.queue_read_barrier(consistency, remaining_ms(deadline));
         let barrier = barrier.map_err(|_| Error::overloaded())?;
-        let pins = self.deployment.transport.as_ref().map(|(_, pins)| pins.clone());
+        let peer_disk_ids = self.deployment.transport.as_ref().map(|(_, peer_disk_ids)| peer_disk_ids.clone());
         Ok(timeout_at(deadline + DEADLINE_GRACE_PERIOD, barrier).map(move |passed| match passed {
             Ok(Ok(applied)) => Ok(applied),
-            Ok(Err(BarrierError::Refused(refusal))) => Err(explain_refusal(refusal, pins.as_deref())),
+            Ok(Err(BarrierError::Refused(refusal))) => Err(explain_refusal(refusal, peer_disk_ids.as_deref())),
             Ok(Err(BarrierError::Full)) => Err(store_full_error()),
             Ok(Err(BarrierError::Interrupted)) => Err(Error::read_failed(INTERRUPTED_MESSAGE)),
             Err(_) => Err(Error::read_failed(TIMED_OUT_MESSAGE)),

@@ -1,7 +1,7 @@
 //! The typed result of a request or a read.
 
 use super::error::Error;
-use paxos_model::mvcc::{Response, Returned, Revision};
+use paxos_store::{Response, Returned, Revision};
 use std::sync::Arc;
 
 /// A result, with the store's revision after the operation.

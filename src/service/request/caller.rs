@@ -2,9 +2,9 @@
 
 use super::error::{Error, RejectionReason, UnknownOutcomeReason};
 use super::session_name::SessionName;
-use paxos_model::mvcc::{self, Permission, Required, Users};
 use paxos_runtime::machine::tokens::{hash, peer_token};
 use paxos_runtime::tls::{ClientCertificate, Holder};
+use paxos_store::{Permission, Required, Users};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -31,7 +31,7 @@ pub(crate) struct Caller {
     /// The hash of the caller's token, computed on first use.
     token_hash: OnceLock<Arc<str>>,
     /// The logged-in user. Set once the token has been verified as a login token.
-    login: OnceLock<mvcc::Caller>,
+    login: OnceLock<paxos_store::Caller>,
     /// The token's user, cached by the first authorization. A request is authorized several times,
     /// nearly always against the same version of the user table.
     cached_identity: OnceLock<Arc<Identity>>,
@@ -39,7 +39,7 @@ pub(crate) struct Caller {
 
 /// A caller's name and permissions, according to one version of the user table.
 pub(crate) struct Identity {
-    caller: mvcc::Caller,
+    caller: paxos_store::Caller,
     name: Arc<str>,
     permissions: Vec<Permission>,
     users: Arc<Users>,
@@ -93,7 +93,7 @@ impl Caller {
 
     /// Marks the caller as the logged-in user `login`. Call this after verifying the caller's
     /// token.
-    pub(crate) fn set_verified_login(&self, login: mvcc::Caller) {
+    pub(crate) fn set_verified_login(&self, login: paxos_store::Caller) {
         let _ = self.login.set(login);
     }
 
@@ -101,7 +101,7 @@ impl Caller {
     /// user was removed after the request was authorized.
     pub(crate) fn user_name(&self, users: &Users) -> Option<String> {
         match self.to_store_caller() {
-            mvcc::Caller::Certificate(name) => Some(name.to_string()),
+            paxos_store::Caller::Certificate(name) => Some(name.to_string()),
             presented => users
                 .identify(&presented)
                 .map(|(name, _)| name)
@@ -119,35 +119,35 @@ impl Caller {
     /// Returns the user name in the caller's certificate, or "a node" for a node's certificate.
     pub(crate) fn user_of_certificate(&self) -> Option<Arc<str>> {
         match self.has_certificate().then(|| self.to_store_caller())? {
-            mvcc::Caller::Certificate(name) => Some(name),
-            mvcc::Caller::Node => Some("a node".into()),
+            paxos_store::Caller::Certificate(name) => Some(name),
+            paxos_store::Caller::Node => Some("a node".into()),
             _ => None,
         }
     }
 
-    /// Converts the credentials to the [`mvcc::Caller`] whose permissions the state machine checks.
+    /// Converts the credentials to the [`paxos_store::Caller`] whose permissions the state machine checks.
     /// A certificate is checked again on each call, since it may expire or be revoked while the
     /// request waits.
-    pub(crate) fn to_store_caller(&self) -> mvcc::Caller {
+    pub(crate) fn to_store_caller(&self) -> paxos_store::Caller {
         if let Some(login) = self.login.get() {
             return login.clone();
         }
         match &self.credentials {
-            Credentials::InitialMember => mvcc::Caller::InitialMember,
+            Credentials::InitialMember => paxos_store::Caller::InitialMember,
             Credentials::Token(_)
-                if self.cached_identity.get().is_some_and(|cached| cached.caller == mvcc::Caller::Node) =>
+                if self.cached_identity.get().is_some_and(|cached| cached.caller == paxos_store::Caller::Node) =>
             {
-                mvcc::Caller::Node
+                paxos_store::Caller::Node
             }
             Credentials::Token(token) => {
-                mvcc::Caller::Token(self.token_hash.get_or_init(|| hash(token).into()).clone())
+                paxos_store::Caller::Token(self.token_hash.get_or_init(|| hash(token).into()).clone())
             }
             Credentials::Certificate(certificate) => match certificate.holder() {
-                Some(Holder::User(name)) => mvcc::Caller::Certificate(name.as_str().into()),
-                Some(Holder::Node(_)) => mvcc::Caller::Node,
-                None => mvcc::Caller::Anonymous,
+                Some(Holder::User(name)) => paxos_store::Caller::Certificate(name.as_str().into()),
+                Some(Holder::Node(_)) => paxos_store::Caller::Node,
+                None => paxos_store::Caller::Anonymous,
             },
-            Credentials::None => mvcc::Caller::Anonymous,
+            Credentials::None => paxos_store::Caller::Anonymous,
         }
     }
 
@@ -167,16 +167,16 @@ impl Caller {
             // other. That token is derived from the user table's secret, which is empty if the
             // table could not be parsed. Compare hashes, so that timing reveals nothing about the
             // token.
-            (Err(_), mvcc::Caller::Token(presented))
+            (Err(_), paxos_store::Caller::Token(presented))
                 if !users.secret().is_empty() && **presented == hash(&peer_token(users.secret())) =>
             {
-                caller = mvcc::Caller::Node;
+                caller = paxos_store::Caller::Node;
                 users.identify(&caller)?
             }
-            (Err(_), mvcc::Caller::Token(_) | mvcc::Caller::Login(..)) => {
+            (Err(_), paxos_store::Caller::Token(_) | paxos_store::Caller::Login(..)) => {
                 return Err(RejectionReason::UnknownCaller.into_error("no user has this token"));
             }
-            (Err(_), mvcc::Caller::Certificate(name)) => {
+            (Err(_), paxos_store::Caller::Certificate(name)) => {
                 let why = format!("the client certificate names {name:?}, but there is no such user");
                 return Err(RejectionReason::UnknownCaller.into_error(why));
             }
@@ -214,17 +214,22 @@ impl fmt::Debug for Caller {
 impl Identity {
     /// Returns a caller who may only see the status of nodes.
     pub(crate) fn of_status_reader(users: Arc<Users>) -> Identity {
-        Identity { caller: mvcc::Caller::Node, name: "a node".into(), permissions: vec![Permission::Health], users }
+        Identity {
+            caller: paxos_store::Caller::Node,
+            name: "a node".into(),
+            permissions: vec![Permission::Health],
+            users,
+        }
     }
 
     /// Returns an error unless this user has the `required` permission. A permission on a lease
     /// passes this check only for administrators: see [`Required::is_granted_by`].
     pub(crate) fn check_permission(&self, required: &Required) -> Result<(), Error> {
-        let by_roles = || self.caller != mvcc::Caller::Node && self.users.roles().allow(&self.name, required);
+        let by_roles = || self.caller != paxos_store::Caller::Node && self.users.roles().allow(&self.name, required);
         if required.is_granted_by(&self.permissions) || by_roles() {
             return Ok(());
         }
-        Err(mvcc::Error::Denied(self.name.clone(), required.clone()).into())
+        Err(paxos_store::Error::Denied(self.name.clone(), required.clone()).into())
     }
 
     /// Fails unless this user has opened `session`. Pass `None` if the client sent a session name

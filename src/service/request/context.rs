@@ -4,7 +4,7 @@
 use super::caller::{Caller, Identity};
 use super::error::Error;
 use super::session_name::SessionName;
-use paxos_model::replica::message::OperationId;
+use paxos_consensus::replica::message::OperationId;
 use paxos_runtime::node::WaitMode;
 use std::fmt::Debug;
 use tokio::time::Instant;

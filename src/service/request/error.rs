@@ -1,7 +1,6 @@
 //! The errors of the service. Each API translates them into its own error codes.
 
-use paxos_model::mvcc;
-use paxos_model::replica::message::{Refusal, Uncertainty};
+use paxos_consensus::replica::message::{Refusal, Uncertainty};
 use std::fmt::{self, Debug, Display};
 
 /// An error of the service. Its message is meant for people, and names the cause.
@@ -11,7 +10,7 @@ pub(crate) enum Error {
     Rejected(RejectionReason, String),
     /// An error of the key-value state machine that has no matching [`RejectionReason`] variant.
     /// The request was not executed.
-    Store(mvcc::Error),
+    Store(paxos_store::Error),
     /// The condition of a write does not hold, so the write was not executed. The field is the
     /// key's current version, or `None` if the key has no value.
     ConditionFailed(Option<u64>),
@@ -151,7 +150,7 @@ impl Error {
     }
 
     /// Returns the error for a write whose condition does not hold for `record`.
-    pub(crate) fn condition_failed(record: &mvcc::Record) -> Error {
+    pub(crate) fn condition_failed(record: &paxos_store::Record) -> Error {
         Error::ConditionFailed((!record.value.is_empty()).then_some(record.ver))
     }
 
@@ -193,18 +192,18 @@ impl Error {
     }
 }
 
-impl From<mvcc::Error> for Error {
-    fn from(error: mvcc::Error) -> Error {
+impl From<paxos_store::Error> for Error {
+    fn from(error: paxos_store::Error) -> Error {
         let rejection = match error {
-            mvcc::Error::LevelTooLow => RejectionReason::LevelTooLow,
-            mvcc::Error::NoCredentials => RejectionReason::NoCredentials,
-            mvcc::Error::UnknownCaller => RejectionReason::UnknownCaller,
-            mvcc::Error::Denied(..) | mvcc::Error::LeaseOfAnotherUser(..) => RejectionReason::Denied,
-            mvcc::Error::NoUsers => RejectionReason::NoUsers,
-            mvcc::Error::NoSuchUser => RejectionReason::NoSuchUser,
-            mvcc::Error::IdempotencyKeyReused => RejectionReason::IdempotencyKeyReused,
-            mvcc::Error::RestoreUnfinished => return UnavailableReason::NotReady.into_error(error.to_string()),
-            mvcc::Error::Alarm(mvcc::AlarmKind::NoSpace) => {
+            paxos_store::Error::LevelTooLow => RejectionReason::LevelTooLow,
+            paxos_store::Error::NoCredentials => RejectionReason::NoCredentials,
+            paxos_store::Error::UnknownCaller => RejectionReason::UnknownCaller,
+            paxos_store::Error::Denied(..) | paxos_store::Error::LeaseOfAnotherUser(..) => RejectionReason::Denied,
+            paxos_store::Error::NoUsers => RejectionReason::NoUsers,
+            paxos_store::Error::NoSuchUser => RejectionReason::NoSuchUser,
+            paxos_store::Error::IdempotencyKeyReused => RejectionReason::IdempotencyKeyReused,
+            paxos_store::Error::RestoreUnfinished => return UnavailableReason::NotReady.into_error(error.to_string()),
+            paxos_store::Error::Alarm(paxos_store::AlarmKind::NoSpace) => {
                 return UnavailableReason::StoreFull.into_error(error.to_string());
             }
             _ => return Error::Store(error),

@@ -5,7 +5,7 @@
 use super::context::Context;
 use super::error::{Error, RejectionReason};
 use crc32fast::Hasher;
-use paxos_model::mvcc::{self, Request, WithLease};
+use paxos_store::{Request, WithLease};
 use sha2::{Digest, Sha256};
 
 /// The longest idempotency key, in bytes.
@@ -40,7 +40,7 @@ impl IdempotencyKey<'_> {
     /// Returns the checksum of `write`, which distinguishes a retry from another write with the
     /// same idempotency key. For a write without a lease, it equals the checksum that earlier
     /// releases store.
-    pub(crate) fn write_request_checksum(&self, write: &mvcc::Write) -> u32 {
+    pub(crate) fn write_request_checksum(&self, write: &paxos_store::Write) -> u32 {
         let ver = write.ver.map(|ver| ver.to_string()).unwrap_or_default();
         let lease = (write.lease != WithLease::None).then(|| request_to_json_bytes(&write.lease));
         let parts = [&write.key, &write.value, ver.as_bytes()].into_iter().chain(self.condition.iter().copied());
@@ -58,14 +58,14 @@ impl IdempotencyKey<'_> {
         &self,
         context: &Context<'_>,
         request: &Request,
-    ) -> Result<mvcc::IdempotencyKey, Error> {
+    ) -> Result<paxos_store::IdempotencyKey, Error> {
         self.validate(context)?;
         let checksum = match request {
             Request::Write(write) => self.write_request_checksum(write),
             _ => crc32fast::hash(&request_to_json_bytes(request)),
         };
         let name = hash_idempotency_key(self.text);
-        Ok(mvcc::IdempotencyKey { name: ((name >> 64) as u64, name as u64), checksum })
+        Ok(paxos_store::IdempotencyKey { name: ((name >> 64) as u64, name as u64), checksum })
     }
 }
 

@@ -1,8 +1,8 @@
 //! A key from a request, with its length validated.
 
 use super::error::{Error, RejectionReason};
-use paxos_model::mvcc::{Bytes, KeyRange};
 use paxos_runtime::KEY_MAX;
+use paxos_store::{Bytes, KeyRange};
 use std::fmt::Debug;
 
 /// A key of 1 to [`KEY_MAX`] bytes. The empty key is reserved: below feature level 2, it stores the

@@ -5,9 +5,9 @@
 //! signature is derived from the user table's secret if a user opened the session, and otherwise
 //! from the cluster ID. The new cluster has a new secret and a new ID, so its signatures differ.
 
-use paxos_model::mvcc::{Caller, User, Users};
-use paxos_model::replica::message::SessionId;
+use paxos_consensus::replica::message::SessionId;
 use paxos_runtime::machine::tokens::{has_owner_tag_format, owner_tag};
+use paxos_store::{Caller, User, Users};
 use std::fmt::{self, Debug, Display};
 use std::str::FromStr;
 

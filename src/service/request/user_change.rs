@@ -1,7 +1,7 @@
 //! The result of a change to the user table.
 
 use super::error::Error;
-use paxos_model::mvcc::{Account, Response, Returned};
+use paxos_store::{Account, Response, Returned};
 use std::sync::Arc;
 
 /// The outcome of a proposed change to the user table.

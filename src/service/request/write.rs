@@ -3,7 +3,7 @@
 use super::error::{Error, RejectionReason};
 use super::idempotency_key::IdempotencyKey;
 use super::key::Key;
-use paxos_model::mvcc::{self, Bytes, Record, Revision, Versions, WithLease};
+use paxos_store::{Bytes, Record, Revision, Versions, WithLease};
 use std::fmt::Debug;
 
 /// A caller's request to write one key.
@@ -41,11 +41,11 @@ pub(crate) struct WriteResult {
     pub(crate) revision: Revision,
 }
 
-pub(crate) fn has_condition(write: &mvcc::Write) -> bool {
+pub(crate) fn has_condition(write: &paxos_store::Write) -> bool {
     write.one_of.is_some() || write.none_of.is_some()
 }
 
-fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
+fn condition_holds(write: &paxos_store::Write, current: &Record) -> bool {
     write.one_of.as_ref().is_none_or(|versions| versions.include(current))
         && write.none_of.as_ref().is_none_or(|versions| !versions.include(current))
 }
@@ -53,7 +53,7 @@ fn condition_holds(write: &mvcc::Write, current: &Record) -> bool {
 /// Rejects a conditional write that would skip a version: its new version (`write.ver`) is more
 /// than 1 above that of the `current` record. If the write's condition does not hold, returns `Ok`,
 /// because the write will fail on its condition instead.
-pub(crate) fn fail_if_write_skips_version(write: &mvcc::Write, current: &Record) -> Result<(), Error> {
+pub(crate) fn fail_if_write_skips_version(write: &paxos_store::Write, current: &Record) -> Result<(), Error> {
     if condition_holds(write, current) && write.ver.is_some_and(|ver| ver > current.ver + 1) {
         let why = "in a conditional write, `ver` must be omitted or be the key's current version plus 1";
         return Err(RejectionReason::UnsupportedCondition.into_error(why));

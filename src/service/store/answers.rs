@@ -4,10 +4,10 @@
 use super::calls::Store;
 use super::proposals::fail_if_reply_is_error;
 use crate::service::request::{Context, Error, RejectionReason, WithRevision};
-use paxos_model::mvcc::{self, Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::memory::shares::{self, MEMORY_BUDGET_PERMITS, permits_for_bytes};
 use paxos_runtime::node::Consistency;
+use paxos_store::{Listing, Read, Record, Response, Returned, Txn, TxnResponse};
 use std::sync::Arc;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout_at;
@@ -223,7 +223,7 @@ impl Store {
             return Ok(DeferredRecords::new(listings, None));
         }
         if bytes as u64 > bytes_max {
-            return Err(mvcc::Error::ReplyTooLarge(bytes_max).into());
+            return Err(paxos_store::Error::ReplyTooLarge(bytes_max).into());
         }
         // A small sort does not reserve sorting memory, so a request for the first few keys does
         // not wait behind a request for all keys.
@@ -259,7 +259,7 @@ impl Store {
         abridged: WithRevision<TxnResponse>,
     ) -> Result<WithRevision<(TxnResponse, DeferredRecords)>, Error> {
         let WithRevision { revision, repeated, value: mut response } = abridged;
-        let expand = move |store: &mvcc::Mvcc, caller: &mvcc::Caller| {
+        let expand = move |store: &paxos_store::Mvcc, caller: &paxos_store::Caller| {
             store.read_omitted_records(caller, &txn, revision, &mut response).map(|listings| (response, listings))
         };
         // The write may have used up the deadline, so allow extra time for reading the records.

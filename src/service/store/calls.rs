@@ -7,14 +7,15 @@ use crate::service::auth::Authorizer;
 use crate::service::migration::OldIdempotencyKeys;
 use crate::service::node::Node;
 use crate::service::request::{Context, Error, IdempotencyKey, UnavailableReason};
-use paxos_model::mvcc::{self, Mvcc, Request, Returned};
-use paxos_model::replica::ballot::Slot;
+use parking_lot::Mutex;
+use paxos_consensus::replica::ballot::Slot;
 use paxos_runtime::cluster::leases::Timers;
 use paxos_runtime::host;
 use paxos_runtime::node::Consistency;
+use paxos_store::{Mvcc, Request, Returned};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -79,7 +80,7 @@ impl Store {
         &self,
         context: &Context<'_>,
         slot: Slot,
-        read: impl FnOnce(&Mvcc, &mvcc::Caller) -> T + Send + 'static,
+        read: impl FnOnce(&Mvcc, &paxos_store::Caller) -> T + Send + 'static,
     ) -> Result<T, Error> {
         let semaphore = self.connection_scan_semaphore(context.caller.address);
         let permits = async { (semaphore.acquire_owned().await, self.scans.clone().acquire_owned().await) };
@@ -105,7 +106,7 @@ impl Store {
 
     /// Returns the semaphore that serializes the scans of `connection`.
     fn connection_scan_semaphore(&self, connection: Option<SocketAddr>) -> Arc<Semaphore> {
-        let mut all = self.scans_by_connection.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = self.scans_by_connection.lock();
         all.retain(|_, semaphore| semaphore.strong_count() > 0);
         all.get(&connection).and_then(Weak::upgrade).unwrap_or_else(|| {
             let semaphore = Arc::new(Semaphore::new(1));

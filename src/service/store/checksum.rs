@@ -4,8 +4,8 @@
 use super::answers::KEYS_PER_PAGE;
 use super::calls::Store;
 use crate::service::request::{Context, Error, WithRevision};
-use paxos_model::mvcc::{Caller, KeyRange, Mvcc, Range, Read, Required, Revision};
 use paxos_runtime::node::Consistency;
+use paxos_store::{Caller, KeyRange, Mvcc, Range, Read, Required, Revision};
 
 /// The checksum of all keys at a revision.
 pub(crate) struct StoreChecksum {

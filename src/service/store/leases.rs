@@ -4,9 +4,9 @@
 use super::calls::Store;
 use super::renewals::RenewalDelay;
 use crate::service::request::{Context, Error, IdempotencyKey, WithRevision};
-use paxos_model::mvcc::limits::MARKED_TTL_MAX;
-use paxos_model::mvcc::{Bytes, Lease, LeaseId, Read, Request, Required, Response};
 use paxos_runtime::node::Consistency;
+use paxos_store::limits::MARKED_TTL_MAX;
+use paxos_store::{Bytes, Lease, LeaseId, Read, Request, Required, Response};
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::Instant;

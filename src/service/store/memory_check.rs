@@ -5,9 +5,9 @@
 use super::answers::{INLINE_READ_KEYS_MAX, sort_memory_bytes_max};
 use super::calls::Store;
 use crate::service::request::{Context, Error, UnavailableReason};
-use paxos_model::mvcc::{self, KeyRange, Mvcc, Operation, Record, Request, Txn};
 use paxos_runtime::memory::{self, MEMORY_BYTES_PER_DELETED_KEY};
 use paxos_runtime::telemetry::log_throttle;
+use paxos_store::{KeyRange, Mvcc, Operation, Record, Request, Txn};
 
 /// A function that counts the keys in a range.
 type RangeKeyCountFn<'a> = &'a dyn Fn(&KeyRange) -> u64;
@@ -89,7 +89,7 @@ impl Store {
         let (MemoryEstimate { sorts_too_much, large_deletion }, request) =
             Box::pin(self.run_blocking_scan(context, 0, count)).await?;
         if sorts_too_much {
-            return Err(mvcc::Error::ReplyTooLarge(sorted_max).into());
+            return Err(paxos_store::Error::ReplyTooLarge(sorted_max).into());
         }
         let deletable =
             large_deletion.map_or(0, |_| self.node.memory_gauge().allocatable_bytes() / MEMORY_BYTES_PER_DELETED_KEY);

@@ -3,9 +3,9 @@
 use super::calls::Store;
 use crate::service::migration;
 use crate::service::request::{Context, Error, IdempotencyKey, SessionName, UnknownOutcomeReason};
-use paxos_model::mvcc::{self, Call, Command, LeaseId, Read, Reply, Request, RequestLimits, Returned};
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::replica::ballot::Slot;
 use paxos_runtime::node::Consistency;
+use paxos_store::{Call, Command, LeaseId, Read, Reply, Request, RequestLimits, Returned};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ impl Store {
         loop {
             let ProposalReply { returned, is_from_other_attempt } =
                 self.propose(&context, Request::Grant { id: next_id(), ttl }, key).await?;
-            if is_from_other_attempt || returned.result != Err(mvcc::Error::LeaseExists) {
+            if is_from_other_attempt || returned.result != Err(paxos_store::Error::LeaseExists) {
                 return fail_if_reply_is_error(returned);
             }
             // The lease ID is in use. Retry with another ID outside the session, because the
@@ -79,7 +79,7 @@ impl Store {
         &self,
         context: &Context<'_>,
         request: Request,
-        idempotency_key: Option<mvcc::IdempotencyKey>,
+        idempotency_key: Option<paxos_store::IdempotencyKey>,
     ) -> Result<ProposalReply, Error> {
         // Validate first, because peers refuse a message that contains an invalid request.
         self.check_request_limits(context, |limits| request.validate_with_limits(limits)).await?;
@@ -116,7 +116,7 @@ impl Store {
     pub(crate) async fn check_request_limits(
         &self,
         context: &Context<'_>,
-        validate: impl Fn(Option<RequestLimits>) -> Result<(), mvcc::Error>,
+        validate: impl Fn(Option<RequestLimits>) -> Result<(), paxos_store::Error>,
     ) -> Result<(), Error> {
         match validate(Some(self.node.request_limits())) {
             // The cluster's limits may have been raised by a change that another node has already

@@ -3,8 +3,8 @@
 use super::answers::{DeferredRecords, with_deferred_records};
 use super::calls::Store;
 use crate::service::request::{Context, Error, IdempotencyKey, WithRevision};
-use paxos_model::mvcc::{Range, RangeResponse, Read, Request, Response, Revision};
 use paxos_runtime::node::Consistency;
+use paxos_store::{Range, RangeResponse, Read, Request, Response, Revision};
 
 impl Store {
     /// Reads the key-value records in the key range `range`, with the given `consistency`.

@@ -4,9 +4,9 @@ use super::answers::{KEYS_PER_PAGE, PageIterator};
 use super::calls::Store;
 use crate::service::node::AppliedState;
 use crate::service::request::{Context, Error, Key};
-use paxos_model::mvcc::{Bytes, KeyRange, Mvcc, Read, Record, Required, Response, Revision};
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::replica::ballot::Slot;
 use paxos_runtime::node::Consistency;
+use paxos_store::{Bytes, KeyRange, Mvcc, Read, Record, Required, Response, Revision};
 
 /// A sorted listing of the keys that have a value.
 #[derive(Clone)]

@@ -5,8 +5,8 @@
 //! wait for each response before they send the next renewal. So a batch ends early when renewals
 //! stop arriving, and batching then pauses. The pause grows each time this happens in a row.
 
-use paxos_model::mvcc::LeaseId;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use paxos_store::LeaseId;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
@@ -73,7 +73,7 @@ impl BatcherState {
 
 impl RenewalBatcher {
     fn lock(&self) -> MutexGuard<'_, BatcherState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Adds the renewal of lease `id` to the open batch, where it waits for at most `wait_max`.

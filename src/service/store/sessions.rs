@@ -3,8 +3,8 @@
 
 use super::calls::Store;
 use crate::service::request::{Context, Error, SessionName};
-use paxos_model::mvcc::Required;
-use paxos_model::replica::message::{Act, Done};
+use paxos_consensus::replica::message::{Act, Done};
+use paxos_store::Required;
 
 impl Store {
     /// Opens a session. While permissions are enforced, only the caller can use it. If an existing

@@ -3,7 +3,7 @@
 
 use super::calls::Store;
 use crate::service::request::{Context, Error, WithRevision};
-use paxos_model::mvcc::{Mvcc, RETAIN_BY_AGE, Request, RequestLimits};
+use paxos_store::{Mvcc, RETAIN_BY_AGE, Request, RequestLimits};
 use std::collections::BTreeMap;
 
 /// The name of the setting that limits the size of the history, in MiB. If the setting is 0, the

@@ -4,9 +4,9 @@
 use super::answers::{DeferredRecords, with_deferred_records};
 use super::calls::Store;
 use crate::service::request::{Context, Error, IdempotencyKey, WithRevision};
-use paxos_model::mvcc::{Maintenance, Operation, Read, Request, Required, Response, Txn, TxnResponse};
-use paxos_model::replica::message::Act;
+use paxos_consensus::replica::message::Act;
 use paxos_runtime::node::Consistency;
+use paxos_store::{Maintenance, Operation, Read, Request, Required, Response, Txn, TxnResponse};
 use tokio::time::Instant;
 
 impl Store {

@@ -2,8 +2,8 @@
 
 use super::calls::Store;
 use crate::service::request::{Context, Error, WithRevision};
-use paxos_model::mvcc::{Bytes, Caller, KeyRange, Mvcc, Required};
 use paxos_runtime::node::Consistency;
+use paxos_store::{Bytes, Caller, KeyRange, Mvcc, Required};
 use std::cmp::Reverse;
 
 /// The maximum number of folders and keys in the report.

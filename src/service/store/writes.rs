@@ -5,10 +5,10 @@ use crate::service::request::{
     Context, Error, RejectionReason, VersionCondition, WriteRequest, WriteResult, fail_if_write_skips_version,
     has_condition,
 };
-use paxos_model::kv::VERSION_MAX;
-use paxos_model::mvcc::{self, Request, Required, Response};
+use paxos_consensus::kv::VERSION_MAX;
 use paxos_runtime::VALUE_MAX;
 use paxos_runtime::node::Consistency;
+use paxos_store::{Request, Required, Response};
 
 impl Store {
     /// Writes one key. Returns once a quorum has stored the write and this node has applied it.
@@ -28,7 +28,7 @@ impl Store {
             return Err(RejectionReason::UnsupportedCondition.into_error(why));
         }
         let VersionCondition { one_of, none_of } = condition.unwrap_or_default();
-        let write = mvcc::Write { key: key.bytes().clone(), value: val, ver, lease, one_of, none_of };
+        let write = paxos_store::Write { key: key.bytes().clone(), value: val, ver, lease, one_of, none_of };
         if has_condition(&write) && ver.is_some() {
             // Refuse the write if the requested version `ver` would skip a version of the key. It
             // is enough to check before proposing: a key's version only increases, so no gap can

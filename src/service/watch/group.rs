@@ -3,10 +3,10 @@
 use super::streams::{EventOptions, PolledEvents, Watcher, WatcherNotifier};
 use super::watches::Watches;
 use crate::service::request::{Context, Error, WithRevision};
-use paxos_model::mvcc::dispatcher::common_progress_revision;
-use paxos_model::mvcc::{KeyRange, Required, Revision};
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::replica::ballot::Slot;
 use paxos_runtime::node::Consistency;
+use paxos_store::dispatcher::common_progress_revision;
+use paxos_store::{KeyRange, Required, Revision};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::coop::consume_budget;

@@ -2,8 +2,9 @@
 //! once none needs it. The index takes 32 bytes for each record.
 
 use futures_util::FutureExt;
-use paxos_model::mvcc::dispatcher::HistoryIndex;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use parking_lot::{Mutex, MutexGuard};
+use paxos_store::dispatcher::HistoryIndex;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::sleep;
@@ -21,7 +22,7 @@ pub(super) struct SharedHistoryIndex {
 impl SharedHistoryIndex {
     /// Locks the index for one lookup.
     pub(super) fn lock(&self) -> MutexGuard<'_, HistoryIndex> {
-        let index = self.index.lock().unwrap_or_else(PoisonError::into_inner);
+        let index = self.index.lock();
         self.used.notify_one();
         index
     }
@@ -34,7 +35,7 @@ impl SharedHistoryIndex {
             while self.used.notified().now_or_never().is_some() {
                 sleep(IDLE_TIMEOUT).await;
             }
-            let _dropped_after_unlock = std::mem::take(&mut *self.index.lock().unwrap_or_else(PoisonError::into_inner));
+            let _dropped_after_unlock = std::mem::take(&mut *self.index.lock());
         }
     }
 }

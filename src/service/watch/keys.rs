@@ -7,13 +7,14 @@
 use crate::service::node::{AppliedState, Node};
 use crate::service::store::KeyReadResult;
 use futures_util::StreamExt;
-use paxos_model::mvcc::{Bytes, Item, ItemKey, Mvcc, TableItem};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
+use parking_lot::{Mutex, MutexGuard};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
 use paxos_runtime::machine::PermissionsRecord;
+use paxos_store::{Bytes, Item, ItemKey, Mvcc, TableItem};
 use std::collections::BTreeMap;
 use std::future::pending;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{Notify, watch};
 
 /// If this many keys change at once, as when a snapshot is installed, comparing the two states is
@@ -84,7 +85,7 @@ impl Drop for KeyWatch {
 
 impl KeyWatches {
     fn lock_watched_keys(&self) -> MutexGuard<'_, WatchedKeys> {
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+        self.registry.lock()
     }
 
     /// Starts watching `key`. Read the key after this call, so that no change is missed.
@@ -161,9 +162,9 @@ impl KeyWatches {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use paxos_model::kv::Put;
-    use paxos_model::machine::StateMachine;
-    use paxos_model::mvcc::Command;
+    use paxos_consensus::kv::Put;
+    use paxos_consensus::machine::StateMachine;
+    use paxos_store::Command;
 
     fn write(executor: &mut Executor<Mvcc>, key: &str, val: &str) {
         let put = Put { key: key.into(), val: val.into(), ver: None };

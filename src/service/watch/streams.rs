@@ -15,10 +15,11 @@ use super::index::SharedHistoryIndex;
 use crate::service::node::AppliedState;
 use crate::service::request::{Caller, Error, UnavailableReason};
 use crate::service::store::{KEYS_PER_PAGE, MemoryHeldByResponse, PageIterator};
-use paxos_model::mvcc::dispatcher::{Dispatcher, Poll};
-use paxos_model::mvcc::{self, Batch, Cursor, Event, Revision};
+use parking_lot::{Mutex, MutexGuard};
+use paxos_store::dispatcher::{Dispatcher, Poll};
+use paxos_store::{Batch, Cursor, Event, Revision};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use tokio::sync::{Notify, OwnedSemaphorePermit, watch};
 use tokio::task::coop::consume_budget;
 use tokio::task::yield_now;
@@ -134,14 +135,14 @@ pub(super) struct WatcherNotifier {
 
 impl WatcherNotifier {
     pub(super) fn notify(&self, number: u64) {
-        self.notified.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+        self.notified.lock().insert(number);
         self.task.notify_one();
     }
 
     /// Returns the lowest watcher number above `last` that has a pending notification. The
     /// notification stays pending.
     pub(super) fn peek_notified_watcher_after(&self, last: u64) -> Option<u64> {
-        self.notified.lock().unwrap_or_else(PoisonError::into_inner).range(last + 1..).next().copied()
+        self.notified.lock().range(last + 1..).next().copied()
     }
 
     /// Waits until a watcher is notified, clears the notification and returns its number. Picks the
@@ -149,7 +150,7 @@ impl WatcherNotifier {
     pub(super) async fn next_notified_watcher_after(&self, last: u64) -> u64 {
         loop {
             {
-                let mut notified = self.notified.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut notified = self.notified.lock();
                 if let Some(number) = notified.range(last + 1..).next().or(notified.first()).copied() {
                     notified.remove(&number);
                     return number;
@@ -186,7 +187,7 @@ impl WatcherRegistry {
 
     /// Prepares the next poll of watcher `number`, which will read the newest applied state. Fails
     /// if the watch has ended.
-    fn prepare_poll(&mut self, number: u64, caller: mvcc::Caller, cursor: &mut Cursor) -> Result<Poll, Error> {
+    fn prepare_poll(&mut self, number: u64, caller: paxos_store::Caller, cursor: &mut Cursor) -> Result<Poll, Error> {
         match self.dispatcher.resume(number, caller, cursor).zip(self.watchers.get(&number)) {
             Some((poll, entry)) => entry.ended.clone().map_or(Ok(poll), Err),
             None => Err(Error::Internal(
@@ -200,7 +201,7 @@ impl WatcherRegistry {
 
 impl RangeWatchers {
     fn lock_registry(&self) -> MutexGuard<'_, WatcherRegistry> {
-        self.registry.lock().unwrap_or_else(PoisonError::into_inner)
+        self.registry.lock()
     }
 
     /// Returns the number of watchers.
@@ -384,7 +385,7 @@ impl Watcher {
         let is_same =
             self.cursor.keys == poll.cursor.keys && self.prepare_poll().is_ok_and(|own| own.may_reuse_result_of(poll));
         if is_same {
-            self.notifier.notified.lock().unwrap_or_else(PoisonError::into_inner).remove(&self.number);
+            self.notifier.notified.lock().remove(&self.number);
             self.advance_cursor_past_batch(poll, batch);
         }
         is_same
@@ -410,9 +411,9 @@ impl Drop for Watcher {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use paxos_model::machine::StateMachine;
-    use paxos_model::mvcc::{Call, KeyRange, LEVEL_MIN, Mvcc, Request, Write};
-    use paxos_model::replica::executor::Executor;
+    use paxos_consensus::machine::StateMachine;
+    use paxos_consensus::replica::executor::Executor;
+    use paxos_store::{Call, KeyRange, LEVEL_MIN, Mvcc, Request, Write};
 
     /// Returns the state after writing each of `keys`, one per slot.
     fn state_after(keys: &[&str]) -> AppliedState {
@@ -420,7 +421,7 @@ mod tests {
         store.raise_level(LEVEL_MIN);
         for key in keys {
             let write = Request::Write(Write { key: (*key).into(), value: "v".into(), ..Write::default() });
-            store.apply(&mvcc::Command::Call(Call::new(mvcc::Caller::Anonymous, write).into()));
+            store.apply(&paxos_store::Command::Call(Call::new(paxos_store::Caller::Anonymous, write).into()));
         }
         Arc::new(Executor { applied: keys.len() as u64, machine: store, ..Executor::default() })
     }
@@ -433,7 +434,8 @@ mod tests {
             let notifier = Arc::<WatcherNotifier>::default();
             let number = streams.register_watcher(empty.clone(), notifier.clone());
             let mut cursor = empty.machine.watch(KeyRange::one(key.into()), 0);
-            let poll = streams.lock_registry().prepare_poll(number, mvcc::Caller::Anonymous, &mut cursor).unwrap();
+            let poll =
+                streams.lock_registry().prepare_poll(number, paxos_store::Caller::Anonymous, &mut cursor).unwrap();
             assert!(streams.try_register_wakeup(number, &poll, &cursor));
             (number, notifier)
         });

@@ -9,11 +9,11 @@ use crate::service::auth::Authorizer;
 use crate::service::node::{AppliedState, Node};
 use crate::service::request::{Context, Error, Key, RejectionReason, UnavailableReason, WithRevision};
 use crate::service::store::{KeyReadResult, Store};
-use paxos_model::mvcc::{self, KeyRange, Range, Read, Required, Revision};
 use paxos_runtime::host;
 use paxos_runtime::memory::connections::{ConnectionLimit, ConnectionPermits};
 use paxos_runtime::node::Consistency;
 use paxos_runtime::node::shared_limits::LimitUse;
+use paxos_store::{KeyRange, Range, Read, Required, Revision};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, watch};
@@ -162,7 +162,7 @@ impl Watches {
         // in a group, a compacted start revision is not an error here: the watch's first real poll
         // reports it.
         match state.machine.poll_with_event_limit(&context.caller.to_store_caller(), &cursor, 0, 0) {
-            Err(mvcc::Error::Compacted(_)) if group_notifier.is_some() => {}
+            Err(paxos_store::Error::Compacted(_)) if group_notifier.is_some() => {}
             polled => drop(polled?),
         }
         let connection = group_notifier.is_none().then(|| self.acquire_connection_permit()).transpose()?;

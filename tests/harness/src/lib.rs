@@ -2,12 +2,13 @@
 //!
 //! - [`Cluster`] runs real nodes as child processes, and sends them requests.
 //! - `simulator` runs whole nodes from a seed, with simulated time, network and disks (Linux only).
-//! - [`workload`] has the clients of the simulator and of the fault injection in `tests/faults`.
+//! - [`faults`] runs real nodes under load, with faults of processes, links, disks and clocks.
+//! - [`workload`] has the clients of both.
 //! - [`checker`] checks that clients saw only what the store guarantees.
 //! - [`replay`] replays a model checker's counterexample on the nodes' loop.
 //!
-//! The binaries in `src/bin` run simulations and replays for longer than a test does. Their aliases
-//! in `.cargo/config.toml` are `cargo simulate` and `cargo roundtrip`.
+//! The binaries in `src/bin` run these for longer than a test does. Their aliases are in
+//! `.cargo/config.toml`.
 
 #![allow(missing_docs, reason = "only tests use this crate; comments stand where a name does not say it all")]
 
@@ -16,6 +17,7 @@ pub mod checker;
 #[allow(clippy::disallowed_types, reason = "real nodes are asked over sockets")]
 pub mod client;
 pub mod cluster;
+pub mod faults;
 pub mod launcher;
 pub mod load;
 pub mod namespace;

@@ -1,12 +1,13 @@
 //! Captures the messages that a node sends, so that a test or a benchmark can deliver them itself.
 
+use parking_lot::Mutex;
 use paxos::machine::Hosted;
 use paxos::{Machine, MessageOf};
-use paxos_model::replica::room::Report;
+use paxos_consensus::replica::free_space::Report;
 use paxos_runtime::node::Links;
 use paxos_runtime::node::Peers;
 use stateright::actor::Id;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 /// Collects the messages that a node sends to others.
 pub struct Outbox<M: Hosted = Machine> {
@@ -29,28 +30,28 @@ impl<M: Hosted> Outbox<M> {
     }
 
     pub fn take_probes(&self) -> Vec<(Id, Vec<u8>)> {
-        std::mem::take(&mut *self.probes.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.probes.lock())
     }
 
     /// Whether no message was sent since the last call of [`Outbox::take`].
     pub fn is_empty(&self) -> bool {
-        self.messages.lock().unwrap_or_else(PoisonError::into_inner).is_empty()
+        self.messages.lock().is_empty()
     }
 
     /// Returns the report on free space that the node attached to its latest messages.
     pub fn report(&self) -> Report {
-        *self.report.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.report.lock()
     }
 
     /// Removes and returns the messages sent since the last call, in the order of sending.
     pub fn take(&self) -> Vec<(Id, MessageOf<M>)> {
-        std::mem::take(&mut *self.messages.lock().unwrap_or_else(PoisonError::into_inner))
+        std::mem::take(&mut *self.messages.lock())
     }
 }
 
 impl<M: Hosted> Peers<M> for Outbox<M> {
     fn send(&self, dst: Id, message: MessageOf<M>) {
-        self.messages.lock().unwrap_or_else(PoisonError::into_inner).push((dst, message));
+        self.messages.lock().push((dst, message));
     }
 
     fn links(&self) -> Option<Arc<Links>> {
@@ -58,11 +59,11 @@ impl<M: Hosted> Peers<M> for Outbox<M> {
     }
 
     fn send_probe(&self, dst: Id, body: Vec<u8>) {
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner).push((dst, body));
+        self.probes.lock().push((dst, body));
     }
 
     fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, report: Report) {
-        *self.report.lock().unwrap_or_else(PoisonError::into_inner) = report;
+        *self.report.lock() = report;
         self.send_all(messages);
     }
 }

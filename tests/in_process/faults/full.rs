@@ -5,9 +5,9 @@
 use super::network::{Network, Node, TIMEOUT_MS, await_answer, get, put, version, with_fast_timers};
 use super::store::{Control, ControlledStore, Full};
 use paxos::{Outcome, Request};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::message::Refusal;
 use paxos_harness::until;
-use paxos_model::replica::Options;
-use paxos_model::replica::message::Refusal;
 use paxos_runtime::node::ClientAnswer;
 use paxos_runtime::storage::Usage;
 use paxos_runtime::storage::disk::DiskStore;
@@ -251,7 +251,7 @@ fn a_full_store_does_not_refuse_requests_without_values() {
     node.control.set_usage(Usage { used: 100, limit: 100 });
     node.put("k", "");
     until("the store to be full", || is_full(&node).then_some(()));
-    let act = paxos_model::replica::message::Act::OpenSession;
+    let act = paxos_consensus::replica::message::Act::OpenSession;
     let answer = node.answer(Request::Write { session: None, act }, 5000);
     assert!(matches!(answer, ClientAnswer::Outcome(Outcome::Done(_))), "{answer:?}");
     node.stop().expect("the node ends without an error");

@@ -5,9 +5,9 @@ use super::network::{Network, Node, Sent, TIMEOUT_MS, await_answer, get, put, wi
 use super::order::ballot;
 use super::store::{ControlledStore, Full};
 use paxos::Outcome;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::message::{Entry, Message, Refusal};
 use paxos_harness::until;
-use paxos_model::replica::Options;
-use paxos_model::replica::message::{Entry, Message, Refusal};
 use paxos_runtime::node::{ClientAnswer, Overloaded};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};

@@ -4,9 +4,9 @@
 use super::network::{Network, Node, get, version, with_fast_timers, write};
 use super::store::{ControlledStore, CrashPoint};
 use paxos::{Outcome, Request};
+use paxos_consensus::kv::Answer;
+use paxos_consensus::replica::message::{Act, Done, OperationId, SessionId, Uncertainty};
 use paxos_harness::until;
-use paxos_model::kv::Answer;
-use paxos_model::replica::message::{Act, Done, OperationId, SessionId, Uncertainty};
 use paxos_runtime::node::ClientAnswer;
 
 const WRITES: u64 = 6;
@@ -90,9 +90,11 @@ fn killed_at(victim: usize, number: u64, death: CrashPoint) -> bool {
             match answer.map(super::network::await_answer) {
                 Some(ClientAnswer::Outcome(Outcome::Answer { answer: Answer::Entry(entry), .. })) => Some(entry),
                 // The node has just died, so its answer does not matter.
-                _ if node.control.is_dead() => {
-                    Some(paxos_model::kv::Entry { key: "counter".into(), val: WRITES.to_string().into(), ver: WRITES })
-                }
+                _ if node.control.is_dead() => Some(paxos_consensus::kv::Entry {
+                    key: "counter".into(),
+                    val: WRITES.to_string().into(),
+                    ver: WRITES,
+                }),
                 _ => None,
             }
         });

@@ -4,11 +4,11 @@
 
 use super::store::{Control, ControlledStore};
 use paxos::{Command, Msg, Outcome, Request, Stored};
+use paxos_consensus::kv::{Answer, Put, Query, Reply, Written};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Act, Done, Refusal};
 use paxos_harness::until;
-use paxos_model::kv::{Answer, Put, Query, Reply, Written};
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Act, Done, Refusal};
 use paxos_runtime::node::{self, ClientAnswer, NodeHandle, Peers, Settings};
 use paxos_runtime::storage::Store;
 use paxos_runtime::transport::codec;

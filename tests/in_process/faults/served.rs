@@ -4,7 +4,7 @@
 use super::store::ControlledStore;
 use paxos::server::{NodeStorage, Server, Sockets, node_identity_from_config};
 use paxos_runtime::options::{NodeConfig, Options};
-use paxos_runtime::transport::pins::Pins;
+use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 use tokio::runtime::Runtime;
@@ -13,7 +13,7 @@ use tokio::runtime::Runtime;
 struct Served {
     runtime: Runtime,
     server: Server,
-    store: ControlledStore<paxos_model::mvcc::Mvcc>,
+    store: ControlledStore<paxos_store::Mvcc>,
 }
 
 impl Served {
@@ -36,7 +36,7 @@ impl Served {
                 node_identity_from_config(&config.nodes, 0),
                 NodeStorage {
                     store: Box::new(store.clone()),
-                    pins: Pins::load_from_directory(None, 1, false, false).unwrap(),
+                    peer_disk_ids: PeerDiskIds::load_from_directory(None, 1, false, false).unwrap(),
                 },
                 sockets.into(),
                 metrics,

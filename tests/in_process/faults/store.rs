@@ -2,8 +2,8 @@
 //! committed.
 
 use paxos::StoredOf;
+use paxos_consensus::kv::Kv;
 use paxos_harness::WAIT_TIMEOUT;
-use paxos_model::kv::Kv;
 use paxos_runtime::machine::Hosted;
 use paxos_runtime::storage::identity::Identity;
 use paxos_runtime::storage::memory::MemoryStore;

@@ -36,9 +36,10 @@ impl<'a> Caller<'a> {
 
     /// Returns the body of a streamed answer. HTTP/1.0 has no chunks that would have to be decoded.
     pub(super) fn download(&self, path: &str) -> String {
-        let token = if self.token.is_empty() { String::new() } else { format!("authorization: Bearer {}\r\n", self.token) };
+        let token =
+            if self.token.is_empty() { String::new() } else { format!("authorization: Bearer {}\r\n", self.token) };
         let request = format!("GET {path} HTTP/1.0\r\nhost: localhost\r\n{token}\r\n");
-        let answer = paxos_harness::until(path, || {
+        let answer = until(path, || {
             paxos_harness::raw(&self.cluster.http_addresses[0], request.as_bytes()).filter(|it| it.status == 200)
         });
         answer.body.as_str().expect("lines").to_owned()

@@ -117,10 +117,7 @@ fn node_replace_is_refused_without_the_peers_file() {
 #[test]
 fn a_first_start_that_ended_before_anything_was_saved_is_begun_again() {
     let mut cluster = Cluster::new(1, &[]);
-    drop(
-        DiskStore::<paxos_model::mvcc::Mvcc>::open(&cluster.data(0), "paxos", 0, 64 << 30)
-            .expect("the store can be made"),
-    );
+    drop(DiskStore::<paxos_store::Mvcc>::open(&cluster.data(0), "paxos", 0, 64 << 30).expect("the store can be made"));
     assert!(!cluster.data(0).join("peers.json").exists());
     cluster.start(0);
     assert!(cluster.data(0).join("peers.json").exists());

@@ -4,14 +4,14 @@
 use super::grpc::{Client, Message, PUT, RANGE, TXN, WATCH, message};
 use crate::levels::until_ready;
 use h2::client::Builder;
+use parking_lot::{Mutex, MutexGuard};
 use paxos_harness::{Cluster, program, until};
-use paxos_model::mvcc::{Request, WithLease};
+use paxos_store::{Request, WithLease};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::net::TcpStream;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const DELETE: &str = "/etcdserverpb.KV/DeleteRange";
 const GRANT: &str = "/etcdserverpb.Lease/LeaseGrant";
@@ -84,7 +84,7 @@ fn assert_limit(client: &Client, path: &str, most: usize, refusal: &str, request
 /// at once would make nodes time out.
 fn run_exclusively() -> MutexGuard<'static, ()> {
     static RUNNING: Mutex<()> = Mutex::new(());
-    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+    RUNNING.lock()
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn requests_reach_the_default_limits() {
         (1..depth).fold(message(), |inner, _| txn(4, [inner].into_iter()))
     });
     assert_limit(&client, GRANT, 9_000_000_000, "too large lease TTL", |ttl| message().with_number(1, ttl as i64));
-    let leases_max = paxos::model::mvcc::MemoryFootprint::leases_max(QUOTA_MIB << 20);
+    let leases_max = paxos_store::MemoryFootprint::leases_max(QUOTA_MIB << 20);
     for ids in Vec::from_iter(1..leases_max - 1).chunks(1024) {
         let leases = Vec::from_iter(ids.iter().map(|id| json!({"lease": id, "ttl": 600})));
         assert_eq!(cluster.ask(0, "POST", "/restore", Some(json!({"leases": leases}))).unwrap().status, 200);
@@ -446,7 +446,7 @@ fn start_upgraded(requests: impl IntoIterator<Item = Request>) -> Cluster {
 
 fn old_write(key: &str, bytes: usize) -> Request {
     let value = vec![b'v'; bytes].into();
-    Request::Write(paxos_model::mvcc::Write {
+    Request::Write(paxos_store::Write {
         key: key.into(),
         value,
         ver: None,

@@ -3,7 +3,7 @@
 use super::grpc::{Client, PUT, RANGE, message};
 use super::roles::{add_users, auth, two_strings};
 use crate::levels::until_ready;
-use paxos_faults::shim::Shim;
+use paxos_harness::faults::shim::Shim;
 use paxos_harness::{Cluster, kv, until};
 use serde_json::{Value, json};
 use std::process::Command;

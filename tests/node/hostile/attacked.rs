@@ -4,7 +4,7 @@
 use paxos_harness::{Cluster, WAIT_TIMEOUT, raw, until};
 use paxos_runtime::storage::identity::StoreId;
 use paxos_runtime::transport::Rejection;
-use paxos_runtime::transport::codec::{self, HEADER, Hello, PROTOCOL, Seal};
+use paxos_runtime::transport::codec::{self, HEADER, HandshakeHeader, PROTOCOL, Seal};
 use serde_json::Value;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream, UdpSocket};
@@ -49,7 +49,7 @@ impl AttackedCluster {
 
     /// Starts nodes 0 and 1, so that the test can play node 2. A peer that runs cannot be played
     /// from its disk ID alone. Returns the cluster, its leader, and the handshake of node 2 to it.
-    pub(crate) fn start_with_played_peer(fields: &[(&str, Value)]) -> (AttackedCluster, usize, Hello) {
+    pub(crate) fn start_with_played_peer(fields: &[(&str, Value)]) -> (AttackedCluster, usize, HandshakeHeader) {
         let attacked = AttackedCluster::new(&[0, 1], fields);
         attacked.assert_serves("begin");
         let leader = attacked.cluster.leader(0);
@@ -58,7 +58,7 @@ impl AttackedCluster {
 
     /// Returns the handshake message from node `from` to node `to`, with the real disk ID of
     /// `from`.
-    pub(crate) fn hello(&self, from: usize, to: usize) -> Hello {
+    pub(crate) fn hello(&self, from: usize, to: usize) -> HandshakeHeader {
         let status = until("the store's number", || self.cluster.status(from));
         let store = status["store"].as_str().and_then(|store| u128::from_str_radix(store, 16).ok());
         hello(from as u64, to as u64, store.expect("a number"))
@@ -142,8 +142,8 @@ impl AttackedCluster {
     }
 }
 
-pub(crate) fn hello(from: u64, to: u64, store: u128) -> Hello {
-    Hello { protocol: PROTOCOL, cluster: "paxos".into(), nodes: 3, from, to, store: StoreId(store) }
+pub(crate) fn hello(from: u64, to: u64, store: u128) -> HandshakeHeader {
+    HandshakeHeader { protocol: PROTOCOL, cluster: "paxos".into(), nodes: 3, from, to, store: StoreId(store) }
 }
 
 pub(crate) fn connect(address: SocketAddr) -> TcpStream {
@@ -159,11 +159,11 @@ pub(crate) fn framed(seal: Seal, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-pub(crate) fn handshake_frame(hello: &Hello) -> Vec<u8> {
+pub(crate) fn handshake_frame(hello: &HandshakeHeader) -> Vec<u8> {
     framed(Seal::NONE, &paxos_harness::peer::handshake(hello))
 }
 
-pub(crate) fn datagram(hello: &Hello, message: &[u8]) -> Vec<u8> {
+pub(crate) fn datagram(hello: &HandshakeHeader, message: &[u8]) -> Vec<u8> {
     framed(Seal::NONE, &[postcard::to_vec(hello).expect("the value can be encoded").as_slice(), message].concat())
 }
 
@@ -172,7 +172,10 @@ pub(crate) fn socket() -> UdpSocket {
 }
 
 /// Opens a connection and sends `hello` as the handshake. Also returns the node's answer.
-pub(crate) fn send_handshake(address: SocketAddr, hello: &Hello) -> (TcpStream, Result<Hello, Rejection>) {
+pub(crate) fn send_handshake(
+    address: SocketAddr,
+    hello: &HandshakeHeader,
+) -> (TcpStream, Result<HandshakeHeader, Rejection>) {
     let mut stream = connect(address);
     stream.write_all(&handshake_frame(hello)).expect("the connection takes all bytes");
     let answer = postcard::from_bytes(&read_frame(&mut stream, Seal::NONE)).expect("an answer");

@@ -1,8 +1,8 @@
 //! Tests a node against floods of connections, messages and datagrams.
 
 use super::attacked::{AttackedCluster, datagram, framed, send_handshake, socket};
-use paxos::model::replica::ballot::Ballot;
-use paxos::model::replica::message::Message;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::message::Message;
 use paxos_harness::until;
 use paxos_runtime::transport::{codec, tcp};
 use std::collections::VecDeque;

@@ -2,12 +2,11 @@
 //! sent.
 
 use super::attacked::{AttackedCluster, datagram, framed, hello, is_alive, read_frame, send_handshake, socket};
-use paxos::model::replica::ballot::Ballot;
-use paxos::model::replica::message::Message;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::message::Message;
 use paxos_runtime::storage::identity::StoreId;
 use paxos_runtime::storage::identity_in;
-use paxos_runtime::transport::Rejection;
-use paxos_runtime::transport::codec::{self, Hello, PROTOCOL, Seal};
+use paxos_runtime::transport::codec::{self, HandshakeHeader, PROTOCOL, Seal};
 use serde_json::json;
 use std::io::Write;
 use std::net::{TcpListener, UdpSocket};
@@ -34,18 +33,18 @@ fn a_handshake_with_a_wrong_cluster_node_number_or_disk_id_is_refused() {
     let number = leader as u64;
     let real = attacked.hello(peer, leader);
     let wrong = [
-        ("cluster", Hello { cluster: "another".into(), ..real.clone() }),
-        ("cluster", Hello { cluster: "x\n\u{1b}[2J".repeat(40), ..real.clone() }),
-        ("cluster", Hello { cluster: String::new(), ..real.clone() }),
-        ("protocol", Hello { protocol: PROTOCOL - 1, ..real.clone() }),
-        ("protocol", Hello { protocol: u16::MAX, ..real.clone() }),
-        ("members", Hello { nodes: u64::MAX, ..real.clone() }),
-        ("recipient", Hello { to: peer_number, ..real.clone() }),
-        ("sender", Hello { from: number, ..real.clone() }),
-        ("sender", Hello { from: 3, ..real.clone() }),
-        ("sender", Hello { from: u64::MAX, ..real.clone() }),
-        ("store", Hello { store: StoreId(real.store.0 ^ 1), ..real.clone() }),
-        ("store", Hello { store: attacked.hello(leader, leader).store, ..real.clone() }),
+        ("cluster", HandshakeHeader { cluster: "another".into(), ..real.clone() }),
+        ("cluster", HandshakeHeader { cluster: "x\n\u{1b}[2J".repeat(40), ..real.clone() }),
+        ("cluster", HandshakeHeader { cluster: String::new(), ..real.clone() }),
+        ("protocol", HandshakeHeader { protocol: PROTOCOL - 1, ..real.clone() }),
+        ("protocol", HandshakeHeader { protocol: u16::MAX, ..real.clone() }),
+        ("members", HandshakeHeader { nodes: u64::MAX, ..real.clone() }),
+        ("recipient", HandshakeHeader { to: peer_number, ..real.clone() }),
+        ("sender", HandshakeHeader { from: number, ..real.clone() }),
+        ("sender", HandshakeHeader { from: 3, ..real.clone() }),
+        ("sender", HandshakeHeader { from: u64::MAX, ..real.clone() }),
+        ("store", HandshakeHeader { store: StoreId(real.store.0 ^ 1), ..real.clone() }),
+        ("store", HandshakeHeader { store: attacked.hello(leader, leader).store, ..real.clone() }),
     ];
     let socket = socket();
     for _ in 0..40 {

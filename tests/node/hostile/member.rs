@@ -6,17 +6,17 @@ use super::attacked::{
 };
 use super::mutation::corrupt;
 use super::seed;
-use paxos::model::kv::{self, Put, Versioned};
-use paxos::model::mvcc::Mvcc;
-use paxos::model::replica::ballot::Ballot;
-use paxos::model::replica::message::{
+use paxos::{Command, Machine, Msg};
+use paxos_consensus::kv::{self, Put, Versioned};
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::message::{
     Act, Arrived, Done, Entry, Message, Operation, OperationId, ReadId, SessionId, Vote,
 };
-use paxos::model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
-use paxos::{Command, Machine, Msg};
+use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
 use paxos_harness::random::Random;
 use paxos_harness::until;
 use paxos_runtime::transport::codec::{self, MESSAGE_MAX, Seal};
+use paxos_store::Mvcc;
 use serde_json::json;
 use stateright::actor::Id;
 use std::io::Write;

@@ -5,8 +5,8 @@ use super::attacked::{
 };
 use super::mutation::{corrupt, random_bytes};
 use super::seed;
-use paxos::model::replica::ballot::Ballot;
-use paxos::model::replica::message::Message;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::message::Message;
 use paxos_harness::random::Random;
 use paxos_runtime::transport::codec::{self, Seal};
 use serde_json::json;

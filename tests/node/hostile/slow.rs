@@ -5,8 +5,7 @@ use super::attacked::{
     AttackedCluster, connect, framed, handshake_frame, hello, is_alive, is_closed_by_node, read_frame, send_handshake,
 };
 use paxos_harness::until;
-use paxos_runtime::transport::Rejection;
-use paxos_runtime::transport::codec::{self, Hello, MESSAGE_MAX, Seal};
+use paxos_runtime::transport::codec::{self, HandshakeHeader, MESSAGE_MAX, Seal};
 use serde_json::json;
 use std::io::Write;
 use std::net::{TcpListener, TcpStream};
@@ -178,7 +177,7 @@ fn an_unanswered_handshake_is_retried_soon_and_then_with_longer_timeouts() {
     assert!(begun.elapsed() < Duration::from_secs(4), "{:?}", begun.elapsed());
     // The third connection leaves a loaded machine enough time for a late answer.
     let (mut third, _) = listener.accept().expect("a connection");
-    let theirs: Hello = postcard::from_bytes(&read_frame(&mut third, Seal::NONE)).expect("an introduction");
+    let theirs: HandshakeHeader = postcard::from_bytes(&read_frame(&mut third, Seal::NONE)).expect("an introduction");
     // The node has given up the first connection after a shorter time than this.
     std::thread::park_timeout(Duration::from_millis(700));
     let answer = paxos_harness::peer::acceptance(&hello(1, 0, 1));

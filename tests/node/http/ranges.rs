@@ -2,7 +2,7 @@
 
 use super::{ask, assert_error, code, expect_ok, field_of_each, one_node, put_all, send};
 use paxos_harness::until;
-use paxos_model::mvcc::limits;
+use paxos_store::limits;
 use serde_json::json;
 
 #[test]
@@ -112,8 +112,8 @@ fn the_table_of_limits_in_the_documentation_is_that_of_the_store() {
     for (what, limit) in [
         ("a key", format!("{} KiB", limits::KEY_BYTES_MAX >> 10)),
         ("the keys and values of a request", mib(limits::REQUEST_BYTES_MAX)),
-        ("`max_request_bytes`", mib(paxos::model::mvcc::RequestLimits::HARD_LIMITS.bytes)),
-        ("`max_txn_ops`", paxos::model::mvcc::RequestLimits::HARD_LIMITS.operations.to_string()),
+        ("`max_request_bytes`", mib(paxos_store::RequestLimits::HARD_LIMITS.bytes)),
+        ("`max_txn_ops`", paxos_store::RequestLimits::HARD_LIMITS.operations.to_string()),
         ("entries in each list", limits::OPERATIONS_MAX.to_string()),
         ("compares and operations", limits::OPERATIONS_IN_ALL_MAX.to_string()),
         ("depth", limits::DEPTH_MAX.to_string()),

@@ -2,7 +2,6 @@
 //! lacks some acknowledged writes. No acknowledged write may be lost unless the operator accepts
 //! the loss.
 
-use crate::levels::until_ready;
 use paxos_harness::background::until_disk_id_saved;
 use paxos_harness::{Cluster, until};
 use serde_json::json;

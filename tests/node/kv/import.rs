@@ -2,9 +2,9 @@
 //! `etcdctl snapshot save` writes.
 
 use super::proxy::{ProxyAction, start_proxy};
-use paxos::model::mvcc::KeyRange;
 use paxos_client::nodes::{from_base64, to_base64};
 use paxos_harness::{Cluster, kv, text, until};
+use paxos_store::KeyRange;
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::fs;

@@ -1,6 +1,5 @@
 //! Tests how `kv` chooses its endpoints, and which requests it sends to them.
 
-use super::proxy::{ProxyAction, start_proxy};
 use crate::access::security::{create_certificates, tls};
 use paxos_harness::{Cluster, kv, program, text, until, wait};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@ use super::released::{
     assert_answers_as_recorded, assert_config_is_kept, elements, fixed_ports, parse, read, samples_of, send,
 };
 use paxos_harness::{Answer, Cluster, kv, program, until};
-use paxos_model::mvcc::NEWEST_LEVEL;
+use paxos_store::NEWEST_LEVEL;
 use serde_json::{Value, json};
 use std::net::TcpListener;
 use std::process::Command;

@@ -6,9 +6,9 @@
 use super::released::send;
 use crate::levels::until_ready;
 use paxos_harness::{Cluster, program, programs, text, until};
-use paxos_model::mvcc::Mvcc;
 use paxos_runtime::storage::disk;
 use paxos_runtime::storage::identity::KEY_VALUE_FORMAT;
+use paxos_store::Mvcc;
 use serde_json::{Value, json};
 use std::process::Command;
 use std::time::{Duration, Instant};

@@ -6,13 +6,13 @@ pub(crate) mod level_3;
 pub(crate) mod level_5;
 pub(crate) mod released;
 
+use paxos_consensus::replica::message::{Act, Entry, Operation};
 use paxos_harness::background::until_registered;
 use paxos_harness::load::Load;
 use paxos_harness::{Answer, Cluster, kv, text, until};
-use paxos_model::mvcc::{Command, Mvcc, Request};
-use paxos_model::replica::message::{Act, Entry, Operation};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::disk::DiskStore;
+use paxos_store::{Command, Mvcc, Request};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -228,9 +228,9 @@ fn upgrade_status_lists_nodes_that_do_not_answer() {
 /// Gives the stopped node 0 of a cluster of one the state of a release with feature level 2, after
 /// `requests`.
 pub(crate) fn store_at_level_2(cluster: &Cluster, requests: impl IntoIterator<Item = Request>) {
-    use paxos_model::machine::StateMachine;
-    use paxos_model::mvcc::{Call, Caller};
-    use paxos_model::replica::{Replica, configuration::Configuration};
+    use paxos_consensus::machine::StateMachine;
+    use paxos_consensus::replica::{Replica, configuration::Configuration};
+    use paxos_store::{Call, Caller};
     let mut store = DiskStore::<Mvcc>::open(&cluster.data(0), "paxos", 0, 64 << 30).expect("the store opens");
     let stored = store.load().expect("it is whole").expect("it was used");
     let replica = Replica::<Mvcc>::new(Configuration::of_voters(1), Default::default());

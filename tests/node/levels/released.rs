@@ -4,10 +4,10 @@
 //! The binaries of each release made its samples: see `tests/data/README.md`. A change that fails
 //! these tests would break upgrades from that release.
 
-use paxos::model::trace::line::kind;
+use paxos_consensus::trace::line::kind;
 use paxos_harness::programs::{program, workspace};
 use paxos_harness::{Answer, Cluster, kv, programs, raw, text, until};
-use paxos_runtime::transport::codec::{self, HEADER, Hello, Seal};
+use paxos_runtime::transport::codec::{self, HEADER, HandshakeHeader, Seal};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -369,7 +369,7 @@ fn peer_messages_are_encoded_as_in_the_first_release() {
     for frames in contents(&samples, "frames") {
         let mut rest = &frames[..];
         let introduction = take_frame(&mut rest, Seal::NONE);
-        let hello: Hello = postcard::from_bytes(introduction).expect("an introduction");
+        let hello: HandshakeHeader = postcard::from_bytes(introduction).expect("an introduction");
         assert_eq!((hello.protocol, hello.cluster.as_str()), (3, "released"));
         assert_eq!(postcard::to_vec(&hello).expect("bytes"), introduction);
         while !rest.is_empty() {

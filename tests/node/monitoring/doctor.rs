@@ -5,7 +5,7 @@ use super::metrics::{metrics, sample};
 use crate::access::security::{create_certificates, tls};
 use crate::access::users::Client;
 use crate::levels::until_ready;
-use paxos_faults::shim::Shim;
+use paxos_harness::faults::shim::Shim;
 use paxos_harness::programs::kv;
 use paxos_harness::{Cluster, until};
 use serde_json::{Value, json};

@@ -5,7 +5,7 @@
 //! a store or a backup, and cannot silently get another state.
 
 use super::non_finite;
-use paxos_model::encoding::encoded_bytes;
+use paxos_consensus::encoding::encoded_bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::ser::{CompactFormatter, Formatter};

@@ -4,8 +4,8 @@ use super::cluster::{TestCluster, until_health, until_voters, within_timeout, wr
 use super::machine::{Command, IS_NEXT_VERSION, Shape, Shapes, UNBLOCK, UNREADABLE, number, put};
 use crate::shared::SharedMachine;
 use crate::{Error, Node, NodeState, StateMachine, Warning};
-use paxos_model::mvcc::Mvcc;
 use paxos_runtime::storage::disk::peek_of;
+use paxos_store::Mvcc;
 use std::collections::BTreeMap;
 use std::fs;
 

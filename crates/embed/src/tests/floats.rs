@@ -1,12 +1,11 @@
 //! Tests floats inside `Json`. `tests/released/roll_library.py` tests them across upgrades.
 
-use super::cluster::{TestCluster, until_health, write};
+use super::cluster::TestCluster;
 use super::machine::{Command, Shape, in_json};
 use crate::json::FloatFindings;
-use crate::{Error, Json, Warning};
-use paxos_model::encoding::check_round_trip;
+use crate::{Error, Json};
+use paxos_consensus::encoding::check_round_trip;
 use serde::{Serialize, Serializer};
-use std::fs;
 
 /// Release 0.5 reads this as 0.9092974268256816.
 const MISREAD: f64 = 0.909_297_426_825_681_7;

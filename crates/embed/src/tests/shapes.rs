@@ -3,10 +3,10 @@
 use super::machine::{Command, Flat, Floats, Named, Newtype, Pair, Shape, Shapes, Tagged, UNREADABLE, Unit, in_json};
 use super::snapshots::{Follower, Machine, entry};
 use crate::{COMMAND_MAX, Json};
-use paxos_model::encoding::Digest;
-use paxos_model::replica::message::{Message, MessageOf, Vote};
-use paxos_model::trace::Input;
-use paxos_model::trace::line::{At, Begin, Line, Taken};
+use paxos_consensus::encoding::Digest;
+use paxos_consensus::replica::message::{Message, MessageOf, Vote};
+use paxos_consensus::trace::Input;
+use paxos_consensus::trace::line::{At, Begin, Line, Taken};
 use paxos_runtime::machine::readable::check_command_is_allowed_and_decodable;
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::disk::{DiskStore, peek_of};

@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_types, reason = "users' machines may have them")]
 
 use crate::{Hosted, StateMachine, WholeState, broken_law};
-use paxos_model::encoding::Digest;
+use paxos_consensus::encoding::Digest;
 use serde::{Deserialize, Serialize};
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::hash::{Hash, Hasher};

@@ -73,7 +73,6 @@ impl NodeSockets {
     /// Binds the sockets of node `index`. Retries while a host name does not resolve, as can happen
     /// when all machines boot at once. An error message names the configuration option that is at
     /// fault.
-    #[doc(hidden)]
     pub fn of_node(config: &Options, index: usize) -> BoxFuture<'_, Result<NodeSockets, String>> {
         let store = config.nodes.get(index).and_then(|node| split_host_port(&node.store));
         if config.nodes.len() > 1 && store.is_some_and(|(_, port)| port == 0) {
@@ -89,7 +88,6 @@ impl NodeSockets {
 
     /// Like [`NodeSockets::of_node`], but without the warning about port 0, for a node that clients
     /// need not find.
-    #[doc(hidden)]
     pub fn bind_without_port_zero_warning(
         config: &Options,
         index: usize,

@@ -84,7 +84,6 @@ impl Listeners {
     }
 
     /// Whether all TCP sockets can be reached only from this host.
-    #[doc(hidden)]
     pub fn are_on_loopback(&self) -> bool {
         let is_loopback = |socket: &Listener| socket.local_addr().is_ok_and(|at| at.ip().to_canonical().is_loopback());
         self.sockets.iter().all(is_loopback)
@@ -117,7 +116,6 @@ impl Listeners {
     ///
     /// A client on a Unix socket has no IP address. It is given 0.0.0.0, which no TCP client has,
     /// with a counter as its port, so that limits and logs can tell such connections apart.
-    #[doc(hidden)]
     pub async fn accept_client(&self) -> io::Result<AcceptedClient<'_>> {
         let turn = self.first.fetch_add(1, Ordering::Relaxed);
         let poll = |at: usize, cx: &mut Context<'_>| match self.sockets.get(at) {

@@ -8,15 +8,12 @@ mod listen;
 mod listeners;
 mod names;
 mod own_host;
-#[doc(hidden)]
 pub mod sockets;
 mod unix;
 
 pub(crate) use connect::connect;
-#[doc(hidden)]
 pub use connect::resolve_and_connect;
 pub use listen::NodeSockets;
 pub use listeners::Listeners;
-#[doc(hidden)]
 pub use listeners::{AcceptedClient, ClientStream};
 pub(crate) use names::HostName;

@@ -6,11 +6,11 @@
 //! planned again.
 
 use crate::{CLUSTER_MEMBERS_MAX, Command};
-use paxos_model::machine::Value;
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::message::Act;
-use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::machine::Value;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::registration::{Promotion, Registration};
+use paxos_consensus::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 
@@ -125,7 +125,6 @@ impl Desired {
 
     /// Plans the next step, like [`Desired::next_step`]. Some refusals advise the operator to
     /// remove a member; `removal` returns the command line for that, given the member's number.
-    #[doc(hidden)]
     pub fn step(&self, settings: &Settings, is_complete: bool, removal: fn(usize) -> String) -> Step {
         let members = member_roles(settings);
         let registration = |node| settings.registration(node).cloned().unwrap_or_default();
@@ -383,7 +382,6 @@ impl Desired {
 }
 
 /// Returns the voters after `act`, or `None` if `act` does not change the voters in `settings`.
-#[doc(hidden)]
 pub fn voters_after_operation<C: Value>(settings: &Settings, act: &Act<C>) -> Option<Vec<(Id, Role)>> {
     let Act::ChangeMembers { members, .. } = act else { return None };
     let voters = Vec::from_iter(members.iter().copied().filter(|(_, role)| *role == Role::Voter));
@@ -392,7 +390,6 @@ pub fn voters_after_operation<C: Value>(settings: &Settings, act: &Act<C>) -> Op
 
 /// Converts an operation for a state machine with commands of type `A` into the same operation for
 /// one with commands of type `B`. Returns `None` if `act` is itself such a command.
-#[doc(hidden)]
 pub fn cast_operation_command_type<A: Value, B: Value>(act: Act<A>) -> Option<Act<B>> {
     Some(match act {
         Act::Apply(_) => return None,
@@ -410,11 +407,11 @@ pub fn cast_operation_command_type<A: Value, B: Value>(act: Act<A>) -> Option<Ac
 mod tests {
     use super::*;
     use crate::node::Common;
-    use paxos_model::kv::Kv;
-    use paxos_model::replica::Options;
-    use paxos_model::replica::configuration::Configuration;
-    use paxos_model::replica::executor::Executor;
-    use paxos_model::replica::message::{Entry, Operation, OperationId, SessionId};
+    use paxos_consensus::kv::Kv;
+    use paxos_consensus::replica::Options;
+    use paxos_consensus::replica::configuration::Configuration;
+    use paxos_consensus::replica::executor::Executor;
+    use paxos_consensus::replica::message::{Entry, Operation, OperationId, SessionId};
     use std::sync::Arc;
 
     /// The applied state of a cluster, to which the tests apply the planned steps.

@@ -20,11 +20,11 @@ use crate::node::NodeHandle;
 use crate::node::health::health_samples::HealthSamples;
 use crate::telemetry::log_throttle;
 use futures_util::future::join_all;
-use paxos_model::mvcc::{
+use paxos_consensus::replica::{executor::Executor, message::Act};
+use paxos_store::{
     AutoCompaction, HistoryRetention, HistoryTrimScheduler, Maintenance, Mvcc, OLD_HISTORY_BYTES, RETAIN_BY_AGE,
     Revision,
 };
-use paxos_model::replica::{executor::Executor, message::Act};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -205,7 +205,7 @@ impl CompactionPolicy {
     ) -> DueMaintenance {
         let store = &state.machine;
         let health_samples = node.health_samples();
-        let (usage, room) = health_samples.disk_space();
+        let (usage, free_space) = health_samples.disk_space();
         let is_full = node.status().borrow().full;
         let is_full_follower = is_full && !self.is_leader;
         // A follower whose limit is too low even for the current keys must not empty the history of
@@ -217,7 +217,7 @@ impl CompactionPolicy {
             && !(is_full_follower && is_outgrown);
         let last = self.earlier_revision.replace(store.revision()).filter(|_| may_help && store.history_bytes() > 0)?;
         let is_only_quota_full = quota.is_some_and(|quota| store.current_keys_etcd_bytes() >= quota.bytes());
-        let lacks_reserve = room.is_some_and(|room| room.is_tight) && !usage.is_nearly_full();
+        let lacks_reserve = free_space.is_some_and(|free_space| free_space.is_tight) && !usage.is_nearly_full();
         let revision = if lacks_reserve || is_full && !is_only_quota_full {
             last
         } else {

@@ -2,8 +2,8 @@
 
 use super::maintenance::submit_in_shared_session;
 use crate::node::NodeHandle;
-use paxos_model::mvcc::{Maintenance, MemberLabel, MemberLabelKind, Mvcc};
-use paxos_model::replica::message::Act;
+use paxos_consensus::replica::message::Act;
+use paxos_store::{Maintenance, MemberLabel, MemberLabelKind, Mvcc};
 use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::sleep;

@@ -1,5 +1,5 @@
 //! Runs this node's voter for the leases that are renewed in memory, and asks the voters of the
-//! cluster. The rules are in [`paxos_model::mvcc::lease_quorum`].
+//! cluster. The rules are in [`paxos_store::lease_quorum`].
 //!
 //! Nothing here waits for a disk or for a leader. A voter answers from the replica's own state
 //! ([`NodeHandle::inspect`]), and the messages pass large values (`transport/peers/reverse.rs`).
@@ -7,16 +7,17 @@
 use crate::node::NodeHandle;
 use crate::node::side_frame::{LeaseMessage, SideFrame};
 use crate::telemetry::log_throttle::count_dropped;
-use crate::util::mutex::Mutex;
 use crate::wire::codec::EncodedMessage;
-use paxos_model::mvcc::delegation::{ForwardedLeaseRenewals, Ticket};
-use paxos_model::mvcc::lease_quorum::{LeaseVoter, Question, ReplicaView, Tally, VoterAnswer, VoterTick};
-use paxos_model::mvcc::{Caller, LEVEL_MIN, Lease, LeaseId, Mvcc};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
+use parking_lot::Mutex;
+use parking_lot::MutexGuard;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
+use paxos_store::delegation::{ForwardedLeaseRenewals, Ticket};
+use paxos_store::lease_quorum::{LeaseVoter, Question, ReplicaView, Tally, VoterAnswer, VoterTick};
+use paxos_store::{Caller, LEVEL_MIN, Lease, LeaseId, Mvcc};
 use stateright::actor::Id;
 use std::fmt;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};

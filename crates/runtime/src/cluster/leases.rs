@@ -5,14 +5,14 @@
 use super::lease_quorum::LeaseQuorum;
 use super::maintenance::{submit_in_shared_session, wait_for_lowest_level};
 use crate::node::{Consistency, NodeHandle, Status, Timeouts};
-use crate::util::mutex::Mutex;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, OptionFuture, join_all};
-use paxos_model::mvcc::lease_quorum::Question;
-use paxos_model::mvcc::{Call, Caller, Command, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::Act;
+use parking_lot::Mutex;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::Act;
+use paxos_store::lease_quorum::Question;
+use paxos_store::{Call, Caller, Command, Lease, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -20,25 +20,23 @@ use tokio::time::{Instant, sleep, timeout_at};
 
 /// The time between two updates (*ticks*) of the lease timers. A lease can expire up to two ticks
 /// late: the timers need one tick to notice its renewal, and another to notice its end.
-#[doc(hidden)]
 pub const TICK: Duration = Duration::from_millis(100);
 /// How long the node waits before it proposes a lease expiry or a report of the leases' remaining
 /// times. The wait makes up for rounding: the timers count whole milliseconds, so a new timer can
 /// run up to 1 ms fast, and its lease could otherwise end early.
-#[doc(hidden)]
 pub const ROUNDING: Duration = Duration::from_millis(1);
 /// The minimum time that a read barrier waits for a quorum, in milliseconds.
-#[doc(hidden)]
 pub const BARRIER_TIMEOUT_MS: u32 = 2000;
 /// The pause before a failed read barrier is retried. It is short, because on a busy node the
 /// barrier competes with client requests for admission.
 const BARRIER_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The TTL of a lease, and how much of it is left.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct LeaseTtlAndRemaining {
+    /// The time to live with which the lease was granted.
     pub ttl: Duration,
+    /// The time until the lease expires, unless it is renewed.
     pub remaining: Duration,
 }
 
@@ -61,7 +59,6 @@ impl Timers {
 
     /// Returns the milliseconds that a marked lease has left, or `None` if no voter tells. With
     /// [`Consistency::Local`], a voter reads its own timer and asks no other.
-    #[doc(hidden)]
     pub async fn remaining_ms_of_marked(&self, id: LeaseId, lease: Lease, consistency: Consistency) -> Option<u64> {
         if consistency == Consistency::Local && self.quorum.is_voter() {
             return Some(self.remaining_ms(id, lease));
@@ -69,22 +66,19 @@ impl Timers {
         self.quorum.ask(Question::Remaining { id, lease }).await?.remaining_ms()
     }
 
-    /// Renews up to [`LEASE_BATCH_MAX`](paxos_model::mvcc::limits::LEASE_BATCH_MAX) leases in the
+    /// Renews up to [`LEASE_BATCH_MAX`](paxos_store::limits::LEASE_BATCH_MAX) leases in the
     /// memory of a quorum. Returns `None` for each lease that must be renewed through the log.
-    #[doc(hidden)]
     pub async fn renew_in_memory(&self, caller: Caller, leases: &[LeaseId]) -> Vec<Option<Lease>> {
         self.quorum.renew(caller, leases).await
     }
 
     /// Whether a quorum of voters answers this node, so that it can renew leases in memory.
-    #[doc(hidden)]
     pub async fn can_renew_in_memory(&self) -> bool {
         self.quorum.reaches_quorum().await
     }
 
     /// Sorts `ids` by expiry, earliest first. Leases that are not in `store` have ended, and come
     /// first.
-    #[doc(hidden)]
     pub fn sort_by_expiry(&self, ids: &mut [LeaseId], store: &Mvcc) {
         // Sort with a copy of the timers, because holding their lock during the sort would block
         // lease renewals.
@@ -100,7 +94,6 @@ impl Timers {
 
     /// Returns the TTL of a lease and its remaining time, or `None` if the timers have not seen it
     /// or it is marked.
-    #[doc(hidden)]
     pub fn ttl_and_remaining_time(&self, id: LeaseId) -> Option<LeaseTtlAndRemaining> {
         let timers = self.timers.lock();
         let lease = timers.lease(id)?;
@@ -113,12 +106,11 @@ impl Timers {
     /// Waits until the remaining times of the leases are reliable (see
     /// [`LeaseTimers::may_overstate_remaining_ttl`]), or until `deadline`. Returns whether it had
     /// to wait.
-    #[doc(hidden)]
     pub async fn wait_until_caught_up(&self, deadline: Instant) -> bool {
         let mut ticked = self.ticked.subscribe();
         let unread_ms = |at: &Option<Instant>| at.map_or(0, |at| at.elapsed().as_millis() as u64);
         let lags = |at: &Option<Instant>| {
-            self.timers.lock().may_overstate_remaining_ttl(unread_ms(at), paxos_model::mvcc::LEVEL_MIN)
+            self.timers.lock().may_overstate_remaining_ttl(unread_ms(at), paxos_store::LEVEL_MIN)
         };
         let must_wait = lags(&ticked.borrow());
         if must_wait {
@@ -131,7 +123,6 @@ impl Timers {
 /// Advances the lease timers, and returns the commands that the node should propose: lease expiries
 /// and reports of remaining times. The caller passes in the current time, so that the simulation
 /// can use this type too.
-#[doc(hidden)]
 pub struct Ticker {
     timers: Timers,
     counted_until: std::time::Instant,
@@ -198,7 +189,6 @@ impl Ticker {
 
 /// Advances `timers` every [`TICK`], and proposes the lease expiries and the reports of remaining
 /// times that are due. Runs until the task is aborted.
-#[doc(hidden)]
 pub async fn run_lease_expiry(node: &NodeHandle<Mvcc>, timers: &Timers) -> Option<()> {
     wait_for_lowest_level(node).await?;
     let mut proposal: Option<BoxFuture<'_, bool>> = None;

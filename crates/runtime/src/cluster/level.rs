@@ -1,7 +1,7 @@
 //! The feature level: a cluster-wide number that enables the features of newer releases. Until it
 //! is raised, any node can still be downgraded to the previous release.
 //!
-//! A new cluster starts at the newest level, by the rule in [`paxos_model::replica::founding`].
+//! A new cluster starts at the newest level, by the rule in [`paxos_consensus::replica::bootstrap`].
 //! This module only marks a newly created store as that of an initial member.
 //!
 //! A cluster below its machine's lowest level is raised to it by any node that reaches a quorum.
@@ -13,15 +13,15 @@
 
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::errors::Failure;
-use crate::identity::pins;
+use crate::identity::peer_disk_ids;
 use crate::machine::Hosted;
 use crate::node::{Common, Consistency, NodeHandle};
 use crate::storage::Store;
 use crate::transport::PeerVersions;
-use paxos_model::replica::configuration::Configurations;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Act;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::configuration::Configurations;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::settings::Settings;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,12 +42,12 @@ const RAISE_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// start, so a store next to that file is never marked, even if it is empty. After a crash before
 /// the file exists, the next start counts as the first again.
 pub(crate) fn mark_store_if_first_start<M: Hosted>(store: &mut impl Store<M>, data: &Path) -> Result<bool, Failure> {
-    let file = data.join(pins::FILE);
+    let file = data.join(peer_disk_ids::FILE);
     if file.try_exists().map_err(|error| format!("{} cannot be read: {error}", file.display()))? {
         return Ok(false);
     }
     let number = store.identity().store.0 as u64;
-    let marked = |level: u32| Arc::new(Durable::of_founder_at(number, level));
+    let marked = |level: u32| Arc::new(Durable::of_initial_member_at(number, level));
     if let Some(stored) = store.load()? {
         return Ok((1..=M::highest_level()).any(|level| stored == marked(level)));
     }
@@ -175,8 +175,8 @@ pub(crate) async fn run_feature_level_upgrades<M: Hosted>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::replica::Options;
-    use paxos_model::replica::configuration::Configuration;
+    use paxos_consensus::replica::Options;
+    use paxos_consensus::replica::configuration::Configuration;
 
     #[test]
     fn the_level_rises_by_one_if_all_members_in_the_log_support_it() {

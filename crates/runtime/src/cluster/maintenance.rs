@@ -15,9 +15,9 @@ use crate::node::{ClientAnswer, NodeHandle};
 pub use crate::options::Limits;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Done, OperationId, Outcome, Request};
 use std::collections::VecDeque;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -201,14 +201,12 @@ async fn force_snapshot<M: Hosted>(node: &NodeHandle<M>, every: Slot) -> Option<
 
 /// Submits a command to this node. Returns `None` if the command failed or its outcome is unknown.
 /// It is not retried here: callers try again in their next round.
-#[doc(hidden)]
 pub async fn submit_in_shared_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
     submit_in_session(node, None, act).await
 }
 
 /// Like [`submit_in_shared_session`], but in a temporary session: see
 /// [`submit_in_temporary_session`].
-#[doc(hidden)]
 pub async fn submit_in_own_session<M: Hosted>(node: &NodeHandle<M>, act: Act<M::Command>) -> Option<Done<M::Reply>> {
     submit_in_temporary_session(node, act, |session, act| {
         async move { submit_in_session(node, session, act).await.ok_or(()) }.boxed()
@@ -227,7 +225,6 @@ type SessionPosition = Option<(OperationId, u64)>;
 ///
 /// The leader delays some operations until its peers respond. Such an operation needs its own
 /// session: in the node's shared session, it would block the node's other requests.
-#[doc(hidden)]
 pub async fn submit_in_temporary_session<'a, M: Hosted, E>(
     node: &NodeHandle<M>,
     act: Act<M::Command>,

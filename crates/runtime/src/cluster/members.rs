@@ -5,7 +5,7 @@
 
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::Arc;

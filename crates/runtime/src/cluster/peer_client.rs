@@ -17,6 +17,7 @@ const EXTRA_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// The credentials and the timeout with which a node queries other nodes over HTTP.
 #[derive(Clone, Default)]
 pub struct PeerClient {
+    /// `None` if connections to peers are not encrypted.
     pub tls: Option<Arc<Tls>>,
     /// The bearer token, which is required if the cluster has users.
     pub token: Option<String>,

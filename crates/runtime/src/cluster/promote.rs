@@ -5,14 +5,14 @@
 //! change, it tries them one at a time.
 
 use crate::cluster::maintenance::submit_in_own_session;
-use crate::identity::pins::Pins;
+use crate::identity::peer_disk_ids::PeerDiskIds;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
 use crate::transport::{AddressBook, has_quorum};
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::message::{Act, Done};
-use paxos_model::replica::registration::Promotion;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::message::{Act, Done};
+use paxos_consensus::replica::registration::Promotion;
+use paxos_consensus::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +46,11 @@ fn members_after_promotion(settings: &Settings, learners: &[Id]) -> Vec<(Id, Rol
 }
 
 /// Promotes learners while this node leads. Runs until the task is aborted.
-pub(crate) async fn run_learner_promotion<M: Hosted>(node: NodeHandle<M>, book: Arc<AddressBook>, pins: Arc<Pins>) {
+pub(crate) async fn run_learner_promotion<M: Hosted>(
+    node: NodeHandle<M>,
+    book: Arc<AddressBook>,
+    peer_disk_ids: Arc<PeerDiskIds>,
+) {
     let has_candidates = |common: &Common| {
         common.is_complete
             && common.settings.as_ref().is_some_and(|settings| !learners_awaiting_promotion(settings).is_empty())
@@ -59,7 +63,7 @@ pub(crate) async fn run_learner_promotion<M: Hosted>(node: NodeHandle<M>, book: 
         if let Some(settings) = settings.filter(|_| leads)
             && let Ok(state) = node.applied_states().next().await
         {
-            let connected = pins.versions.levels();
+            let connected = peer_disk_ids.versions.levels();
             let mut ready = learners_awaiting_promotion(&settings);
             ready.retain(|learner| connected.contains_key(&(usize::from(*learner) as u64)));
             ready.retain(|learner| {
@@ -70,7 +74,7 @@ pub(crate) async fn run_learner_promotion<M: Hosted>(node: NodeHandle<M>, book: 
                 ready = vec![ready[failed_attempts % ready.len()]];
             }
             let members = members_after_promotion(&settings, &ready);
-            if !ready.is_empty() && has_quorum(&members, &book, &pins).await {
+            if !ready.is_empty() && has_quorum(&members, &book, &peer_disk_ids).await {
                 let done = submit_in_own_session(&node, Act::ChangeMembers { based_on: settings.since, members }).await;
                 let is_done = matches!(done, Some(Done::Set { allowed: true, .. }));
                 failed_attempts = if is_done { 0 } else { failed_attempts + 1 };
@@ -87,9 +91,9 @@ pub(crate) async fn run_learner_promotion<M: Hosted>(node: NodeHandle<M>, book: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::replica::Options;
-    use paxos_model::replica::configuration::Configuration;
-    use paxos_model::replica::registration::Registration;
+    use paxos_consensus::replica::Options;
+    use paxos_consensus::replica::configuration::Configuration;
+    use paxos_consensus::replica::registration::Registration;
 
     #[test]
     fn a_learner_that_replaces_a_member_takes_its_place() {

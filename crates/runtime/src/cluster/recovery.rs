@@ -1,5 +1,5 @@
 //! Reads the data directory of a surviving node, from which a recovery creates a new cluster.
-//! [`paxos_model::storage::planner`] decides what is done with the data.
+//! [`paxos_storage::planner`] decides what is done with the data.
 
 mod survey;
 
@@ -11,12 +11,12 @@ use crate::storage::disk::peek_with_optional_lock;
 use crate::storage::identity::Identity;
 use crate::storage::{Lock, OpenError, lock_for_reading};
 use crate::util::text_file;
-use paxos_model::identity::History;
-use paxos_model::identity::succession::{Predecessor, Predecessors};
-use paxos_model::replica::Replica;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::executor::Executor;
-use paxos_model::storage::planner::{Source, SurvivingStore};
+use paxos_consensus::identity::History;
+use paxos_consensus::identity::succession::{Predecessor, Predecessors};
+use paxos_consensus::replica::Replica;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::executor::Executor;
+use paxos_storage::planner::{Source, SurvivingStore};
 use stateright::actor::{Actor, Id, Out};
 use std::path::{Path, PathBuf};
 
@@ -40,8 +40,11 @@ pub fn retirement_marker_checksum(data: &Path) -> Option<u32> {
 /// The contents of the data directory of a surviving node, from which a recovery creates a new
 /// cluster. No node can start on the directory while this value exists.
 pub struct OldStore<M: Hosted> {
+    /// The node's disk ID, and those of its peers.
     pub identity: Identity,
+    /// The replica's durable state.
     pub stored: StoredOf<M>,
+    /// The replica that runs on that state.
     pub replica: Replica<M>,
     /// The state after all entries that the node voted for are applied, including undecided ones.
     pub voted: Executor<M>,
@@ -49,6 +52,7 @@ pub struct OldStore<M: Hosted> {
     pub has_left: bool,
     /// The facts about this node's data that the recovery planner needs.
     pub facts: SurvivingStore,
+    /// The data directory.
     pub data: PathBuf,
     _lock: Option<Lock>,
 }
@@ -68,7 +72,7 @@ impl<M: Hosted> OldStore<M> {
         let facts = SurvivingStore {
             source: Source::from_state(identity.store.0, &stored, retirement_marker_checksum(data)),
             ancestors: PredecessorFile::open(data).get().survivor_disk_ids(),
-            has_data: History::of_stored(&stored) != History::Blank || stored.snapshot.machine != M::default(),
+            has_data: History::of_stored(&stored) != History::Empty || stored.snapshot.machine != M::default(),
             has_peers: [&decided.executor, &voted].into_iter().any(|state| {
                 let all = state.configurations(&replica.configurations);
                 [all.at(state.applied), all.latest().1].into_iter().any(|it| !it.members.keys().eq([&id]))

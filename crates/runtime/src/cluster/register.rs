@@ -2,12 +2,12 @@
 //! has the same values.
 
 use crate::cluster::maintenance::submit_in_own_session;
-use crate::identity::pins::Pins;
+use crate::identity::peer_disk_ids::PeerDiskIds;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
-use paxos_model::replica::message::Act;
-use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::registration::Registration;
+use paxos_consensus::replica::settings::Settings;
 use stateright::actor::Id;
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,15 +43,20 @@ fn registration_update_if_outdated(
 /// Submits `own`, the addresses and disk ID of node `id`, to the log, and returns once the log has
 /// them. If the registration in the log is changed later, this node does not correct it until it
 /// restarts.
-pub(crate) async fn register_own_node<M: Hosted>(node: NodeHandle<M>, id: Id, own: Registration, pins: Arc<Pins>) {
+pub(crate) async fn register_own_node<M: Hosted>(
+    node: NodeHandle<M>,
+    id: Id,
+    own: Registration,
+    peer_disk_ids: Arc<PeerDiskIds>,
+) {
     let is_registering = &node.health_samples().is_registering;
     is_registering.send_replace(true);
     let mut common = node.common();
-    let keeps_rpc = pins.roster.must_keep_registered_address().await;
+    let keeps_rpc = peer_disk_ids.roster.must_keep_registered_address().await;
     let is_member =
         |common: &Common| common.settings.as_ref().is_some_and(|all| all.latest().members.contains_key(&id));
     while common.wait_for(is_member).await.is_ok() {
-        let (needed, may_register) = pins.apply_identity_rule(|identity, view| {
+        let (needed, may_register) = peer_disk_ids.apply_identity_rule(|identity, view| {
             (
                 registration_update_if_outdated(view.settings.as_deref(), id, &own, keeps_rpc),
                 identity.may_register(view),
@@ -59,7 +64,7 @@ pub(crate) async fn register_own_node<M: Hosted>(node: NodeHandle<M>, id: Id, ow
         });
         let Some(RegistrationUpdate { based_on, registration }) = needed else {
             is_registering.send_replace(false);
-            return pins.roster.mark_own_address_registered();
+            return peer_disk_ids.roster.mark_own_address_registered();
         };
         if may_register {
             submit_in_own_session(&node, Act::Register { based_on, node: id, registration: registration.into() }).await;

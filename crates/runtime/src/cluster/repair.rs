@@ -1,12 +1,12 @@
 //! Repairs a node whose files on disk are damaged: it gets an empty store, and then catches up from
-//! its peers. `paxos_model::identity::repair` decides when a repair is allowed. This module
+//! its peers. `paxos_consensus::identity::repair` decides when a repair is allowed. This module
 //! collects the facts for that decision, and moves the damaged files aside.
 
 use crate::advice::{EMBEDDED_LOST_DISK_ADVICE, NodeSetup};
 use crate::cluster::maintenance::submit_in_own_session;
 use crate::errors::{Failure, LOST_VOTES_EXPLANATION};
 use crate::identity::identity_files::{self, IdentityContent, IdentityFiles, binary_version};
-use crate::identity::pins::{self, Pins};
+use crate::identity::peer_disk_ids::{self, PeerDiskIds};
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::options::Options;
@@ -16,8 +16,8 @@ use crate::storage::identity::{Identity as StoreIdentity, StoreId};
 use crate::storage::memory::MemoryStore;
 use crate::storage::{OpenError, Store, set_aside};
 use crate::util::text_file;
-use paxos_model::identity::repair::{Damage, RepairObstacle};
-use paxos_model::identity::{Identity, Record};
+use paxos_consensus::identity::repair::{Damage, RepairObstacle};
+use paxos_consensus::identity::{Identity, Record};
 use stateright::actor::Id;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -38,12 +38,13 @@ pub struct Repair {
 
 /// What a node with a damaged store needs to ask its peers for a repair.
 pub struct StartedRepair<M: Hosted> {
+    /// The state of the repair, which decides each step.
     pub repair: Repair,
     /// An empty store in memory, on which the node runs until the peers grant the repair.
     pub store: MemoryStore<M>,
     /// The node's identity and its record of the peers' disk IDs. They are set up so that each
     /// handshake with a peer includes the request for the repair.
-    pub pins: Pins,
+    pub peer_disk_ids: PeerDiskIds,
 }
 
 impl Repair {
@@ -122,9 +123,9 @@ impl Repair {
         })?;
         tracing::error!(path = %data.display(), why, "the store is damaged, so this node asks its peers for a repair");
         let store = StoreIdentity { store: StoreId(content.record.store), ..StoreIdentity::new(&cluster, number) };
-        let pins = Pins::for_repair(number, identity, content.clone())?;
-        let repair = Repair { data: data.clone(), content, granted: pins.successor.subscribe(), _lock: lock };
-        Ok(StartedRepair { repair, store: MemoryStore::with_identity(store), pins })
+        let peer_disk_ids = PeerDiskIds::for_repair(number, identity, content.clone())?;
+        let repair = Repair { data: data.clone(), content, granted: peer_disk_ids.successor.subscribe(), _lock: lock };
+        Ok(StartedRepair { repair, store: MemoryStore::with_identity(store), peer_disk_ids })
     }
 
     /// Waits until the peers have granted the repair by registering this node's new disk ID.
@@ -163,7 +164,7 @@ fn save_record_of_new_store(data: &Path, content: IdentityContent, record: Recor
         return Err(format!("{path} needs a repair. {}", explain_repair_obstacle(RepairObstacle::NoSpace)));
     }
     let content = IdentityContent { record, opened_by: None, awaits_store: true, ..content };
-    let saved = set_aside::prepare_move_aside(data, &[pins::RECORD_FILE, pins::FILE]);
+    let saved = set_aside::prepare_move_aside(data, &[peer_disk_ids::RECORD_FILE, peer_disk_ids::FILE]);
     let saved = saved.and_then(|()| IdentityFiles::new(data).write_identity_file(&content));
     saved.map_err(|error| format!("{path} needs a repair, and its files cannot be set aside: {error}"))
 }
@@ -192,7 +193,7 @@ pub(crate) fn finish_pending_repair<M: Hosted>(
     let nodes = if joins { 0 } else { config.nodes.len() as u64 };
     let saved =
         IdentityFiles::new(data).write_for_new_store(nodes, &IdentityContent { awaits_store: false, ..content });
-    saved.map_err(|error| format!("{} cannot be written: {error}", pins::RECORD_FILE))?;
+    saved.map_err(|error| format!("{} cannot be written: {error}", peer_disk_ids::RECORD_FILE))?;
     let path = data.join(set_aside::DAMAGED_FILES_DIRECTORY);
     tracing::warn!(
         path = %path.display(),
@@ -204,7 +205,7 @@ pub(crate) fn finish_pending_repair<M: Hosted>(
 
 /// Whether the data directory `data` has the file by which a node asks for a repair.
 pub fn has_identity_file(data: &Path) -> bool {
-    data.join(pins::RECORD_FILE).exists()
+    data.join(peer_disk_ids::RECORD_FILE).exists()
 }
 
 /// Returns which of the `count` initial members owns the data directory `data`, for when its store
@@ -212,7 +213,7 @@ pub fn has_identity_file(data: &Path) -> bool {
 /// that leaves several candidates.
 pub fn initial_member_by_identity_file(data: &Path, count: usize) -> Option<usize> {
     let by_file_in = |directory: PathBuf| {
-        let peers = IdentityFiles::new(&directory).read_identity_file().ok()??.record.pins;
+        let peers = IdentityFiles::new(&directory).read_identity_file().ok()??.record.peer_disk_ids;
         let mut candidates = (0..count).filter(|node| !peers.contains_key(&Id::from(*node)));
         candidates.next().filter(|_| candidates.next().is_none())
     };
@@ -249,16 +250,16 @@ pub(super) fn explain_repair_obstacle(why: RepairObstacle) -> String {
 /// Serves the repair requests that peers with damaged stores send in their handshakes. For each
 /// request, proposes the operation that advances the repair, if there is one. Runs until the task
 /// is aborted.
-pub(crate) async fn serve_repair_requests<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
-    let mut requests = pins.repair_requests.subscribe();
+pub(crate) async fn serve_repair_requests<M: Hosted>(peer_disk_ids: Arc<PeerDiskIds>, node: NodeHandle<M>) {
+    let mut requests = peer_disk_ids.repair_requests.subscribe();
     while requests.changed().await.is_ok() {
         let mut taken = Default::default();
-        pins.repair_requests.send_if_modified(|requests| {
+        peer_disk_ids.repair_requests.send_if_modified(|requests| {
             taken = std::mem::take(requests);
             false
         });
         for request in taken.into_values() {
-            if let Some(act) = pins.apply_identity_rule(|identity, view| identity.repair(&request, view)) {
+            if let Some(act) = peer_disk_ids.apply_identity_rule(|identity, view| identity.repair(&request, view)) {
                 submit_in_own_session(&node, act).await;
             }
         }

@@ -1,19 +1,19 @@
 //! Admits a node that lost its disk and comes back with a new one.
 //!
 //! The operator declares the loss with `node replace` at a peer. When the node with the new disk,
-//! the *newcomer*, dials that peer, this module takes the steps that [`paxos_model::identity`]
+//! the *newcomer*, dials that peer, this module takes the steps that [`paxos_consensus::identity`]
 //! requires before the newcomer may vote.
 
 #[cfg(feature = "server")]
 pub use super::stopped_node::StoppedNode;
 use crate::cluster::maintenance::{submit_in_own_session, submit_in_shared_session};
-use crate::identity::pins::Pins;
+use crate::identity::peer_disk_ids::PeerDiskIds;
 use crate::machine::Hosted;
 use crate::node::{Consistency, NodeHandle};
 use crate::storage::identity::StoreId;
 use crate::telemetry::log_throttle;
-use paxos_model::identity::Step;
-use paxos_model::replica::message::{Act, Done};
+use paxos_consensus::identity::Step;
+use paxos_consensus::replica::message::{Act, Done};
 use stateright::actor::Id;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,13 +31,13 @@ const MEMBER_CHANGE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Admits the new disk of each peer that the operator has declared replaced, as soon as that is
 /// safe. Runs until the task is aborted.
-pub(crate) async fn run_replacement_disk_admission<M: Hosted>(pins: Arc<Pins>, node: NodeHandle<M>) {
+pub(crate) async fn run_replacement_disk_admission<M: Hosted>(peer_disk_ids: Arc<PeerDiskIds>, node: NodeHandle<M>) {
     loop {
-        pins.wake_replacement_task.notified().await;
-        let waiting = pins.newcomers().borrow().clone();
+        peer_disk_ids.wake_replacement_task.notified().await;
+        let waiting = peer_disk_ids.newcomers().borrow().clone();
         for (peer, store) in waiting {
             if catch_up(&node).await {
-                admit_replacement_disk(peer, store, &pins, &node).await;
+                admit_replacement_disk(peer, store, &peer_disk_ids, &node).await;
             } else {
                 let why = format_args!(
                     "node {peer} was replaced and is back, but its new disk cannot be admitted until this node \
@@ -47,8 +47,9 @@ pub(crate) async fn run_replacement_disk_admission<M: Hosted>(pins: Arc<Pins>, n
                 log_throttle::warn("not admitted yet", "newcomer", why);
             }
         }
-        let owes_write = pins.apply_identity_rule(|identity, view| {
-            identity.owes_vote(view) || identity.record().pins.keys().any(|peer| identity.owes_save(*peer, view))
+        let owes_write = peer_disk_ids.apply_identity_rule(|identity, view| {
+            identity.owes_vote(view)
+                || identity.record().peer_disk_ids.keys().any(|peer| identity.owes_save(*peer, view))
         });
         if owes_write {
             persist_progress_by_noop_writes(&node).await;
@@ -57,14 +58,21 @@ pub(crate) async fn run_replacement_disk_admission<M: Hosted>(pins: Arc<Pins>, n
 }
 
 /// Takes the steps that admit `peer` with its new disk ID `store`.
-async fn admit_replacement_disk<M: Hosted>(peer: u64, store: StoreId, pins: &Pins, node: &NodeHandle<M>) {
+async fn admit_replacement_disk<M: Hosted>(
+    peer: u64,
+    store: StoreId,
+    peer_disk_ids: &PeerDiskIds,
+    node: &NodeHandle<M>,
+) {
     for _ in 0..DISK_ADMISSION_STEPS_MAX {
         // Stop if the peer has meanwhile lost this disk too, and has connected with another disk
         // ID.
-        if pins.newcomers().borrow().get(&peer) != Some(&store) {
+        if peer_disk_ids.newcomers().borrow().get(&peer) != Some(&store) {
             return;
         }
-        match pins.apply_identity_rule(|identity, view| identity.replace(Id::from(peer as usize), store.0, view)) {
+        match peer_disk_ids
+            .apply_identity_rule(|identity, view| identity.replace(Id::from(peer as usize), store.0, view))
+        {
             Step::Wait => sleep(MEMBER_CHANGE_POLL_INTERVAL).await,
             Step::Submit(act) => drop(submit_in_own_session(node, act).await),
             _ => return,

@@ -8,7 +8,7 @@
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::node::health::health_samples::{ClusterEventKind, Contact, SLOW_SYNC_THRESHOLD, duration_as_ms};
-use paxos_model::replica::configuration::Configuration;
+use paxos_consensus::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

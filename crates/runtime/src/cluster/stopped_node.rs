@@ -8,11 +8,11 @@ use crate::machine::Hosted;
 use crate::options::{NodeConfig, Options};
 use crate::storage::identity::StoreId;
 use crate::tls;
-use paxos_model::identity;
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Replica, State};
+use paxos_consensus::identity;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::{Replica, State};
 use serde_json::Value;
 use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
@@ -41,7 +41,6 @@ fn check_node_is_up_to_date(address: &str, client: &PeerClient) -> Result<(), St
 }
 
 /// What a stopped node knows of its cluster, from a replay of its stored log.
-#[doc(hidden)]
 pub struct StoppedNode<'a, M: Hosted = Kv> {
     config: &'a Options,
     /// The members in the configuration file. Empty if the node joined a running cluster.

@@ -7,10 +7,10 @@
 use super::maintenance::submit_in_shared_session;
 use crate::host;
 use crate::node::NodeHandle;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Bytes, Command, ItemKey, Mvcc};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::Act;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::Act;
+use paxos_store::{Bytes, Command, ItemKey, Mvcc};
 use std::sync::Arc;
 
 /// In a nearly full store, the tombstones may take the store's limit divided by this number.

@@ -4,8 +4,8 @@
 //! it starts belongs to the same process, even one that a destructor starts.
 
 use super::Host;
-use crate::util::mutex::Mutex;
 use futures_util::future::{BoxFuture, Either};
+use parking_lot::Mutex;
 use std::any::Any;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

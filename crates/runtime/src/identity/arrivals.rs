@@ -5,7 +5,7 @@
 //! a restarted peer gets no messages from it, not even the promise that the peer may need to become
 //! leader.
 
-use crate::util::mutex::Mutex;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::Notify;

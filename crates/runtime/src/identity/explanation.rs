@@ -4,7 +4,7 @@
 use crate::advice::EMBEDDED_LOST_DISK_ADVICE;
 use crate::advice::NodeSetup;
 use crate::wire::rejection::Rejection;
-use paxos_model::identity::{AwaitedMembers, Fence, History, Identity, Origin, Refusal, View};
+use paxos_consensus::identity::{AwaitedMembers, Fence, History, Identity, Origin, Refusal, View};
 
 /// The advice for an embedded node that is no longer a member of the cluster.
 const JOIN_AGAIN_ADVICE: &str =
@@ -79,7 +79,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
     let remedy = match fence {
         // At feature level 0 there is no cluster ID. So the peer that has caused this node to stop
         // serving, by reporting another disk for it, may belong to an unrelated cluster.
-        Fence::OtherStore { .. } if record.cluster.is_none() && view.history != History::Blank => {
+        Fence::OtherStore { .. } if record.cluster.is_none() && view.history != History::Empty => {
             format!("That node may belong to another cluster. {}. {}", how_to_keep_data(), how_to_replace())
         }
         Fence::OtherStore { .. } => format!(
@@ -120,7 +120,7 @@ pub(crate) fn explain_why_node_is_excluded(identity: &Identity, view: &View, set
         _ => how_to_replace(),
     };
     let may_be_new = record.cluster.is_none()
-        && view.history == History::Blank
+        && view.history == History::Empty
         && matches!(fence, Fence::OtherStore { .. } | Fence::Removed);
     let as_new = may_be_new.then(|| {
         format!(

@@ -9,40 +9,40 @@
 //! That happens if the dialer is refused because of a disk ID, by
 //! a recovered cluster, or by another cluster of the same name.
 
-use crate::identity::pins::node_id_from_number;
+use crate::identity::peer_disk_ids::node_id_from_number;
 use crate::identity::roster::{HandshakeAdvertisement, HostsByNodeId};
 use crate::machine::DataSummary;
-use crate::wire::codec::{Hello, PROTOCOL};
+use crate::wire::codec::{HandshakeHeader, PROTOCOL};
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::HANDSHAKE_BYTES_MAX;
 use crate::wire::versions::Versions;
-use paxos_model::encoding::DigestKind;
-use paxos_model::identity::succession::Predecessors;
-use paxos_model::identity::{Abandoned, Greeting, Position, Refusal, RunEnds, Testimony};
-use paxos_model::replica::registration::TEXT_MAX;
+use paxos_consensus::encoding::DigestKind;
+use paxos_consensus::identity::succession::Predecessors;
+use paxos_consensus::identity::{Abandoned, Evidence, HandshakeMessage, Position, Refusal, RunEnds};
+use paxos_consensus::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The part of a handshake that [`paxos_model::identity`] needs to check that both nodes have the
+/// The part of a handshake that [`paxos_consensus::identity`] needs to check that both nodes have the
 /// right data directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HandshakeIdentity {
     /// What the sender knows about its own disk and about the receiver's disk.
-    pub(crate) testimony: Testimony,
+    pub(crate) disk_evidence: Evidence,
     /// Whether the dialer only wants to find out which node answers at this address. No messages
     /// follow such a handshake.
     pub(crate) is_probe: bool,
     /// Why the accepting node refuses the node that opened the connection. Set only in the
     /// accepting node's reply.
     pub(crate) refusal: Option<Refusal>,
-    /// The addresses that the sender no longer dials: see [`paxos_model::identity::Calling`].
+    /// The addresses that the sender no longer dials: see [`paxos_consensus::identity::Dialer`].
     pub(crate) abandoned: Abandoned,
 }
 
 /// The message that one side sends in a handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Handshake {
-    pub(crate) hello: Hello,
+    pub(crate) hello: HandshakeHeader,
     pub(crate) versions: Versions,
     pub(crate) advertised: HandshakeAdvertisement,
     pub(crate) identity: HandshakeIdentity,
@@ -59,7 +59,7 @@ pub(crate) struct Handshake {
     pub(crate) initial_members_digest: u64,
     pub(crate) reserved_2: Reserved<1>,
     /// Whether the sender, its connected peers and the receiver together are still too few for a
-    /// quorum: see [`Greeting::lacks_quorum`].
+    /// quorum: see [`HandshakeMessage::lacks_quorum`].
     pub(crate) lacks_quorum: bool,
     /// A summary of the sender's data, which helps the operator to tell two clusters apart.
     pub(crate) data_summary: Option<DataSummary>,
@@ -91,13 +91,13 @@ pub(crate) enum BadHandshake {
 /// The part of a handshake by which peers detect a disk that has gone back.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct DiskPositions {
-    /// See [`Greeting::position`].
+    /// See [`HandshakeMessage::position`].
     pub(crate) position: Option<Position>,
-    /// See [`Greeting::run_ends`].
+    /// See [`HandshakeMessage::run_ends`].
     pub(crate) run_ends: RunEnds,
-    /// See [`Greeting::seen_position`].
+    /// See [`HandshakeMessage::seen_position`].
     pub(crate) seen_position: Option<Position>,
-    /// [`Greeting::members`], each with its address, or with an empty string if that is unknown or
+    /// [`HandshakeMessage::members`], each with its address, or with an empty string if that is unknown or
     /// does not fit.
     pub(crate) members: BTreeMap<u64, String>,
 }
@@ -108,7 +108,7 @@ fn append_serialized(bytes: Vec<u8>, part: &impl Serialize) -> Vec<u8> {
 
 impl Handshake {
     pub(crate) fn decode(bytes: &[u8]) -> Result<Handshake, BadHandshake> {
-        let (hello, _) = postcard::take_from_bytes::<Hello>(bytes).map_err(|_| BadHandshake::Malformed)?;
+        let (hello, _) = postcard::take_from_bytes::<HandshakeHeader>(bytes).map_err(|_| BadHandshake::Malformed)?;
         if hello.protocol != PROTOCOL {
             return Err(BadHandshake::Refused(Rejection::Protocol(hello.protocol)));
         }
@@ -153,12 +153,13 @@ impl Handshake {
         own.into_iter().fold(append_serialized(Vec::new(), verdict), |bytes, own| own.encode_into(bytes))
     }
 
-    /// Converts this handshake to a [`Greeting`], which has only the fields that
-    /// [`paxos_model::identity`] checks.
-    pub(crate) fn to_identity_greeting(&self) -> Greeting {
+    /// Converts this handshake to a [`HandshakeMessage`], which has only the fields that
+    /// [`paxos_consensus::identity`] checks.
+    pub(crate) fn to_identity_greeting(&self) -> HandshakeMessage {
         let cluster = Some(self.advertised.cluster_id).filter(|cluster| *cluster != 0);
-        let testimony = self.identity.testimony.clone();
-        let mut greeting = Greeting::new(node_id_from_number(self.hello.from), self.hello.store.0, cluster, testimony);
+        let disk_evidence = self.identity.disk_evidence.clone();
+        let mut greeting =
+            HandshakeMessage::new(node_id_from_number(self.hello.from), self.hello.store.0, cluster, disk_evidence);
         greeting.successor = self.successor;
         greeting.lacks_quorum = self.lacks_quorum;
         greeting.position = self.positions.position;
@@ -176,17 +177,21 @@ impl Handshake {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identity::pins::Pins;
+    use crate::identity::peer_disk_ids::PeerDiskIds;
     use crate::storage::identity::StoreId;
     use crate::transport::AddressBook;
-    use paxos_model::identity::Contact;
+    use paxos_consensus::identity::Contact;
 
     #[test]
     fn a_handshake_of_0_6_is_read_and_an_older_one_is_refused() {
-        let me = Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: 3, from: 0, to: 1, store: StoreId(1) };
+        let me =
+            HandshakeHeader { protocol: PROTOCOL, cluster: "c".into(), nodes: 3, from: 0, to: 1, store: StoreId(1) };
         let book = AddressBook { me: me.clone(), addresses: Default::default() };
-        let own =
-            book.build_handshake(1, Contact::default(), &Pins::load_from_directory(None, 3, false, false).unwrap());
+        let own = book.build_handshake(
+            1,
+            Contact::default(),
+            &PeerDiskIds::load_from_directory(None, 3, false, false).unwrap(),
+        );
         let longer = [own.encode_into(Vec::new()), vec![9]].concat();
         assert_eq!(Handshake::decode(&longer).as_ref(), Ok(&own), "a later version may append more");
         let of_0_6 = append_serialized(Vec::new(), &own);

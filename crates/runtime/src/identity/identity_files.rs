@@ -9,13 +9,13 @@
 //! Without `peers.json`, the node would not notice that a peer has lost its disk. So each file has
 //! a checksum, and a missing `peers.json` is an error unless the store has never been used.
 
-use super::pins::{FILE, RECORD_FILE, node_id_from_number};
+use super::peer_disk_ids::{FILE, RECORD_FILE, node_id_from_number};
 use crate::errors::Failure;
 use crate::storage::identity::StoreId;
 use crate::util::private_files::NewFile;
 use crate::util::strict_json::{Object, present};
 use crate::util::text_file;
-use paxos_model::identity::{Abandoned, Holder, Origin, Pin, Record};
+use paxos_consensus::identity::{Abandoned, Holder, Origin, PeerDiskId, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
@@ -87,7 +87,7 @@ pub(crate) struct IdentityContent {
     /// The address of each node, including this one, as configured at this node's last start.
     pub(crate) addresses: BTreeMap<u64, String>,
     /// The old peer addresses that this node no longer dials: see
-    /// [`paxos_model::identity::Calling`].
+    /// [`paxos_consensus::identity::Dialer`].
     pub(crate) abandoned: Abandoned,
     /// The version of the binary that last ran on the store. It is saved only if the store can be
     /// repaired.
@@ -207,9 +207,13 @@ impl IdentityFiles {
                 WILDCARD_DISK_ID => Holder::Any,
                 StoreId(store) => Holder::Met(store),
             };
-            let pin = content.record.pins.entry(node_id_from_number(*node)).or_insert_with(|| Pin::new(holder));
+            let pin = content
+                .record
+                .peer_disk_ids
+                .entry(node_id_from_number(*node))
+                .or_insert_with(|| PeerDiskId::new(holder));
             if disk_id_in_peers_file(pin.holder) != *store {
-                *pin = Pin::new(holder);
+                *pin = PeerDiskId::new(holder);
             }
         }
         Ok(content)
@@ -248,8 +252,8 @@ impl IdentityFiles {
     /// that slot has to be durable before the new disk ID takes effect.
     pub(crate) fn write_identity_and_peers_files(&mut self, content: &IdentityContent) -> io::Result<()> {
         self.write_identity_file(content)?;
-        let pins = content.record.pins.iter();
-        let stores = pins.map(|(node, pin)| (usize::from(*node) as u64, disk_id_in_peers_file(pin.holder)));
+        let peer_disk_ids = content.record.peer_disk_ids.iter();
+        let stores = peer_disk_ids.map(|(node, pin)| (usize::from(*node) as u64, disk_id_in_peers_file(pin.holder)));
         self.write_peers_file(PeersFile::new(self.peers.nodes, stores.collect()))
     }
 

@@ -7,9 +7,9 @@ use crate::advice::NodeSetup;
 use crate::host;
 use crate::machine::{DataSummary, Hosted};
 use crate::node::NodeHandle;
-use crate::util::mutex::Mutex;
+use parking_lot::Mutex;
+use parking_lot::MutexGuard;
 use std::fmt;
-use std::sync::MutexGuard;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 

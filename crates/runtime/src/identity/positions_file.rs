@@ -6,7 +6,7 @@
 use super::identity_files::{checksum, verify_checksum};
 use crate::util::private_files::NewFile;
 use crate::util::text_file;
-use paxos_model::identity::{RunEnds, SeenPositions};
+use paxos_consensus::identity::{RunEnds, SeenPositions};
 use serde::{Deserialize, Serialize};
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
@@ -73,7 +73,7 @@ impl PositionsFile {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::identity::{Position, SeenPosition};
+    use paxos_consensus::identity::{Position, SeenPosition};
     use std::fs;
 
     #[test]

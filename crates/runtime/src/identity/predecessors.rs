@@ -1,13 +1,13 @@
 //! The file that lists the *predecessors* of this node's cluster: the earlier clusters that it has
-//! replaced by a recovery. The rules are in [`paxos_model::identity::succession`].
+//! replaced by a recovery. The rules are in [`paxos_consensus::identity::succession`].
 //!
 //! The list is not stored in `identity.json`, because earlier releases refuse unknown fields in
 //! that file.
 
-use crate::util::mutex::Mutex;
 use crate::util::private_files::NewFile;
 use crate::util::text_file;
-use paxos_model::identity::succession::Predecessors;
+use parking_lot::Mutex;
+use paxos_consensus::identity::succession::Predecessors;
 use std::io::{self, ErrorKind, Write};
 use std::path::{Path, PathBuf};
 

@@ -11,10 +11,11 @@
 
 use super::other_clusters::OtherClusters;
 use crate::advice::NodeSetup;
-use crate::util::mutex::Mutex;
+use parking_lot::Mutex;
+use parking_lot::MutexGuard;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{MutexGuard, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -149,14 +150,12 @@ impl DiskRefusals {
     }
 
     /// Returns the peers at whose addresses another cluster answers.
-    #[doc(hidden)]
     pub fn peers_with_other_cluster_at_address(&self) -> Vec<u64> {
         self.displaced.unexpired_records(Instant::now()).into_iter().map(|(peer, ())| peer).collect()
     }
 
     /// Whether a client has mistakenly connected to the port for peers, and was refused, since this
     /// node started.
-    #[doc(hidden)]
     pub fn has_refused_client_on_peer_port(&self) -> bool {
         self.has_refused_client_on_peer_port.load(Ordering::Relaxed)
     }

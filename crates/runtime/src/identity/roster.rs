@@ -12,11 +12,11 @@
 //! certificates it can verify. A joining node starts with the hosts on its command line.
 
 use super::address_book::AddressBook;
-use crate::identity::pins::node_id_from_number;
+use crate::identity::peer_disk_ids::node_id_from_number;
 use crate::node::Common;
 use crate::options::split_host_port;
-use paxos_model::identity::Calling;
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::identity::Dialer;
+use paxos_consensus::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,7 +41,7 @@ pub(crate) struct PeerAddressSources {
     /// effect.
     reported_since: Slot,
     /// Decides which of the addresses in the log this node dials.
-    pub(crate) dialing: Calling,
+    pub(crate) dialing: Dialer,
     /// Peer addresses from the configuration, by node number, for members that are configured by
     /// name (as in etcd) and not by number.
     pub(crate) named: BTreeMap<u64, String>,
@@ -135,7 +135,7 @@ impl PeerRoster {
     /// Makes this node wait to be dialed before it dials any peer, if its address has changed. Such
     /// a node may run on a copy of another node's data directory. This applies only if address
     /// changes are left to the operator, as in etcd.
-    pub(crate) fn defer_dialing_if_address_moved(&self, dialing: &mut Calling, stored: &Common) {
+    pub(crate) fn defer_dialing_if_address_moved(&self, dialing: &mut Dialer, stored: &Common) {
         if let Some(log) = stored.settings.as_ref().filter(|_| self.own.leaves_address_to_operator) {
             dialing.require_dial_after_move(node_id_from_number(self.own.number), log);
         }
@@ -352,15 +352,22 @@ impl PeerAddressSources {
 mod tests {
     use super::*;
     use crate::storage::identity::StoreId;
-    use crate::wire::codec::{Hello, PROTOCOL};
-    use paxos_model::replica::Options;
-    use paxos_model::replica::configuration::Configuration;
-    use paxos_model::replica::registration::Registration;
-    use paxos_model::replica::settings::Settings;
+    use crate::wire::codec::{HandshakeHeader, PROTOCOL};
+    use paxos_consensus::replica::Options;
+    use paxos_consensus::replica::configuration::Configuration;
+    use paxos_consensus::replica::registration::Registration;
+    use paxos_consensus::replica::settings::Settings;
     use std::sync::Arc;
 
     fn book(count: u64) -> AddressBook {
-        let me = Hello { protocol: PROTOCOL, cluster: "c".into(), nodes: count, from: 0, to: 0, store: StoreId(1) };
+        let me = HandshakeHeader {
+            protocol: PROTOCOL,
+            cluster: "c".into(),
+            nodes: count,
+            from: 0,
+            to: 0,
+            store: StoreId(1),
+        };
         AddressBook { me, addresses: (1..count).map(|node| (node, format!("file:{node}"))).collect() }
     }
 

@@ -2,24 +2,24 @@
 //!
 //! Two nodes exchange handshakes before they exchange messages. This module checks the cluster
 //! name, the node numbers and the versions in a handshake, and leaves disk IDs to
-//! [`paxos_model::identity`]. While neither node has the members from the log, their configuration
+//! [`paxos_consensus::identity`]. While neither node has the members from the log, their configuration
 //! files must also list the same number of nodes.
 
 use super::explanation;
 use super::other_clusters::ClusterSummary;
-use super::pins::RECORD_FILE;
-use super::pins::{Pins, node_id_from_number, now_ms};
+use super::peer_disk_ids::RECORD_FILE;
+use super::peer_disk_ids::{PeerDiskIds, node_id_from_number, now_ms};
 use super::refused_stores::RefusalReason;
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::{DiskPositions, Handshake, HandshakeIdentity, Reserved};
 use crate::identity::roster::HandshakeAdvertisement;
 use crate::machine::DataSummary;
 use crate::storage::identity::StoreId;
-use crate::wire::codec::{Hello, PROTOCOL};
+use crate::wire::codec::{HandshakeHeader, PROTOCOL};
 use crate::wire::rejection::Rejection;
-use paxos_model::identity::Abandoned;
-use paxos_model::identity::{Contact, Greeting, History, Holder, Known, Refusal};
-use paxos_model::replica::registration::TEXT_MAX;
+use paxos_consensus::identity::Abandoned;
+use paxos_consensus::identity::{Contact, HandshakeMessage, History, Holder, Known, Refusal};
+use paxos_consensus::replica::registration::TEXT_MAX;
 use stateright::actor::Id;
 
 /// The maximum number of peers whose last handshake is remembered. The limit is needed because a
@@ -53,11 +53,11 @@ impl HandshakeRefusal {
     }
 
     /// Converts the reason to a [`Rejection`], which is sent to the peer.
-    /// `hello` is the `Hello` of the refused peer.
-    pub(crate) fn to_rejection(&self, hello: &Hello) -> Rejection {
+    /// `hello` is the `HandshakeHeader` of the refused peer.
+    pub(crate) fn to_rejection(&self, hello: &HandshakeHeader) -> Rejection {
         match self {
             HandshakeRefusal::Outright(rejection) => rejection.clone(),
-            HandshakeRefusal::Store(Refusal::OtherCluster) => Rejection::Namesake(hello.cluster.clone()),
+            HandshakeRefusal::Store(Refusal::OtherCluster) => Rejection::SameClusterName(hello.cluster.clone()),
             HandshakeRefusal::Store(Refusal::Stranger) => Rejection::Sender(hello.from),
             HandshakeRefusal::Store(Refusal::Removed) => Rejection::Removed(hello.from),
             HandshakeRefusal::Store(
@@ -71,38 +71,48 @@ impl HandshakeRefusal {
 
 impl AddressBook {
     /// Builds this node's side of a handshake with `peer`.
-    pub(crate) fn build_handshake(&self, peer: u64, contact: Contact, pins: &Pins) -> Handshake {
-        pins.set_own_node_and_disk_id(self.me.from, self.me.store);
-        let connected = pins.versions.levels().into_keys().map(node_id_from_number);
-        let (mut greeting, lacks_quorum) = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
-            (
-                identity.greet(node_id_from_number(peer), contact, view),
-                identity.lacks_quorum(node_id_from_number(peer), connected, view),
-            )
-        });
+    pub(crate) fn build_handshake(&self, peer: u64, contact: Contact, peer_disk_ids: &PeerDiskIds) -> Handshake {
+        peer_disk_ids.set_own_node_and_disk_id(self.me.from, self.me.store);
+        let connected = peer_disk_ids.versions.levels().into_keys().map(node_id_from_number);
+        let (mut greeting, lacks_quorum) =
+            peer_disk_ids.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
+                (
+                    identity.handshake_message(node_id_from_number(peer), contact, view),
+                    identity.lacks_quorum(node_id_from_number(peer), connected, view),
+                )
+            });
         // An empty peer takes part once all members have recorded its disk. So a record that a crash
         // could lose must not be reported.
-        if matches!(greeting.testimony.of_receiver, Known::Pinned { holder: Holder::Met(_), .. })
-            && pins.lock().has_unsaved_changes_for_peer(node_id_from_number(peer))
+        if matches!(greeting.disk_evidence.of_receiver, Known::Pinned { holder: Holder::Met(_), .. })
+            && peer_disk_ids.lock().has_unsaved_changes_for_peer(node_id_from_number(peer))
         {
-            greeting.testimony.of_receiver = Known::Nothing;
+            greeting.disk_evidence.of_receiver = Known::Nothing;
         }
         let members = greeting.members.iter().map(|node| usize::from(*node) as u64);
-        let members =
-            members.map(|node| (node, pins.roster.addresses_of(node, self).into_iter().next().unwrap_or_default()));
-        let abandoned = pins.roster.known.borrow().dialing.told();
+        let members = members
+            .map(|node| (node, peer_disk_ids.roster.addresses_of(node, self).into_iter().next().unwrap_or_default()));
+        let abandoned = peer_disk_ids.roster.known.borrow().dialing.abandoned_to_advertise();
         Handshake {
-            hello: Hello { to: peer, ..self.me.clone() },
-            versions: pins.versions.own(),
-            advertised: pins.roster.advertisement(greeting.cluster.unwrap_or(0)),
-            identity: HandshakeIdentity { testimony: greeting.testimony, is_probe: false, refusal: None, abandoned },
-            hosts: pins.tls.as_ref().map(|_| pins.roster.expected_certificate_hosts(self)).unwrap_or_default(),
+            hello: HandshakeHeader { to: peer, ..self.me.clone() },
+            versions: peer_disk_ids.versions.own(),
+            advertised: peer_disk_ids.roster.advertisement(greeting.cluster.unwrap_or(0)),
+            identity: HandshakeIdentity {
+                disk_evidence: greeting.disk_evidence,
+                is_probe: false,
+                refusal: None,
+                abandoned,
+            },
+            hosts: peer_disk_ids
+                .tls
+                .as_ref()
+                .map(|_| peer_disk_ids.roster.expected_certificate_hosts(self))
+                .unwrap_or_default(),
             successor: greeting.successor,
-            digests: pins.versions.capabilities(self.me.from).digests,
+            digests: peer_disk_ids.versions.capabilities(self.me.from).digests,
             lacks_quorum,
-            data_summary: pins.data_summary(),
-            predecessors: pins.predecessors_to_advertise(),
-            initial_members_digest: pins.roster.initial_members_digest(),
+            data_summary: peer_disk_ids.data_summary(),
+            predecessors: peer_disk_ids.predecessors_to_advertise(),
+            initial_members_digest: peer_disk_ids.roster.initial_members_digest(),
             positions: DiskPositions {
                 position: greeting.position,
                 run_ends: greeting.run_ends,
@@ -117,13 +127,13 @@ impl AddressBook {
         }
     }
 
-    /// Checks everything in a `Hello` except its disk ID. `knows_cluster` says whether the peer has
+    /// Checks everything in a `HandshakeHeader` except its disk ID. `knows_cluster` says whether the peer has
     /// a cluster ID.
     pub(crate) fn check_hello_except_disk_id(
         &self,
-        hello: &Hello,
+        hello: &HandshakeHeader,
         knows_cluster: bool,
-        pins: &Pins,
+        peer_disk_ids: &PeerDiskIds,
     ) -> Result<(), Rejection> {
         if hello.protocol != PROTOCOL {
             return Err(Rejection::Protocol(hello.protocol));
@@ -131,7 +141,7 @@ impl AddressBook {
         if hello.cluster != self.me.cluster {
             return Err(Rejection::Cluster(hello.cluster.clone()));
         }
-        if hello.nodes != self.me.nodes && !pins.roster.has_members_from_log() && !knows_cluster {
+        if hello.nodes != self.me.nodes && !peer_disk_ids.roster.has_members_from_log() && !knows_cluster {
             return Err(Rejection::Members(hello.nodes, self.me.nodes));
         }
         if hello.to != self.me.from {
@@ -140,7 +150,7 @@ impl AddressBook {
         if hello.from == self.me.from {
             return Err(Rejection::Sender(hello.from));
         }
-        pins.set_own_node_and_disk_id(self.me.from, self.me.store);
+        peer_disk_ids.set_own_node_and_disk_id(self.me.from, self.me.store);
         Ok(())
     }
 
@@ -151,105 +161,124 @@ impl AddressBook {
         peer: &Handshake,
         verdict: Option<Result<(), Refusal>>,
         contact: Contact,
-        pins: &Pins,
+        peer_disk_ids: &PeerDiskIds,
     ) -> Result<(), HandshakeRefusal> {
         let Handshake { hello, versions, advertised, .. } = peer;
         let greeting = peer.to_identity_greeting();
-        self.check_hello_except_disk_id(hello, greeting.cluster.is_some(), pins).map_err(HandshakeRefusal::Outright)?;
-        let checked = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| match verdict {
-            None => identity.meet(&greeting, contact, view),
-            Some(verdict) => identity.answered((&greeting, verdict), contact, view),
-        });
-        if let Some(record) = pins.lock().identity.successor(&greeting, now_ms()) {
-            pins.successor.send_replace(Some(record));
+        self.check_hello_except_disk_id(hello, greeting.cluster.is_some(), peer_disk_ids)
+            .map_err(HandshakeRefusal::Outright)?;
+        let checked =
+            peer_disk_ids.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| match verdict {
+                None => identity.meet(&greeting, contact, view),
+                Some(verdict) => identity.answered((&greeting, verdict), contact, view),
+            });
+        if let Some(record) = peer_disk_ids.lock().identity.successor(&greeting, now_ms()) {
+            peer_disk_ids.successor.send_replace(Some(record));
         }
         if checked == Err(Refusal::Bootstrapping) {
-            self.learn_addresses_of_members(peer, pins);
+            self.learn_addresses_of_members(peer, peer_disk_ids);
         }
-        pins.apply_admission_decision(&greeting, checked)?;
-        pins.refused.clear_refusal(hello.from);
-        pins.refused.other_clusters.forget_node_at_address(&advertised.address);
-        pins.versions.update_capabilities(hello.from, |it| {
+        peer_disk_ids.apply_admission_decision(&greeting, checked)?;
+        peer_disk_ids.refused.clear_refusal(hello.from);
+        peer_disk_ids.refused.other_clusters.forget_node_at_address(&advertised.address);
+        peer_disk_ids.versions.update_capabilities(hello.from, |it| {
             it.digests = peer.digests;
             it.snapshot_every_max = Some(advertised.snapshot_every_max);
         });
-        pins.predecessors.merge_advertised_predecessors(&peer.predecessors);
-        pins.versions.record_and_check_versions(hello.from, *versions).map_err(HandshakeRefusal::Outright)?;
-        let mut state = pins.lock();
+        peer_disk_ids.predecessors.merge_advertised_predecessors(&peer.predecessors);
+        peer_disk_ids.versions.record_and_check_versions(hello.from, *versions).map_err(HandshakeRefusal::Outright)?;
+        let mut state = peer_disk_ids.lock();
         let has_capacity = state.handshakes.len() < REMEMBERED_HANDSHAKES_MAX
-            || state.identity.record().pins.contains_key(&greeting.node);
+            || state.identity.record().peer_disk_ids.contains_key(&greeting.node);
         let before = has_capacity.then(|| state.handshakes.insert(hello.from, (greeting, Ok(())))).flatten();
         drop(state);
         if before.is_some() {
             // The peer may have restarted while its previous process is still connected. Wake the
             // existing connections, so that each checks again whether its peer is admitted.
-            pins.admission.send_modify(|_| ());
+            peer_disk_ids.admission.send_modify(|_| ());
         }
-        adopt_abandoned_addresses(hello.from, &advertised.address, &peer.identity.abandoned, pins);
-        pins.roster.record_certificate_hosts(advertised.since, &peer.hosts);
-        pins.roster.record_advertised_address(hello.from, advertised, self);
+        adopt_abandoned_addresses(hello.from, &advertised.address, &peer.identity.abandoned, peer_disk_ids);
+        peer_disk_ids.roster.record_certificate_hosts(advertised.since, &peer.hosts);
+        peer_disk_ids.roster.record_advertised_address(hello.from, advertised, self);
         Ok(())
     }
 
     /// Makes this node, which starts late with an empty disk, dial the members that `peer` lists.
     /// Those that have joined since the bootstrap are not in its configuration.
-    fn learn_addresses_of_members(&self, peer: &Handshake, pins: &Pins) {
-        pins.roster.record_certificate_hosts(peer.advertised.since, &peer.hosts);
+    fn learn_addresses_of_members(&self, peer: &Handshake, peer_disk_ids: &PeerDiskIds) {
+        peer_disk_ids.roster.record_certificate_hosts(peer.advertised.since, &peer.hosts);
         for (node, address) in &peer.positions.members {
             if *node != self.me.from && address.len() <= TEXT_MAX {
                 let cluster_id = peer.advertised.cluster_id;
                 let reported = HandshakeAdvertisement { address: address.clone(), cluster_id, ..Default::default() };
-                pins.roster.record_advertised_address(*node, &reported, self);
+                peer_disk_ids.roster.record_advertised_address(*node, &reported, self);
             }
         }
     }
 
     /// Checks whether this node would admit `peer` now, without recording anything about it.
-    pub(crate) fn check_peer_without_recording(&self, peer: &Greeting, pins: &Pins) -> Result<(), HandshakeRefusal> {
-        let checked = pins.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
+    pub(crate) fn check_peer_without_recording(
+        &self,
+        peer: &HandshakeMessage,
+        peer_disk_ids: &PeerDiskIds,
+    ) -> Result<(), HandshakeRefusal> {
+        let checked = peer_disk_ids.apply_identity_rule_with_node_count(self.me.nodes, |identity, view| {
             identity.clone().admit(peer, Contact::default(), view)
         });
         checked.map_err(HandshakeRefusal::Store)
     }
 
     /// Waits until this node would refuse `peer`, which it admitted earlier.
-    pub(crate) async fn wait_until_peer_refused(&self, peer: &Handshake, pins: &Pins) -> HandshakeRefusal {
-        let mut changes = pins.admission.subscribe();
+    pub(crate) async fn wait_until_peer_refused(
+        &self,
+        peer: &Handshake,
+        peer_disk_ids: &PeerDiskIds,
+    ) -> HandshakeRefusal {
+        let mut changes = peer_disk_ids.admission.subscribe();
         let greeting = peer.to_identity_greeting();
         loop {
-            if let Err(refused) = self.check_peer_without_recording(&greeting, pins) {
+            if let Err(refused) = self.check_peer_without_recording(&greeting, peer_disk_ids) {
                 return refused;
             }
-            if let Err(rejection) = pins.versions.check_feature_level_support(peer.versions) {
+            if let Err(rejection) = peer_disk_ids.versions.check_feature_level_support(peer.versions) {
                 return HandshakeRefusal::Outright(rejection);
             }
-            // This cannot fail, because `pins` owns the sender.
+            // This cannot fail, because `peer_disk_ids` owns the sender.
             let _ = changes.changed().await;
         }
     }
 
-    /// Checks the `Hello` of a datagram, and returns the peer's node number. The result is that of
+    /// Checks the `HandshakeHeader` of a datagram, and returns the peer's node number. The result is that of
     /// the peer's last handshake over TCP.
-    pub fn check(&self, hello: &Hello, pins: &Pins) -> Result<Id, Rejection> {
-        let last_handshake = pins.lock().handshakes.get(&hello.from).and_then(|(greeting, verdict)| {
+    pub fn check(&self, hello: &HandshakeHeader, peer_disk_ids: &PeerDiskIds) -> Result<Id, Rejection> {
+        let last_handshake = peer_disk_ids.lock().handshakes.get(&hello.from).and_then(|(greeting, verdict)| {
             (greeting.store == hello.store.0).then_some((greeting.cluster.is_some(), *verdict))
         });
-        self.check_hello_except_disk_id(hello, last_handshake.is_some_and(|(knows_cluster, _)| knows_cluster), pins)?;
+        self.check_hello_except_disk_id(
+            hello,
+            last_handshake.is_some_and(|(knows_cluster, _)| knows_cluster),
+            peer_disk_ids,
+        )?;
         let (_, verdict) = last_handshake.ok_or(Rejection::Store(hello.from))?;
         verdict.map_err(|refusal| HandshakeRefusal::Store(refusal).to_rejection(hello))?;
         Ok(node_id_from_number(hello.from))
     }
 
     /// Returns the first frame that this node sends when it dials `peer`.
-    pub fn encoded_handshake(&self, peer: u64, pins: &Pins) -> Vec<u8> {
-        self.build_handshake(peer, Contact::default(), pins).encode_into(Vec::new())
+    pub fn encoded_handshake(&self, peer: u64, peer_disk_ids: &PeerDiskIds) -> Vec<u8> {
+        self.build_handshake(peer, Contact::default(), peer_disk_ids).encode_into(Vec::new())
     }
 
     /// Explains to the operator why this node refused the sender of `hello`. If the sender's data
     /// directory was the cause, the text also says how to fix that.
-    pub(crate) fn explain_refusal(&self, refused: &HandshakeRefusal, hello: &Hello, pins: &Pins) -> String {
+    pub(crate) fn explain_refusal(
+        &self,
+        refused: &HandshakeRefusal,
+        hello: &HandshakeHeader,
+        peer_disk_ids: &PeerDiskIds,
+    ) -> String {
         let rejection = refused.to_rejection(hello);
-        let advice = pins
+        let advice = peer_disk_ids
             .refused
             .refused_peers_with_advice(self.me.from)
             .into_iter()
@@ -263,13 +292,13 @@ impl AddressBook {
         advice.map(|(_, why)| why).or(in_words).unwrap_or_else(|| {
             explanation::explain_connection_rejection(
                 &rejection,
-                pins.refused.node_setup_for_error_advice(self.me.from),
+                peer_disk_ids.refused.node_setup_for_error_advice(self.me.from),
             )
         })
     }
 }
 
-impl Pins {
+impl PeerDiskIds {
     fn data_summary(&self) -> Option<DataSummary> {
         self.refused.other_clusters.own_data_summary()
     }
@@ -278,13 +307,13 @@ impl Pins {
     pub(crate) fn record_peer_of_other_cluster(&self, peer: &Handshake) {
         let greeting = peer.to_identity_greeting();
         let record = self.lock().identity.record().clone();
-        let has_data = greeting.testimony.history != History::Blank;
+        let has_data = greeting.disk_evidence.history != History::Empty;
         let is_foreign = match record.cluster.zip(greeting.cluster) {
             Some((own, other)) => own != other,
             None => {
                 has_data
                     && record
-                        .pins
+                        .peer_disk_ids
                         .get(&greeting.node)
                         .is_none_or(|pin| pin.holder.store().is_some_and(|it| it != greeting.store))
             }
@@ -316,15 +345,16 @@ impl Pins {
     /// replacement disks. An accepted peer is still refused if its disk ID could not be saved.
     pub(crate) fn apply_admission_decision(
         &self,
-        peer: &Greeting,
+        peer: &HandshakeMessage,
         verdict: Result<(), Refusal>,
     ) -> Result<(), HandshakeRefusal> {
         let node = usize::from(peer.node) as u64;
-        if peer.testimony.floor > 0 {
+        if peer.disk_evidence.floor > 0 {
             self.wake_replacement_task.notify_one();
         }
-        let is_awaited =
-            || self.lock().identity.record().pins.get(&peer.node).is_some_and(|pin| pin.holder.store().is_none());
+        let is_awaited = || {
+            self.lock().identity.record().peer_disk_ids.get(&peer.node).is_some_and(|pin| pin.holder.store().is_none())
+        };
         match verdict {
             Ok(()) if self.lock().has_unsaved_changes_for_peer(peer.node) => {
                 self.refused.record_refusal(node, RefusalReason::NotSaved);
@@ -349,18 +379,19 @@ impl Pins {
 /// Stops dialing the outdated member addresses (`abandoned`) that the peer `node` reports it has
 /// stopped dialing. This node may have no other way to learn that the cluster has moved to new
 /// addresses. The peer's current `address` stays in use.
-fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, pins: &Pins) {
-    let known = &pins.roster.known;
+fn adopt_abandoned_addresses(node: u64, address: &str, abandoned: &Abandoned, peer_disk_ids: &PeerDiskIds) {
+    let known = &peer_disk_ids.roster.known;
     if known.send_if_modified(|known| known.dialing.follow(abandoned) | known.dialing.met_at(node, address)) {
         warn_if_peer_records_unsaved(
-            pins.edit_and_save_files(|content| content.abandoned.clone_from(known.borrow().dialing.abandoned())),
+            peer_disk_ids
+                .edit_and_save_files(|content| content.abandoned.clone_from(known.borrow().dialing.abandoned())),
         );
     }
     if known.send_if_modified(|known| known.dialing.end_wait_for_incoming_dial()) {
-        let number = pins.roster.own_node_id();
-        let address = pins.roster.own_address();
+        let number = peer_disk_ids.roster.own_node_id();
+        let address = peer_disk_ids.roster.own_address();
         warn_if_peer_records_unsaved(
-            pins.edit_and_save_files(|content| drop(content.addresses.insert(number, address))),
+            peer_disk_ids.edit_and_save_files(|content| drop(content.addresses.insert(number, address))),
         );
     }
 }

@@ -8,10 +8,10 @@
 
 use crate::CLUSTER_MEMBERS_MAX;
 use crate::machine::Hosted;
-use paxos_model::replica::message::{Act, MessageOf, Operation, Payload, Properties};
-use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
+use paxos_consensus::replica::message::{Act, MessageOf, Operation, Payload, Properties};
+use paxos_consensus::replica::registration::Registration;
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
 
 /// Whether `message` is acceptable from another node. It must be of a kind that nodes send to each
 /// other, and each key and value in it must be within the limits that apply to clients.

@@ -1,6 +1,6 @@
 //! Counts the operations on keys that a node has performed, as etcd's metrics do.
 
-use paxos_model::mvcc::{Command, Operation, OperationResponse, Read, Reply, Request, Response, Txn, TxnResponse};
+use paxos_store::{Command, Operation, OperationResponse, Read, Reply, Request, Response, Txn, TxnResponse};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Counters of key operations. Every member counts a write when it applies it. A read is counted
@@ -16,11 +16,14 @@ pub struct OperationCounts {
 
 /// The values of [`OperationCounts`] at one moment.
 #[derive(Clone, Copy, Debug, Default)]
-#[doc(hidden)]
 pub struct OperationTotals {
+    /// The number of writes of a key.
     pub puts: u64,
+    /// The number of deletes.
     pub deletes: u64,
+    /// The number of reads of a range.
     pub ranges: u64,
+    /// The number of transactions.
     pub transactions: u64,
 }
 

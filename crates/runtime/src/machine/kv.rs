@@ -6,8 +6,8 @@
 
 use super::{Hosted, append_encoded, decode_exact};
 use crate::{KEY_MAX, VALUE_MAX};
-use paxos_model::kv::{Command, Kv, Put, StoreKey, Versioned};
-use paxos_model::machine::StateMachine;
+use paxos_consensus::kv::{Command, Kv, Put, StoreKey, Versioned};
+use paxos_consensus::machine::StateMachine;
 use std::borrow::Cow;
 use std::sync::Arc;
 

@@ -16,7 +16,7 @@ const LAW_CHECK_COMMAND_COUNT: usize = 200;
 /// `paxos_spec::broken_law` checks the requirements of `StateMachine` instead.
 ///
 /// ```
-/// use paxos_model::kv::{Command, Kv, Put};
+/// use paxos_consensus::kv::{Command, Kv, Put};
 ///
 /// let put = |val: &str| {
 ///     let puts = vec![Put { key: "k".into(), val: val.into(), ver: None }];
@@ -120,8 +120,8 @@ fn find_disk_round_trip_violation<M: Hosted>(machine: &M) -> Option<String> {
 mod tests {
     use super::broken_law;
     use crate::machine::{Hosted, changed_items};
-    use paxos_model::kv::{Command, Kv, Put};
-    use paxos_model::machine::StateMachine;
+    use paxos_consensus::kv::{Command, Kv, Put};
+    use paxos_consensus::machine::StateMachine;
     use std::borrow::Cow;
 
     #[test]

@@ -4,7 +4,7 @@
 //! and the network need. For a machine of one's own, two lines are enough:
 //!
 //! ```
-//! # use paxos_model::machine::StateMachine;
+//! # use paxos_consensus::machine::StateMachine;
 //! # use paxos_runtime::machine::Hosted;
 //! # #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 //! # struct Counter(u64);
@@ -37,25 +37,20 @@ mod kv;
 mod laws;
 pub(crate) mod mvcc;
 mod mvcc_memory;
-#[doc(hidden)]
 pub mod readable;
 pub(crate) mod sizes;
-#[doc(hidden)]
 pub mod tokens;
 
 pub use laws::broken_law;
 #[doc(inline)]
-pub use paxos_model::encoding::{COMMAND_MAX, ITEM_MAX};
+pub use paxos_consensus::encoding::{COMMAND_MAX, ITEM_MAX};
 
-#[doc(hidden)]
 pub use changes::changed_items;
-#[doc(hidden)]
 pub use counts::OperationCounts;
-#[doc(hidden)]
 pub use counts::OperationTotals;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::RequestLimits;
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
+use paxos_store::RequestLimits;
 use serde::Serialize;
 use sha2::{Digest, Sha256};
 use stateright::actor::Id;
@@ -70,7 +65,6 @@ const KEY_BYTES_MAX: usize = 480;
 pub type PermissionsRecord = (u64, Arc<str>);
 
 /// The conditions in a node's applied state that restrict which requests the node accepts.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestConstraints {
     /// Whether a backup is only partly restored, so that the node must not serve clients.
@@ -81,7 +75,7 @@ pub struct RequestConstraints {
     /// Whether the node may lack the extra memory that deleting keys needs. That is the case if the
     /// data has grown without a memory quota, or well beyond the quota.
     pub lacks_headroom: bool,
-    /// For each [`AlarmKind`](paxos_model::mvcc::AlarmKind), whether such an alarm is raised.
+    /// For each [`AlarmKind`](paxos_store::AlarmKind), whether such an alarm is raised.
     pub alarms: [bool; 2],
     /// The cluster's limits on a request, if they are configurable.
     pub limits: Option<RequestLimits>,
@@ -94,10 +88,11 @@ pub struct RequestConstraints {
 }
 
 /// A summary of a node's data: its current revision and its number of keys.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct DataSummary {
+    /// The current revision.
     pub revision: i64,
+    /// The number of keys.
     pub keys: u64,
 }
 
@@ -116,12 +111,10 @@ pub trait Hosted: StateMachine {
 
     /// Whether this state machine is the built-in key-value store. The runtime may then assume that
     /// the machine is cheap to clone, and that encoding and decoding do not change its values.
-    #[doc(hidden)]
     const IS_BUILT_IN: bool = false;
 
     /// Whether `paxos-embed` runs the machine. Error messages then do not suggest the server's
     /// commands.
-    #[doc(hidden)]
     const IS_EMBEDDED: bool = false;
 
     /// The maximum nesting depth of a message. Fields, elements and the contents of variants each
@@ -153,18 +146,15 @@ pub trait Hosted: StateMachine {
 
     /// Whether `command` is too urgent to wait in a queue behind ordinary writes. A lease renewal
     /// is an example.
-    #[doc(hidden)]
     fn is_urgent(_command: &Self::Command) -> bool {
         false
     }
 
     /// Whether every query that the node's event loop answers takes only microseconds.
-    #[doc(hidden)]
     const HAS_QUICK_QUERIES: bool = false;
 
     /// Whether applying `command` takes only microseconds, whatever the state is. Such a command
     /// blocks no thread for long, so any thread may apply it.
-    #[doc(hidden)]
     fn is_quick_to_apply(_command: &Self::Command) -> bool {
         false
     }
@@ -172,57 +162,48 @@ pub trait Hosted: StateMachine {
     /// Whether `command` may be submitted twice: by the follower that received it, and by the
     /// leader on that follower's behalf. This is safe only if applying the command twice is
     /// harmless, as it is for a lease renewal.
-    #[doc(hidden)]
     fn is_safe_to_submit_twice(_command: &Self::Command) -> bool {
         false
     }
 
     /// Counts an applied `command` for the metrics. `reply` is `None` if the client's session no
     /// longer caches the command's reply.
-    #[doc(hidden)]
     fn count_operations(_command: &Self::Command, _reply: Option<&Self::Reply>, _counts: &OperationCounts) {}
 
     /// Returns the limits that `state` puts on requests. This is called often, so it must be cheap.
-    #[doc(hidden)]
     fn request_constraints(_state: &Executor<Self>) -> RequestConstraints {
         RequestConstraints::default()
     }
 
     /// Returns the copy of this machine that background tasks can read. A machine that is expensive
     /// to copy may leave out the data that those tasks do not need.
-    #[doc(hidden)]
     fn clone_for_background_tasks(&self) -> Self {
         self.clone()
     }
 
     /// Returns the current revision, or 0 if the machine has no revisions. The node loop calls this
     /// in every iteration.
-    #[doc(hidden)]
     fn applied_revision(&self) -> i64 {
         0
     }
 
     /// Returns the revision and the number of keys. This may scan the whole state.
-    #[doc(hidden)]
     fn data_summary(&self) -> Option<DataSummary> {
         None
     }
 
     /// Returns the name that the operator has given to member `node`.
-    #[doc(hidden)]
     fn member_name(&self, _node: u64) -> Option<&str> {
         None
     }
 
     /// Whether `learner` has the capacity to hold the state, and so may be promoted to a voter.
-    #[doc(hidden)]
     fn is_fit_to_vote(_state: &Executor<Self>, _learner: Id) -> bool {
         true
     }
 
     /// Deduplicates memory while a snapshot is being received. If this state already contains data
     /// equal to the received snapshot `item`, makes `item` share the existing allocation.
-    #[doc(hidden)]
     fn deduplicate_snapshot_item(&self, _item: &mut Self::Item) {}
 
     /// Whether a client may submit `command`. Commands forwarded by peers are checked too.
@@ -244,7 +225,6 @@ pub trait Hosted: StateMachine {
 
     /// Estimates how much more space than [`Hosted::memory`] the state needs for what `command`
     /// adds, in the units of [`Hosted::free_memory_bytes`].
-    #[doc(hidden)]
     fn space_overhead_bytes(_command: &Self::Command) -> usize {
         0
     }
@@ -260,34 +240,29 @@ pub trait Hosted: StateMachine {
 
     /// Returns the token with which a node authenticates when it asks a peer whether it is ready,
     /// or `None` if no token is needed.
-    #[doc(hidden)]
     fn peer_token(&self) -> Option<String> {
         None
     }
 
     /// Returns the size in bytes of the history: the old revisions, which the node compacts on its
     /// own when space is low.
-    #[doc(hidden)]
     fn history_bytes(&self) -> u64 {
         0
     }
 
     /// Estimates the size of the whole state in bytes. Returns `None` if that would need a scan of
     /// the state.
-    #[doc(hidden)]
     fn state_bytes(&self) -> Option<u64> {
         None
     }
 
     /// Returns the size of the current data as `--quota-backend-bytes` counts it.
-    #[doc(hidden)]
     fn data_etcd_bytes(&self) -> u64 {
         0
     }
 
     /// Returns how many bytes of values can be added before a backup of the state exceeds the
     /// cluster's memory quota. This is called often, so it must be cheap.
-    #[doc(hidden)]
     fn free_memory_bytes(_state: &Executor<Self>) -> u64 {
         u64::MAX
     }
@@ -369,8 +344,8 @@ pub(crate) fn decode_exact<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Resu
 #[cfg(test)]
 mod tests {
     use super::Hosted;
-    use paxos_model::kv::{Command, Kv, Put};
-    use paxos_model::machine::StateMachine;
+    use paxos_consensus::kv::{Command, Kv, Put};
+    use paxos_consensus::machine::StateMachine;
     use std::collections::BTreeMap;
 
     /// A user-defined machine that relies on the default methods of `Hosted`.

@@ -8,14 +8,14 @@
 use super::mvcc_memory::{added_footprint, value_bytes_in_memory};
 use super::tokens::peer_token;
 use super::{Hosted, PermissionsRecord, RequestConstraints, append_encoded, decode_exact, shorten_key};
-use paxos_model::kv::{Kv, Versioned};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
-use paxos_model::mvcc::{
+use paxos_consensus::kv::{Kv, Versioned};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
+use paxos_store::limits::{DEPTH_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX};
+use paxos_store::{
     AlarmKind, Command, Item, ItemKey, LEASE_AGES_PER_REPORT_MAX, Maintenance, Mvcc, Position,
     REQUEST_OVERHEAD_BYTES_MAX, RequestLimits, TableItem, Users,
 };
-use paxos_model::replica::executor::Executor;
 use stateright::actor::Id;
 use std::borrow::Cow;
 
@@ -64,12 +64,12 @@ impl Hosted for Mvcc {
     }
 
     fn data_summary(&self) -> Option<super::DataSummary> {
-        let keys = self.count(&paxos_model::mvcc::KeyRange::all()) as u64;
+        let keys = self.count(&paxos_store::KeyRange::all()) as u64;
         self.unmigrated().is_none().then(|| super::DataSummary { revision: self.revision(), keys })
     }
 
     fn member_name(&self, node: u64) -> Option<&str> {
-        self.label(node, paxos_model::mvcc::MemberLabelKind::Name).map(|name| &**name)
+        self.label(node, paxos_store::MemberLabelKind::Name).map(|name| &**name)
     }
 
     fn is_urgent(command: &Command) -> bool {
@@ -82,7 +82,7 @@ impl Hosted for Mvcc {
     const HAS_QUICK_QUERIES: bool = true;
 
     fn is_quick_to_apply(command: &Command) -> bool {
-        use paxos_model::mvcc::{
+        use paxos_store::{
             Operation::{Delete, Put, Range},
             Request,
         };
@@ -103,7 +103,7 @@ impl Hosted for Mvcc {
     }
 
     fn is_safe_to_submit_twice(command: &Command) -> bool {
-        paxos_model::mvcc::delegation::is_safe_to_submit_twice(command)
+        paxos_store::delegation::is_safe_to_submit_twice(command)
     }
 
     fn count_operations(command: &Command, reply: Option<&Self::Reply>, counts: &super::OperationCounts) {

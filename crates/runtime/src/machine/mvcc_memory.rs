@@ -1,7 +1,7 @@
-//! Estimates how much of the memory quota a command of [`Mvcc`](paxos_model::mvcc::Mvcc) takes once
+//! Estimates how much of the memory quota a command of [`Mvcc`](paxos_store::Mvcc) takes once
 //! it is applied. Admission uses this to limit the writes in flight.
 
-use paxos_model::mvcc::{Command, MemoryFootprint, Operation, Record, Request, extra_memory_to_delete_key};
+use paxos_store::{Command, MemoryFootprint, Operation, Record, Request, extra_memory_to_delete_key};
 
 /// Returns how many bytes of values fit into `memory_bytes`. A [`MemoryFootprint`] counts a quarter
 /// more than the size of a value.
@@ -42,7 +42,7 @@ pub(super) fn added_footprint(command: &Command) -> MemoryFootprint {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::mvcc::{Bytes, Call, Caller, Put, Txn};
+    use paxos_store::{Bytes, Call, Caller, Put, Txn};
 
     /// Returns a transaction whose puts are in the second branch of a nested one.
     fn nested_puts(count: usize, key_bytes: usize, value_bytes: usize) -> Command {

@@ -4,7 +4,7 @@
 
 use super::mvcc::COMMAND_BYTES_MAX;
 use super::{COMMAND_MAX, Hosted, ITEM_MAX};
-use paxos_model::encoding::{check_round_trip, encoded_bytes};
+use paxos_consensus::encoding::{check_round_trip, encoded_bytes};
 use std::fmt::Debug;
 
 /// The maximum key length in LMDB, in bytes.

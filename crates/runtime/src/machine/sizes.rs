@@ -6,11 +6,11 @@
 
 use crate::RequestOf;
 use crate::machine::Hosted;
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, MessageOf, Operation, Payload, Request};
-use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::Change;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, MessageOf, Operation, Payload, Request};
+use paxos_consensus::replica::registration::Registration;
+use paxos_consensus::replica::settings::Change;
 use stateright::actor::Id;
 
 /// The memory that a request, operation or message takes in addition to its keys and values.
@@ -94,8 +94,8 @@ fn act_memory_bytes<M: Hosted>(act: &Act<M::Command>) -> usize {
 pub(crate) mod tests {
     use super::*;
     use crate::Command;
-    use paxos_model::kv::Put;
-    use paxos_model::replica::message::{OperationId, SessionId};
+    use paxos_consensus::kv::Put;
+    use paxos_consensus::replica::message::{OperationId, SessionId};
 
     /// An operation with a value of 1 MiB.
     pub(crate) fn operation_with_1_mib_value() -> Operation<Command> {

@@ -6,7 +6,8 @@
 //! resized when the quota changes.
 
 use super::{Gauge, shares};
-use std::sync::{Arc, Mutex, PoisonError};
+use parking_lot::Mutex;
+use std::sync::Arc;
 use tokio::sync::Semaphore;
 
 /// The approximate memory use of an idle connection, in bytes.
@@ -69,7 +70,7 @@ impl ConnectionPermits {
     /// that are open, they stay open, and later calls remove the surplus permits as those
     /// connections close.
     pub fn resize_and_get_semaphore(&self, connections_max: usize) -> Arc<Semaphore> {
-        let mut total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut total = self.total.lock();
         if *total < connections_max {
             self.free.add_permits(connections_max - *total);
             *total = connections_max;
@@ -81,14 +82,14 @@ impl ConnectionPermits {
 
     /// Returns the number of permits that connections hold.
     pub fn in_use(&self) -> usize {
-        let total = self.total.lock().unwrap_or_else(PoisonError::into_inner);
+        let total = self.total.lock();
         total.saturating_sub(self.free.available_permits())
     }
 
     /// Resolves when the last connection has ended.
     pub async fn wait_until_all_returned(self) {
         // Reset the total, so that the permits which this wait takes do not count as in use.
-        let total = std::mem::take(&mut *self.total.lock().unwrap_or_else(PoisonError::into_inner));
+        let total = std::mem::take(&mut *self.total.lock());
         let _ =
             self.free
                 .acquire_many(u32::try_from(total).expect(

@@ -20,9 +20,9 @@ pub use beside_node::run_beside_node;
 
 use crate::host;
 use crate::platform;
-use crate::util::mutex::Mutex;
 use crossbeam_utils::atomic::AtomicCell;
 use limits::{LimitSources, MemoryLimits};
+use parking_lot::Mutex;
 use rlimit::Resource;
 use std::any::Any;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -47,7 +47,7 @@ pub const MEMORY_BYTES_PER_DELETED_KEY: u64 = 512;
 /// Returns the bytes of memory that the record of deleting `key` occupies until old revisions are
 /// compacted.
 pub fn deletion_record_memory_bytes(key: &[u8]) -> u64 {
-    MEMORY_BYTES_PER_DELETED_KEY + paxos_model::mvcc::extra_memory_to_delete_key(key)
+    MEMORY_BYTES_PER_DELETED_KEY + paxos_store::extra_memory_to_delete_key(key)
 }
 
 /// How close memory use is to the quota. Each variant describes what a node does to save memory at

@@ -5,9 +5,9 @@
 //! shares can be fully used at the same time. If more are in use, the node relies on the measured
 //! [`MemoryPressure`](super::MemoryPressure) to save memory. The shares of the current data and of
 //! old revisions depend on the keys, so the model computes them: see
-//! [`MemoryFootprint`](paxos_model::mvcc::MemoryFootprint).
+//! [`MemoryFootprint`](paxos_store::MemoryFootprint).
 
-use paxos_model::replica::Options;
+use paxos_consensus::replica::Options;
 
 /// A fraction of the node's memory quota.
 #[derive(Clone, Copy, Debug)]
@@ -117,7 +117,7 @@ pub fn permits_for_bytes(bytes: usize, bytes_max: usize) -> u32 {
 mod tests {
     use super::super::{MemoryPressure, pressure_for_usage};
     use super::*;
-    use paxos_model::mvcc::MemoryFootprint;
+    use paxos_store::MemoryFootprint;
 
     #[test]
     fn permits_are_proportional_to_size_and_capped_at_the_total() {

@@ -7,10 +7,10 @@ use crate::RequestOf;
 use crate::machine::{Hosted, PermissionsRecord};
 use crate::memory::INSUFFICIENT_MEMORY_MESSAGE;
 use crossbeam_channel::Receiver;
-use paxos_model::identity::{AwaitedMembers, Participation, View};
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::{State, executor::Executor, settings::Settings};
+use paxos_consensus::identity::{AwaitedMembers, Participation, View};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::{State, executor::Executor, settings::Settings};
 use stateright::actor::Id;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -64,7 +64,6 @@ pub struct Common {
 
 impl Common {
     /// Extracts the settings from the applied state `executor`.
-    #[doc(hidden)]
     pub fn from_state<M: Hosted>(executor: &Executor<M>) -> Common {
         let settings = executor.settings.clone();
         let is_complete = settings.as_ref().is_none_or(|settings| settings.complete_at() <= executor.applied);
@@ -73,7 +72,7 @@ impl Common {
 }
 
 /// Whether this node may vote and serve clients. The checks of its data directory's identity decide
-/// this: see [`paxos_model::identity`].
+/// this: see [`paxos_consensus::identity`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ParticipationStatus {
     pub(crate) participation: Participation,

@@ -80,6 +80,7 @@ pub enum DefaultTimeout {
 }
 
 impl DefaultTimeout {
+    /// Returns the default timeout that `config` sets.
     pub fn from_options(config: &Options) -> DefaultTimeout {
         let configured = Duration::from_millis(config.request_timeout_ms.into());
         // etcd has no flag for this timeout, so the operator of `paxos-etcd` cannot have set it.

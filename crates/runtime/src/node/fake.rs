@@ -11,10 +11,10 @@ use crate::machine::{Hosted, PermissionsRecord};
 use crate::options::Options;
 use crate::storage::Store;
 use crate::telemetry::trace::Trace;
-use crate::util::mutex::Mutex;
 use crossbeam_channel::Receiver;
-use paxos_model::kv::Kv;
-use paxos_model::replica::executor::Executor;
+use parking_lot::Mutex;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::executor::Executor;
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use tokio::sync::watch;
@@ -29,8 +29,11 @@ impl<M: Hosted> Peers<M> for NoPeers {
 /// A node handle without a node loop. The test plays the loop: it reads the queued inputs, and
 /// answers the requests.
 pub struct FakeLoop<M: Hosted = Kv> {
+    /// The handle that the code under test uses.
     pub handle: NodeHandle<M>,
+    /// The messages of peers that the handle has queued.
     pub inbox: Receiver<PeerMessage<M>>,
+    /// The requests that the handle has queued.
     pub asked: Receiver<NumberedRequest<M>>,
     publisher: Mutex<StatePublisher<M>>,
     _status: watch::Sender<Status>,

@@ -25,10 +25,10 @@ use crate::memory::shares;
 use crate::node::LeaseChannels;
 use crate::{MessageOf, RequestOf};
 use crossbeam_channel::{Sender, TrySendError, bounded};
-use paxos_model::identity::{Participation, View};
-use paxos_model::kv::Kv;
-use paxos_model::replica::State;
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::identity::{Participation, View};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::State;
+use paxos_consensus::replica::executor::Executor;
 use stateright::actor::Id;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -58,10 +58,9 @@ pub struct NodeHandle<M: Hosted = Kv> {
     common: watch::Receiver<Common>,
     permissions: watch::Receiver<Option<PermissionsRecord>>,
     /// Tracks the memory usage of the node's process against its memory quota.
-    #[doc(hidden)]
     pub memory: Gauge,
     /// The part of the replica's state that the node needs in order to decide whether its own disk
-    /// ID and those of its peers are acceptable. See [`paxos_model::identity`].
+    /// ID and those of its peers are acceptable. See [`paxos_consensus::identity`].
     pub(crate) view: watch::Receiver<View>,
     pub(super) admission: watch::Receiver<ParticipationStatus>,
     pub(super) health_samples: Arc<HealthSamples>,
@@ -200,7 +199,6 @@ impl<M: Hosted> NodeHandle<M> {
     /// Set `is_alone` if the caller has no further requests to queue. This call then wakes the node
     /// loop. If the loop is idle and the request is small, the call instead handles the request on
     /// the calling thread.
-    #[doc(hidden)]
     pub fn queue_with_wait_mode(
         &self,
         waiter: WaitMode,
@@ -232,7 +230,6 @@ impl<M: Hosted> NodeHandle<M> {
     ///
     /// If no thread is running the node loop, the calling thread does the work. Returns false if
     /// `inspection` is dropped, because the queue is full or the node has stopped.
-    #[doc(hidden)]
     pub fn inspect(&self, inspection: impl FnOnce(&State<M>, Participation) + Send + 'static) -> bool {
         if let Ok(event_loop) = self.shared.event_loop.try_lock()
             && let Some(event_loop) = event_loop.as_ref()
@@ -259,14 +256,12 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Returns a subscription from which the caller can repeatedly get the node's latest applied
     /// state.
-    #[doc(hidden)]
     pub fn applied_states(&self) -> AppliedStates<M> {
         self.states.subscribe()
     }
 
     /// Returns the highest revision that this node has applied. Unlike [`NodeHandle::applied`],
     /// this does not wait for the loop, which may apply later writes before it answers.
-    #[doc(hidden)]
     pub fn applied_revision(&self) -> i64 {
         self.states.revision()
     }
@@ -283,33 +278,29 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Returns the health measurements, and the other shared state, that the node's threads
     /// publish.
-    #[doc(hidden)]
     pub fn health_samples(&self) -> Arc<HealthSamples> {
         self.health_samples.clone()
     }
 
     /// Returns the node's current estimates of how long elections, consensus rounds and transfers
     /// take. Timeouts are derived from these estimates.
-    #[doc(hidden)]
     pub fn timeouts(&self) -> super::Timeouts {
         self.health_samples.timeouts()
     }
 
     /// Whether the node has stopped, or failed.
-    #[doc(hidden)]
     pub fn has_ended(&self) -> bool {
         self.status.has_changed().is_err()
     }
 
     /// Whether this node was removed from the cluster.
-    #[doc(hidden)]
     pub fn is_removed(&self) -> bool {
         let is_fenced = self.admission.borrow().is_removed;
         is_fenced || self.status.borrow().removed
     }
 
     /// If this node is fenced, so that it neither votes nor serves clients, returns the reason and
-    /// the remedy. See [`paxos_model::identity`].
+    /// the remedy. See [`paxos_consensus::identity`].
     pub fn fenced(&self) -> Option<Arc<str>> {
         let fenced = self.admission.borrow().fenced.clone();
         fenced.or_else(|| self.is_fenced_for_memory().then(|| INSUFFICIENT_MEMORY_MESSAGE.into()))
@@ -317,13 +308,11 @@ impl<M: Hosted> NodeHandle<M> {
 
     /// Whether this node neither votes nor serves clients because it has too little memory for the
     /// data.
-    #[doc(hidden)]
     pub fn is_fenced_for_memory(&self) -> bool {
         self.shared.signals.is_fenced_for_memory.load(Ordering::Relaxed) || self.admission.borrow().is_too_small
     }
 
     /// Answers every request that has already been passed to the replica with "outcome unknown".
-    #[doc(hidden)]
     pub fn fail_admitted_as_unknown(&self) {
         self.clients.fail_admitted_as_unknown();
     }
@@ -371,8 +360,8 @@ mod tests {
     use crate::Request;
     use crate::machine::sizes::tests::operation_with_1_mib_value;
     use crate::node::fake::FakeLoop;
-    use paxos_model::kv::Query;
-    use paxos_model::replica::message::Message;
+    use paxos_consensus::kv::Query;
+    use paxos_consensus::replica::message::Message;
 
     #[test]
     fn the_loop_is_woken_once_for_many_requests() {

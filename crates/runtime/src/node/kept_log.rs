@@ -10,12 +10,12 @@
 
 use crate::machine::Hosted;
 use crate::storage::INCREMENTAL_SNAPSHOT_BYTES_MIN;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::message::{Message, MessageOf};
-use paxos_model::replica::operation::entry_bytes;
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, State};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::message::{Message, MessageOf};
+use paxos_consensus::replica::operation::entry_bytes;
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, State};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
@@ -35,6 +35,7 @@ const SNAPSHOT_RETRY_PAUSE: Duration = Duration::from_secs(5);
 /// Why the node cannot take a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotFailure {
+    /// The cause, in words for the operator.
     pub why: String,
     /// Whether the log has reached its size limit.
     pub is_log_full: bool,

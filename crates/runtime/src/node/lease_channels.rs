@@ -2,8 +2,8 @@
 //! empties them: see `transport/peers/reverse.rs`.
 
 use super::side_frame::{LEASE_MESSAGE_BYTES_MAX, LeaseMessage};
-use crate::util::mutex::Mutex;
 use bytes::Bytes;
+use parking_lot::Mutex;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,6 @@ type LeaseMessageHandler = Arc<dyn Fn(Id, LeaseMessage) + Send + Sync>;
 type QueuedFrame = (Bytes, OwnedSemaphorePermit);
 
 /// Carries the messages about leases to and from all peers.
-#[doc(hidden)]
 #[derive(Default)]
 pub struct LeaseChannels {
     queues: Mutex<BTreeMap<Id, PeerQueue>>,

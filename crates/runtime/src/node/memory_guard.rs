@@ -9,7 +9,7 @@ use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::memory::{INSUFFICIENT_MEMORY_MESSAGE, MemoryHeadroom, REQUEST_COPIES_IN_MEMORY};
 use crate::telemetry::log_throttle;
-use paxos_model::replica::message::{Act, Operation, Payload};
+use paxos_consensus::replica::message::{Act, Operation, Payload};
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};

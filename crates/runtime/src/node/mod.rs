@@ -1,4 +1,4 @@
-//! The node loop: it runs the replica of `paxos-model` with a clock, a disk and a network.
+//! The node loop: it runs the checked replica with a clock, a disk and a network.
 //!
 //! The replica handles one input in each *step*, and may ask for a *save* of its durable state. The
 //! loop contains no Paxos rules. It enforces one rule of its own: **no output of a step is sent
@@ -34,64 +34,45 @@
 //! run the same loop with a simulated time, network and disk.
 
 mod channels;
-#[doc(hidden)]
 pub mod deadlines;
 pub(crate) mod driver;
 mod event_loop;
-#[doc(hidden)]
 pub mod fake;
 pub(crate) mod flow;
 mod handle;
 pub(crate) mod health;
-#[doc(hidden)]
 pub mod kept_log;
 mod lease_channels;
 mod memory_guard;
 mod notifier;
-#[doc(hidden)]
 pub mod observer;
 pub(crate) mod requests;
 mod run;
 mod shared_loop;
 pub(crate) mod side_frame;
 mod stale_snapshot;
-#[doc(hidden)]
 pub mod task_thread;
 pub(crate) mod thread;
 
 pub(crate) use channels::ParticipationStatus;
 pub use channels::{Common, NumberedRequest, Status};
-#[doc(hidden)]
 pub use driver::disk::{DiskJob, DiskJobCompletion, Outcome};
-#[doc(hidden)]
 pub use driver::output_router::Envelope;
 pub use driver::output_router::{OutputRouter, Peers};
 pub use driver::{ReplicaDriver, Settings};
-#[doc(hidden)]
 pub use flow::{AddressedMessages, Links};
 pub(crate) use handle::Delivery;
 pub use handle::NodeHandle;
-#[doc(hidden)]
 pub use health::cluster_settings;
-#[doc(hidden)]
 pub use health::differing_state;
-#[doc(hidden)]
 pub use health::gauges;
-#[doc(hidden)]
 pub use health::health_samples;
-#[doc(hidden)]
 pub use health::shared_limits;
-#[doc(hidden)]
 pub use health::timeouts::Timeouts;
-#[doc(hidden)]
 pub use lease_channels::LeaseChannels;
-#[doc(hidden)]
 pub use requests::applied_state::AppliedStates;
-#[doc(hidden)]
 pub use requests::barrier::{BarrierError, Consistency};
-#[doc(hidden)]
 pub use requests::pending_requests::is_priority_request;
 pub use requests::pending_requests::{ClientAnswer, Overloaded, PendingRequests};
-#[doc(hidden)]
 pub use requests::waiter::{QueuedWrite, SlidingDeadline, WaitMode, WriteQueues};
 pub(crate) use run::{NodeIo, spawn_node_threads, thread_spawn_error};

@@ -5,7 +5,7 @@ use crate::host;
 use crate::machine::Hosted;
 use crate::node::NodeHandle;
 use crate::{MessageOf, StoredOf};
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::replica::executor::Executor;
 use stateright::actor::Id;
 
 /// Watches the nodes that run on one simulated machine, one after the other.

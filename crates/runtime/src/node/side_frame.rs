@@ -14,12 +14,12 @@
 use crate::machine::sizes::BYTES_PER_DECODED_ELEMENT;
 use crate::machine::{Hosted, append_encoded};
 use crate::node::flow::probe::Probe;
-use paxos_model::encoding::{self, Bounds};
-use paxos_model::kv::Kv;
-use paxos_model::mvcc::delegation::Ticket;
-use paxos_model::mvcc::lease_quorum::{Question, VoterAnswer};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::message::OperationId;
+use paxos_consensus::encoding::{self, Bounds};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::message::OperationId;
+use paxos_store::delegation::Ticket;
+use paxos_store::lease_quorum::{Question, VoterAnswer};
 use serde::{Deserialize, Serialize};
 
 // The first byte of a `Message` is the index of its variant, which counts up from 0. The tags count
@@ -53,7 +53,7 @@ pub(crate) enum SideFrame<M: Hosted = Kv> {
     Lease(LeaseMessage),
 }
 
-/// The messages of [`paxos_model::mvcc::lease_quorum`]. An answer has the ticket of its question.
+/// The messages of [`paxos_store::lease_quorum`]. An answer has the ticket of its question.
 /// Other releases read this type, so variants and fields may only be added at the end.
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) enum LeaseMessage {
@@ -143,13 +143,13 @@ mod tests {
     use super::*;
     use crate::node::flow::probe::{DiskSpeed, Micros, NodeLoad, PeerRole};
     use crate::wire::codec;
-    use paxos_model::identity::Position;
-    use paxos_model::mvcc::delegation::ForwardedLeaseRenewals;
-    use paxos_model::mvcc::lease_quorum::{Membership, Verdict};
-    use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
-    use paxos_model::mvcc::{Call, Caller, Expiry, Lease, Mvcc, Reply, Request};
-    use paxos_model::replica::ballot::Ballot;
-    use paxos_model::replica::message::{Message, SessionId};
+    use paxos_consensus::identity::Position;
+    use paxos_consensus::replica::ballot::Ballot;
+    use paxos_consensus::replica::message::{Message, SessionId};
+    use paxos_store::delegation::ForwardedLeaseRenewals;
+    use paxos_store::lease_quorum::{Membership, Verdict};
+    use paxos_store::limits::LEASE_BATCH_MAX;
+    use paxos_store::{Call, Caller, Expiry, Lease, Mvcc, Reply, Request};
     use std::time::Duration;
 
     fn probe() -> SideFrame<Mvcc> {

@@ -5,9 +5,9 @@
 //! never reach the slot of that snapshot, so it takes a snapshot early.
 
 use crate::machine::Hosted;
-use paxos_model::replica::State;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::operation::entry_bytes;
+use paxos_consensus::replica::State;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::operation::entry_bytes;
 use std::time::{Duration, Instant};
 
 /// The minimum age of a snapshot before it is replaced early. A busy node replaces it sooner

@@ -1,7 +1,7 @@
 //! Validates address syntax: `host:port`, or just a host. This gives more precise errors than a
 //! failed DNS lookup would.
 
-use paxos_model::replica::registration::TEXT_MAX;
+use paxos_consensus::replica::registration::TEXT_MAX;
 use std::net::Ipv6Addr;
 
 /// Characters that occur in URLs and lists, but in no address.

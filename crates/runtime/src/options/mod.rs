@@ -20,7 +20,6 @@ mod transport;
 
 pub use address::{check as check_address, check_advertised_address, split_host_port};
 pub use node::{Listen, NodeConfig, NodeOptions};
-#[doc(hidden)]
 pub use serving::NamedPeer;
 pub use serving::{
     BootstrapSnapshot, CertificateFiles, CertificateLogin, EndpointTraffic, ListenEndpoint, PasswordLogin,
@@ -38,9 +37,10 @@ use crate::storage::{EtcdQuota, STORE_MIB_MAX};
 use crate::util::strict_json::Object;
 use crate::util::text_file;
 use node::NodeInFile;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::{self, settings};
-use paxos_model::{kv::Kv, storage};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::{self, settings};
+use paxos_storage as storage;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -62,8 +62,7 @@ pub const WATCH_PROGRESS: Duration = Duration::from_mins(10);
 /// sets another.
 pub(crate) const DEFAULT_REQUEST_TIMEOUT_MS: u32 = 5000;
 /// The longest cluster name, in bytes. A longer one would not fit in a datagram.
-#[doc(hidden)]
-pub const CLUSTER_NAME_BYTES_MAX: usize = paxos_model::identity::lineage::CLUSTER_NAME_BYTES_MAX;
+pub const CLUSTER_NAME_BYTES_MAX: usize = paxos_consensus::identity::lineage::CLUSTER_NAME_BYTES_MAX;
 
 /// The limits that the leader enforces in its periodic maintenance task.
 #[derive(Clone, Copy, Debug)]

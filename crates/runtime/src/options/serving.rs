@@ -2,16 +2,14 @@
 
 use super::{Options, TlsMode, TlsOptions};
 use crate::memory::connections::ConnectionLimit;
-use paxos_model::mvcc::{
-    HistoryRetention, LoginLifetime, MemberLabel, PasswordHash, RequestLimits, RevisionBumpOptions,
-};
+use paxos_store::{HistoryRetention, LoginLifetime, MemberLabel, PasswordHash, RequestLimits, RevisionBumpOptions};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// A member as `--initial-cluster` lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct NamedPeer {
+    /// The member's name.
     pub name: String,
     /// The member's peer address.
     pub address: String,

@@ -63,7 +63,6 @@ pub(crate) struct ProcessStatistics {
 
 /// Runs an `extern "C" fn()` before `main`. On Linux, the function also runs before the
 /// constructors of C libraries.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! before_main {
     ($function:ident) => {

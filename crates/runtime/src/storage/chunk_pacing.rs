@@ -9,8 +9,8 @@
 
 use crate::StoredOf;
 use crate::machine::Hosted;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::snapshot::Arriving;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::snapshot::Arriving;
 use std::time::{Duration, Instant};
 
 /// How long chunks are collected between two commits. A longer time would make a commit so long
@@ -53,9 +53,9 @@ impl<M: Hosted> ChunkPacer<M> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::kv::{Command, Kv, Put};
-    use paxos_model::machine::StateMachine;
-    use paxos_model::replica::executor::Executor;
+    use paxos_consensus::kv::{Command, Kv, Put};
+    use paxos_consensus::machine::StateMachine;
+    use paxos_consensus::replica::executor::Executor;
 
     /// A state with some chunks of the snapshot of `slot`. The incarnation stands for other fields.
     fn receiving(slot: u64, chunks: u64, incarnation: u64) -> StoredOf<Kv> {

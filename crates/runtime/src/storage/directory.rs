@@ -17,23 +17,18 @@ pub(super) const LOCK_FILE: &str = "lock";
 /// The name of the file in which the command `node token` saves the hash of a new access token.
 pub const NEW_TOKEN_HASH_FILE: &str = "new-token.json";
 /// The file in which `paxos-etcd` records a node's identity before the node has a store.
-#[doc(hidden)]
 pub const BOOTSTRAP_FILE: &str = "bootstrap.json";
 /// The backup copy of [`BOOTSTRAP_FILE`].
-#[doc(hidden)]
 pub const BOOTSTRAP_BACKUP_FILE: &str = "bootstrap.spare";
 
 /// The database file. A data directory contains a store if this file exists.
-#[doc(hidden)]
 pub const STORE_FILE: &str = file_names::DATA_FILE;
 
 /// The data directory of `paxos-etcd`, relative to etcd's `--data-dir`.
-#[doc(hidden)]
 pub const ETCD_SUBDIRECTORY: &str = "member/paxos";
 
 /// Resolves `path` to a data directory: either `path` itself, or the subdirectory that `paxos-etcd`
 /// uses.
-#[doc(hidden)]
 pub fn resolve_data_directory(path: &Path) -> PathBuf {
     // `path` may also be the `member` subdirectory of etcd's `--data-dir`, because operators move
     // that subdirectory aside. The store is then in `paxos` below it.
@@ -98,7 +93,6 @@ pub(super) fn sync(path: &Path) -> io::Result<()> {
 ///
 /// To find out, this function briefly takes a shared lock. A concurrent call of [`lock`] waits for
 /// the shared lock to be released, and does not mistake it for a writer.
-#[doc(hidden)]
 pub fn is_in_use(path: &Path) -> bool {
     let Ok(file) = fs::File::open(path.join(LOCK_FILE)) else { return false };
     let attempt = file.try_lock_shared();

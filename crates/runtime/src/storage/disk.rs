@@ -19,14 +19,14 @@ use super::{DataSpace, OpenError, Store, Usage, journal, migration};
 use crate::host::now;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
-use crate::util::mutex::Mutex;
 use crate::{Stored, StoredOf};
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::Configurations;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::room::{Credit, Room};
-use paxos_model::storage::{Event, Limits, Storage};
+use parking_lot::Mutex;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::Configurations;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::free_space::{Credit, FreeSpace};
+use paxos_storage::{Event, Limits, Storage};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -70,14 +70,12 @@ impl<M: Hosted> DiskStore<M> {
     /// For simulations: returns the storage events since the last call. The first call also makes
     /// checkpoints deterministic: they no longer run on a background thread, but only when the
     /// store waits for their result.
-    #[doc(hidden)]
     pub fn simulated_events(&mut self) -> Vec<Event> {
         self.files.events.replace(Vec::new()).unwrap_or_default()
     }
 
     /// For tests: waits until the running checkpoint (a background write to LMDB) has finished.
     /// Returns false if no checkpoint was running.
-    #[doc(hidden)]
     pub fn await_checkpoint(&mut self) -> bool {
         self.storage
             .end_checkpoint(&mut self.files)
@@ -160,7 +158,7 @@ impl<M: Hosted> Store<M> for DiskStore<M> {
         value.arriving.is_none() && self.files.lmdb.has_space_for_commit(class, &compacted)
     }
 
-    fn room(&self) -> Option<Room> {
+    fn free_space(&self) -> Option<FreeSpace> {
         Some(self.files.free_space(self.storage.journal_records_and_bytes()))
     }
 
@@ -232,7 +230,6 @@ pub fn peek_of<M: Hosted>(path: &Path) -> Result<(Identity, Option<StoredOf<M>>)
 
 /// Reads the identity and the last committed state of the store in `path`, like [`peek_of`]. If the
 /// caller passes the directory's `lock`, no file is modified, not even LMDB's reader table.
-#[doc(hidden)]
 pub fn peek_with_optional_lock<M: Hosted>(
     path: &Path,
     lock: Option<&super::Lock>,
@@ -294,7 +291,7 @@ impl<M: Hosted> DiskStore<M> {
 }
 
 /// Converts a `fault` of loading the store in `path`. The storage model knows nothing of memory.
-fn load_error(path: &Path, memory: Gauge, fault: paxos_model::storage::Fault) -> OpenError {
+fn load_error(path: &Path, memory: Gauge, fault: paxos_storage::Fault) -> OpenError {
     match OpenError::from_fault(path, fault) {
         OpenError::Directory(path, why) if memory.load_failed_for_lack_of_memory() => OpenError::OutOfMemory(path, why),
         error => error,

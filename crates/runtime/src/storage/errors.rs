@@ -9,7 +9,7 @@ use super::space::full_disk::is_lmdb_disk_full_error;
 use crate::errors::Failure;
 use crate::util::private_files::file_of_another_owner;
 use heed::MdbError;
-use paxos_model::storage::Fault;
+use paxos_storage::Fault;
 use std::io;
 use std::path::{Path, PathBuf};
 

@@ -6,7 +6,7 @@
 use super::migration::is_unreleased_format;
 use crate::machine::Hosted;
 use crate::{Stored, StoredOf};
-use paxos_model::replica::durable::Durable;
+use paxos_consensus::replica::durable::Durable;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 

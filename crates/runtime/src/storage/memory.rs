@@ -4,8 +4,8 @@ use super::identity::Identity;
 use super::{OpenError, SaveError, Store, Usage};
 use crate::StoredOf;
 use crate::machine::Hosted;
-use crate::util::mutex::Mutex;
-use paxos_model::kv::Kv;
+use parking_lot::Mutex;
+use paxos_consensus::kv::Kv;
 use std::sync::Arc;
 
 /// Keeps a replica's durable state in memory. All clones of the store share that state, so a caller

@@ -27,7 +27,6 @@ mod file_system;
 pub mod identity;
 mod journal;
 mod lmdb;
-#[doc(hidden)]
 pub mod location;
 pub mod memory;
 mod migration;
@@ -37,12 +36,10 @@ pub(crate) mod set_aside;
 pub(crate) mod space;
 #[cfg(test)]
 mod tests;
-#[doc(hidden)]
 pub mod unused_directory;
 
 use crate::StoredOf;
 use crate::machine::Hosted;
-#[doc(hidden)]
 pub use directory::{
     BOOTSTRAP_BACKUP_FILE, BOOTSTRAP_FILE, ETCD_SUBDIRECTORY, Lock, NEW_TOKEN_HASH_FILE, STORE_FILE,
     has_no_earlier_store_files, is_in_use, lock_for_reading, resolve_data_directory,
@@ -52,15 +49,13 @@ pub use errors::SaveError;
 pub use file_system::refuse_network;
 use identity::Identity;
 pub(crate) use journal::gradual::INCREMENTAL_SNAPSHOT_BYTES_MIN;
-#[doc(hidden)]
 pub use journal::{decode as decode_record, encode as encode_record};
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::Configurations;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::room::{Credit, Room};
-pub(crate) use paxos_model::storage::{SpaceClass, delta::changes_snapshots};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::Configurations;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::free_space::{Credit, FreeSpace};
+pub(crate) use paxos_storage::{SpaceClass, delta::changes_snapshots};
 pub(crate) use space::class::classify_commit_by_space_use;
-#[doc(hidden)]
 pub use space::{
     budget::{DataSpace, restore_limit_bytes},
     estimates::free_bytes_required_for_store,
@@ -98,7 +93,6 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
 
     /// Whether a commit of `value` is likely to succeed now. Even a full store may accept a commit
     /// that frees more space than it takes.
-    #[doc(hidden)]
     fn has_room_for(&mut self, _value: &StoredOf<M>) -> bool {
         self.has_room()
     }
@@ -106,34 +100,28 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
     /// Returns how much disk space the store has free, and how much it has reserved for log
     /// entries. `None` means that the store reserves no space, and accepts client data until it is
     /// nearly full.
-    #[doc(hidden)]
-    fn room(&self) -> Option<Room> {
+    fn free_space(&self) -> Option<FreeSpace> {
         None
     }
 
     /// Returns how the store's space is divided between the data and its history.
-    #[doc(hidden)]
     fn data_space(&self) -> DataSpace {
         DataSpace::default()
     }
 
     /// Whether the store compacts its log with each commit, so that deletes free space at once.
-    #[doc(hidden)]
     fn compacts(&self) -> bool {
-        self.room().is_some_and(|space| space.is_tight)
+        self.free_space().is_some_and(|space| space.is_tight)
     }
 
     /// Tells the store how many bytes of log entries this node has promised the leader to accept.
     /// Later commits may use the store's reserved disk space for those entries.
-    #[doc(hidden)]
     fn owe(&mut self, _credit: Credit) {}
 
     /// Asks the store to reserve enough space for an entry of `bytes` bytes.
-    #[doc(hidden)]
     fn expect_entries(&mut self, _bytes: usize) {}
 
     /// Tells the store how many nodes share its free space, because they all admit values.
-    #[doc(hidden)]
     fn expect_writers(&mut self, _count: u64) {}
 
     /// Allows the store to compact its log by itself, by applying decided entries to the stored
@@ -166,7 +154,6 @@ pub trait Store<M: Hosted = Kv>: Send + 'static {
 
     /// The scrubber, which checks the store's files for damage while the node runs. `None` if the
     /// store has no files.
-    #[doc(hidden)]
     fn scrub(&self) -> Option<scrub::Scrubber> {
         None
     }

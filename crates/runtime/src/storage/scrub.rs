@@ -18,7 +18,7 @@ use super::lmdb::transaction::WriterLock;
 use super::lmdb::verify::{verify_free_lists, visit_records_from_key};
 use super::{OpenError, journal, migration};
 use crate::memory::Gauge;
-use paxos_model::storage::recovery::JournalScan;
+use paxos_storage::recovery::JournalScan;
 use std::cell::Cell;
 use std::io::{self, ErrorKind};
 use std::path::PathBuf;

@@ -8,9 +8,10 @@
 //! Existing non-blocking log crates are unsuitable: at exit they print an error to stderr, which
 //! can block again.
 
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::cell::Cell;
 use std::io::{self, Write};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -84,7 +85,7 @@ impl LineQueue {
     /// Waits until every line is written, but no longer than `time_max`.
     pub fn finish(&self, time_max: Duration) {
         let unfinished = |state: &mut QueueState| state.writing || !state.lines.is_empty();
-        drop(self.0.changed.wait_timeout_while(self.0.lock(), time_max, unfinished));
+        self.0.changed.wait_while_for(&mut self.0.lock(), unfinished, time_max);
     }
 }
 
@@ -104,7 +105,7 @@ impl Write for LineQueue {
 
 impl SharedQueue {
     fn lock(&self) -> MutexGuard<'_, QueueState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn push(&self, line: &str, unescaped: Option<char>, bytes_max: usize) {
@@ -135,7 +136,7 @@ impl SharedQueue {
         state.writing = false;
         self.changed.notify_all();
         while state.lines.is_empty() && state.dropped == 0 {
-            state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+            self.changed.wait(&mut state);
         }
         state.writing = true;
         LineBatch { lines: std::mem::take(&mut state.lines), dropped: std::mem::take(&mut state.dropped) }
@@ -258,7 +259,7 @@ mod tests {
 
     impl Write for ClosableOutput {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-            if *self.is_closed.lock().expect("no panic") {
+            if *self.is_closed.lock() {
                 return Err(io::ErrorKind::BrokenPipe.into());
             }
             self.written.send(String::from_utf8_lossy(line).into()).expect("the test listens");
@@ -280,7 +281,7 @@ mod tests {
             LineQueue::start(ClosableOutput { is_closed: closed.clone(), written }, false, report).expect("a thread");
         (0..3).for_each(|_| queue.push("lost"));
         queue.finish(TIMEOUT);
-        *closed.lock().expect("no panic") = false;
+        *closed.lock() = false;
         queue.push("kept");
         assert_eq!(lines.recv_timeout(TIMEOUT).as_deref(), Ok("kept\n"));
         assert_eq!(reports.recv_timeout(TIMEOUT), Ok(3));

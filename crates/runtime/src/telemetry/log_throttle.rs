@@ -7,7 +7,7 @@
 
 use crate::host::{self, PerProcess};
 use crate::telemetry::group;
-use crate::util::mutex::Mutex;
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::{Duration, Instant};

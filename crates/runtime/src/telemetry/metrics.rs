@@ -4,7 +4,7 @@ use crate::telemetry::group;
 use metrics::gauge;
 
 /// Updates the metrics of this process, under the standard Prometheus names.
-pub fn tell_process() {
+pub fn report_process() {
     if let Ok(files_max) = rlimit::Resource::NOFILE.get_soft() {
         gauge!("process_max_fds").set(files_max as f64);
     }
@@ -26,14 +26,14 @@ pub(crate) fn peer_queue_bytes_gauge(node: u64, peer: u64) -> metrics::Gauge {
 
 /// Sets the gauge that shows whether `node` rejects `peer` because the peer does not have the
 /// expected disk ID, for example after losing its disk.
-pub fn tell_refused(node: u64, peer: u64, is_refused: bool) {
+pub fn report_refused(node: u64, peer: u64, is_refused: bool) {
     let gauge = gauge!("paxos_peer_store_refused", group::labels_with_group(&[("node", &node), ("peer", &peer)]));
     gauge.set(f64::from(u8::from(is_refused)));
 }
 
 /// Sets the gauge that shows whether `node` is fenced, which means that it runs but neither votes
 /// nor serves clients.
-pub fn tell_fenced(node: u64, is_fenced: bool) {
+pub fn report_fenced(node: u64, is_fenced: bool) {
     gauge!("paxos_fenced", group::labels_with_group(&[("node", &node)])).set(f64::from(u8::from(is_fenced)));
 }
 

@@ -1,6 +1,5 @@
 //! A node's observability: its log, its metrics and its traces.
 
-#[doc(hidden)]
 pub mod group;
 pub mod line_queue;
 pub mod log_throttle;

@@ -49,7 +49,6 @@ mod tests;
 pub(crate) use credentials::{Chain, Credentials};
 pub(crate) use presented_chain::PresentedChain;
 pub(crate) use secured::{MaybeTlsReadHalf, MaybeTlsWriteHalf};
-#[doc(hidden)]
 pub use {
     client_certificate::ClientCertificate, names::Holder, paxos_certificates::tls_errors::describe_io_error,
     secured::MaybeTlsStream,
@@ -59,9 +58,9 @@ use crate::host::{self, Stream};
 use crate::memory::{Gauge, shares};
 use crate::options::{Options, TlsMode, TlsOptions, TlsRules, split_host_port};
 use crate::telemetry::{group, log_throttle, metrics};
-use crate::util::mutex::Mutex;
 use credentials::{LocalNode, MonitoredCertificate};
 use files::TlsFiles;
+use parking_lot::Mutex;
 #[cfg(feature = "server")]
 pub use paxos_client::tls as agent;
 use std::collections::BTreeMap;
@@ -84,7 +83,6 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often the TLS files are checked for changes.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// The node warns about a certificate that expires within this many days.
-#[doc(hidden)]
 pub const EXPIRY_WARNING_DAYS: u64 = 30;
 /// The interval between repeated warnings about expiring or unusable certificates.
 const CERTIFICATE_WARNING_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -102,7 +100,6 @@ pub fn read_again() -> bool {
 
 /// The result of accepting a connection: whether the connection satisfies the configured
 /// [`TlsMode`].
-#[doc(hidden)]
 pub enum AcceptOutcome<S> {
     /// The connection may be used. It is encrypted, or the mode allows plain connections.
     MaybeTlsStream(MaybeTlsStream<S>),
@@ -111,7 +108,6 @@ pub enum AcceptOutcome<S> {
 }
 
 /// A node's TLS state: its certificates, the CAs that it trusts, and the result of the last reload.
-#[doc(hidden)]
 pub struct Tls {
     /// The metrics group, which labels this node's metrics in a process that runs several nodes.
     /// The group is stored here because any thread may reload the files.
@@ -138,7 +134,6 @@ impl fmt::Debug for Tls {
 }
 
 /// When a certificate expires. The one that expires first compares as the smallest.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct ExpiringCertificate {
@@ -258,7 +253,6 @@ impl Tls {
     /// Returns whether this node's certificate has a DNS name of the form
     /// `node-NUMBER.CLUSTER.paxos.internal`. Peers can verify such a certificate without knowing
     /// the node's host.
-    #[doc(hidden)]
     pub fn certificate_has_node_name(&self) -> bool {
         let credentials = self.credentials();
         let own = credentials.certificates.iter().find(|monitored| monitored.option == "certificate");
@@ -296,7 +290,6 @@ impl Tls {
 
     /// Accepts a connection from a client. A client that offers both HTTP versions gets HTTP/2,
     /// unless `prefers_http1` is set.
-    #[doc(hidden)]
     pub async fn accept_client<S>(&self, stream: S, prefers_http1: bool) -> io::Result<AcceptOutcome<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -469,7 +462,6 @@ impl Tls {
 }
 
 /// Loads the TLS files of node `number`, which other nodes reach at `address`.
-#[doc(hidden)]
 pub fn open(
     config: &Options,
     options: &TlsOptions,
@@ -484,7 +476,6 @@ pub fn open(
 
 /// Checks the TLS files that `config` names. Fails if they would prevent node `number`, at
 /// `address`, from starting.
-#[doc(hidden)]
 pub fn check_tls_files(config: &Options, number: u64, address: &str) -> Result<(), String> {
     let serving = config.serving.clone();
     let mut tls_setups = config.tls.clone().map(|options| (options, serving.tls)).into_iter().chain(serving.peer_tls);

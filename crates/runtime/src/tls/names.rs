@@ -42,7 +42,6 @@ fn cluster_name_to_dns_label(cluster: &str) -> String {
 
 /// The node or user that a certificate identifies.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum Holder {
     /// A node of this cluster, with its DNS name.
     Node(String),

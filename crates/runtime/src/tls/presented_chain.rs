@@ -2,7 +2,7 @@
 
 use super::names::CertificateInfo;
 use super::{Chain, Credentials, MaybeTlsStream, Tls};
-use crate::util::mutex::Mutex;
+use parking_lot::Mutex;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::io::{AsyncRead, AsyncWrite};

@@ -18,7 +18,6 @@ const TLS_HANDSHAKE_PREFIX: [fn(u8) -> bool; 3] = [|byte| byte == 0x16, |byte| b
 /// A stream whose first bytes may have been read ahead to detect TLS. Reads return these bytes
 /// first.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct PeekedStream<S> {
     peeked_bytes: [u8; TLS_HANDSHAKE_PREFIX.len()],
     /// The range of `peeked_bytes` that was read ahead and has not yet been returned to the reader.
@@ -85,15 +84,15 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for PeekedStream<S> {
 
 /// A connection, encrypted or not.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum MaybeTlsStream<S> {
+    /// A connection without TLS.
     Plain(PeekedStream<S>),
+    /// A connection whose TLS handshake has succeeded.
     Encrypted(Box<TlsStream<PeekedStream<S>>>),
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> MaybeTlsStream<S> {
     /// Wraps `stream` without encryption.
-    #[doc(hidden)]
     pub fn plain(stream: S) -> Self {
         MaybeTlsStream::Plain(PeekedStream::new(stream))
     }

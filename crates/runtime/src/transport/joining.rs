@@ -1,12 +1,12 @@
 //! The join protocol: a new node asks members, at their peer ports, for its cluster and its number.
 //!
 //! A join request is sent as the first frame of a connection, in place of a handshake. The answer
-//! contains a [`paxos_model::identity::JoinAnswer`].
+//! contains a [`paxos_consensus::identity::JoinAnswer`].
 
 use crate::addresses::{Listeners, resolve_and_connect};
 use crate::host::Stream;
 use crate::identity::address_book::AddressBook;
-use crate::identity::pins::Pins;
+use crate::identity::peer_disk_ids::PeerDiskIds;
 use crate::options::{Options, split_host_port};
 use crate::tls::{self, MaybeTlsStream, Tls};
 use crate::wire::codec::Seal;
@@ -14,7 +14,7 @@ use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read_frame, write_frame};
 use futures_util::future::{join_all, select_all};
 use futures_util::{StreamExt, stream};
 use paxos_certificates::tls_errors::describe_io_error;
-use paxos_model::identity::JoinAnswer;
+use paxos_consensus::identity::JoinAnswer;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -108,21 +108,22 @@ pub(super) fn decode_join_request(frame: &[u8]) -> Option<JoinRequest> {
 }
 
 /// Returns this node's encoded answer to a join request.
-pub(super) fn encode_join_response(request: &JoinRequest, book: &AddressBook, pins: &Pins) -> Vec<u8> {
+pub(super) fn encode_join_response(request: &JoinRequest, book: &AddressBook, peer_disk_ids: &PeerDiskIds) -> Vec<u8> {
     let JoinRequest { address, members_digest, number } = request;
-    let is_initial_member = *members_digest == pins.roster.initial_members_digest() && *members_digest != 0;
+    let is_initial_member = *members_digest == peer_disk_ids.roster.initial_members_digest() && *members_digest != 0;
     let initial_member = is_initial_member.then(|| (*number as usize).into());
-    let join_answer = pins.apply_identity_rule(|identity, view| identity.vacancy(address, initial_member, view));
-    let own_host = pins
+    let join_answer =
+        peer_disk_ids.apply_identity_rule(|identity, view| identity.vacancy(address, initial_member, view));
+    let own_host = peer_disk_ids
         .roster
         .expected_certificate_host(book.me.from, book)
-        .or_else(|| Some(split_host_port(&pins.roster.own_address())?.0.to_owned()));
+        .or_else(|| Some(split_host_port(&peer_disk_ids.roster.own_address())?.0.to_owned()));
     let encode_with = |mut hosts: BTreeMap<u64, String>| {
         hosts.extend(own_host.clone().map(|host| (book.me.from, host)));
         let answer = JoinResponse { join_answer: join_answer.clone(), cluster: book.me.cluster.clone(), hosts };
         postcard::to_vec(&answer).expect("a join response should serialize, because it holds only plain data")
     };
-    let whole = pins.tls.as_ref().map(|_| encode_with(pins.roster.expected_certificate_hosts(book)));
+    let whole = peer_disk_ids.tls.as_ref().map(|_| encode_with(peer_disk_ids.roster.expected_certificate_hosts(book)));
     // If the answer is too long with the hosts of the other members, omit them. The new node learns
     // them when this node dials it.
     whole.filter(|bytes| bytes.len() <= HANDSHAKE_BYTES_MAX).unwrap_or_else(|| encode_with(BTreeMap::new()))

@@ -12,12 +12,11 @@
 //! 3. `tcp.rs` and `udp.rs`: the peer's queue task takes the message out of the queue and sends it.
 //! 4. At the peer, a task of `tcp.rs` or `udp.rs` receives the message; over TCP it is a frame
 //!    (`wire/tcp_frames.rs`). `wire/codec/mod.rs` decodes it within a bounded amount of memory
-//!    (`paxos_model::encoding`), and checks its keys and values (`machine/client_limits.rs`).
+//!    (`paxos_consensus::encoding`), and checks its keys and values (`machine/client_limits.rs`).
 //! 5. The message is queued for the peer's node loop, by
 //!    [`NodeHandle::deliver`](crate::node::NodeHandle::deliver).
 
 mod drop_reason;
-#[doc(hidden)]
 pub mod joining;
 mod network;
 pub(crate) mod peers;
@@ -26,8 +25,7 @@ pub mod tcp;
 pub mod udp;
 
 pub use crate::identity::address_book::AddressBook;
-pub use crate::identity::pins;
-#[doc(hidden)]
+pub use crate::identity::peer_disk_ids;
 pub use crate::identity::predecessors;
 pub(crate) use crate::identity::roster::OwnNodeProperties;
 pub use crate::options::Kind;
@@ -38,7 +36,6 @@ pub use crate::wire::versions::PeerVersions;
 pub use network::Network;
 pub(crate) use peers::follow::{follow_cluster_settings, keep_identity_record_updated};
 pub use peers::peer_queue::PeerQueues;
-#[doc(hidden)]
 pub use {
     crate::identity::other_clusters::ClusterSummary, crate::identity::refused_stores::DiskRefusals,
     crate::identity::roster::PeerRoster, crate::transport::probe::answers, crate::transport::probe::has_quorum,

@@ -3,7 +3,7 @@
 //! Each node connects to each of its peers, and sends on the connections that it made. It receives
 //! on those that its peers made. Only messages about leases go the other way (`peers/reverse.rs`).
 //!
-//! A connection begins with a handshake ([`Hello`]). The peer answers with its own, or with the
+//! A connection begins with a handshake ([`HandshakeHeader`]). The peer answers with its own, or with the
 //! reason why it rejects the node. After that come frames, each with one message.
 
 use super::drop_reason::DropReason;
@@ -14,7 +14,7 @@ use crate::addresses::{HostName, Listeners};
 use crate::host::{self, Stream};
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::{BadHandshake, Handshake};
-use crate::identity::pins::{Pins, node_id_from_number};
+use crate::identity::peer_disk_ids::{PeerDiskIds, node_id_from_number};
 use crate::identity::verification::HandshakeRefusal;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
@@ -25,16 +25,16 @@ use crate::telemetry::group;
 use crate::telemetry::log_throttle::{self, DisconnectReasons, count_and_log_dropped};
 use crate::tls::{self, Credentials, MaybeTlsReadHalf, MaybeTlsStream, MaybeTlsWriteHalf, PresentedChain};
 use crate::transport::probe::is_duplicate_peer_running;
-use crate::util::mutex::Mutex;
-use crate::wire::codec::{self, EncodedMessage, Hello, MESSAGE_MAX, Seal};
+use crate::wire::codec::{self, EncodedMessage, HandshakeHeader, MESSAGE_MAX, Seal};
 use crate::wire::rejection::Rejection;
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, IDLE_TIMEOUT, read_frame, read_frame_with_progress, write_frame};
 use crate::wire::versions::has_incomparable_digests;
-use paxos_model::identity::lineage::{
+use parking_lot::Mutex;
+use paxos_consensus::identity::lineage::{
     are_mismatched_restore_names, have_common_ancestor_cluster, is_derived_cluster_name,
 };
-use paxos_model::identity::{Contact, Refusal};
-use paxos_model::mvcc::LEVEL_MIN;
+use paxos_consensus::identity::{Contact, Refusal};
+use paxos_store::LEVEL_MIN;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -72,11 +72,11 @@ const WRITE_BATCH_BYTES: usize = 256 << 10;
 const CLIENT_REQUEST_PREFIXES: [&[u8; 8]; 2] = [b"PRI * HT", b"POST /v3"];
 
 /// Starts a queue and a sending task for each peer.
-pub fn start_peer_queues(book: &Arc<AddressBook>, pins: &Arc<Pins>, memory: Gauge) -> PeerQueues {
+pub fn start_peer_queues(book: &Arc<AddressBook>, peer_disk_ids: &Arc<PeerDiskIds>, memory: Gauge) -> PeerQueues {
     let task_book = book.clone();
-    let pins = pins.clone();
+    let peer_disk_ids = peer_disk_ids.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
-        host::spawn(run_peer_sender(node, address, end, task_book.clone(), pins.clone()));
+        host::spawn(run_peer_sender(node, address, end, task_book.clone(), peer_disk_ids.clone()));
     })
 }
 
@@ -87,14 +87,14 @@ async fn run_peer_sender(
     mut address: String,
     mut queue: PeerQueueReceiver,
     book: Arc<AddressBook>,
-    pins: Arc<Pins>,
+    peer_disk_ids: Arc<PeerDiskIds>,
 ) {
     let mut name = HostName::new(address.clone());
     let mut pause = RECONNECT_BACKOFF_MIN;
     let mut answer_timeout = INITIAL_HANDSHAKE_REPLY_TIMEOUT;
     let mut reasons = DisconnectReasons::default();
-    let arrived = pins.arrivals.signal_for(node);
-    pins.roster.wait_until_log_applied().await;
+    let arrived = peer_disk_ids.arrivals.signal_for(node);
+    peer_disk_ids.roster.wait_until_log_applied().await;
     let mut reached_at = None;
     let links = queue.links.clone();
     let [own, peer] = [book.me.from, node].map(|number| number.to_string());
@@ -103,13 +103,13 @@ async fn run_peer_sender(
         group::labels_with_group(&[("node", &own), ("peer", &peer)])
     );
     failures.increment(0);
-    pins.first_dials.send_modify(|dials| _ = dials.insert(node, false));
+    peer_disk_ids.first_dials.send_modify(|dials| _ = dials.insert(node, false));
     loop {
         let call = DialTarget { node, address: &address, is_probe: false };
         let time = answer_timeout + HANDSHAKE_TIMEOUT_ROUND_TRIPS * links.round_trip(node_id_from_number(node));
         let dialed_at = Instant::now();
-        let dialed = dial(call, &mut name, reached_at, time, &book, &pins).await;
-        pins.first_dials.send_if_modified(|dials| dials.insert(node, true) != Some(true));
+        let dialed = dial(call, &mut name, reached_at, time, &book, &peer_disk_ids).await;
+        peer_disk_ids.first_dials.send_if_modified(|dials| dials.insert(node, true) != Some(true));
         let (why, moved_to) = match dialed {
             Ok(PeerConnection { stream, peer, at, failed }) => {
                 answer_timeout = INITIAL_HANDSHAKE_REPLY_TIMEOUT;
@@ -121,10 +121,10 @@ async fn run_peer_sender(
                 }
                 tracing::info!(node, %address, %at, "connected");
                 let begun = Instant::now();
-                let seal = Seal::of(&Hello { to: node, ..book.me.clone() });
-                let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
-                let host = pins.roster.expected_certificate_host(node, &book);
-                let names = pins
+                let seal = Seal::of(&HandshakeHeader { to: node, ..book.me.clone() });
+                let presented = PresentedChain::from_stream(peer_disk_ids.tls.as_ref(), &stream);
+                let host = peer_disk_ids.roster.expected_certificate_host(node, &book);
+                let names = peer_disk_ids
                     .tls
                     .as_ref()
                     .map_or_else(Vec::new, |tls| tls.accepted_peer_certificate_names(node, host.as_deref()));
@@ -148,9 +148,9 @@ async fn run_peer_sender(
                 let ended = tokio::select! {
                     biased;
                     why = distrusted => Err(io::Error::other(format!("the peer's certificate is no longer accepted: {why}"))),
-                    refused = book.wait_until_peer_refused(&peer, &pins) => match refused.is_for_earlier_run() {
+                    refused = book.wait_until_peer_refused(&peer, &peer_disk_ids) => match refused.is_for_earlier_run() {
                         true => Err(io::Error::other("the peer has restarted")),
-                        false => Err(io::Error::other(book.explain_refusal(&refused, &peer.hello, &pins))),
+                        false => Err(io::Error::other(book.explain_refusal(&refused, &peer.hello, &peer_disk_ids))),
                     },
                     error = reverse.read_frames(node_id_from_number(node), from_peer, seal) => Err(error),
                     ended = write_queued_messages(to_peer, seal, &mut queue) => ended,
@@ -179,7 +179,7 @@ async fn run_peer_sender(
                 // of this node's handshakes: it resumes when they stop arriving.
                 answer_timeout = (2 * if timed_out { answer_timeout } else { dialed_at.elapsed() })
                     .clamp(INITIAL_HANDSHAKE_REPLY_TIMEOUT, HANDSHAKE_TIMEOUT);
-                (why, pins.roster.next_address_to_try(node, &address, &book))
+                (why, peer_disk_ids.roster.next_address_to_try(node, &address, &book))
             }
         };
         if reasons.should_log(&why) {
@@ -314,7 +314,7 @@ impl Drop for IncomingConnections {
 /// The state that the tasks of all incoming connections share.
 struct ListenerState<M: Hosted> {
     book: Arc<AddressBook>,
-    pins: Arc<Pins>,
+    peer_disk_ids: Arc<PeerDiskIds>,
     node: NodeHandle<M>,
     connections: Mutex<IncomingConnections>,
 }
@@ -323,12 +323,12 @@ struct ListenerState<M: Hosted> {
 pub async fn listen<M: Hosted>(
     listeners: impl Into<Listeners>,
     book: Arc<AddressBook>,
-    pins: Arc<Pins>,
+    peer_disk_ids: Arc<PeerDiskIds>,
     node: NodeHandle<M>,
 ) {
     let listeners = listeners.into();
-    pins.roster.wait_until_log_applied().await;
-    let listening = Arc::new(ListenerState { book, pins, node, connections: Mutex::default() });
+    peer_disk_ids.roster.wait_until_log_applied().await;
+    let listening = Arc::new(ListenerState { book, peer_disk_ids, node, connections: Mutex::default() });
     loop {
         let (stream, from) = match listeners.accept_stream().await {
             Ok(accepted) => accepted,
@@ -350,7 +350,7 @@ pub async fn listen<M: Hosted>(
                 if let Some(listening) = weak.upgrade() {
                     if let Some(DropReason { label, why }) = fault {
                         listening
-                            .pins
+                            .peer_disk_ids
                             .report_dropped_peer_traffic(label, format_args!("a connection from {from}: {why}"));
                     }
                     listening.connections.lock().remove(number);
@@ -385,7 +385,7 @@ async fn serve_incoming_connection<M: Hosted>(
 ) -> Option<DropReason> {
     let (peer, stream) = {
         let listening = to.upgrade()?;
-        match timeout(HANDSHAKE_TIMEOUT, accept_handshake(stream, &listening.book, &listening.pins)).await {
+        match timeout(HANDSHAKE_TIMEOUT, accept_handshake(stream, &listening.book, &listening.peer_disk_ids)).await {
             Ok(Ok(None)) => return None,
             Ok(Ok(Some((peer, stream)))) => {
                 let node = peer.hello.from;
@@ -406,11 +406,12 @@ async fn serve_incoming_connection<M: Hosted>(
             }
         }
     };
-    let (book, pins) = to.upgrade().map(|listening| (listening.book.clone(), listening.pins.clone()))?;
-    let _connected = pins.versions.track_connection(peer.hello.from);
-    pins.arrivals.signal_for(peer.hello.from).notify_one();
+    let (book, peer_disk_ids) =
+        to.upgrade().map(|listening| (listening.book.clone(), listening.peer_disk_ids.clone()))?;
+    let _connected = peer_disk_ids.versions.track_connection(peer.hello.from);
+    peer_disk_ids.arrivals.signal_for(peer.hello.from).notify_one();
     tracing::debug!(peer = peer.hello.from, %from, "a peer connected");
-    let presented = PresentedChain::from_stream(pins.tls.as_ref(), &stream);
+    let presented = PresentedChain::from_stream(peer_disk_ids.tls.as_ref(), &stream);
     let (from_peer, mut to_peer) = stream.into_halves();
     let reverse = to.upgrade()?.node.lease_channels.clone();
     let reads_reverse = peer.versions.level >= LEVEL_MIN;
@@ -423,14 +424,14 @@ async fn serve_incoming_connection<M: Hosted>(
             Ok(fault) => return Some(fault),
         },
         _ = reverse.write_frames(node_id_from_number(peer.hello.from), &mut to_peer, seal), if reads_reverse => return None,
-        refused = book.wait_until_peer_refused(&peer, &pins) => refused,
+        refused = book.wait_until_peer_refused(&peer, &peer_disk_ids) => refused,
     };
     if refused.is_for_earlier_run() {
         return None;
     }
     Some(DropReason {
         label: refused.to_rejection(&peer.hello).name(),
-        why: book.explain_refusal(&refused, &peer.hello, &pins),
+        why: book.explain_refusal(&refused, &peer.hello, &peer_disk_ids),
     })
 }
 
@@ -448,7 +449,8 @@ async fn receive_frames<M: Hosted>(
 ) -> Option<Result<DropReason, HandshakeRefusal>> {
     let peer = handshake.hello.from;
     let seal = Seal::of(&handshake.hello);
-    let (book, pins, mut log) = to.upgrade().map(|to| (to.book.clone(), to.pins.clone(), to.node.common()))?;
+    let (book, peer_disk_ids, mut log) =
+        to.upgrade().map(|to| (to.book.clone(), to.peer_disk_ids.clone(), to.node.common()))?;
     let links = to.upgrade()?.node.links.clone();
     let greeting = handshake.to_identity_greeting();
     let mut body = Vec::new();
@@ -470,7 +472,7 @@ async fn receive_frames<M: Hosted>(
         // it applied the new settings, so it must be checked against them.
         if log.has_changed().unwrap_or(false) {
             log.mark_unchanged();
-            if let Err(refused) = book.check_peer_without_recording(&greeting, &pins) {
+            if let Err(refused) = book.check_peer_without_recording(&greeting, &peer_disk_ids) {
                 return Some(Err(refused));
             }
         }
@@ -490,7 +492,7 @@ async fn receive_frames<M: Hosted>(
             match frame {
                 SideFrame::Probe(probe) => {
                     if let Some(position) = probe.position {
-                        pins.record_position(&greeting, position);
+                        peer_disk_ids.record_position(&greeting, position);
                     }
                     links.record_probe(node_id_from_number(peer), probe, Instant::now().into_std())
                 }
@@ -526,19 +528,19 @@ async fn receive_frames<M: Hosted>(
 async fn accept_handshake(
     stream: Stream,
     book: &AddressBook,
-    pins: &Pins,
+    peer_disk_ids: &PeerDiskIds,
 ) -> Result<Option<(Handshake, MaybeTlsStream<Stream>)>, DropReason> {
     let fault = |error: io::Error| DropReason { label: "introduction", why: tls::describe_io_error(&error) };
     stream.disable_nagle().map_err(fault)?;
     let caller = stream.peer_addr().map_err(fault)?.ip();
-    let mut stream = match &pins.tls {
+    let mut stream = match &peer_disk_ids.tls {
         Some(tls) => tls.accept_peer(stream).await.map_err(|why| DropReason { label: "certificate", why })?,
         None => MaybeTlsStream::plain(stream),
     };
     let mut start = [0; 8];
     stream.read_exact(&mut start).await.map_err(fault)?;
     if CLIENT_REQUEST_PREFIXES.contains(&&start) {
-        pins.refused.has_refused_client_on_peer_port.store(true, Ordering::Relaxed);
+        peer_disk_ids.refused.has_refused_client_on_peer_port.store(true, Ordering::Relaxed);
         let why = "the request has had no effect: point the client at one of the client URLs instead";
         log_throttle::warn("a client has called the peer port", "client", why);
         return Err(DropReason {
@@ -548,16 +550,17 @@ async fn accept_handshake(
     }
     let hello =
         read_frame(&mut start.as_slice().chain(&mut stream), Seal::NONE, HANDSHAKE_BYTES_MAX).await.map_err(fault)?;
-    let certifies_host = |stream: &MaybeTlsStream<_>, address: &str| match (&pins.tls, stream.peer_certificates()) {
-        (Some(tls), Some(chain)) => {
-            split_host_port(address).is_some_and(|(host, _)| tls.is_chain_valid_for_host(&chain, host))
-        }
-        _ => true,
-    };
+    let certifies_host =
+        |stream: &MaybeTlsStream<_>, address: &str| match (&peer_disk_ids.tls, stream.peer_certificates()) {
+            (Some(tls), Some(chain)) => {
+                split_host_port(address).is_some_and(|(host, _)| tls.is_chain_valid_for_host(&chain, host))
+            }
+            _ => true,
+        };
     let chain = stream.peer_certificates();
     // Checks the certificate against the caller's IP address. This may need a DNS lookup, so it is
     // called only after the other certificate checks have failed.
-    let certifies_source_address = async |host: Option<&str>| match (&pins.tls, &chain) {
+    let certifies_source_address = async |host: Option<&str>| match (&peer_disk_ids.tls, &chain) {
         (Some(tls), Some(chain)) => tls.certifies_source_address(chain, caller, host).await,
         _ => false,
     };
@@ -571,7 +574,7 @@ async fn accept_handshake(
                 why: format!("the remote node asks to join at {address:?}, which its certificate does not name"),
             });
         }
-        return write_frame(&mut stream, &joining::encode_join_response(&question, book, pins))
+        return write_frame(&mut stream, &joining::encode_join_response(&question, book, peer_disk_ids))
             .await
             .map(|()| None)
             .map_err(fault);
@@ -593,27 +596,27 @@ async fn accept_handshake(
     };
     let hello = &peer.hello;
     // Check the certificate before anything is recorded about the peer.
-    let is_certified = match (&pins.tls, &chain) {
+    let is_certified = match (&peer_disk_ids.tls, &chain) {
         (Some(tls), Some(chain)) => {
-            let host = pins.roster.expected_certificate_host(hello.from, book);
+            let host = peer_disk_ids.roster.expected_certificate_host(hello.from, book);
             tls.is_chain_valid_for_node(chain, hello.from, host.as_deref())
                 || certifies_source_address(host.as_deref()).await
         }
         _ => true,
     };
-    let mut name_check = book.check_hello_except_disk_id(hello, peer.advertised.cluster_id != 0, pins);
+    let mut name_check = book.check_hello_except_disk_id(hello, peer.advertised.cluster_id != 0, peer_disk_ids);
     // The log no longer has the host of a removed node, so that node's certificate fails the check
     // above. It must still be told that it was removed.
     let is_removed = !is_certified
         && name_check.is_ok()
         && certifies_host(&stream, &peer.advertised.address)
         && matches!(
-            book.check_peer_without_recording(&peer.to_identity_greeting(), pins),
+            book.check_peer_without_recording(&peer.to_identity_greeting(), peer_disk_ids),
             Err(HandshakeRefusal::Store(Refusal::Removed))
         );
     if !is_certified {
         if name_check.is_ok() && !peer.is_probe() {
-            pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
+            peer_disk_ids.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
                 identity.overhear(&peer.to_identity_greeting(), view)
             });
         }
@@ -621,7 +624,7 @@ async fn accept_handshake(
     }
     let has_same_cluster_name = (hello.protocol, &hello.cluster) == (book.me.protocol, &book.me.cluster);
     let peer_digest = peer.initial_members_digest;
-    let own_digest = pins.roster.initial_members_digest();
+    let own_digest = peer_disk_ids.roster.initial_members_digest();
     let has_other_initial_members = peer_digest != 0 && own_digest != 0 && peer_digest != own_digest;
     let is_other_restore = are_mismatched_restore_names(&hello.cluster, &book.me.cluster);
     if is_other_restore || (has_same_cluster_name && has_other_initial_members) {
@@ -630,7 +633,7 @@ async fn accept_handshake(
             peer.advertised.address
         );
         log_throttle::warn("a node of another cluster tries to connect", "founders", why);
-        name_check = Err(Rejection::Namesake(hello.cluster.clone()));
+        name_check = Err(Rejection::SameClusterName(hello.cluster.clone()));
     }
     // Detect whether the peer's cluster is this node's cluster under a new name. A restore or a
     // recovery renames a cluster, but an initial member that `paxos-etcd` started still derives the
@@ -640,20 +643,20 @@ async fn accept_handshake(
         own_digest != 0 && is_derived_cluster_name(&hello.cluster, !peer.predecessors.is_empty(), &book.me.cluster);
     if (has_same_cluster_name || is_renamed) && name_check.is_err() && !peer.is_probe() {
         let is_proven = certifies_host(&stream, &peer.advertised.address);
-        pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
+        peer_disk_ids.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
             identity.handle_misdirected_dial(&peer.to_identity_greeting(), is_proven, view)
         });
     }
     let mut contact =
-        Contact::new(pins.roster.is_known_address_of_node(hello.from, &peer.advertised.address, book), false);
+        Contact::new(peer_disk_ids.roster.is_known_address_of_node(hello.from, &peer.advertised.address, book), false);
     let checked = match name_check {
         Err(_) if is_removed => Err(HandshakeRefusal::Store(Refusal::Removed)),
         Err(rejection) => Err(HandshakeRefusal::Outright(rejection)),
-        Ok(()) if peer.is_probe() => book.check_peer_without_recording(&peer.to_identity_greeting(), pins),
+        Ok(()) if peer.is_probe() => book.check_peer_without_recording(&peer.to_identity_greeting(), peer_disk_ids),
         Ok(()) => {
-            contact.rival_answers = is_duplicate_peer_running(&peer, book, pins).await;
-            let checked = book.check_handshake(&peer, None, contact, pins);
-            pins.wait_until_identity_saved().await;
+            contact.rival_answers = is_duplicate_peer_running(&peer, book, peer_disk_ids).await;
+            let checked = book.check_handshake(&peer, None, contact, peer_disk_ids);
+            peer_disk_ids.wait_until_identity_saved().await;
             checked
         }
     };
@@ -662,17 +665,17 @@ async fn accept_handshake(
         && (is_certified || certifies_host(&stream, &peer.advertised.address));
     let is_bootstrapping = matches!(checked, Err(HandshakeRefusal::Store(Refusal::Bootstrapping)));
     if is_relative && checked.is_err() && !is_bootstrapping {
-        pins.record_peer_of_other_cluster(&peer);
+        peer_disk_ids.record_peer_of_other_cluster(&peer);
     }
     let own = match &checked {
-        Ok(()) => Some(book.build_handshake(hello.from, contact, pins)),
+        Ok(()) => Some(book.build_handshake(hello.from, contact, peer_disk_ids)),
         Err(HandshakeRefusal::Store(refusal)) => {
-            let mut own = book.build_handshake(hello.from, contact, pins);
+            let mut own = book.build_handshake(hello.from, contact, peer_disk_ids);
             own.identity.refusal = Some(*refusal);
             Some(own)
         }
-        Err(HandshakeRefusal::Outright(_)) if is_relative || !pins.predecessors_to_advertise().is_empty() => {
-            Some(book.build_handshake(hello.from, contact, pins))
+        Err(HandshakeRefusal::Outright(_)) if is_relative || !peer_disk_ids.predecessors_to_advertise().is_empty() => {
+            Some(book.build_handshake(hello.from, contact, peer_disk_ids))
         }
         Err(_) => None,
     };
@@ -683,7 +686,7 @@ async fn accept_handshake(
     }
     checked.map_err(|refused| DropReason {
         label: refused.to_rejection(hello).name(),
-        why: book.explain_refusal(&refused, hello, pins),
+        why: book.explain_refusal(&refused, hello, peer_disk_ids),
     })?;
     answered.map_err(fault)?;
     Ok((!peer.is_probe()).then_some((peer, stream)))

@@ -1,4 +1,4 @@
-//! Sends and receives messages between peers over UDP. Each datagram holds a [`Hello`], which
+//! Sends and receives messages between peers over UDP. Each datagram holds a [`HandshakeHeader`], which
 //! identifies the sender and the recipient, followed by one message.
 
 use super::drop_reason::DropReason;
@@ -6,14 +6,14 @@ use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
 use crate::addresses::HostName;
 use crate::host::{self, DatagramSocket};
 use crate::identity::address_book::AddressBook;
-use crate::identity::pins::Pins;
+use crate::identity::peer_disk_ids::PeerDiskIds;
 use crate::identity::verification::HandshakeRefusal;
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::node::{Delivery, NodeHandle};
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::count_and_log_dropped;
-use crate::wire::codec::{self, HEADER, Hello, Seal};
+use crate::wire::codec::{self, HEADER, HandshakeHeader, Seal};
 use crate::wire::versions::has_incomparable_digests;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -36,11 +36,10 @@ const DNS_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after receiving a datagram has failed.
 const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(20);
-/// The largest `Hello` in a datagram, in bytes. The cluster's name takes up to 64 bytes, and the
+/// The largest `HandshakeHeader` in a datagram, in bytes. The cluster's name takes up to 64 bytes, and the
 /// numeric fields take up to 56.
 const HANDSHAKE_BYTES_MAX: usize = 128;
 /// The largest message that is sent in a datagram, in bytes.
-#[doc(hidden)]
 pub const DATAGRAM_BODY_BYTES_MAX: usize = SENT_DATAGRAM_BYTES_MAX - HEADER - HANDSHAKE_BYTES_MAX;
 
 /// The sockets from which datagrams are sent.
@@ -81,12 +80,12 @@ impl UdpSockets {
 pub fn start_peer_queues(book: &Arc<AddressBook>, sockets: UdpSockets, memory: Gauge) -> PeerQueues {
     let me = book.me.clone();
     PeerQueues::new(book, memory, move |node, address, end| {
-        host::spawn(run_peer_sender(address, end, Hello { to: node, ..me.clone() }, sockets.clone()));
+        host::spawn(run_peer_sender(address, end, HandshakeHeader { to: node, ..me.clone() }, sockets.clone()));
     })
 }
 
 /// Sends what is queued for one peer, until the queue is closed.
-async fn run_peer_sender(address: String, mut queue: PeerQueueReceiver, hello: Hello, sockets: UdpSockets) {
+async fn run_peer_sender(address: String, mut queue: PeerQueueReceiver, hello: HandshakeHeader, sockets: UdpSockets) {
     let hello = postcard::to_vec(&hello).expect("serializing a `Hello` into a vector should never fail");
     let mut name = HostName::new(address.clone());
     let sent_bytes = metrics::counter!("paxos_peer_sent_bytes_total", group::labels_with_group(&[]));
@@ -114,18 +113,23 @@ async fn run_peer_sender(address: String, mut queue: PeerQueueReceiver, hello: H
 }
 
 /// Receives datagrams until the task is aborted.
-pub async fn listen<M: Hosted>(socket: Arc<UdpSocket>, book: Arc<AddressBook>, pins: Arc<Pins>, node: NodeHandle<M>) {
-    receive_datagrams(DatagramSocket::Real(socket), book, pins, node).await;
+pub async fn listen<M: Hosted>(
+    socket: Arc<UdpSocket>,
+    book: Arc<AddressBook>,
+    peer_disk_ids: Arc<PeerDiskIds>,
+    node: NodeHandle<M>,
+) {
+    receive_datagrams(DatagramSocket::Real(socket), book, peer_disk_ids, node).await;
 }
 
 /// Like [`listen`], also on a simulated host.
 pub(crate) async fn receive_datagrams<M: Hosted>(
     socket: DatagramSocket,
     book: Arc<AddressBook>,
-    pins: Arc<Pins>,
+    peer_disk_ids: Arc<PeerDiskIds>,
     node: NodeHandle<M>,
 ) {
-    pins.roster.wait_until_log_applied().await;
+    peer_disk_ids.roster.wait_until_log_applied().await;
     let mut buffer = vec![0; RECEIVED_DATAGRAM_BYTES_MAX];
     let received = metrics::counter!("paxos_peer_received_bytes_total", group::labels_with_group(&[]));
     loop {
@@ -137,8 +141,10 @@ pub(crate) async fn receive_datagrams<M: Hosted>(
                 continue;
             }
         };
-        if let Err(DropReason { label, why }) = deliver_datagram(&buffer[..length], &book, &pins, &node, &received) {
-            pins.report_dropped_peer_traffic(label, format_args!("dropped a datagram from {from}: {why}"));
+        if let Err(DropReason { label, why }) =
+            deliver_datagram(&buffer[..length], &book, &peer_disk_ids, &node, &received)
+        {
+            peer_disk_ids.report_dropped_peer_traffic(label, format_args!("dropped a datagram from {from}: {why}"));
         }
     }
 }
@@ -151,7 +157,7 @@ fn lazy_drop_reason(label: &'static str, why: &str) -> impl FnOnce() -> DropReas
 fn deliver_datagram<M: Hosted>(
     datagram: &[u8],
     book: &AddressBook,
-    pins: &Pins,
+    peer_disk_ids: &PeerDiskIds,
     node: &NodeHandle<M>,
     received: &metrics::Counter,
 ) -> Result<(), DropReason> {
@@ -166,20 +172,23 @@ fn deliver_datagram<M: Hosted>(
             "the datagram's body does not match the length or checksum in its header",
         )());
     }
-    let introduction = postcard::take_from_bytes::<Hello>(body);
+    let introduction = postcard::take_from_bytes::<HandshakeHeader>(body);
     let (hello, message) = introduction.map_err(|_| {
         lazy_drop_reason("introduction", "the datagram does not begin with a handshake that identifies its sender")()
     })?;
-    let src = book.check(&hello, pins).and_then(|src| pins.versions.check_datagram_sender(hello.from).map(|()| src));
+    let src = book
+        .check(&hello, peer_disk_ids)
+        .and_then(|src| peer_disk_ids.versions.check_datagram_sender(hello.from).map(|()| src));
     let src = src.map_err(|rejection| DropReason {
         label: rejection.name(),
-        why: book.explain_refusal(&HandshakeRefusal::Outright(rejection), &hello, pins),
+        why: book.explain_refusal(&HandshakeRefusal::Outright(rejection), &hello, peer_disk_ids),
     })?;
     received.increment(message.len() as u64);
     let envelope = codec::decode_envelope::<M>(message)
         .ok_or_else(lazy_drop_reason("undecodable", "the message in the datagram cannot be decoded"))?;
     node.links.record_bytes_received(src, message.len(), message.len(), Duration::ZERO, Instant::now().into_std());
-    let is_ignored = has_incomparable_digests::<M>(&envelope.0, || pins.versions.capabilities(hello.from).digests);
+    let is_ignored =
+        has_incomparable_digests::<M>(&envelope.0, || peer_disk_ids.versions.capabilities(hello.from).digests);
     if is_ignored || node.deliver_envelope(src, envelope, true) != Delivery::QueueFull {
         Ok(())
     } else {

@@ -1,6 +1,5 @@
 //! General helpers that do not depend on the rest of the runtime.
 
-pub(crate) mod mutex;
 pub mod private_files;
 pub mod strict_json;
 pub mod text_file;

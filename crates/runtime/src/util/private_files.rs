@@ -31,7 +31,6 @@ const TEMPORARY_SUFFIX: &str = ".part";
 
 /// Returns whether `name` is the temporary name that a [`NewFile`] has until it is complete. A
 /// killed process leaves such a file behind, and nothing depends on the file.
-#[doc(hidden)]
 pub fn is_temporary_file_name(name: &OsStr) -> bool {
     name.to_str().is_some_and(|name| name.starts_with(TEMPORARY_PREFIX) && name.ends_with(TEMPORARY_SUFFIX))
 }
@@ -153,7 +152,6 @@ impl NewFile {
 
     /// Creates a temporary file that will be renamed to `path`, a path given by the user. If a file
     /// already exists there, the new file gets the same owner.
-    #[doc(hidden)]
     pub fn create_for_user_given_path(path: &Path) -> io::Result<NewFile> {
         // Keep a symbolic link, and replace the file that it points to.
         let path = fs::canonicalize(path).unwrap_or_else(|_| path.into());

@@ -7,7 +7,7 @@ use std::fmt;
 pub(crate) const UPGRADE_STOPPED_ADVICE: &str =
     "To upgrade from a release before 0.6, stop all nodes, install this version on each, and start them again";
 
-/// Why a handshake was rejected. The *sender* is the node that sent the `Hello`, and the *receiver*
+/// Why a handshake was rejected. The *sender* is the node that sent the `HandshakeHeader`, and the *receiver*
 /// is the node that rejects it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rejection {
@@ -36,7 +36,7 @@ pub enum Rejection {
     /// The sender was removed from the cluster. Holds the sender's node number.
     Removed(u64),
     /// The sender belongs to another cluster that has the same name.
-    Namesake(String),
+    SameClusterName(String),
     /// The sender claims this node number, but its certificate does not name that node.
     Certificate(u64),
 }
@@ -54,7 +54,7 @@ impl Rejection {
             Rejection::Versions(..) => "protocol",
             Rejection::Level(..) => "level",
             Rejection::Removed(_) => "removed",
-            Rejection::Namesake(_) => "cluster",
+            Rejection::SameClusterName(_) => "cluster",
             Rejection::Certificate(_) => "certificate",
         }
     }
@@ -99,7 +99,7 @@ impl fmt::Display for Rejection {
                 "the cluster has feature level {level}, which the binary of the sender does not support: install \
                 version {version} or later on the sender"
             ),
-            Rejection::Namesake(name) => {
+            Rejection::SameClusterName(name) => {
                 write!(f, "the sender belongs to another cluster that is also called {name:?}")
             }
             Rejection::Certificate(node) => {

@@ -7,10 +7,10 @@
 use super::rejection::Rejection;
 use crate::MessageOf;
 use crate::machine::Hosted;
-use crate::util::mutex::Mutex;
-use paxos_model::encoding::DigestKind;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::settings::LEVEL;
+use parking_lot::Mutex;
+use paxos_consensus::encoding::DigestKind;
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::settings::LEVEL;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
@@ -131,7 +131,6 @@ impl PeerVersions {
 
     /// Returns the largest snapshot interval, in log slots, that the disks of all `nodes` have
     /// space for. Nodes that have reported no limit are ignored.
-    #[doc(hidden)]
     pub fn snapshot_interval_slots_max(&self, nodes: impl Iterator<Item = u64>) -> u64 {
         nodes.filter_map(|node| self.capabilities(node).snapshot_every_max).min().unwrap_or(u64::MAX)
     }
@@ -160,8 +159,8 @@ mod tests {
 
     #[test]
     fn states_are_compared_only_with_a_peer_of_the_same_kind_of_digest() {
-        use paxos_model::encoding::EncodingFormat;
-        use paxos_model::mvcc::Mvcc;
+        use paxos_consensus::encoding::EncodingFormat;
+        use paxos_store::Mvcc;
         let own = state_digest_kind::<Mvcc>();
         let kinds = [
             own,

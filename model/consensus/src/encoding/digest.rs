@@ -14,6 +14,7 @@ use std::fmt::Error;
 /// A running hash of serialized values. It is not cryptographic, because members are trusted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Digest {
+    /// The hash of the bytes written so far.
     pub hash: u64,
     /// The approximate number of bytes hashed so far. The names of fields and variants are not
     /// counted, because they are not hashed.
@@ -27,7 +28,6 @@ pub struct Digest {
 impl Digest {
     /// Within a newtype struct of this name, order affects the hash only in a `Vec` or a
     /// `VecDeque`. Equal values of a `HashMap` or a `HashSet` then have equal hashes.
-    #[doc(hidden)]
     pub const UNORDERED: &str = "paxos::Unordered";
 
     /// Adds `value` to the hash. A value that cannot be serialized counts as empty.

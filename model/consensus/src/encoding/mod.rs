@@ -42,6 +42,7 @@ pub enum EncodingFormat {
 /// they have the same `DigestKind`. A node that reports none is assumed to have the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DigestKind {
+    /// The format in which the value is encoded.
     pub form: EncodingFormat,
     /// The version number that the application has declared for its state machine.
     pub version: u32,

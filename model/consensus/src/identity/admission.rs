@@ -1,9 +1,9 @@
 //! Decides which peers a node accepts.
 //!
 //! A node records a member's disk ID at first contact, or when the log registers the disk. That
-//! record is a [`Pin`]. Only a later registration or the operator changes it: see `replacement.rs`.
+//! record is a [`PeerDiskId`]. Only a later registration or the operator changes it: see `replacement.rs`.
 
-use super::{Contact, Fence, Greeting, History, Identity, Known, Runs, Standing, StoreNumber, Testimony, View};
+use super::{Contact, Evidence, Fence, HandshakeMessage, History, Identity, Known, Runs, Standing, StoreNumber, View};
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
@@ -52,7 +52,7 @@ impl Holder {
 /// The disk ID that a node has recorded for one peer, and what else the node knows about that disk.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
-pub struct Pin {
+pub struct PeerDiskId {
     /// The recorded disk ID.
     pub holder: Holder,
     /// If the peer's disk replaced a lost one: the lost disk's votes may matter only in log slots
@@ -68,10 +68,10 @@ pub struct Pin {
     pub created: u64,
 }
 
-impl Pin {
+impl PeerDiskId {
     /// Creates a record that holds only the disk ID `holder`. All other fields are zero or empty.
-    pub fn new(holder: Holder) -> Pin {
-        Pin { holder, floor: 0, lost: None, runs: Runs::default(), created: 0 }
+    pub fn new(holder: Holder) -> PeerDiskId {
+        PeerDiskId { holder, floor: 0, lost: None, runs: Runs::default(), created: 0 }
     }
 }
 
@@ -110,7 +110,7 @@ pub enum Refusal {
 impl Identity {
     /// Handles the handshake of a peer that has dialed this node, and returns whether to accept the
     /// connection.
-    pub fn meet(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
+    pub fn meet(&mut self, peer: &HandshakeMessage, contact: Contact, view: &View) -> Result<(), Refusal> {
         self.handle_peer_report_on_own_disk(peer, view);
         self.admit(peer, contact, view)?;
         if Identity::has_own_disk_gone_back(peer, view) {
@@ -124,7 +124,7 @@ impl Identity {
     /// accepts this node. Returns whether this node accepts the peer.
     pub fn answered(
         &mut self,
-        (peer, verdict): (&Greeting, Result<(), Refusal>),
+        (peer, verdict): (&HandshakeMessage, Result<(), Refusal>),
         contact: Contact,
         view: &View,
     ) -> Result<(), Refusal> {
@@ -138,14 +138,14 @@ impl Identity {
     /// The caller then checks whether that previous process still answers, and sets
     /// [`Contact::rival_answers`]. If it does, two processes have the same disk ID, so the disk was
     /// copied.
-    pub fn rival_of(&self, peer: &Greeting) -> Option<u64> {
-        let pin = self.record.pins.get(&peer.node).filter(|pin| pin.holder.store() == Some(peer.store))?;
+    pub fn rival_of(&self, peer: &HandshakeMessage) -> Option<u64> {
+        let pin = self.record.peer_disk_ids.get(&peer.node).filter(|pin| pin.holder.store() == Some(peer.store))?;
         pin.runs.latest().filter(|run| peer.run() != Some(*run))
     }
 
     /// Decides whether to accept a connection with `peer`. Records the peer's disk ID at first
     /// contact.
-    pub fn admit(&mut self, peer: &Greeting, contact: Contact, view: &View) -> Result<(), Refusal> {
+    pub fn admit(&mut self, peer: &HandshakeMessage, contact: Contact, view: &View) -> Result<(), Refusal> {
         if self.is_peer_in_other_cluster(peer, view) {
             return Err(Refusal::OtherCluster);
         }
@@ -166,7 +166,7 @@ impl Identity {
             return Err(Refusal::OtherCluster);
         }
         self.accept_replacement_disk(peer, view);
-        if let Some(pin) = self.record.pins.get(&peer.node) {
+        if let Some(pin) = self.record.peer_disk_ids.get(&peer.node) {
             pin.check_peer_disk(peer, contact)?;
         }
         if self.has_peer_gone_back(peer) {
@@ -182,10 +182,10 @@ impl Identity {
         // Record the disk IDs of known members only. The log may later assign an unknown node
         // number to a different disk.
         if standing == Standing::Member {
-            self.record.pins.entry(peer.node).or_insert_with(|| Pin::new(Holder::Met(peer.store)));
+            self.record.peer_disk_ids.entry(peer.node).or_insert_with(|| PeerDiskId::new(Holder::Met(peer.store)));
         }
-        if let Some(pin) = self.record.pins.get_mut(&peer.node) {
-            pin.record_peer_disk_report(&peer.testimony);
+        if let Some(pin) = self.record.peer_disk_ids.get_mut(&peer.node) {
+            pin.record_peer_disk_report(&peer.disk_evidence);
         }
         if let Some(position) = peer.position {
             self.record_position(peer, position);
@@ -198,30 +198,29 @@ impl Identity {
     /// A joining node completes handshakes before it knows any member, so it cannot record the
     /// peer's recent starts (runs) then. It records them here, once the log has supplied the peer's
     /// disk ID. Without them it could mistake a copy of that disk for the original.
-    #[doc(hidden)]
-    pub fn recheck_admitted_peer(&mut self, peer: &Greeting, view: &View) -> Result<(), Refusal> {
+    pub fn recheck_admitted_peer(&mut self, peer: &HandshakeMessage, view: &View) -> Result<(), Refusal> {
         self.clone().admit(peer, Contact::default(), view)?;
-        if let Some(pin) = self.record.pins.get_mut(&peer.node) {
-            pin.record_peer_disk_report(&peer.testimony);
+        if let Some(pin) = self.record.peer_disk_ids.get_mut(&peer.node) {
+            pin.record_peer_disk_report(&peer.disk_evidence);
         }
         Ok(())
     }
 
     /// Whether `peer` would be the replacement for a lost disk, but already holds a log that may
     /// come from another cluster.
-    fn peer_may_have_foreign_log(&self, peer: &Greeting) -> bool {
+    fn peer_may_have_foreign_log(&self, peer: &HandshakeMessage) -> bool {
         let is_awaited =
-            |pin: &Pin| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
-        self.record.pins.get(&peer.node).is_some_and(is_awaited)
-            && peer.testimony.history != History::Blank
-            && !self.claims_admission_without_cluster_id(&peer.testimony)
+            |pin: &PeerDiskId| pin.holder.store().is_none() && pin.lost.and_then(Holder::store) != Some(peer.store);
+        self.record.peer_disk_ids.get(&peer.node).is_some_and(is_awaited)
+            && peer.disk_evidence.history != History::Empty
+            && !self.claims_admission_without_cluster_id(&peer.disk_evidence)
             && !self.is_peer_in_same_cluster(peer)
     }
 
     /// Whether the `evidence` in a peer's handshake says that this disk may not use its node
     /// number: the peer has recorded another disk for the number, or the disk was declared lost, or
     /// the node was removed.
-    pub(super) fn is_own_disk_refused_by_peer(&self, evidence: &Testimony) -> bool {
+    pub(super) fn is_own_disk_refused_by_peer(&self, evidence: &Evidence) -> bool {
         match evidence.of_receiver {
             Known::Nothing => false,
             Known::Pinned { holder, .. } => holder.store() != Some(self.record.store),
@@ -233,12 +232,13 @@ impl Identity {
     ///
     /// If this node's disk replaced a lost one, also refuses a peer whose stored log ends below
     /// [`super::Record::floor`], because the lost disk's votes may matter in the slots up to there.
-    fn check_exclusion_and_log_length(&self, peer: &Greeting) -> Result<(), Refusal> {
-        let evidence = &peer.testimony;
+    fn check_exclusion_and_log_length(&self, peer: &HandshakeMessage) -> Result<(), Refusal> {
+        let evidence = &peer.disk_evidence;
         // A peer that the operator has admitted without a quorum may lack slots in which this
         // node's lost disk voted. Accept that peer anyway, because no other node is left from which
         // it could catch up.
-        let is_forced = self.record.pins.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
+        let is_forced =
+            self.record.peer_disk_ids.get(&peer.node).is_some_and(|pin| matches!(pin.holder, Holder::Forced(..)));
         if self.is_excluded() || self.is_own_disk_refused_by_peer(evidence) {
             Err(Refusal::Excluded)
         } else if evidence.is_excluded {
@@ -251,7 +251,7 @@ impl Identity {
     }
 
     /// Whether `peer` certainly belongs to another cluster.
-    pub(super) fn is_peer_in_other_cluster(&self, peer: &Greeting, view: &View) -> bool {
+    pub(super) fn is_peer_in_other_cluster(&self, peer: &HandshakeMessage, view: &View) -> bool {
         match (self.record.cluster, peer.cluster) {
             (Some(own), Some(other)) => own != other,
             _ => self.peer_cluster_began_at_another_feature_level(peer, view),
@@ -262,7 +262,7 @@ impl Identity {
     /// `store` for the peer `node`. Records that ID, unless the ID recorded so far is newer.
     pub(super) fn apply_disk_id_registration(&mut self, node: Id, store: StoreNumber, slot: Slot) {
         let registered = Holder::Registered(store, slot);
-        let pin = self.record.pins.entry(node).or_insert_with(|| Pin::new(registered));
+        let pin = self.record.peer_disk_ids.entry(node).or_insert_with(|| PeerDiskId::new(registered));
         if pin.holder.store() == Some(store) {
             if pin.holder.registration_slot() == 0 {
                 pin.holder = registered;
@@ -281,15 +281,15 @@ impl Identity {
             }
         };
         if is_later {
-            *pin = Pin { floor: slot, ..Pin::new(registered) };
+            *pin = PeerDiskId { floor: slot, ..PeerDiskId::new(registered) };
         }
     }
 }
 
-impl Pin {
+impl PeerDiskId {
     /// Records what an accepted peer has reported about its disk: the IDs of the latest process
     /// starts on it, and its creation time.
-    fn record_peer_disk_report(&mut self, evidence: &Testimony) {
+    fn record_peer_disk_report(&mut self, evidence: &Evidence) {
         self.runs.clone_from(&evidence.runs);
         self.created = evidence.created;
     }
@@ -297,19 +297,19 @@ impl Pin {
     /// Returns what the handshake of `peer` reports about its disk. Returns `None` unless the peer
     /// has the disk that this record describes: the recorded disk, or else the one that was
     /// declared lost.
-    fn evidence_from_same_disk<'a>(&self, peer: &'a Greeting) -> Option<&'a Testimony> {
+    fn evidence_from_same_disk<'a>(&self, peer: &'a HandshakeMessage) -> Option<&'a Evidence> {
         let is_same_disk = self.holder.store().or(self.lost.and_then(Holder::store)) == Some(peer.store);
-        is_same_disk.then_some(&peer.testimony)
+        is_same_disk.then_some(&peer.disk_evidence)
     }
 
     /// Whether `peer` runs on an old copy of its disk: it has the recorded disk ID, but does not
     /// remember the last start (run) that this node has seen for that disk.
-    pub(super) fn is_peer_on_copied_disk(&self, peer: &Greeting) -> bool {
+    pub(super) fn is_peer_on_copied_disk(&self, peer: &HandshakeMessage) -> bool {
         self.evidence_from_same_disk(peer).is_some_and(|evidence| !evidence.runs.can_continue_history(&self.runs))
     }
 
     /// Fails unless `peer` has the recorded disk, and not a copy of it.
-    fn check_peer_disk(&self, peer: &Greeting, contact: Contact) -> Result<(), Refusal> {
+    fn check_peer_disk(&self, peer: &HandshakeMessage, contact: Contact) -> Result<(), Refusal> {
         if let Some(evidence) = self.evidence_from_same_disk(peer) {
             if self.is_peer_on_copied_disk(peer) {
                 let is_ancestor = evidence.runs.latest().is_some() && self.runs.can_continue_history(&evidence.runs);

@@ -15,7 +15,7 @@
 //! skips these steps if the operator has said that the cluster is new, with `node init`,
 //! `--bootstrap-with-all=false` or a restored snapshot.
 
-use super::{Greeting, History, Holder, Identity, Known, Origin, Pin, Runs, StoreNumber, View};
+use super::{HandshakeMessage, History, Holder, Identity, Known, Origin, PeerDiskId, Runs, StoreNumber, View};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +32,7 @@ struct HeardMember {
     store: StoreNumber,
     runs: Runs,
     has_recorded_this_disk: bool,
-    /// See [`Greeting::members`].
+    /// See [`HandshakeMessage::members`].
     members: Vec<Id>,
 }
 
@@ -66,7 +66,7 @@ impl Identity {
     /// Forgets the handshake of `peer`, which no longer answers at its address, unless its disk ID
     /// is recorded already. The peer may come back with another disk.
     pub fn forget_absent_member(&mut self, peer: Id) {
-        if !self.record.pins.contains_key(&peer) {
+        if !self.record.peer_disk_ids.contains_key(&peer) {
             self.bootstrap.heard.remove(&peer);
         }
     }
@@ -75,16 +75,17 @@ impl Identity {
     /// configuration file, counting itself. Otherwise the remaining nodes could bootstrap a second
     /// cluster from that file.
     pub fn has_met_majority_of(&self, nodes: usize) -> bool {
-        let is_known = |node: &Id| *node == self.node || self.record.pins.contains_key(node);
+        let is_known = |node: &Id| *node == self.node || self.record.peer_disk_ids.contains_key(node);
         2 * (0..nodes).map(Id::from).filter(is_known).count() >= nodes
     }
 
     /// Whether this node has not finished the three steps, although it must take them.
     pub(super) fn awaits_members(&self, view: &View) -> bool {
-        let may_be_lost_disk = self.record.origin == Origin::Implicit && view.history == History::Blank;
+        let may_be_lost_disk = self.record.origin == Origin::Implicit && view.history == History::Empty;
         // A node records the starts of a peer only when it accepts that peer. So after a restart,
         // they show that step 3 is done.
-        let was_accepted = |node: Id| self.record.pins.get(&node).is_some_and(|pin| pin.runs.latest().is_some());
+        let was_accepted =
+            |node: Id| self.record.peer_disk_ids.get(&node).is_some_and(|pin| pin.runs.latest().is_some());
         may_be_lost_disk
             && !view.is_restored
             && !view.bootstraps_with_majority
@@ -94,8 +95,8 @@ impl Identity {
 
     /// Takes the steps that the handshake of `peer` allows. The caller has checked that neither
     /// node is fenced, and that neither disputes the other's disk.
-    pub(super) fn continue_bootstrap(&mut self, peer: &Greeting, view: &View) {
-        let evidence = &peer.testimony;
+    pub(super) fn continue_bootstrap(&mut self, peer: &HandshakeMessage, view: &View) {
+        let evidence = &peer.disk_evidence;
         let is_initial = |node: &Id| usize::from(*node) < view.file;
         if !is_initial(&peer.node) && !self.required_members(view).contains(&peer.node) {
             return;
@@ -110,7 +111,8 @@ impl Identity {
         let Some(awaited) = self.awaited_members(view).filter(|awaited| awaited.absent.is_empty()) else { return };
         let is_complete = awaited.unconfirmed.is_empty();
         for (node, member) in self.bootstrap.heard.iter().filter(|(node, _)| is_initial(node)) {
-            let pin = self.record.pins.entry(*node).or_insert_with(|| Pin::new(Holder::Met(member.store)));
+            let pin =
+                self.record.peer_disk_ids.entry(*node).or_insert_with(|| PeerDiskId::new(Holder::Met(member.store)));
             if is_complete {
                 pin.runs.clone_from(&member.runs);
             }

@@ -26,18 +26,18 @@ pub const ABANDONED_MAX: usize = 128;
 
 /// The dialing state of a node: decides which of the peer addresses in its log the node dials.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Calling {
+pub struct Dialer {
     abandoned: Abandoned,
     /// Whether the node also stops dialing the old addresses that its peers report as abandoned.
     adopts_abandoned_addresses: bool,
     /// Whether the node waits for a peer to dial it before it dials any address from the log.
     awaits_dial: bool,
     /// Whether only an incoming connection ends the wait of `awaits_dial`. If false, the wait also
-    /// ends after a timeout: see [`Calling::listened`].
+    /// ends after a timeout: see [`Dialer::listened`].
     only_dial_ends_wait: bool,
 }
 
-impl Calling {
+impl Dialer {
     /// Computes the dialing state when node `own` starts. `file` holds the addresses in the node's
     /// configuration file, and `log` the settings in its log.
     ///
@@ -48,7 +48,7 @@ impl Calling {
         (own, file): (u64, Addresses),
         (last, abandoned): (&mut Addresses, &mut Abandoned),
         (history, log): (History, Option<&Settings>),
-    ) -> (Calling, bool) {
+    ) -> (Dialer, bool) {
         let registered = log.into_iter().flat_map(|settings| &settings.registered);
         let in_log: Addresses = registered
             .filter(|(_, registration)| !registration.rpc.is_empty())
@@ -72,9 +72,9 @@ impl Calling {
         if !awaits_dial {
             *last = file;
         }
-        let adopts_abandoned_addresses = awaits_dial || history == History::Blank;
+        let adopts_abandoned_addresses = awaits_dial || history == History::Empty;
         (
-            Calling {
+            Dialer {
                 abandoned: abandoned.clone(),
                 adopts_abandoned_addresses,
                 awaits_dial,
@@ -88,14 +88,12 @@ impl Calling {
     /// effect unless a member other than `own` has ever run. Call this at startup if only the
     /// operator can change a member's address, as in etcd. Peers then know the new address and dial
     /// it, so a moved node that nobody dials may be a copy.
-    #[doc(hidden)]
     pub fn require_dial_after_move(&mut self, own: Id, log: &Settings) {
         let has_run = |node: &Id| log.registration(*node).is_some_and(|registration| !registration.store.is_empty());
         self.only_dial_ends_wait = log.latest().members.keys().any(|node| *node != own && has_run(node));
     }
 
     /// Whether the node still waits to be dialed, and so dials no address from its log.
-    #[doc(hidden)]
     pub fn awaits_incoming_dial(&self) -> bool {
         self.awaits_dial
     }
@@ -103,7 +101,6 @@ impl Calling {
     /// Ends the wait of a node that has changed its address and may dial its peers only after one
     /// of them has dialed it. Call this after accepting a peer's handshake. Returns true if the
     /// node was in that wait; the caller must then save the node's new address.
-    #[doc(hidden)]
     pub fn end_wait_for_incoming_dial(&mut self) -> bool {
         CoveragePoint::MovedNodeCalled.hit_if(self.only_dial_ends_wait && self.awaits_dial);
         self.only_dial_ends_wait && std::mem::take(&mut self.awaits_dial)
@@ -116,14 +113,14 @@ impl Calling {
 
     /// Returns the abandoned addresses (old addresses that the node no longer dials) to send in a
     /// handshake, at most [`ABANDONED_MAX`].
-    pub fn told(&self) -> Abandoned {
+    pub fn abandoned_to_advertise(&self) -> Abandoned {
         self.abandoned.iter().take(ABANDONED_MAX).copied().collect()
     }
 
     /// Adds the old addresses that a peer no longer dials (`advertised`) to those that this node
     /// does not dial. Does so only on a node that cannot detect by itself that the cluster has
     /// moved, such as a new member. Returns whether any address was added; the caller must then
-    /// save [`Calling::abandoned`].
+    /// save [`Dialer::abandoned`].
     pub fn follow(&mut self, advertised: &Abandoned) -> bool {
         let before = self.abandoned.len();
         if self.adopts_abandoned_addresses && before < ABANDONED_MAX {
@@ -135,13 +132,13 @@ impl Calling {
     /// Allows dialing `node` at `address` again, if that address had been given up as outdated.
     /// Call this when an accepted peer advertises the address as its own, since the peer may have
     /// moved back. Returns whether anything changed; the caller must then save
-    /// [`Calling::abandoned`].
+    /// [`Dialer::abandoned`].
     pub fn met_at(&mut self, node: u64, address: &str) -> bool {
         self.abandoned.remove(&(node, address_digest(address)))
     }
 
     /// The old addresses that the node no longer dials. The node must save them after
-    /// [`Calling::follow`] or [`Calling::met_at`] has changed them.
+    /// [`Dialer::follow`] or [`Dialer::met_at`] has changed them.
     pub fn abandoned(&self) -> &Abandoned {
         &self.abandoned
     }

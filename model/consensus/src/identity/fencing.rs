@@ -13,7 +13,7 @@
 //! can tell which is the real one. `pausing.rs` describes two kinds of disk that pause instead of
 //! being fenced.
 
-use super::{Contact, Greeting, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, View};
+use super::{Contact, HandshakeMessage, History, Holder, Identity, Known, Origin, Refusal, StoreNumber, View};
 use crate::coverage::CoveragePoint;
 use crate::replica::ballot::Slot;
 use serde::{Deserialize, Serialize};
@@ -75,17 +75,16 @@ impl Identity {
     /// Whether this node's disk has neither a vote nor a snapshot, and so holds no data that could
     /// be lost. A disk with a vote or a snapshot may hold the only copy of some data, even if
     /// another cluster answers at the addresses of all its peers.
-    #[doc(hidden)]
     pub fn has_no_vote_or_snapshot(view: &View) -> bool {
-        view.history == History::Blank && !view.is_restored
+        view.history == History::Empty && !view.is_restored
     }
 
     /// Whether this disk is empty, and the operator has not initialized it for a new cluster.
     pub(super) fn may_have_lost_disk(&self, view: &View) -> bool {
-        view.history == History::Blank && matches!(self.record.origin, Origin::Implicit | Origin::Awaiting)
+        view.history == History::Empty && matches!(self.record.origin, Origin::Implicit | Origin::Awaiting)
     }
 
-    pub(super) fn is_peer_in_same_cluster(&self, peer: &Greeting) -> bool {
+    pub(super) fn is_peer_in_same_cluster(&self, peer: &HandshakeMessage) -> bool {
         self.record.cluster.is_some() && self.record.cluster == peer.cluster
     }
 
@@ -106,7 +105,7 @@ impl Identity {
     /// The handshake matters only if this node has an empty disk, and so cannot know the members
     /// that joined after the bootstrap. If the peer reports that this node's number is taken or
     /// removed, this node believes the report and does not bootstrap a cluster.
-    pub fn overhear(&mut self, peer: &Greeting, view: &View) {
+    pub fn overhear(&mut self, peer: &HandshakeMessage, view: &View) {
         if self.may_have_lost_disk(view) && self.record.origin == Origin::Implicit {
             self.fence_if_peer_disputes_disk(peer, false, view);
         }
@@ -118,9 +117,8 @@ impl Identity {
     /// A wiped member may start with other flags, as node 0 of a single-node cluster. Its former
     /// peers keep dialing that address under the member's old number. `is_address_proven` is true
     /// if the dialer has shown that it is at the address that it claims, or needs no certificate.
-    #[doc(hidden)]
-    pub fn handle_misdirected_dial(&mut self, peer: &Greeting, is_address_proven: bool, view: &View) {
-        let claims_address = peer.testimony.is_at_its_address && peer.testimony.of_receiver != Known::Removed;
+    pub fn handle_misdirected_dial(&mut self, peer: &HandshakeMessage, is_address_proven: bool, view: &View) {
+        let claims_address = peer.disk_evidence.is_at_its_address && peer.disk_evidence.of_receiver != Known::Removed;
         if self.record.origin == Origin::Implicit && claims_address && !self.is_peer_in_same_cluster(peer) {
             self.fence_if_peer_disputes_disk(peer, is_address_proven, view);
         }
@@ -129,15 +127,14 @@ impl Identity {
     /// Whether `peer` is known to run on a copy of its disk. What such a peer reports must be
     /// ignored: copies of a quorum's disks can decide things that the real cluster never did, such
     /// as a removal.
-    fn is_peer_known_as_disk_copy(&self, peer: &Greeting) -> bool {
-        self.record.pins.get(&peer.node).is_some_and(|pin| pin.is_peer_on_copied_disk(peer))
+    fn is_peer_known_as_disk_copy(&self, peer: &HandshakeMessage) -> bool {
+        self.record.peer_disk_ids.get(&peer.node).is_some_and(|pin| pin.is_peer_on_copied_disk(peer))
     }
 
     /// Whether this node should ignore that `peer` has refused its connection. A refusal is ignored
     /// if `peer` runs on a copied disk, or is not known to belong to this node's cluster. But if
     /// this node may have lost its own disk, it takes every refusal seriously.
-    #[doc(hidden)]
-    pub fn should_ignore_peer_refusal(&self, peer: &Greeting, view: &View) -> bool {
+    pub fn should_ignore_peer_refusal(&self, peer: &HandshakeMessage, view: &View) -> bool {
         let is_stranger = self.record.cluster.is_some() && !self.is_peer_in_same_cluster(peer);
         (is_stranger || self.is_peer_known_as_disk_copy(peer)) && !self.may_have_lost_disk(view)
     }
@@ -145,13 +142,13 @@ impl Identity {
     /// Handles the part of the handshake in which `peer` reports which disk it has recorded for
     /// this node's number. That report may bar this node from voting and serving, or confirm that
     /// this node's disk is admitted as the replacement of a lost one.
-    pub(super) fn handle_peer_report_on_own_disk(&mut self, peer: &Greeting, view: &View) {
-        let evidence = &peer.testimony;
+    pub(super) fn handle_peer_report_on_own_disk(&mut self, peer: &HandshakeMessage, view: &View) {
+        let evidence = &peer.disk_evidence;
         match evidence.of_receiver {
             _ if evidence.is_excluded => {}
             // A peer with an empty disk must not allow this node to vote again. The peer may have
             // lost its disk, too, and the two nodes would then bootstrap a second cluster.
-            _ if evidence.history == History::Blank && self.record.fence.is_some() => {}
+            _ if evidence.history == History::Empty && self.record.fence.is_some() => {}
             // The peer has recorded this node's current disk. `floor` is the slot below which this
             // node's previous, lost disk may have voted. Trust the record even if the peer's own
             // disk looks empty, because the peer may have lost its applied state in a crash.
@@ -167,9 +164,9 @@ impl Identity {
     /// Stops this node from voting and serving if `peer` reports that this node's number belongs to
     /// another disk, or was removed. The report is believed only if `peer` has voted or decided,
     /// and may itself still vote. The module documentation lists the further conditions.
-    fn fence_if_peer_disputes_disk(&mut self, peer: &Greeting, is_address_proven: bool, view: &View) {
-        let evidence = &peer.testimony;
-        if evidence.is_excluded || evidence.history == History::Blank {
+    fn fence_if_peer_disputes_disk(&mut self, peer: &HandshakeMessage, is_address_proven: bool, view: &View) {
+        let evidence = &peer.disk_evidence;
+        if evidence.is_excluded || evidence.history == History::Empty {
             return;
         }
         let (fence, is_later) = match evidence.of_receiver {
@@ -204,7 +201,7 @@ impl Identity {
 
     /// Handles the verdict (accept or refuse) of a peer that this node has dialed.
     /// [`Identity::answered`] calls this method.
-    pub fn heed_verdict(&mut self, peer: &Greeting, verdict: Result<(), Refusal>, view: &View) {
+    pub fn heed_verdict(&mut self, peer: &HandshakeMessage, verdict: Result<(), Refusal>, view: &View) {
         // If a whole cluster was copied, its nodes regard the original nodes as copies. So believe
         // the verdict `Copy` only if it comes from a peer that this node would admit.
         let is_credible =

@@ -9,7 +9,7 @@ use stateright::actor::Id;
 /// The message that each side sends in a handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub struct Greeting {
+pub struct HandshakeMessage {
     /// The sender's node number.
     pub node: Id,
     /// The sender's disk ID.
@@ -17,12 +17,11 @@ pub struct Greeting {
     /// The ID of the sender's cluster, if it knows that.
     pub cluster: Option<u64>,
     /// What the sender knows about its own disk and about the receiver's.
-    pub testimony: Testimony,
+    pub disk_evidence: Evidence,
     /// If the sender asks for a repair, the ID of the disk that is to replace its damaged one.
     pub successor: Option<StoreNumber>,
     /// Whether the sender would still have no quorum if the receiver joined the peers that the
     /// sender is connected to.
-    #[doc(hidden)]
     pub lacks_quorum: bool,
     /// How far the sender's disk has got. Releases up to 0.6 do not report that.
     pub position: Option<Position>,
@@ -35,14 +34,14 @@ pub struct Greeting {
     pub members: Vec<Id>,
 }
 
-impl Greeting {
+impl HandshakeMessage {
     /// Builds a handshake message from the fields that were received.
-    pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, testimony: Testimony) -> Greeting {
-        Greeting {
+    pub fn new(node: Id, store: StoreNumber, cluster: Option<u64>, disk_evidence: Evidence) -> HandshakeMessage {
+        HandshakeMessage {
             node,
             store,
             cluster,
-            testimony,
+            disk_evidence,
             successor: None,
             lacks_quorum: false,
             position: None,
@@ -54,7 +53,7 @@ impl Greeting {
 
     /// The random number of the start in which the sender made this handshake.
     pub(super) fn run(&self) -> Option<u64> {
-        self.testimony.runs.latest()
+        self.disk_evidence.runs.latest()
     }
 }
 
@@ -63,7 +62,7 @@ impl Greeting {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 #[allow(missing_docs, reason = "the fields are documented in `Record` and `View`")]
-pub struct Testimony {
+pub struct Evidence {
     pub origin: Origin,
     pub created: u64,
     pub begins_at_level_1: bool,
@@ -126,14 +125,14 @@ impl Contact {
 
 impl Identity {
     /// Builds the handshake message that this node sends to `peer`.
-    pub fn greet(&self, peer: Id, contact: Contact, view: &View) -> Greeting {
+    pub fn handshake_message(&self, peer: Id, contact: Contact, view: &View) -> HandshakeMessage {
         let record = &self.record;
-        let of_receiver = match record.pins.get(&peer) {
+        let of_receiver = match record.peer_disk_ids.get(&peer) {
             _ if view.membership_status(peer) == Some(Standing::Removed) => Known::Removed,
             Some(pin) => Known::Pinned { holder: pin.holder, floor: pin.floor },
             None => Known::Nothing,
         };
-        let testimony = Testimony {
+        let disk_evidence = Evidence {
             origin: record.origin,
             created: record.created,
             begins_at_level_1: record.begins_at_level_1,
@@ -146,20 +145,20 @@ impl Identity {
             runs: record.runs.clone(),
             is_excluded: self.is_excluded(),
             of_receiver,
-            pinned_created: record.pins.get(&peer).map_or(0, |pin| pin.created),
+            pinned_created: record.peer_disk_ids.get(&peer).map_or(0, |pin| pin.created),
             is_at_its_address: contact.is_at_its_address,
         };
         let members = match (&view.settings, view.registered_disk_id(peer)) {
             (Some(settings), None) => settings.latest().members.keys().copied().collect(),
             _ => Vec::new(),
         };
-        Greeting {
+        HandshakeMessage {
             successor: self.requested_replacement_disk_id(),
             position: Some(view.position),
             run_ends: self.run_ends.clone(),
             seen_position: self.seen_position(peer).map(|seen| seen.position),
             members,
-            ..Greeting::new(self.node, record.store, record.cluster, testimony)
+            ..HandshakeMessage::new(self.node, record.store, record.cluster, disk_evidence)
         }
     }
 }

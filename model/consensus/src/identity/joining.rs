@@ -56,7 +56,7 @@ impl Identity {
         let is_unregistered = |node: &Id| members.contains_key(node) && settings.registration(*node).is_none();
         let Some(node) = at_address.or(initial_member.filter(is_unregistered)) else { return JoinAnswer::Unknown };
         let has_store = settings.registration(node).is_some_and(|registration| !registration.store.is_empty());
-        if has_store || node == self.node || self.record.pins.contains_key(&node) {
+        if has_store || node == self.node || self.record.peer_disk_ids.contains_key(&node) {
             JoinAnswer::Taken(node)
         } else if settings.latest().is_voter(node) {
             let others = members.keys().copied().filter(|other| *other != node).collect();

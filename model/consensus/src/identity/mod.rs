@@ -20,7 +20,7 @@
 //! |---|---|---|
 //! | cluster ID | the same, decided in the log | [`Record::cluster`] |
 //! | member ID | node number and disk ID | [`Id`], [`StoreNumber`] |
-//! | IDs in peer requests | a handshake on each connection | [`Greeting`], [`Testimony`] |
+//! | IDs in peer requests | a handshake on each connection | [`HandshakeMessage`], [`Evidence`] |
 //! | `--initial-cluster-state new` | a first start, or `node init` | [`Origin`] |
 //! | "cluster ID mismatch" | the connection is refused | [`Refusal`] |
 //! | a removed member stops | the node is *fenced*: it stops voting and serving | [`Fence`] |
@@ -29,7 +29,7 @@
 //! # An example
 //!
 //! 1. Nodes 0, 1 and 2 start with empty disks. They bootstrap a cluster once each has saved the
-//!    disk IDs of all others (`bootstrap.rs`), a [`Pin`] for each peer. Each refuses any other disk
+//!    disk IDs of all others (`bootstrap.rs`), a [`PeerDiskId`] for each peer. Each refuses any other disk
 //!    under those numbers (`admission.rs`). The log also *registers* each member's disk ID.
 //! 2. Node 2 loses its disk, and restarts with a new disk ID. That looks like a first start
 //!    (`opening.rs`), so the node waits for all other initial members. It also listens for a while
@@ -54,9 +54,9 @@
 //!
 //! # What the runtime does
 //!
-//! 1. At each start it calls [`Record::adopt`], [`Identity::start`] and [`Calling::start`]. It
-//!    dials an address that only the log has if [`Calling::calls`] says so.
-//! 2. In a handshake the dialer sends [`Identity::greet`]. The listener passes that to
+//! 1. At each start it calls [`Record::adopt`], [`Identity::start`] and [`Dialer::start`]. It
+//!    dials an address that only the log has if [`Dialer::calls`] says so.
+//! 2. In a handshake the dialer sends [`Identity::handshake_message`]. The listener passes that to
 //!    [`Identity::meet`], and answers with the verdict and its own message. The dialer passes both
 //!    to [`Identity::answered`]. Messages flow only if neither side refuses. A connection that was
 //!    meant for another node goes to [`Identity::handle_misdirected_dial`].
@@ -64,7 +64,7 @@
 //!    [`Identity::admit`] again for each open connection.
 //! 4. It passes the replica only the inputs that [`Identity::participation`] allows.
 //! 5. It syncs a changed [`Record`] before it sends a handshake. It refuses a peer until that
-//!    peer's disk ID, [`Pin::floor`] and [`Record::floor`] are synced. It waits at most 250 ms for
+//!    peer's disk ID, [`PeerDiskId::floor`] and [`Record::floor`] are synced. It waits at most 250 ms for
 //!    the sync of a peer's recent starts ([`Runs`]), so that a full or hanging disk does not
 //!    isolate the node.
 //! 6. It reports the node's synced [`Position`] on each connection from time to time, passes such
@@ -88,27 +88,23 @@ mod dialing;
 mod fencing;
 mod handshake;
 mod joining;
-#[doc(hidden)]
 pub mod lineage;
 mod migration;
 mod opening;
 mod participation;
 mod pausing;
 mod position;
-#[doc(hidden)]
 pub mod repair;
 mod replacement;
 mod runs;
-#[doc(hidden)]
 pub mod succession;
 mod view;
 
-pub use admission::{Holder, Pin, Refusal};
+pub use admission::{Holder, PeerDiskId, Refusal};
 pub use bootstrap::AwaitedMembers;
-pub use dialing::{ABANDONED_MAX, Abandoned, Addresses, Calling};
+pub use dialing::{ABANDONED_MAX, Abandoned, Addresses, Dialer};
 pub use fencing::Fence;
-pub use handshake::{Contact, Greeting, Known, Testimony};
-#[doc(hidden)]
+pub use handshake::{Contact, Evidence, HandshakeMessage, Known};
 pub use joining::JoinAnswer;
 pub use opening::Opened;
 pub use participation::Participation;
@@ -179,7 +175,8 @@ pub struct Record {
     /// from an old copy of it.
     pub runs: Runs,
     /// The disk ID that the node has recorded for each peer.
-    pub pins: BTreeMap<Id, Pin>,
+    #[serde(rename = "pins")]
+    pub peer_disk_ids: BTreeMap<Id, PeerDiskId>,
     /// Whether this disk can be replaced automatically if it is damaged: its ID is registered in
     /// the log, and the cluster supports repairs. Earlier releases fail to read a record with this
     /// field, so it is saved only if it is true.
@@ -190,14 +187,13 @@ pub struct Record {
     /// serves. Earlier releases fail to read a record with this field, so it is saved only if it is
     /// set.
     #[serde(rename = "lone_founder", default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub member_restored_alone: Option<Id>,
 }
 
 impl Record {
     /// Creates the record of a new disk. `has_marker` says whether the disk holds the bootstrap
     /// marker, the placeholder vote that lets a new cluster start above feature level 0: see
-    /// [`crate::replica::founding`].
+    /// [`crate::replica::bootstrap`].
     pub fn new(store: StoreNumber, origin: Origin, has_marker: bool, created: u64) -> Record {
         Record {
             store,
@@ -211,7 +207,7 @@ impl Record {
             floor: 0,
             fence: None,
             runs: Runs::default(),
-            pins: BTreeMap::new(),
+            peer_disk_ids: BTreeMap::new(),
             is_repairable: false,
             member_restored_alone: None,
         }
@@ -240,7 +236,7 @@ impl Record {
     /// Prevents a disk that has not voted yet from bootstrapping a cluster, until the operator
     /// initializes the disk with [`Record::init`].
     pub fn require_init(&mut self, history: History) {
-        if self.origin == Origin::Implicit && history == History::Blank {
+        if self.origin == Origin::Implicit && history == History::Empty {
             self.origin = Origin::Awaiting;
         }
     }

@@ -10,7 +10,7 @@ use crate::replica::durable::Durable;
 pub struct Opened {
     history: History,
     /// Whether the disk holds nothing but the bootstrap marker, the placeholder vote with which the
-    /// disks of a new cluster are created: see [`crate::replica::founding`].
+    /// disks of a new cluster are created: see [`crate::replica::bootstrap`].
     has_bootstrap_marker: bool,
     joins: bool,
 }
@@ -20,10 +20,10 @@ impl Opened {
     /// its other fields are ignored. `joins` says whether the node was told to join a cluster.
     pub fn of<S: StateMachine>(stored: &Durable<S>, joins: bool) -> Opened {
         let history = History::of_stored(stored);
-        Opened { history, has_bootstrap_marker: history == History::Blank && !stored.accepted.is_empty(), joins }
+        Opened { history, has_bootstrap_marker: history == History::Empty && !stored.accepted.is_empty(), joins }
     }
 
-    /// Returns [`History::Voted`] if the disk holds a vote or a decision, and [`History::Blank`] if
+    /// Returns [`History::Voted`] if the disk holds a vote or a decision, and [`History::Empty`] if
     /// it counts as empty.
     pub fn history(self) -> History {
         self.history
@@ -40,14 +40,14 @@ impl Record {
         if self.store == store {
             return;
         }
-        let is_empty = opened.history == History::Blank;
+        let is_empty = opened.history == History::Empty;
         if is_empty {
             // An empty disk has accepted no peer, whatever files were left beside it.
-            self.pins.values_mut().for_each(|pin| pin.runs = Runs::default());
+            self.peer_disk_ids.values_mut().for_each(|pin| pin.runs = Runs::default());
         }
         let origin = if is_empty && !opened.joins { Origin::Implicit } else { Origin::Existing };
         *self = Record {
-            pins: std::mem::take(&mut self.pins),
+            peer_disk_ids: std::mem::take(&mut self.peer_disk_ids),
             // The log on this disk may still name an older disk as this node's: the one that this
             // disk replaced, or was recovered from. This flag keeps the node from being barred from
             // voting because of that mismatch.

@@ -65,7 +65,7 @@ impl Identity {
 
     /// Returns whether this node may now vote, lead and serve clients.
     pub fn participation(&self, view: &View) -> Participation {
-        let is_new = self.record.origin == Origin::Implicit && view.history == History::Blank;
+        let is_new = self.record.origin == Origin::Implicit && view.history == History::Empty;
         if self.is_excluded() {
             Participation::Excluded
         } else if self.awaits_members(view) || is_new && !self.has_waited_for_dials {

@@ -13,7 +13,7 @@
 //! as a single-node cluster, for example because of a leftover `--force-new-cluster`. That pause is
 //! saved, and continues while the other member is unreachable, because both nodes may restart.
 
-use super::{Fence, Greeting, Identity, Known, Origin, View};
+use super::{Fence, HandshakeMessage, Identity, Known, Origin, View};
 use crate::coverage::CoveragePoint;
 use crate::replica::configuration::Configuration;
 use stateright::actor::Id;
@@ -29,7 +29,6 @@ impl Identity {
 
     /// If this disk was restored from a snapshot and is paused, returns the peer that caused the
     /// pause by reporting that this node's number belongs to another disk, or was removed.
-    #[doc(hidden)]
     pub fn paused_by_peer(&self) -> Option<Id> {
         self.paused_by_peer
     }
@@ -44,7 +43,6 @@ impl Identity {
     /// The pause ends when the same peer reports a list equal to this node's. It also ends when any
     /// peer with an equal list has voted (`has_voted`), because their cluster then exists and needs
     /// this node.
-    #[doc(hidden)]
     pub fn compare_initial_members(
         &mut self,
         dialed: Id,
@@ -56,7 +54,7 @@ impl Identity {
         if own_digest == peer_digest {
             self.record.member_restored_alone.take_if(|member| *member == dialed || has_voted);
         } else if peer_digest != 0 && view.is_restored && self.may_have_lost_disk(view) {
-            CoveragePoint::FounderRestoredAlone.hit();
+            CoveragePoint::InitialMemberRestoredAlone.hit();
             self.record.member_restored_alone = Some(dialed);
         }
     }
@@ -74,9 +72,14 @@ impl Identity {
     /// Pauses this single-node cluster if it is probably a wiped member of `peer`'s cluster. The
     /// sign is that `peer` dials this node's address expecting one of its own members, and that
     /// `peer`'s cluster could form a quorum.
-    pub(super) fn pause_if_likely_wiped_member(&mut self, peer: &Greeting, is_address_proven: bool, view: &View) {
+    pub(super) fn pause_if_likely_wiped_member(
+        &mut self,
+        peer: &HandshakeMessage,
+        is_address_proven: bool,
+        view: &View,
+    ) {
         CoveragePoint::WitnessLacksQuorum.hit_if(peer.lacks_quorum && self.may_be_wiped_member(view));
-        let evidence = &peer.testimony;
+        let evidence = &peer.disk_evidence;
         let is_its_member = evidence.is_at_its_address && evidence.of_receiver != Known::Removed;
         if self.may_be_wiped_member(view) && is_address_proven && is_its_member && !peer.lacks_quorum {
             self.set_fence(Some(Fence::SecondCluster { witness: peer.node }));
@@ -87,7 +90,6 @@ impl Identity {
 
     /// Whether this node is barred from voting and serving only temporarily, as a suspected wiped
     /// member of another cluster. Such a pause ends without the operator's help.
-    #[doc(hidden)]
     pub fn is_paused(&self, view: &View) -> bool {
         matches!(self.record.fence, Some(Fence::SecondCluster { .. })) && self.may_be_wiped_member(view)
     }
@@ -95,7 +97,6 @@ impl Identity {
     /// Ends a pause unless a peer has renewed it, by dialing this node, since the previous call.
     /// Call this periodically, at an interval that is longer than the one at which members redial a
     /// lost node.
-    #[doc(hidden)]
     pub fn end_pause_unless_renewed(&mut self, view: &View) {
         if !std::mem::take(&mut self.is_pause_renewed) {
             self.paused_by_peer = None;
@@ -109,7 +110,6 @@ impl Identity {
     /// Stops suspecting this node of being a wiped member of another cluster. Call this if the node
     /// starts at a different address than before, because the operator has then moved it on
     /// purpose.
-    #[doc(hidden)]
     pub fn handle_address_change(&mut self, view: &View) {
         if self.may_be_wiped_member(view) && !self.may_have_lost_disk(view) {
             CoveragePoint::MovedOnPurpose.hit();
@@ -119,8 +119,7 @@ impl Identity {
     }
 
     /// Whether this node, `peer` and the `connected` nodes together would still not form a quorum.
-    /// The result is sent as [`Greeting::lacks_quorum`] when this node dials `peer`.
-    #[doc(hidden)]
+    /// The result is sent as [`HandshakeMessage::lacks_quorum`] when this node dials `peer`.
     pub fn lacks_quorum(&self, peer: Id, connected: impl Iterator<Item = Id>, view: &View) -> bool {
         let configured = Configuration::of_voters(view.file);
         let members = view.settings.as_ref().map_or(&configured, |settings| settings.latest());

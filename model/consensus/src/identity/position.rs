@@ -11,7 +11,7 @@
 //! - The node compares its *present* position with the report that a peer returns in its handshake.
 //!   This detects a virtual machine that was reverted with its memory, and so did not restart.
 
-use super::{Greeting, Identity, View};
+use super::{HandshakeMessage, Identity, View};
 use crate::machine::StateMachine;
 use crate::replica::ballot::{Ballot, Slot};
 use crate::replica::durable::Durable;
@@ -84,7 +84,7 @@ impl Identity {
 
     /// Records the `position` that a peer reports on the connection that began with the handshake
     /// `peer`.
-    pub fn record_position(&mut self, peer: &Greeting, position: Position) {
+    pub fn record_position(&mut self, peer: &HandshakeMessage, position: Position) {
         let Some(run) = peer.run().filter(|run| self.accepted_run(peer.node) == Some(*run)) else { return };
         if self.seen_position(peer.node).is_none_or(|seen| !position.is_behind(seen.position)) {
             self.seen_positions.insert(peer.node, SeenPosition { run, position });
@@ -93,7 +93,7 @@ impl Identity {
 
     /// The latest start of `peer` that this node has accepted.
     fn accepted_run(&self, peer: Id) -> Option<u64> {
-        self.record.pins.get(&peer)?.runs.latest()
+        self.record.peer_disk_ids.get(&peer)?.runs.latest()
     }
 
     /// The furthest position that `peer` has reported in the latest start that this node has
@@ -104,7 +104,7 @@ impl Identity {
 
     /// Whether `peer` has restarted, and was behind what it reported before the restart. The caller
     /// has checked that the peer has the recorded disk, and remembers the accepted start.
-    pub(super) fn has_peer_gone_back(&self, peer: &Greeting) -> bool {
+    pub(super) fn has_peer_gone_back(&self, peer: &HandshakeMessage) -> bool {
         let Some(seen) = self.seen_position(peer.node) else { return false };
         // A peer that has restarted too often to remember the start has only its present position.
         let end = peer.run_ends.get(&seen.run).copied().or(peer.position);
@@ -112,7 +112,7 @@ impl Identity {
     }
 
     /// Whether a node with `view` is behind what `peer` has seen of its disk.
-    pub(super) fn has_own_disk_gone_back(peer: &Greeting, view: &View) -> bool {
+    pub(super) fn has_own_disk_gone_back(peer: &HandshakeMessage, view: &View) -> bool {
         peer.seen_position.is_some_and(|seen| view.position.is_behind(seen))
     }
 }

@@ -20,7 +20,7 @@
 //! with the same ID. After a restart, the damaged node asks for a repair with a new ID.
 
 use super::replacement::next_disk_replacement_step;
-use super::{Fence, Greeting, Holder, Identity, Known, Origin, Record, Runs, Step, StoreNumber, View};
+use super::{Fence, HandshakeMessage, Holder, Identity, Known, Origin, Record, Runs, Step, StoreNumber, View};
 use crate::machine::Value;
 use crate::replica::ballot::Slot;
 use crate::replica::configuration::Role;
@@ -65,7 +65,7 @@ pub enum RepairObstacle {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Request {
     /// The peer's handshake.
-    pub peer: Greeting,
+    pub peer: HandshakeMessage,
     /// Whether the dialed address is the one that the log has for the peer's node number.
     pub is_at_its_address: bool,
     /// Whether another process with the damaged peer's node number is connected to this node and
@@ -113,8 +113,8 @@ impl Identity {
     /// Returns the identity record to write to this damaged node's replacement disk, if the
     /// handshake `peer` reports that the log has registered that disk. Only then may the damaged
     /// files be moved aside. `now` is the current time by the node's clock.
-    pub fn successor(&self, peer: &Greeting, now: u64) -> Option<Record> {
-        let Known::Pinned { holder: Holder::Registered(..), .. } = peer.testimony.of_receiver else {
+    pub fn successor(&self, peer: &HandshakeMessage, now: u64) -> Option<Record> {
+        let Known::Pinned { holder: Holder::Registered(..), .. } = peer.disk_evidence.of_receiver else {
             return None;
         };
         let record = Record::new(self.requested_replacement_disk_id()?, Origin::Awaiting, false, now);
@@ -129,8 +129,8 @@ impl Identity {
         let peer = &request.peer;
         let settings = view.settings.as_ref()?;
         let successor = peer.successor?;
-        let runs = &peer.testimony.runs;
-        let pin = self.record.pins.get(&peer.node)?;
+        let runs = &peer.disk_evidence.runs;
+        let pin = self.record.peer_disk_ids.get(&peer.node)?;
         let registered = view.registered_disk_id(peer.node)?;
         // The log may register a replacement disk that was never created, because the peer
         // restarted in the middle of an earlier repair.
@@ -163,9 +163,9 @@ impl Identity {
 fn check_obstacles(node: Id, record: &Record, has_other_fault: bool, damage: Damage) -> Result<(), RepairObstacle> {
     let obstacles = [
         (!damage.may_repair, RepairObstacle::TurnedOff),
-        // `pins` holds the disk IDs of peers only. If it has an entry for this node's own number,
+        // `peer_disk_ids` holds the disk IDs of peers only. If it has an entry for this node's own number,
         // the data directory belongs to another node.
-        (has_other_fault || record.pins.contains_key(&node), RepairObstacle::Fenced),
+        (has_other_fault || record.peer_disk_ids.contains_key(&node), RepairObstacle::Fenced),
         (damage.has_files_aside, RepairObstacle::FilesAside),
         (!record.is_repairable, RepairObstacle::Unsupported),
         (damage.is_new_version, RepairObstacle::NewVersion),

@@ -12,7 +12,7 @@
 //! - **Without a quorum** the operator's declaration overrides the log. That is allowed only in a
 //!   cluster of two, whose other node is part of every quorum.
 
-use super::{Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, StoreNumber, View};
+use super::{Fence, HandshakeMessage, History, Holder, Identity, Origin, PeerDiskId, Record, StoreNumber, View};
 use crate::machine::{StateMachine, Value};
 use crate::replica::ballot::Slot;
 use crate::replica::configuration::{Configuration, Role};
@@ -66,8 +66,8 @@ impl Record {
     /// have voted in quorums with other nodes.
     pub fn declare_lost(&mut self, peer: Id, at_once: bool) -> bool {
         let holder = if at_once { Holder::Any } else { Holder::Expected };
-        let Some(pin) = self.pins.get_mut(&peer) else {
-            self.pins.insert(peer, Pin::new(holder));
+        let Some(pin) = self.peer_disk_ids.get_mut(&peer) else {
+            self.peer_disk_ids.insert(peer, PeerDiskId::new(holder));
             return false;
         };
         // If the recorded disk is itself a replacement that never registered in the log, `lost`
@@ -82,22 +82,22 @@ impl Record {
 
 impl Identity {
     /// Records the disk ID of `peer`, if that disk is known to replace the one recorded so far.
-    pub(super) fn accept_replacement_disk(&mut self, peer: &Greeting, view: &View) {
-        let evidence = &peer.testimony;
+    pub(super) fn accept_replacement_disk(&mut self, peer: &HandshakeMessage, view: &View) {
+        let evidence = &peer.disk_evidence;
         // The peer may have applied the log entry that registers its new disk before this node has.
         // Trusting the peer's report is safe: the peer refuses every node that has not stored all
         // slots in which the lost disk may have voted.
         if evidence.registered > 0
             && !evidence.is_excluded
             && (self.record.cluster.is_some() || self.trusts_reported_registration(evidence))
-            && self.record.pins.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
+            && self.record.peer_disk_ids.get(&peer.node).is_some_and(|pin| pin.holder.store() != Some(peer.store))
         {
             self.apply_disk_id_registration(peer.node, peer.store, evidence.registered);
         }
-        if let Some(pin) = self.record.pins.get_mut(&peer.node).filter(|pin| pin.holder == Holder::Any) {
+        if let Some(pin) = self.record.peer_disk_ids.get_mut(&peer.node).filter(|pin| pin.holder == Holder::Any) {
             let runs = evidence.runs.clone();
             let holder = Holder::Forced(peer.store, runs.latest());
-            *pin = Pin { holder, floor: view.stored, lost: pin.lost, runs, created: 0 };
+            *pin = PeerDiskId { holder, floor: view.stored, lost: pin.lost, runs, created: 0 };
             // The operator may have forced in a disk that has gone back.
             self.seen_positions.remove(&peer.node);
         }
@@ -107,9 +107,15 @@ impl Identity {
     /// peer's record of that disk. If the peer has accepted the disk as the replacement of a lost
     /// one, this node may vote again. It then records `floor`, the first slot in which the lost
     /// disk's votes cannot matter.
-    pub(super) fn on_own_disk_id_confirmed(&mut self, peer: &Greeting, holder: Holder, floor: Slot, view: &View) {
-        let evidence = &peer.testimony;
-        let is_empty = view.history == History::Blank;
+    pub(super) fn on_own_disk_id_confirmed(
+        &mut self,
+        peer: &HandshakeMessage,
+        holder: Holder,
+        floor: Slot,
+        view: &View,
+    ) {
+        let evidence = &peer.disk_evidence;
+        let is_empty = view.history == History::Empty;
         let may_have_other_log = !is_empty && !self.is_peer_in_same_cluster(peer);
         let record = &mut self.record;
         let is_admitted = match (record.fence, holder) {
@@ -145,7 +151,7 @@ impl Identity {
             // copy that no node had fenced. It must not pass for whole until it has caught up.
             record.floor = record.floor.max(floor);
         }
-        let follows = is_empty && evidence.history != History::Blank;
+        let follows = is_empty && evidence.history != History::Empty;
         if is_admitted || follows && record.fence.is_none() && record.origin != Origin::Awaiting {
             // This disk joins the peer's cluster, so it does not bootstrap a cluster of its own.
             record.cluster = record.cluster.or(peer.cluster);
@@ -156,7 +162,7 @@ impl Identity {
     /// Returns the next step towards admitting the replacement disk with the ID `store`, which has
     /// connected as node `peer`.
     pub fn replace<C: Value>(&mut self, peer: Id, store: StoreNumber, view: &View) -> Step<C> {
-        let Some(pin) = self.record.pins.get_mut(&peer).filter(|pin| pin.holder == Holder::Expected) else {
+        let Some(pin) = self.record.peer_disk_ids.get_mut(&peer).filter(|pin| pin.holder == Holder::Expected) else {
             return Step::Done;
         };
         // A log without settings cannot register a disk. A quorum is about to raise it.
@@ -187,10 +193,10 @@ impl Identity {
 
     /// Whether this node should write its decided slots to disk so that `peer` accepts it. A peer
     /// on a replacement disk refuses this node until this node has stored every slot in which the
-    /// lost disk may have voted: those below [`Pin::floor`].
+    /// lost disk may have voted: those below [`PeerDiskId::floor`].
     pub fn owes_save(&self, peer: Id, view: &View) -> bool {
         let is_voter = view.settings.as_ref().is_none_or(|settings| settings.latest().is_voter(self.node));
-        is_voter && self.record.pins.get(&peer).is_some_and(|pin| view.stored < pin.floor)
+        is_voter && self.record.peer_disk_ids.get(&peer).is_some_and(|pin| view.stored < pin.floor)
     }
 }
 

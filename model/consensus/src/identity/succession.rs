@@ -74,7 +74,7 @@ impl Identity {
         let record = &self.record;
         let is_own = |old: &Predecessor| match old.cluster.zip(record.cluster) {
             Some((old, own)) => old == own,
-            None => record.pins.get(&old.survivor).is_some_and(|pin| pin.holder.store() == Some(old.store)),
+            None => record.peer_disk_ids.get(&old.survivor).is_some_and(|pin| pin.holder.store() == Some(old.store)),
         };
         // Believe the refusal only if it comes from the member's current address in the log. The
         // configuration file may still list an earlier address, at which someone may be running a
@@ -82,7 +82,7 @@ impl Identity {
         let in_log = view.settings.as_ref().and_then(|settings| settings.registration(dialed));
         let is_current_address =
             in_log.is_none_or(|registration| registration.rpc.is_empty() || *registration.rpc == *address);
-        let has_run = view.standing(dialed, false) == Standing::Member && record.pins.contains_key(&dialed);
+        let has_run = view.standing(dialed, false) == Standing::Member && record.peer_disk_ids.contains_key(&dialed);
         if has_run && is_current_address && predecessors.0.iter().any(is_own) {
             self.record.fence = record.fence.or(Some(Fence::Succeeded { witness: dialed }));
         }

@@ -17,7 +17,8 @@ use std::sync::Arc;
 pub enum History {
     /// The disk is empty: it has neither voted nor decided.
     #[default]
-    Blank,
+    #[serde(rename = "Blank")]
+    Empty,
     /// The disk has voted, but knows of no decision.
     Voted,
     /// The disk has applied log entries, and its cluster is still at feature level 0, the protocol
@@ -28,11 +29,11 @@ pub enum History {
 }
 
 impl History {
-    /// Returns whether a disk is still empty ([`History::Blank`]) or not ([`History::Voted`]).
+    /// Returns whether a disk is still empty ([`History::Empty`]) or not ([`History::Voted`]).
     /// Reads only the stored state, and does not apply the log.
     pub fn of_stored<S: StateMachine>(durable: &Durable<S>) -> History {
         let has_voted = durable.decided > 0 || holds_non_bootstrap_vote(durable);
-        if has_voted { History::Voted } else { History::Blank }
+        if has_voted { History::Voted } else { History::Empty }
     }
 }
 
@@ -84,7 +85,6 @@ pub struct View {
     pub bootstraps_with_majority: bool,
     /// Whether the disk was created in order to restore a snapshot. The name of its cluster is then
     /// derived from that snapshot. The runtime sets this field; [`View::of`] leaves it false.
-    #[doc(hidden)]
     pub is_restored: bool,
 }
 

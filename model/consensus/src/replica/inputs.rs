@@ -16,7 +16,7 @@ use std::time::Duration;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RuntimeMeasurements {
     /// How many more bytes of entries the leader may propose, given the disk space that a quorum
-    /// has reserved: see [`super::room::SpaceReports::quorum_reserved_bytes_left`].
+    /// has reserved: see [`super::free_space::SpaceReports::quorum_reserved_bytes_left`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub credit: Option<u64>,
     /// Whether the replica saves its decided slots when the resend timer fires, instead of waiting
@@ -111,6 +111,7 @@ pub enum HandoverTarget {
     /// The leader asks nobody to take over now: either no handover is wanted, or the voter that it
     /// asked last still has time to answer.
     Nobody,
+    /// The voter with this node number.
     Voter(Id),
 }
 
@@ -124,8 +125,11 @@ impl HandoverTarget {
 /// which `voter` has not voted yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ProposalsToResend {
+    /// The node number of the voter.
     pub voter: Id,
+    /// The first slot of the range.
     pub from: Slot,
+    /// The first slot after the range.
     pub below: Slot,
 }
 
@@ -149,12 +153,11 @@ pub struct Window {
 
 impl<S: StateMachine> Replica<S> {
     /// Sets the measurements that apply when the replica handles subsequent messages and timers.
-    #[doc(hidden)]
     pub fn set_measurements(&mut self, measured: RuntimeMeasurements) {
         self.measured = measured;
     }
 
-    #[doc(hidden)]
+    /// Returns what the runtime has last measured.
     pub fn measurements(&self) -> RuntimeMeasurements {
         self.measured
     }
@@ -163,7 +166,6 @@ impl<S: StateMachine> Replica<S> {
     /// that the node has supplied, if any. Otherwise they are defaults that assume that all peers
     /// are reachable, or `None` without flow control. The route never leads to a node
     /// that the log does not list.
-    #[doc(hidden)]
     pub fn send_limits(&self, id: Id, state: &State<S>) -> Option<SendLimits> {
         let defaults = || self.options.flow_control.then(|| self.send_limits_for_reachable_peers(id, state, &|_| true));
         let limits = self.measured.flow.or_else(defaults)?;
@@ -172,7 +174,6 @@ impl<S: StateMachine> Replica<S> {
 
     /// Returns flow control settings that let node `id` resend at once, without waiting for a retry
     /// timeout. Only the peers for which `reaches` returns true are chosen as destinations.
-    #[doc(hidden)]
     pub fn send_limits_for_reachable_peers(
         &self,
         id: Id,
@@ -198,7 +199,6 @@ impl<S: StateMachine> Replica<S> {
     /// Returns how many chunks may be sent to a member that is catching up. This is the window that
     /// the node has supplied, if any. Otherwise it is a single chunk, or `None` without flow
     /// control.
-    #[doc(hidden)]
     pub fn window(&self) -> Option<Window> {
         self.measured.window.or_else(|| self.options.flow_control.then(|| self.single_chunk_window()))
     }

@@ -44,7 +44,6 @@
 //! reads: see `shortcuts.rs`.
 
 mod clients;
-#[doc(hidden)]
 pub mod inputs;
 mod log;
 mod membership;
@@ -56,12 +55,10 @@ mod paxos;
 // These re-exports hide the folders: the public path is `replica::acceptor`, for example, and not
 // `replica::paxos::acceptor`.
 pub use clients::{client_requests, forwarding};
-#[doc(hidden)]
-pub use log::{catching_up, retained, room, unsaved};
+pub use log::{catching_up, free_space, retained, unsaved};
 pub use log::{comparison, durable, executor, operation, snapshot, snapshot_items};
-pub use membership::{configuration, founding, level, members, recovery, registration, settings};
+pub use membership::{bootstrap, configuration, level, members, recovery, registration, settings};
 pub use paxos::{acceptor, ballot, election, handover, leader, learner, proposer};
-#[doc(hidden)]
 pub use paxos::{backoff, preference};
 
 #[doc(inline)]

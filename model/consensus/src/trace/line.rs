@@ -158,18 +158,19 @@ pub struct Taken<S: StateMachine> {
 /// A trace line for a step, used to write or read fields that [`Line::Step`] lacks. Reading such a
 /// line as a [`Line`] ignores the extra fields. `T` is [`StepWithInputs`], or a type that has only
 /// some of its fields.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepTraceLine<T> {
+    /// The step itself.
     pub step: T,
 }
 
 /// A recorded step, together with the values that the node had measured for it.
-#[doc(hidden)]
 #[derive(Serialize, Deserialize)]
 pub struct StepWithInputs<T> {
+    /// What the line records.
     #[serde(flatten)]
     pub taken: T,
+    /// What the runtime had measured at that time.
     #[serde(flatten)]
     pub measured: RuntimeMeasurements,
 }

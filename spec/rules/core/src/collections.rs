@@ -12,7 +12,6 @@ use std::ops::Index;
 
 /// Collects `items` one by one. For a B-tree, the standard `collect()` would compile a separate
 /// sort for each type of iterator.
-#[doc(hidden)]
 pub fn collect<C: Default + Extend<T>, T>(items: impl IntoIterator<Item = T>) -> C {
     let mut all = C::default();
     for item in items {

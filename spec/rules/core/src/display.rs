@@ -4,15 +4,15 @@
 //! counterexample, sequence diagrams, and the Explorer (stateright's web interface). So an
 //! operation has the same name everywhere. States are formatted by [`crate::scopes::display`].
 
-use paxos_model::kv::{self, Answer, Command, Entry as KvEntry, Kv, Put, Query, Reply, Written};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::Timer;
-use paxos_model::replica::configuration::Role as MemberRole;
-use paxos_model::replica::message::{
+use paxos_consensus::kv::{self, Answer, Command, Entry as KvEntry, Kv, Put, Query, Reply, Written};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::configuration::Role as MemberRole;
+use paxos_consensus::replica::message::{
     Act, Arrived, Done, Entry, Message, MessageOf, Operation, OperationKey, Outcome, OutcomeOf, ReadId, Request,
 };
-use paxos_model::replica::settings::{Change, Settings};
-use paxos_model::replica::snapshot_items::SnapshotKey;
+use paxos_consensus::replica::settings::{Change, Settings};
+use paxos_consensus::replica::snapshot_items::SnapshotKey;
 use stateright::actor::Id;
 use std::fmt::Debug;
 
@@ -28,17 +28,17 @@ pub trait Words: StateMachine {
     fn place(place: &Self::Place) -> String;
 
     /// Formats a query, as it appears after the word "read": `k`.
-    fn tell_query(query: &Self::Query) -> String {
+    fn describe_query(query: &Self::Query) -> String {
         format!("{query:?}")
     }
 
     /// Formats the reply to a command: `applied k=v v1`.
-    fn tell_reply(reply: &Self::Reply) -> String {
+    fn describe_reply(reply: &Self::Reply) -> String {
         format!("{reply:?}")
     }
 
     /// Formats the answer to a query: `k=v v1`.
-    fn tell_answer(answer: &Self::Answer) -> String {
+    fn describe_answer(answer: &Self::Answer) -> String {
         format!("{answer:?}")
     }
 
@@ -58,15 +58,15 @@ impl Words for Kv {
         }
     }
 
-    fn tell_query(shown: &Query) -> String {
+    fn describe_query(shown: &Query) -> String {
         query(shown)
     }
 
-    fn tell_reply(shown: &Reply) -> String {
+    fn describe_reply(shown: &Reply) -> String {
         reply(shown)
     }
 
-    fn tell_answer(shown: &Answer) -> String {
+    fn describe_answer(shown: &Answer) -> String {
         answer(shown)
     }
 
@@ -91,7 +91,6 @@ fn join(next: &mut dyn FnMut() -> Option<String>) -> String {
 
 /// Formats two unequal values with `brief`. If both texts are the same, appends to each an excerpt
 /// of its `Debug` output around the first difference.
-#[doc(hidden)]
 pub fn contrast<T: Debug>(values: [&T; 2], brief: impl Fn(&T) -> String) -> [String; 2] {
     disambiguate([values[0], values[1]], brief(values[0]), brief(values[1]))
 }
@@ -107,7 +106,6 @@ fn disambiguate(values: [&dyn Debug; 2], one: String, other: String) -> [String;
 }
 
 /// A piece of a text, and the ID that follows that piece. See [`split_at_ids`].
-#[doc(hidden)]
 pub struct TextWithId<'a> {
     pub text: &'a str,
     pub id: &'a str,
@@ -115,7 +113,6 @@ pub struct TextWithId<'a> {
 
 /// Splits `text` after each ID, such as ` as s3.0#1` or ` in incarnation 2`. Returns each piece
 /// with the ID that follows it. The ID of the last piece is empty.
-#[doc(hidden)]
 pub fn split_at_ids(text: &str) -> Vec<TextWithId<'_>> {
     let mut pieces = Vec::new();
     let mut done = 0;
@@ -331,10 +328,10 @@ pub fn request<S: Words>(request: &Request<S::Command, S::Query>) -> String {
             let name = session.map(|(id, _)| format!(" as {id:?}")).unwrap_or_default();
             format!("{}{name}", act::<S>(what))
         }
-        Request::Read(what) => format!("read {}", S::tell_query(what)),
+        Request::Read(what) => format!("read {}", S::describe_query(what)),
         Request::Barrier => "barrier".into(),
         Request::LocalBarrier => "local barrier".into(),
-        Request::LocalRead(what) => format!("local read {}", S::tell_query(what)),
+        Request::LocalRead(what) => format!("local read {}", S::describe_query(what)),
     }
 }
 
@@ -379,7 +376,7 @@ pub fn done_of<S: Words>(done: &Done<S::Reply>) -> String {
     match done {
         Done::Opened(session) => format!("opened {session:?}"),
         Done::Expired => "ended".into(),
-        Done::Applied(what) => S::tell_reply(what),
+        Done::Applied(what) => S::describe_reply(what),
         Done::Set { allowed, settings: now } => {
             let now = now.as_ref().map_or("level 0".into(), |now| settings(now));
             format!("{}: {now}", if *allowed { "set" } else { "not set" })
@@ -392,7 +389,7 @@ pub fn outcome_of<S: Words>(outcome: &OutcomeOf<S>) -> String {
     match outcome {
         Outcome::Done(what) => done_of::<S>(what),
         Outcome::Passed { applied } => format!("passed, applied below {applied}"),
-        Outcome::Answer { applied, answer: shown } => format!("{}, applied below {applied}", S::tell_answer(shown)),
+        Outcome::Answer { applied, answer: shown } => format!("{}, applied below {applied}", S::describe_answer(shown)),
         Outcome::Refused(why) => format!("refused: {}", lower(why)),
         Outcome::Unknown(why) => format!("unknown: {}", lower(why)),
     }

@@ -8,10 +8,10 @@
 //! compiled again in the calling crate, and run slowly. Large generic functions are therefore
 //! `#[inline(never)]`, which makes rustc reuse the code compiled for this crate.
 
+#![allow(missing_docs, reason = "only the check uses most items; comments stand where a name does not say it all")]
 #![forbid(unsafe_code)]
 
 pub mod bounds;
-#[doc(hidden)]
 pub mod collections;
 pub mod display;
 mod messages;
@@ -19,13 +19,10 @@ pub mod properties;
 pub mod recorded;
 pub mod refinement;
 pub mod scopes;
-#[doc(hidden)]
 pub mod storage;
-#[doc(hidden)]
 pub mod store;
 pub mod verdict;
 
 // With this dependency, the scopes here reuse the replica that was compiled for `agreement`.
-#[doc(hidden)]
 pub use paxos_agreement::actor_model;
 use paxos_engine as engine;

@@ -3,10 +3,10 @@
 //! The model has a similar table. The rules do not use it, because a mistake in that table would
 //! then affect the check in the same way and go unnoticed.
 
-use paxos_model::machine::Value;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::message::{Entry, Message, Operation, Vote};
-use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotKey};
+use paxos_consensus::machine::Value;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::message::{Entry, Message, Operation, Vote};
+use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotKey};
 
 /// The classification of one message: its row in the table.
 pub(crate) struct Row<'a, C: Value, R: Value, P: Value, I: Value> {

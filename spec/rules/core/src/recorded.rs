@@ -3,8 +3,8 @@
 
 use crate::properties::rule::Rule;
 use crate::properties::step::{Extent, Seen, broken_anyway};
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::Replica;
+use paxos_consensus::replica::Replica;
+use paxos_store::Mvcc;
 
 /// Returns the rules that a step breaks, each with an explanation. Checks only the slots that the
 /// step touches, because a real log is long.

@@ -3,8 +3,8 @@
 //! [`crate::scopes::run`] gives each property its [`Verdict`], and [`conclude`] decides from the
 //! verdicts. How the results are shown is left to the caller.
 
-use paxos_model::coverage::CoveragePoint;
-use paxos_model::mvcc::StoreCoveragePoint;
+use paxos_consensus::coverage::CoveragePoint;
+use paxos_store::StoreCoveragePoint;
 use serde::{Deserialize, Serialize};
 
 /// The result of a run of several scopes.
@@ -26,7 +26,7 @@ pub enum Conclusion {
 /// - incomplete if a scope was skipped or not fully explored;
 /// - failed if the replica has a coverage point that no scope reached;
 /// - passed.
-pub fn conclude(scopes: &[ScopeReport], skipped: usize, marks: Option<&MarksReport>) -> Conclusion {
+pub fn conclude(scopes: &[ScopeReport], skipped: usize, marks: Option<&CoverageReport>) -> Conclusion {
     let has = |scope: &ScopeReport, wanted: Verdict| scope.properties.iter().any(|p| p.verdict == wanted);
     if scopes.iter().any(|scope| has(scope, Verdict::Violated) || scope.exhausted && has(scope, Verdict::NotWitnessed))
     {
@@ -201,16 +201,16 @@ pub struct Counterexample {
 /// A *mark* is a coverage point. Each branch of the replica's code that implements a rule of the
 /// protocol has one.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct MarksReport {
+pub struct CoverageReport {
     /// How many marks there are.
     pub total: usize,
     /// The marks that no scope reached.
-    pub unreached: Vec<UnreachedMark>,
+    pub unreached: Vec<UnreachedCoveragePoint>,
 }
 
 /// A mark that no scope reached.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct UnreachedMark {
+pub struct UnreachedCoveragePoint {
     /// The mark's name.
     pub name: String,
     /// What happens on the branch that it marks.
@@ -228,8 +228,11 @@ pub fn coverage_points() -> Vec<(String, String, bool)> {
 }
 
 /// Summarises the coverage of `points`, which have the format of [`coverage_points`].
-pub fn coverage(points: Vec<(String, String, bool)>) -> MarksReport {
+pub fn coverage(points: Vec<(String, String, bool)>) -> CoverageReport {
     let total = points.len();
     let unreached = points.into_iter().filter(|(_, _, reached)| !reached);
-    MarksReport { total, unreached: unreached.map(|(name, meaning, _)| UnreachedMark { name, meaning }).collect() }
+    CoverageReport {
+        total,
+        unreached: unreached.map(|(name, meaning, _)| UnreachedCoveragePoint { name, meaning }).collect(),
+    }
 }

@@ -32,7 +32,7 @@ use super::Scope;
 use super::blocks::{CORE, base, elect, forwarded, item, options, put};
 use crate::properties::participants::{Client, Item, Msg, Want};
 use crate::properties::progress::Links;
-use paxos_model::kv::{Kv, Query};
+use paxos_consensus::kv::{Kv, Query};
 use stateright::actor::Id;
 
 fn read(key: &str) -> Want {

@@ -11,27 +11,27 @@ mod ranges;
 use super::cluster;
 use super::fields;
 use super::probe::started;
-use super::standalone::scope::{Alone, Found};
+use super::standalone::scope::{Found, StandaloneScope};
 use crate::display;
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, Next, Space, SpaceModel, Start, salted};
 use crate::scopes::standalone::Method;
-use paxos_model::kv::{StoreKey, Versioned};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::kv::{StoreKey, Versioned};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Replica, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::borrow::Cow;
 use std::sync::Arc;
 
 /// The scope `states-that-differ`.
-pub const SCOPE: Alone = Alone {
+pub const SCOPE: StandaloneScope = StandaloneScope {
     name: "states-that-differ",
     description: "When states diverge, exactly the replicas that differ from a majority stop.",
     bounds: "3 and 5 replicas, each with one of two states or with none yet, and one comparison in any order; \

@@ -8,7 +8,7 @@ mod reports;
 mod roles;
 mod settings;
 
-use super::standalone::Alone;
+use super::standalone::StandaloneScope;
 
 /// The scopes of this module, each with the method by which it is checked.
-pub(super) const SCOPES: [Alone; 4] = [settings::SCOPE, roles::SCOPE, reports::PROMOTIONS, reports::UPGRADES];
+pub(super) const SCOPES: [StandaloneScope; 4] = [settings::SCOPE, roles::SCOPE, reports::PROMOTIONS, reports::UPGRADES];

@@ -3,7 +3,7 @@
 //!
 //! - [`Scope`] describes one system. The [`catalogue`] lists them all.
 //! - [`prefix`] plays the script that leads to the state where a scope's search starts.
-//! - [`referee`] connects the rules ([`crate::properties`]) with the engine, and [`run`] runs a
+//! - [`oracle`] connects the rules ([`crate::properties`]) with the engine, and [`run`] runs a
 //!   scope.
 //! - [`identity`] has the scopes of bootstrap, admission and fencing.
 //! - [`level_2`] has those of the store on replicas. Both are [`coarse`].

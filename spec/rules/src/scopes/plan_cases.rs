@@ -1,17 +1,17 @@
-//! Checks the [planner](paxos_model::storage::planner) in single calls. The cases cover sets of
+//! Checks the [planner](paxos_storage::planner) in single calls. The cases cover sets of
 //! files that the scopes `storage-operator-*` do not reach or do not distinguish, mostly files from
 //! another node's disk.
 
 use super::probe::{Broken, Tally};
-use super::standalone::{Alone, Method};
-use paxos_model::identity::StoreNumber;
-use paxos_model::storage::planner::{
+use super::standalone::{Method, StandaloneScope};
+use paxos_consensus::identity::StoreNumber;
+use paxos_storage::planner::{
     DataDirectoryPlan, DataDirectoryState, NewStoreContents, Outcome, Refusal, Request, Source, Step, SurvivingStore,
     plan,
 };
 use std::fmt::Debug;
 
-pub(crate) const SCOPE: Alone = Alone {
+pub(crate) const SCOPE: StandaloneScope = StandaloneScope {
     name: "storage-plan-cases",
     description: "A recovery or a forced start distinguishes its own files from others, and skips only steps that tidy up.",
     bounds: "no replicas; fixed cases of single calls",

@@ -1,4 +1,4 @@
-//! Checks the invariants of the [planner](paxos_model::storage::planner) on seeded sets of files.
+//! Checks the invariants of the [planner](paxos_storage::planner) on seeded sets of files.
 //!
 //! The scopes `storage-operator-*` reach only the files that a few operations leave behind. Here
 //! each fact is drawn by itself, and two stores may differ in any part of their logs.
@@ -7,22 +7,22 @@ mod old_cluster;
 
 use super::law::{Law, check_laws};
 use super::probe::Tally;
-use super::standalone::{Alone, Method};
+use super::standalone::{Method, StandaloneScope};
 use crate::store::standalone::generator::Choices;
 use Step::{
     ActivateNewStore, BlockEtcd, Check, ClearEtcd, CreateNewStore, DeleteNewStore, DiscardSeed, FillNewStore, LinkSeed,
     MoveNewStoreAside, MoveOldStoreAside, RecordFlag, RecordMember, Retire,
 };
-use paxos_model::identity::StoreNumber;
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::durable::Durable;
-use paxos_model::storage::planner::{
+use paxos_consensus::identity::StoreNumber;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::durable::Durable;
+use paxos_storage::planner::{
     DataDirectoryPlan, DataDirectoryState, EtcdFilesState, NewStoreContents, Outcome, Precondition, Refusal, Request,
     Source, Step, SurvivingStore, plan,
 };
 
-pub(crate) const SCOPE: Alone = Alone {
+pub(crate) const SCOPE: StandaloneScope = StandaloneScope {
     name: "storage-plan-laws",
     description: "Whatever files the planner finds, it checks first, destroys no data, and uses no outdated store.",
     bounds: "no replicas; not every set of files, but 40,000 seeded ones, with up to 3 votes in a store; every state of 4 other members",

@@ -3,7 +3,7 @@
 //! seeded runs.
 
 #[doc(inline)]
-pub use paxos_rules_core::scopes::standalone::{Alone, Found, Method, scope};
+pub use paxos_rules_core::scopes::standalone::{Found, Method, StandaloneScope, scope};
 
 use super::{
     anywhere, comparisons, full_disks, full_node_behind, identity_cases, machine, membership, plan_cases, plan_laws,
@@ -11,7 +11,7 @@ use super::{
 };
 
 /// The scopes that take one step from every state that the proved invariant allows.
-const INDUCTIVE: [Alone; 5] = [
+const INDUCTIVE: [StandaloneScope; 5] = [
     anywhere::SCOPE,
     anywhere::SCOPE_AT_WORK,
     anywhere::SCOPE_OF_TWO_SLOTS,
@@ -20,11 +20,10 @@ const INDUCTIVE: [Alone; 5] = [
 ];
 
 /// The number of scopes at the front of [`all`] that use stateright's plain `ActorModel`.
-#[doc(hidden)]
 pub const PLAIN_COUNT: usize = super::plain::SCOPES.len();
 
 /// Returns all standalone scopes.
-pub fn all() -> Vec<Alone> {
+pub fn all() -> Vec<StandaloneScope> {
     [
         &super::plain::SCOPES[..],
         &super::combinations::SCOPES,
@@ -45,6 +44,6 @@ pub fn all() -> Vec<Alone> {
 }
 
 /// The scope called `name`.
-pub fn find(name: &str) -> Option<Alone> {
+pub fn find(name: &str) -> Option<StandaloneScope> {
     all().into_iter().find(|alone| alone.name == name)
 }

@@ -1,4 +1,4 @@
-//! The scopes that check the key-value store of deployed nodes, `paxos_model::mvcc`.
+//! The scopes that check the key-value store of deployed nodes, `paxos_store`.
 
 pub mod standalone;
 

@@ -6,15 +6,15 @@
 
 use super::{item, leak_description, source};
 use crate::cli::{Ballots, Bounds, Crashes, Rejoin};
-use paxos_model::replica::Timer;
-use paxos_model::replica::message::{Act, OperationId, SessionId};
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::message::{Act, OperationId, SessionId};
 use paxos_rules::bounds::OWN;
 use paxos_rules::properties::audit::Tagged;
 use paxos_rules::properties::participants::{ClientOf, WantOf};
 use paxos_rules::properties::specified::Specified;
 use paxos_rules::scopes::ScopeOf;
-use paxos_rules::scopes::identity::{self, Action, Founding, IdentityScope, Seat};
-use paxos_rules::scopes::prefix::Play;
+use paxos_rules::scopes::identity::{self, Action, Bootstrap, HostConfig, IdentityScope};
+use paxos_rules::scopes::prefix::SetupStep;
 use paxos_rules::scopes::witness::Witness;
 
 /// The disk ID of the replacement disk. It differs from the ID of the first disk, which is 0.
@@ -64,10 +64,10 @@ pub(super) fn wiped_learner<M: Specified>(bounds: &Bounds, node: usize) -> Resul
     let script = vec![write(0), write(1), item(WantOf::Read(M::question(0)), node)];
     scope.clients.push(ClientOf::Script(script));
     scope.prefix = vec![
-        Play::Fire(0, Timer::Election),
-        Play::Admit(client),
-        Play::Fire(0, Timer::Resend),
-        Play::ReplaceDisk(node, NEW_STORE),
+        SetupStep::Fire(0, Timer::Election),
+        SetupStep::Admit(client),
+        SetupStep::Fire(0, Timer::Resend),
+        SetupStep::ReplaceDisk(node, NEW_STORE),
     ];
     scope.witnesses = vec![Witness::ReadAnswered];
     scope.description = leak_description(format!(
@@ -103,11 +103,11 @@ pub(super) fn unchecked<M: Specified>(bounds: &Bounds, node: usize) -> Result<Sc
     let script = vec![item(WantOf::Session, leader), item(WantOf::Command(command::<M>(0)), leader)];
     scope.clients.extend([ClientOf::Script(script), source(rival, id, Act::Apply(command::<M>(1)))]);
     scope.prefix = vec![
-        Play::Fire(leader, Timer::Election),
-        Play::Admit(client),
-        Play::Fire(leader, Timer::Resend),
-        Play::AdmitWithout(client, missed),
-        Play::ReplaceDisk(node, NEW_STORE),
+        SetupStep::Fire(leader, Timer::Election),
+        SetupStep::Admit(client),
+        SetupStep::Fire(leader, Timer::Resend),
+        SetupStep::AdmitWithout(client, missed),
+        SetupStep::ReplaceDisk(node, NEW_STORE),
     ];
     scope.description = leak_description(format!(
         "Node {node} votes for a write that node {rival} misses, loses its disk, and votes again under its number. \
@@ -137,21 +137,21 @@ pub(super) fn wiped_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Resul
     let write = |group: &[usize]| Action::Write(group[0], group.to_vec());
     let read = |group: &[usize]| Action::Read(group[0], group.to_vec());
 
-    let mut script: Vec<Action> = all.iter().map(|host| Action::Empty(*host, Founding::Implicit)).collect();
+    let mut script: Vec<Action> = all.iter().map(|host| Action::Empty(*host, Bootstrap::Implicit)).collect();
     script.extend([Action::Listen, write(&all), Action::Chores(all.clone())]);
-    script.extend([write(&[&voted[..], &[node]].concat()), Action::Empty(node, Founding::Implicit)]);
-    let mut seats = Seat::short_horizon(hosts, hosts);
+    script.extend([write(&[&voted[..], &[node]].concat()), Action::Empty(node, Bootstrap::Implicit)]);
+    let mut host_configs = HostConfig::short_horizon(hosts, hosts);
     let mut requests = vec![write(&forgetful), read(&forgetful), write(&wiped_first), read(&others)];
     let (listed, how, mut moves) = match rejoin {
         Rejoin::Replaced => {
             script.push(Action::Replace(missed[0], node));
             let group = [&others[..], &[node]].concat();
-            ("replaced-at-level-1", "after `node replace`", vec![(5, vec![Action::Chore(group)])])
+            ("replaced-at-level-1", "after `node replace`", vec![(5, vec![Action::BackgroundTask(group)])])
         }
         Rejoin::NewNumber => {
-            seats = Seat::short_horizon(hosts + 1, hosts);
+            host_configs = HostConfig::short_horizon(hosts + 1, hosts);
             let group = [&others[..], &[hosts]].concat();
-            script.extend([Action::Add(hosts, others.clone()), Action::Empty(hosts, Founding::Implicit)]);
+            script.extend([Action::Add(hosts, others.clone()), Action::Empty(hosts, Bootstrap::Implicit)]);
             script.push(Action::Run(group.clone()));
             requests.push(read(&[&[hosts], &missed[..]].concat()));
             let moves = vec![(1, vec![Action::Chores(group.clone())]), (1, vec![Action::Remove(node, group)])];
@@ -164,7 +164,7 @@ pub(super) fn wiped_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Resul
     };
     moves.push((if moves.is_empty() { 3 } else { 2 }, requests));
     if crashes > 0 {
-        moves.push((crashes, (0..seats.len()).map(Action::Restart).collect()));
+        moves.push((crashes, (0..host_configs.len()).map(Action::Restart).collect()));
     }
     // Start from the built-in scope for this way of rejoining, because it has the right witness.
     let mut scope = identity::find(listed).ok_or_else(|| format!("there is no scope `{listed}`"))?;
@@ -175,7 +175,7 @@ pub(super) fn wiped_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Resul
     scope.name = OWN;
     scope.default = false;
     scope.recovering = if rejoin == Rejoin::Replaced { all } else { Vec::new() };
-    scope.seats = seats;
+    scope.host_configs = host_configs;
     scope.script = script;
     scope.moves = moves;
     Ok(scope)

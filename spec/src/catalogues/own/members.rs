@@ -5,14 +5,14 @@
 
 use super::{ensure_node_exists, item, leak_description, source};
 use crate::cli::{Ballots, Bounds, Events};
-use paxos_model::replica::Timer;
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::message::{Act, OperationId, SessionId};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::message::{Act, OperationId, SessionId};
+use paxos_consensus::replica::settings::Settings;
 use paxos_rules::properties::participants::{ClientOf, WantOf};
 use paxos_rules::properties::progress::Links;
 use paxos_rules::properties::specified::Specified;
-use paxos_rules::scopes::prefix::Play;
+use paxos_rules::scopes::prefix::SetupStep;
 use paxos_rules::scopes::witness::Witness;
 use paxos_rules::scopes::{Losses, ScopeOf};
 use stateright::actor::Id;
@@ -83,10 +83,10 @@ pub(crate) fn ask_for_change<M: Specified>(scope: &mut ScopeOf<M>, horizon: u64,
     let operator = scope.replicas + scope.clients.len();
     scope.clients.extend([raises, source(0, OperationId { session: SESSION, sequence: 2 }, change)]);
     scope.prefix = vec![
-        Play::Fire(0, Timer::Election),
-        Play::Admit(operator),
-        Play::Admit(operator),
-        Play::Fire(0, Timer::Resend),
+        SetupStep::Fire(0, Timer::Election),
+        SetupStep::Admit(operator),
+        SetupStep::Admit(operator),
+        SetupStep::Fire(0, Timer::Resend),
     ];
 }
 

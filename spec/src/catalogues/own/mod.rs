@@ -7,7 +7,7 @@ pub(crate) mod members;
 mod tests;
 
 use crate::cli::{Bounds, Events, Rejoin};
-use paxos_model::replica::message::{Act, Message, Operation, OperationId};
+use paxos_consensus::replica::message::{Act, Message, Operation, OperationId};
 use paxos_rules::properties::audit::Tagged;
 use paxos_rules::properties::participants::{ClientOf, ItemOf, WantOf};
 use paxos_rules::properties::specified::Specified;

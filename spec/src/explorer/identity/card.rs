@@ -2,10 +2,10 @@
 //! state.
 
 use crate::display::{self, listed};
-use paxos_model::identity::{Fence, Holder, Origin, Participation, Pin};
-use paxos_model::replica::Role;
-use paxos_model::replica::configuration::Role as Member;
-use paxos_rules::scopes::identity::{Seat, Seen, World};
+use paxos_consensus::identity::{Fence, Holder, Origin, Participation, PeerDiskId};
+use paxos_consensus::replica::Role;
+use paxos_consensus::replica::configuration::Role as Member;
+use paxos_rules::scopes::identity::{HostConfig, Seen, World};
 use serde_json::{Value, json};
 use stateright::actor::Id;
 
@@ -52,14 +52,14 @@ fn store(seen: &Seen<'_>) -> String {
 }
 
 /// Returns the members as the host knows them: from its log, or else from its configuration file.
-pub(super) fn members(seen: &Seen<'_>, seat: &Seat) -> Vec<(Id, Member)> {
+pub(super) fn members(seen: &Seen<'_>, host_config: &HostConfig) -> Vec<(Id, Member)> {
     match seen.running.and_then(|(state, _)| state.executor.settings.as_ref()) {
         Some(settings) => settings.latest().members.iter().map(|(node, role)| (*node, *role)).collect(),
-        None => (0..seat.file).map(|node| (node.into(), Member::Voter)).collect(),
+        None => (0..host_config.file).map(|node| (node.into(), Member::Voter)).collect(),
     }
 }
 
-fn peer_disk_id(node: Id, peer_disk_id: &Pin) -> String {
+fn peer_disk_id(node: Id, peer_disk_id: &PeerDiskId) -> String {
     let holder = match peer_disk_id.holder {
         Holder::Met(store) => format!("has store {store}"),
         Holder::Registered(store, _) => format!("has store {store} (in the log)"),
@@ -71,7 +71,7 @@ fn peer_disk_id(node: Id, peer_disk_id: &Pin) -> String {
 }
 
 /// Returns the name and value of each field of a host. A step lists the fields that it changes.
-pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, String)> {
+pub(super) fn fields(world: &World, host: usize, host_config: &HostConfig) -> Vec<(String, String)> {
     let Some(seen) = world.seen(host) else { return vec![("status".into(), "no disk".into())] };
     let durable = seen.running.map_or(seen.durable, |(state, _)| &state.durable);
     let origin = match seen.record.origin {
@@ -89,8 +89,8 @@ pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, St
         ("began with", Some(origin.into())),
         ("release", seen.is_release.then(|| "an earlier one".into())),
         ("cluster ID", seen.record.cluster.map(|id| format!("{id:x}"))),
-        ("peers", Some(listed(&seen.record.pins, |(node, disk_id)| peer_disk_id(*node, disk_id)))),
-        ("members", seen.running.map(|_| listed(members(&seen, seat), member))),
+        ("peers", Some(listed(&seen.record.peer_disk_ids, |(node, disk_id)| peer_disk_id(*node, disk_id)))),
+        ("members", seen.running.map(|_| listed(members(&seen, host_config), member))),
         ("promised", (durable.promised.round > 0).then(|| durable.promised.to_string())),
         ("decided slots", Some(durable.decided.to_string())),
     ];
@@ -98,13 +98,14 @@ pub(super) fn fields(world: &World, host: usize, seat: &Seat) -> Vec<(String, St
 }
 
 /// Returns the data for the card that shows `host` on the page.
-pub(super) fn describe(world: &World, host: usize, seat: &Seat) -> Value {
-    let node = seat.node;
-    let fields = fields(world, host, seat);
+pub(super) fn describe(world: &World, host: usize, host_config: &HostConfig) -> Value {
+    let node = host_config.node;
+    let fields = fields(world, host, host_config);
     let Some(seen) = world.seen(host) else {
         return json!({"role": "down", "summary": format!("node {node}, with no disk yet"), "fields": fields});
     };
-    let member = members(&seen, seat).into_iter().find(|(other, _)| usize::from(*other) == node).map(|(_, role)| role);
+    let member =
+        members(&seen, host_config).into_iter().find(|(other, _)| usize::from(*other) == node).map(|(_, role)| role);
     json!({
         "role": role(&seen),
         // A host that is down has not read its log.

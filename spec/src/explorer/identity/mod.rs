@@ -9,7 +9,7 @@ mod replacement;
 mod step;
 
 use super::coarse::{DescribeWorld, TakenStep};
-use paxos_rules::scopes::identity::{Action, IdentityScope, Seat, World};
+use paxos_rules::scopes::identity::{Action, HostConfig, IdentityScope, World};
 use serde_json::Value;
 
 impl DescribeWorld for World {
@@ -21,7 +21,7 @@ impl DescribeWorld for World {
         step::describe(scope, taken, self)
     }
 
-    fn card(&self, host: usize, seat: &Seat) -> Value {
-        card::describe(self, host, seat)
+    fn card(&self, host: usize, host_config: &HostConfig) -> Value {
+        card::describe(self, host, host_config)
     }
 }

@@ -4,7 +4,7 @@ use super::{card, step};
 use crate::display;
 use crate::explorer::coarse::{DescribeWorld, TakenStep};
 use crate::properties::audit::Audit;
-use paxos_rules::scopes::identity::Seat;
+use paxos_rules::scopes::identity::HostConfig;
 use paxos_rules::scopes::identity::replacement::{Cluster, ReplacementScope, Step};
 use serde_json::{Value, json};
 
@@ -19,7 +19,8 @@ impl DescribeWorld for Cluster {
 
     fn step(&self, scope: &ReplacementScope, taken: &TakenStep<Cluster>) -> Value {
         let message = taken.before.message(&taken.action).map(display::message::<Audit>);
-        let changes = taken.changes(self, scope.seats.len(), |it, at| card::fields(it.world(), at, &scope.seats[at]));
+        let changes = taken
+            .changes(self, scope.host_configs.len(), |it, at| card::fields(it.world(), at, &scope.host_configs[at]));
         let meets = match taken.action {
             Step::Deliver(src, dst, _) if src != dst => json!([{"src": src, "dst": dst, "label": message}]),
             Step::Call(src, dst) => json!([{"src": src, "dst": dst, "label": "handshake"}]),
@@ -28,7 +29,7 @@ impl DescribeWorld for Cluster {
         taken.to_step_json(message.into_iter().chain(changes).collect(), meets, &taken.action.to_string())
     }
 
-    fn card(&self, host: usize, seat: &Seat) -> Value {
-        card::describe(self.world(), host, seat)
+    fn card(&self, host: usize, host_config: &HostConfig) -> Value {
+        card::describe(self.world(), host, host_config)
     }
 }

@@ -4,9 +4,9 @@
 use super::card;
 use crate::display::{self, listed};
 use crate::explorer::coarse::{TakenStep, host_name};
-use paxos_model::identity::Refusal;
-use paxos_model::replica::configuration::Role;
-use paxos_rules::scopes::identity::{Action, Event, Founding, IdentityScope, World};
+use paxos_consensus::identity::Refusal;
+use paxos_consensus::replica::configuration::Role;
+use paxos_rules::scopes::identity::{Action, Bootstrap, Event, IdentityScope, World};
 use serde_json::{Value, json};
 
 fn hosts(group: &[usize]) -> String {
@@ -25,10 +25,10 @@ pub(super) fn headline(action: &Action) -> (usize, String) {
         _ => (group.first().copied().unwrap_or_default(), format!("alone: {what}")),
     };
     match action {
-        Action::Empty(host, Founding::RequireInit) => (*host, "empty disk, must not bootstrap".into()),
-        Action::Empty(host, Founding::Restore) => (*host, "restored snapshot".into()),
-        Action::Empty(host, Founding::Init) => (*host, "empty disk, `node init`".into()),
-        Action::Empty(host, Founding::Majority) => (*host, "empty disk, a majority is enough".into()),
+        Action::Empty(host, Bootstrap::RequireInit) => (*host, "empty disk, must not bootstrap".into()),
+        Action::Empty(host, Bootstrap::Restore) => (*host, "restored snapshot".into()),
+        Action::Empty(host, Bootstrap::Init) => (*host, "empty disk, `node init`".into()),
+        Action::Empty(host, Bootstrap::Majority) => (*host, "empty disk, a majority is enough".into()),
         Action::Empty(host, _) => (*host, "empty disk".into()),
         Action::Stop(host) => (*host, "crashes".into()),
         Action::Restart(host) => (*host, "restarts".into()),
@@ -45,8 +45,8 @@ pub(super) fn headline(action: &Action) -> (usize, String) {
         Action::WriteAndBreak(group) => in_group(group, "a write, then a partition"),
         Action::Read(host, group) => in_group(group, &format!("a read at host {host}")),
         Action::Hold(group) => in_group(group, "a write, other messages held"),
-        Action::Chore(group) => in_group(group, "one background task"),
-        Action::ChoreAndBreak(group) => in_group(group, "one background task, then a partition"),
+        Action::BackgroundTask(group) => in_group(group, "one background task"),
+        Action::BackgroundTaskAndBreak(group) => in_group(group, "one background task, then a partition"),
         Action::Chores(group) => in_group(group, "all background tasks"),
         Action::Replace(host, lost) => (*host, format!("`node replace` for host {lost}")),
         Action::Damage(host) => (*host, "reports its store as damaged".into()),
@@ -126,7 +126,9 @@ pub(super) fn describe(scope: &IdentityScope, taken: &TakenStep<World>, after: &
     let contacts = contacts(&taken.findings.events);
     let met = |contact: &Contact| format!("{}: {}", hosts(&contact.pair), contact.label());
     let mut changes: Vec<String> = contacts.iter().map(met).collect();
-    changes.extend(taken.changes(after, scope.seats.len(), |it, host| card::fields(it, host, &scope.seats[host])));
+    changes.extend(
+        taken.changes(after, scope.host_configs.len(), |it, host| card::fields(it, host, &scope.host_configs[host])),
+    );
     changes.extend(answer(taken));
     let meet = |contact: &Contact| json!({"src": contact.pair[0], "dst": contact.pair[1], "label": contact.label()});
     let outcome = outcome(scope, taken, &contacts, after).map(|outcome| format!("; {outcome}")).unwrap_or_default();
@@ -176,7 +178,7 @@ fn lesson(taken: &TakenStep<World>, after: &World) -> String {
         }
         Action::Hold(group) => format!("a client writes while {}, and messages to others are delayed", among(group)),
         Action::Arrive => "the delayed messages arrive, and count only where their sender is still admitted".into(),
-        Action::Chore(group) | Action::ChoreAndBreak(group) => {
+        Action::BackgroundTask(group) | Action::BackgroundTaskAndBreak(group) => {
             format!("{} take the next step in registering, admitting or promoting a store", hosts(group))
         }
         Action::Chores(group) => {
@@ -201,7 +203,7 @@ fn change_of_members(scope: &IdentityScope, taken: &TakenStep<World>, after: &Wo
     let (host, _) = headline(&taken.action);
     let members = |world: &World| {
         let seen = world.seen(host).filter(|seen| seen.running.is_some() && seen.durable.decided > 0)?;
-        Some(card::members(&seen, &scope.seats[host]))
+        Some(card::members(&seen, &scope.host_configs[host]))
     };
     let old = members(&taken.before)?;
     let new = members(after)?;
@@ -214,7 +216,7 @@ fn change_of_members(scope: &IdentityScope, taken: &TakenStep<World>, after: &Wo
 /// assumption is broken, so this lists every one that the hosts of the action could have broken.
 fn broken_assumption(scope: &IdentityScope, contacts: &[Contact], after: &World) -> String {
     let takes_part = |host: &usize| contacts.is_empty() || contacts.iter().any(|contact| contact.pair.contains(host));
-    let suspects = (0..scope.seats.len()).filter(takes_part).filter_map(|host| match after.seen(host)? {
+    let suspects = (0..scope.host_configs.len()).filter(takes_part).filter_map(|host| match after.seen(host)? {
         seen if seen.is_old_copy => {
             Some(format!("an old copy of a disk (host {host}) reaches only nodes that can tell it from the original"))
         }
@@ -237,13 +239,14 @@ fn outcome(scope: &IdentityScope, taken: &TakenStep<World>, contacts: &[Contact]
     }
     let fence = |world: &World, host| world.seen(host).and_then(|seen| seen.record.fence);
     let replaces = |host: usize| after.seen(host).is_some_and(|seen| seen.record.is_replacement);
-    let fenced = (0..scope.seats.len()).find_map(|host| match (fence(&taken.before, host), fence(after, host)) {
-        (old, Some(new)) if old != Some(new) => {
-            Some(format!("host {host} is fenced (it neither votes nor serves) because {}", card::why_fenced(new)))
-        }
-        _ => None,
-    });
-    let admitted = (0..scope.seats.len())
+    let fenced =
+        (0..scope.host_configs.len()).find_map(|host| match (fence(&taken.before, host), fence(after, host)) {
+            (old, Some(new)) if old != Some(new) => {
+                Some(format!("host {host} is fenced (it neither votes nor serves) because {}", card::why_fenced(new)))
+            }
+            _ => None,
+        });
+    let admitted = (0..scope.host_configs.len())
         .find(|host| replaces(*host) && taken.before.seen(*host).is_some_and(|seen| !seen.record.is_replacement))
         .map(|host| format!("the new store of host {host} is admitted in the place of the lost one"));
     let voter = taken.findings.voters.iter().find(|host| replaces(**host));

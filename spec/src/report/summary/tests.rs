@@ -2,7 +2,7 @@
 
 use super::{Context, GUARANTEES, summary};
 use crate::cli::Catalogue;
-use crate::report::{MarksReport, PropertyReport, ScopeReport, Verdict, samples, samples::run};
+use crate::report::{CoverageReport, PropertyReport, ScopeReport, Verdict, samples, samples::run};
 use crate::scopes::run::Scopes;
 
 fn scope(name: &str, unique_states: u64, properties: &[(&str, Verdict)]) -> ScopeReport {
@@ -44,7 +44,7 @@ fn a_pass_of_all_scopes_fits_into_46_lines_of_a_hundred_columns() {
         ScopeReport { bounds: Scopes.bounds(name), ..scope(name, 9_999_999, &holding) }
     };
     let mut run = run(Scopes.scopes().iter().map(|scope| report(&scope.name)).collect(), 0);
-    run.marks = Some(MarksReport { total: 300, unreached: vec![] });
+    run.marks = Some(CoverageReport { total: 300, unreached: vec![] });
     run.record = Some(format!("spec/record.json differs in {}", "the counts of a-scope, ".repeat(200)));
     let text = summary(&run, &Context { larger_left_out: 100, ..Context::default() });
     // `cargo run` prints two lines of its own.

@@ -6,7 +6,7 @@
 use super::messages::{WalEntry, WalMetadataOrSnapshotMarker, decode};
 use super::wal::{ENTRY_RECORD, METADATA_RECORD, RestoredCluster, SNAPSHOT_RECORD, for_each_wal_record, wal_files};
 use crate::service::backup::bbolt::Reader;
-use paxos_model::mvcc::EtcdDirectory;
+use paxos_store::EtcdDirectory;
 use prost::Message;
 use prost::encoding::{DecodeContext, decode_key, skip_field};
 use std::fs::File;

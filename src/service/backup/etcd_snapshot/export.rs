@@ -3,8 +3,8 @@
 use super::messages::{KeyValue, Lease, Permission, Role, User, UserOptions};
 use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, ExtraStoreState};
 use crate::service::backup::bbolt::{FileLayout, Writer};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{self, Account, Item, ItemKey, KeyAccessKind, KeyRange, Mvcc, ROOT_NAME, Revision, TableItem};
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{Account, Item, ItemKey, KeyAccessKind, KeyRange, Mvcc, ROOT_NAME, Revision, TableItem};
 use prost::Message;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -36,7 +36,7 @@ fn to_etcd_record(item: (ItemKey, Item)) -> Option<KeyValue> {
             Some(KeyValue { key, create_revision: 1, mod_revision: 1, version: 1, value, lease: 0 })
         }
         (_, Item::Table(TableItem::Record(record))) => {
-            let mvcc::Record { create_revision, mod_revision, version, lease, .. } = *record;
+            let paxos_store::Record { create_revision, mod_revision, version, lease, .. } = *record;
             let key = record.key.to_vec();
             let value = record.value.to_vec();
             Some(KeyValue { key, create_revision, mod_revision, version, value, lease })
@@ -134,8 +134,9 @@ impl EtcdSnapshotExport {
     /// because they cannot be converted to etcd passwords.
     fn write_users(&self, file: &mut Writer<impl Write>) -> io::Result<()> {
         let users = self.store.users();
-        let of_role =
-            |role: &mvcc::Role| Vec::from_iter(role.grants.iter().map(|it| etcd_permission(&it.keys, it.access)));
+        let of_role = |role: &paxos_store::Role| {
+            Vec::from_iter(role.grants.iter().map(|it| etcd_permission(&it.keys, it.access)))
+        };
         let mut roles = BTreeMap::from_iter(users.roles().roles.iter().map(|it| (it.name.to_string(), of_role(it))));
         for Account { name, permissions, .. } in users.all().iter().map(|user| &user.account) {
             let holder = users.roles().holder(name).cloned().unwrap_or_default();
@@ -143,13 +144,13 @@ impl EtcdSnapshotExport {
             let mut granted = BTreeMap::new();
             for user_permission in permissions {
                 match user_permission {
-                    mvcc::Permission::Read(prefix) => {
+                    paxos_store::Permission::Read(prefix) => {
                         _ = granted.entry(KeyRange::prefix(prefix.as_bytes())).or_insert(KeyAccessKind::Read)
                     }
-                    mvcc::Permission::Write(prefix) => {
+                    paxos_store::Permission::Write(prefix) => {
                         _ = granted.insert(KeyRange::prefix(prefix.as_bytes()), KeyAccessKind::ReadWrite)
                     }
-                    mvcc::Permission::Admin => _ = held.insert(ROOT_NAME.into()),
+                    paxos_store::Permission::Admin => _ = held.insert(ROOT_NAME.into()),
                     _ => {}
                 }
             }

@@ -10,9 +10,9 @@ use super::users::{check_users_are_restorable, read_users_and_roles};
 use super::{COMPACTION_REVISION_KEYS, EXTRA_STATE_BUCKET, EtcdModificationCounters, ExtraStoreState};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{BackupPreamble, Writer};
-use paxos_model::mvcc::limits::{KEY_BYTES_MAX, TTL_MAX};
-use paxos_model::mvcc::{Account, LeaseId, Record, Request, RequestLimits, Restore, Revision, RevisionBumpOptions};
 use paxos_runtime::storage::{RestoreSize, RestoreSizeCounter};
+use paxos_store::limits::{KEY_BYTES_MAX, TTL_MAX};
+use paxos_store::{Account, LeaseId, Record, Request, RequestLimits, Restore, Revision, RevisionBumpOptions};
 use sha2::{Digest, Sha256};
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -339,8 +339,8 @@ impl Write for HashingWriter {
 mod tests {
     use super::*;
     use crate::service::backup::etcd_snapshot::EtcdSnapshotExport;
-    use paxos_model::machine::StateMachine;
-    use paxos_model::mvcc::{Call, Caller, Delete, KeyRange, Mvcc, Operation, Put, Txn};
+    use paxos_consensus::machine::StateMachine;
+    use paxos_store::{Call, Caller, Delete, KeyRange, Mvcc, Operation, Put, Txn};
 
     fn call(store: &mut Mvcc, operation: Operation) {
         store.apply(&Call::new(Caller::Anonymous, Request::Txn(Txn::of(vec![operation]))).into());

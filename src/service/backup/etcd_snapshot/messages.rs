@@ -61,7 +61,7 @@ pub(super) struct Role {
 
 #[derive(Message)]
 pub(super) struct Permission {
-    /// The numeric value of an [`Access`](paxos_model::mvcc::Access).
+    /// The numeric value of an [`Access`](paxos_store::Access).
     #[prost(int32, tag = 1)]
     pub(super) kind: i32,
     #[prost(bytes = "vec", tag = 2)]

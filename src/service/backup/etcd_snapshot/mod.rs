@@ -28,7 +28,7 @@ pub use users::check_users_are_restorable;
 pub use wal::{RestoredCluster, RestoredMember, wal_files};
 
 use crate::service::backup::format::format2::{RolesLine, User};
-use paxos_model::mvcc::Revision;
+use paxos_store::Revision;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

@@ -9,9 +9,9 @@
 use super::messages::{self, decode};
 use crate::service::backup::bbolt::Reader;
 use crate::service::backup::format::format2::{BackupPreamble, EtcdPermission, role_from_etcd};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_store::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
+use paxos_store::{
     Account, Call, Caller, Error, KeyRange, Mvcc, PasswordHash, ROOT_NAME, Reply, Request, Restore, Roles,
     UserRolesAndPassword,
 };

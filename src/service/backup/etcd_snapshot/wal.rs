@@ -2,7 +2,7 @@
 //! restore` has written.
 
 use super::messages::{WalEntry, WalMetadataOrSnapshotMarker, WalRecord, decode};
-use paxos_model::mvcc::EtcdWal;
+use paxos_store::EtcdWal;
 use serde::{Deserialize, Serialize};
 use std::io::{BufRead, Read};
 use std::path::{Path, PathBuf};

@@ -27,12 +27,12 @@ use super::{BackupLineReader, BackupTrailer, Head, Parts, format_checksum, push_
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use crc32fast::Hasher;
-use paxos_model::kv::Entry;
-use paxos_model::mvcc::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record, RequestLimits};
-use paxos_model::mvcc::{Grant, KeyAccessKind, KeyRange, PasswordHash, Role, Roles, UserRolesAndPassword};
-use paxos_model::mvcc::{Request, Required, Restore, Revision};
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::kv::Entry;
+use paxos_consensus::replica::ballot::Slot;
 use paxos_runtime::machine::tokens::random_hex;
+use paxos_store::{Account, Bytes, Caller, LeaseId, Mvcc, Permission, Record, RequestLimits};
+use paxos_store::{Grant, KeyAccessKind, KeyRange, PasswordHash, Role, Roles, UserRolesAndPassword};
+use paxos_store::{Request, Required, Restore, Revision};
 use serde::{Deserialize, Serialize};
 use serde_json::from_slice;
 use std::collections::{BTreeMap, BTreeSet};
@@ -98,7 +98,6 @@ impl From<Account> for User {
 /// The line that describes all roles, and each user's roles and password hash.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-#[doc(hidden)]
 pub struct RolesLine {
     roles: Vec<Role>,
     holders: Vec<RoleHolderFields>,
@@ -145,8 +144,8 @@ impl TryFrom<RolesLine> for Roles {
 }
 
 /// A permission of an etcd role.
-#[doc(hidden)]
 pub struct EtcdPermission {
+    /// The keys to which this applies.
     pub keys: KeyRange,
     /// etcd's number for the kind of access.
     pub kind: i32,
@@ -156,7 +155,6 @@ pub struct EtcdPermission {
 ///
 /// etcd allows several permissions for the same range; these are merged. Old versions of etcd also
 /// allowed permissions that cover no key; these are dropped.
-#[doc(hidden)]
 pub fn role_from_etcd(name: &str, permissions: impl Iterator<Item = EtcdPermission>) -> Role {
     let mut all = BTreeMap::new();
     for EtcdPermission { keys: KeyRange { key, end }, kind } in permissions {
@@ -177,7 +175,6 @@ pub fn role_from_etcd(name: &str, permissions: impl Iterator<Item = EtcdPermissi
 /// The contents of a backup that precede its leases and keys.
 #[derive(Clone, Debug, Default)]
 #[allow(missing_docs, reason = "the fields match the documented lines of a backup")]
-#[doc(hidden)]
 pub struct BackupPreamble {
     pub revision: Revision,
     pub floor: u64,
@@ -314,7 +311,6 @@ pub enum Line {
     #[serde(skip_deserializing)]
     Entry(Entry),
     /// All roles and passwords.
-    #[doc(hidden)]
     Roles(RolesLine),
 }
 
@@ -354,7 +350,6 @@ impl Parts {
 }
 
 /// Writes a backup in format 2 from data that comes from another store, such as etcd.
-#[doc(hidden)]
 pub struct Writer<W> {
     output: W,
     entries: u64,

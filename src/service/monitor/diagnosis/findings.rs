@@ -30,7 +30,9 @@ const SATURATED_LINK_UTILIZATION: f64 = 0.8;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
+    /// Needs action at once.
     Critical,
+    /// Needs action soon.
     Warning,
     /// The condition may be intended, and the cluster still counts as healthy.
     Note,
@@ -39,12 +41,17 @@ pub enum Severity {
 /// One problem that a diagnosis has found, with its remedy.
 #[derive(Debug, Serialize)]
 pub struct Finding {
+    /// How urgent the finding is.
     pub severity: Severity,
     /// A stable identifier that programs may rely on. The other texts are for people.
     pub code: &'static str,
+    /// The nodes that it is about.
     pub nodes: Vec<u64>,
+    /// What is wrong, in one line.
     pub title: String,
+    /// The evidence.
     pub detail: String,
+    /// What the operator should do.
     pub remedy: String,
 }
 

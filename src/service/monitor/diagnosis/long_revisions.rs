@@ -2,7 +2,7 @@
 
 use super::ClusterOverview;
 use super::findings::{Finding, Severity};
-use paxos_model::mvcc::RevisionBumpOptions;
+use paxos_store::RevisionBumpOptions;
 
 pub(super) fn check_revision_digit_count(overview: &ClusterOverview) -> Option<Finding> {
     // Check only nodes that run `paxos-etcd`. With the `node` binary, every restore produces a

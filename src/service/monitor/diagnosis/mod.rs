@@ -17,7 +17,7 @@ mod tests;
 
 pub use findings::{Finding, Severity};
 
-use paxos_model::replica::configuration::Configuration;
+use paxos_consensus::replica::configuration::Configuration;
 use paxos_runtime::node::health_samples::{APPLY_LAG_THRESHOLD, ClusterEventKind, Event};
 use paxos_runtime::options::WINDOW_MAX;
 use serde::Serialize;
@@ -39,7 +39,9 @@ const LAG_THRESHOLD_SLOTS: u64 = 10_000;
 pub struct Answer {
     /// The node that is expected at the address, if known.
     pub node: Option<u64>,
+    /// The node's client address.
     pub address: String,
+    /// The node's status, or why it did not answer.
     pub status: Result<Value, String>,
 }
 
@@ -52,8 +54,11 @@ pub fn ask(get: impl Fn(&str) -> Result<Value, String>) -> Result<Value, String>
 /// The state of a cluster. `docs/reference/diagnosis.md` describes the fields.
 #[derive(Debug, Serialize)]
 pub struct Diagnosis {
+    /// Whether the cluster counts as healthy.
     pub healthy: bool,
+    /// The state of the cluster, in one line.
     pub summary: String,
+    /// What is wrong, or worth knowing.
     pub findings: Vec<Finding>,
     survives: Option<usize>,
     checked: Option<bool>,

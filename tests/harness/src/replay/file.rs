@@ -5,13 +5,13 @@
 //! here.
 
 use paxos::{Command, Msg};
-use paxos_model::kv::{StoreKey, Versioned};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Entry;
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::kv::{StoreKey, Versioned};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Entry;
+use paxos_consensus::replica::{Options, Timer};
 use paxos_runtime::node::{ReplicaDriver, Status};
 use serde::Deserialize;
 use serde_json::Value;

@@ -5,7 +5,7 @@
 use super::file::{Input, Replay, ReplayStep, ReportedState, SavedState};
 use crate::outbox::Outbox;
 use paxos::Msg;
-use paxos_model::replica::message::Message;
+use paxos_consensus::replica::message::Message;
 use paxos_runtime::node::{ClientAnswer, OutputRouter, ReplicaDriver, Settings};
 use paxos_runtime::storage::Store;
 use paxos_runtime::storage::memory::MemoryStore;

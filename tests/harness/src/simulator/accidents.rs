@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types, reason = "this module moves files")]
 
 use super::clients::Client;
-use super::cluster::{Arguments, Cluster, Member, lock};
+use super::cluster::{Arguments, Cluster, Member};
 use super::invariants::DiskRecord;
 use super::operator::Operator;
 use super::plan::{Accident, Binary};
@@ -94,7 +94,7 @@ async fn take_disk_out(cluster: &Cluster, member: &Member) -> DiskRecord {
         if beside(member, "wrong").exists() {
             fs::rename(beside(member, "wrong"), directory).expect("the temporary directory is writable");
         }
-        lock(&cluster.invariants).take_disk(member.index)
+        cluster.invariants.lock().take_disk(member.index)
     };
     member.while_down(exchange).await
 }
@@ -146,7 +146,7 @@ async fn start_on_wrong_disks(client: Client, members: &[&Member], down: &[&Memb
             // A member that has refused to start may have created nothing.
             let _ = fs::remove_dir_all(directory);
             fs::rename(beside(member, "right"), directory).expect("the disk was taken out");
-            lock(&cluster.invariants).put_disk_back(member.index, record);
+            cluster.invariants.lock().put_disk_back(member.index, record);
             member.state().has_lost_disk = false;
         };
         member.while_down(put_back).await;

@@ -5,13 +5,11 @@ use super::plan::{Binary, Plan};
 use super::{disk, journal, rules, system};
 use crate::random::Random;
 use futures_util::future::LocalBoxFuture;
+use parking_lot::{Mutex, MutexGuard};
 use paxos::daemon::serve::{self, DataDirectoryStartPolicy, LocalNodeId, SafetyOverrides, TraceFlags};
 use paxos::daemon::signals::SignalHandler;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::mvcc::NEWEST_LEVEL;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::settings::Settings;
-use paxos_model::storage::Limits;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::host;
 use paxos_runtime::memory::Gauge;
 use paxos_runtime::node::{NodeHandle, Status};
@@ -19,12 +17,15 @@ use paxos_runtime::options::{Listen, NodeConfig, Options};
 use paxos_runtime::storage::disk::DiskStore;
 use paxos_runtime::storage::{STORE_FILE, Store};
 use paxos_simulation::{Link, Machine, Network};
+use paxos_storage::Limits;
+use paxos_store::Mvcc;
+use paxos_store::NEWEST_LEVEL;
 use serde_json::json;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
@@ -43,10 +44,6 @@ const MEMORY_MIB: u64 = 1024;
 const BCRYPT_COST: u32 = 4;
 /// How long the supervisor waits before it restarts a node that has ended by itself.
 const RESTART_DELAY: Duration = Duration::from_secs(1);
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The arguments with which a member starts.
 #[derive(Clone, Debug)]
@@ -104,7 +101,7 @@ pub(super) struct MemberState {
 
 impl Member {
     pub(super) fn state(&self) -> MutexGuard<'_, MemberState> {
-        lock(&self.state)
+        self.state.lock()
     }
 
     pub(super) fn client_address(&self) -> SocketAddr {
@@ -246,12 +243,12 @@ impl Cluster {
 
     /// Notes that a fault, a start or a change of members has begun or ended.
     pub(super) fn record_disturbance(&self) {
-        *lock(&self.disturbed_at) = system::elapsed();
+        *self.disturbed_at.lock() = system::elapsed();
     }
 
     /// Returns the time since the last disturbance.
     pub(super) fn quiet_time(&self) -> Duration {
-        system::elapsed() - *lock(&self.disturbed_at)
+        system::elapsed() - *self.disturbed_at.lock()
     }
 
     pub(super) fn current_members(&self) -> impl Iterator<Item = &Member> {
@@ -272,7 +269,7 @@ impl Cluster {
 
     /// Returns the latest settings that a node has applied. There are none at feature level 0.
     pub(super) fn settings(&self) -> Option<Arc<Settings>> {
-        lock(&self.invariants).latest_settings.clone()
+        self.invariants.lock().latest_settings.clone()
     }
 
     /// Returns the node numbers of the voters.
@@ -412,5 +409,5 @@ fn create_store_at_level(options: &Options, index: usize, level: u32) -> Option<
     let limits = if options.has_small_journal { Limits::SMALL } else { Limits::PRODUCTION };
     let bytes_max = options.store_max_mib << 20;
     let mut store = DiskStore::<Mvcc>::with_limits(data, &options.cluster, index as u64, bytes_max, limits).ok()?;
-    store.commit(&Arc::new(Durable::of_founder_at(store.identity().store.0 as u64, level))).ok()
+    store.commit(&Arc::new(Durable::of_initial_member_at(store.identity().store.0 as u64, level))).ok()
 }

@@ -2,14 +2,13 @@
 
 #![allow(clippy::disallowed_methods, reason = "how long it takes is printed")]
 
-use super::cluster::lock;
 use super::plan::Focus;
 use super::{Launcher, Report};
 use clap::Parser;
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::process::ExitCode;
-use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 /// Simulates clusters with faults, and checks them.
@@ -102,19 +101,19 @@ pub fn main() -> ExitCode {
     let begin = Instant::now();
     let total = Mutex::new(Total::default());
     let work = || {
-        while begin.elapsed().as_secs() < cli.seconds && lock(&total).failed_by_rule < cli.failures.get() {
-            let Some(seed) = lock(&seeds).next() else { return };
+        while begin.elapsed().as_secs() < cli.seconds && total.lock().failed_by_rule < cli.failures.get() {
+            let Some(seed) = seeds.lock().next() else { return };
             let report = Launcher { arguments: &[], is_verbose: cli.verbose }.run(seed);
             if cli.verbose {
                 println!("{report}\n\ndigest {:016x}", report.digest);
             } else if !report.violations.is_empty() {
                 println!("{report}\n");
             }
-            lock(&total).add(report, &cli.rule);
+            total.lock().add(report, &cli.rule);
         }
     };
     std::thread::scope(|scope| (0..threads.max(1)).for_each(|_| drop(scope.spawn(work))));
-    let total = lock(&total);
+    let total = total.lock();
     total.print(begin.elapsed());
     if total.failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }

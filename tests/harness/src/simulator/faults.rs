@@ -1,6 +1,6 @@
 //! Injects the faults of a plan. Faults may overlap, also at one member.
 
-use super::cluster::{Cluster, Member, MemberState, lock};
+use super::cluster::{Cluster, Member, MemberState};
 use super::disk::{self, SyncFault};
 use super::plan::{Fault, FaultKind, Moment, Target};
 use super::{journal, system};
@@ -89,7 +89,7 @@ pub(super) fn resolve(cluster: &Cluster, target: Target) -> Vec<&Member> {
 /// Counts `links`, each from one machine to another, as cut or as restored.
 fn count_cuts(cluster: &Cluster, links: &[(usize, usize)], change: i32) {
     for &(from, to) in links {
-        let mut cuts = lock(&cluster.cuts);
+        let mut cuts = cluster.cuts.lock();
         let count = cuts.entry((from, to)).or_default();
         *count = count.strict_add_signed(change);
         let [from, to] = [from, to].map(|index| cluster.members[index].machine.address());

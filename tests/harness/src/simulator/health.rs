@@ -3,7 +3,7 @@
 //! Progress is due at a member if it belongs to a majority of the voters that all run and reach
 //! each other, and if no fault has begun or ended for a while.
 
-use super::cluster::{Cluster, Member, lock};
+use super::cluster::{Cluster, Member};
 use super::plan::FaultKind;
 use super::{journal, rules, system};
 use stateright::actor::Id;
@@ -68,21 +68,21 @@ impl Cluster {
 
     /// Whether no fault is in force at `member`, or on a link from it.
     pub(super) fn has_no_fault_at(&self, member: &Member) -> bool {
-        let is_cut = lock(&self.cuts).iter().any(|((from, _), count)| *from == member.index && *count > 0);
+        let is_cut = self.cuts.lock().iter().any(|((from, _), count)| *from == member.index && *count > 0);
         self.is_healthy(member, Speed::Normal) && !is_cut
     }
 
     /// Whether `member` and a majority of the voters are healthy, and all reach each other.
     fn is_in_healthy_quorum(&self, member: &Member, speed: Speed) -> bool {
         // While the members change, the old voters are needed until their last slot is decided.
-        let in_effect = lock(&self.invariants).voters_in_effect();
+        let in_effect = self.invariants.lock().voters_in_effect();
         [in_effect, self.voters()].iter().all(|voters| self.is_in_healthy_quorum_of(voters, member, speed))
     }
 
     fn is_in_healthy_quorum_of(&self, voters: &[Id], member: &Member, speed: Speed) -> bool {
         let is_voter = |it: &&Member| it.state().id.is_some_and(|id| voters.contains(&id));
         let healthy = Vec::from_iter(self.members.iter().filter(is_voter).filter(|it| self.is_healthy(it, speed)));
-        let cuts = lock(&self.cuts);
+        let cuts = self.cuts.lock();
         let reaches = |from: &Member, to: &Member| {
             from.index == to.index || cuts.get(&(from.index, to.index)).is_none_or(|it| *it == 0)
         };
@@ -99,7 +99,7 @@ impl Cluster {
     fn is_cut_from_working_leader(&self, member: &Member) -> bool {
         self.leader().is_some_and(|leader| {
             let is_cut =
-                |from: &Member, to: &Member| lock(&self.cuts).get(&(from.index, to.index)).is_some_and(|it| *it > 0);
+                |from: &Member, to: &Member| self.cuts.lock().get(&(from.index, to.index)).is_some_and(|it| *it > 0);
             (is_cut(leader, member) || is_cut(member, leader)) && self.is_in_healthy_quorum(leader, Speed::Any)
         })
     }

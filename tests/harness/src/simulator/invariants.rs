@@ -1,15 +1,15 @@
 //! Checks what nodes store, send and apply, whether or not a client would notice a violation.
 
-use super::cluster::{Cluster, MACHINES, Member, lock};
+use super::cluster::{Cluster, MACHINES, Member};
 use super::{journal, rules};
 use paxos::{MessageOf, StoredOf};
-use paxos_model::mvcc::{Command, Mvcc};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Entry, Message};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Entry, Message};
+use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::node::NodeHandle;
 use paxos_runtime::node::observer::Observer;
+use paxos_store::{Command, Mvcc};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -221,7 +221,7 @@ pub(super) struct MemberObserver {
 
 impl MemberObserver {
     fn check(&self, check: impl FnOnce(&mut Invariants, usize)) {
-        let mut invariants = lock(&self.cluster.invariants);
+        let mut invariants = self.cluster.invariants.lock();
         // A process that is killed at a sync runs on until its next `await`, without any effect.
         if self.member.machine.is_running() && !invariants.has_ended {
             check(&mut invariants, self.member.index);
@@ -236,7 +236,7 @@ impl Observer<Mvcc> for MemberObserver {
         state.node = Some(node.clone());
         // A repair exchanges the disk between two starts.
         if state.awaits_repair {
-            lock(&self.cluster.invariants).take_disk(self.member.index);
+            self.cluster.invariants.lock().take_disk(self.member.index);
         }
         drop(state);
         self.member.has_started.notify_waiters();

@@ -3,11 +3,11 @@
 
 use super::rules::Violation;
 use super::system;
+use parking_lot::{Mutex, MutexGuard};
 use paxos_runtime::host;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::net::IpAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::{io, panic};
 use tracing_subscriber::EnvFilter;
 
@@ -32,7 +32,7 @@ impl Journal {
 }
 
 fn journal() -> MutexGuard<'static, Journal> {
-    JOURNAL.lock().unwrap_or_else(PoisonError::into_inner)
+    JOURNAL.lock()
 }
 
 pub(super) fn take() -> Journal {

@@ -2,7 +2,7 @@
 //! faults go on. It repeats each call until that succeeds.
 
 use super::clients::Client;
-use super::cluster::{Arguments, Cluster, Member, lock};
+use super::cluster::{Arguments, Cluster, Member};
 use super::health::{self, Speed};
 use super::plan::{Change, Fault, FaultKind, Moment, Target};
 use super::rules;
@@ -12,7 +12,7 @@ use crate::workload::http::{Attempt, HttpRequest, Sender};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
 use futures_util::future::join_all;
-use paxos_model::mvcc::NEWEST_LEVEL;
+use paxos_store::NEWEST_LEVEL;
 use serde_json::json;
 use std::fs;
 use std::time::Duration;
@@ -280,7 +280,7 @@ impl Operator {
         member.state().has_lost_disk = true;
         let delete = || {
             fs::remove_dir_all(member.machine.directory()).expect("the member has had files");
-            lock(&self.cluster().invariants).take_disk(member.index);
+            self.cluster().invariants.lock().take_disk(member.index);
         };
         member.while_down(delete).await;
         self.expect_no_answers(member).await;

@@ -3,7 +3,7 @@
 
 use super::clients::monitoring::save_snapshot;
 use super::clients::{Client, reference_model};
-use super::cluster::{Arguments, MACHINES, Member, lock};
+use super::cluster::{Arguments, MACHINES, Member};
 use super::operator::Operator;
 use super::plan::Binary;
 use super::{etcdutl, journal, rules};
@@ -58,7 +58,7 @@ async fn check(client: &mut Client) -> Result<(), String> {
         return Err(format!("m{} gives no backup", source.index));
     }
     let snapshot = save_snapshot(client).await.map_err(|failure| format!("there is no snapshot: {failure:?}"))?;
-    lock(&cluster.invariants).has_ended = true;
+    cluster.invariants.lock().has_ended = true;
     for member in &cluster.members {
         member.set_arguments(None);
         member.machine.kill();

@@ -279,7 +279,7 @@ fn check_histories(cluster: &Cluster, load: &Load, workload: &Workload<'_>, hist
     for (rule, verdict) in verdicts {
         verdict.unwrap_or_else(|why| journal::violate(rule, why));
     }
-    if let Some(why) = super::cluster::lock(&load.invalid_answers).first() {
+    if let Some(why) = load.invalid_answers.lock().first() {
         journal::violate(rules::VALID_ANSWERS, why);
     }
     journal::add("operations on versioned keys", history.operations() as u64);

@@ -13,7 +13,6 @@ use std::cell::{Cell, RefCell};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-#[doc(hidden)]
 pub use libc;
 
 /// The monotonic clock at the start of a run.

@@ -13,9 +13,9 @@ pub mod revisions;
 use crate::checker::history::Time;
 use crate::random::Random;
 use http::Sender;
+use parking_lot::Mutex;
 use paxos_runtime::host;
 use std::net::SocketAddr;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::time::sleep;
@@ -61,7 +61,7 @@ struct GapState {
 
 impl Gaps {
     pub fn record_answer(&self, now: Time) {
-        let mut gaps = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut gaps = self.0.lock();
         gaps.longest = gaps.longest.max(now.saturating_sub(gaps.latest_answer));
         gaps.latest_answer = gaps.latest_answer.max(now);
     }
@@ -69,7 +69,7 @@ impl Gaps {
     /// Returns the longest gap between answers since the last call, in microseconds. The time from
     /// the latest answer to `now` also counts as a gap.
     pub fn take(&self, now: Time) -> Time {
-        let mut gaps = self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut gaps = self.0.lock();
         let longest = gaps.longest.max(now.saturating_sub(gaps.latest_answer));
         gaps.longest = 0;
         longest
@@ -77,7 +77,7 @@ impl Gaps {
 
     /// The time of the latest answer.
     pub fn latest(&self) -> Time {
-        self.0.lock().unwrap_or_else(|poisoned| poisoned.into_inner()).latest_answer
+        self.0.lock().latest_answer
     }
 }
 
@@ -106,12 +106,12 @@ impl Load {
 
     /// Changes which nodes clients ask.
     pub fn change_targets(&self, change: impl FnOnce(&mut Vec<usize>)) {
-        change(&mut self.targets.lock().unwrap_or_else(|poisoned| poisoned.into_inner()));
+        change(&mut self.targets.lock());
     }
 
     /// Picks one of the nodes that clients ask, at random.
     pub fn any(&self, random: &mut Random) -> usize {
-        *random.pick(&self.targets.lock().unwrap_or_else(|poisoned| poisoned.into_inner()))
+        *random.pick(&self.targets.lock())
     }
 
     pub fn now(&self) -> Time {
@@ -128,7 +128,7 @@ impl Load {
     }
 
     pub fn report_invalid_answer(&self, what: String) {
-        let mut invalid_answers = self.invalid_answers.lock().unwrap_or_else(|poisoned| poisoned.into_inner());
+        let mut invalid_answers = self.invalid_answers.lock();
         if invalid_answers.len() < 20 {
             invalid_answers.push(what);
         }

@@ -9,15 +9,15 @@ use crate::addresses::resolve_and_connect;
 use crate::identity::address_book::AddressBook;
 use crate::identity::handshake::{BadHandshake, Handshake};
 use crate::identity::identity_files::IdentityFiles;
-use crate::identity::pins::{Pins, fence_in, last_configured_peer_address};
+use crate::identity::peer_disk_ids::{PeerDiskIds, fence_in, last_configured_peer_address};
 use crate::machine::Hosted;
 use crate::options::{Options, TlsMode, split_host_port};
 use crate::tls::{self, MaybeTlsStream, Tls};
-use crate::wire::codec::{Hello, PROTOCOL, Seal};
+use crate::wire::codec::{HandshakeHeader, PROTOCOL, Seal};
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read_frame, write_frame};
 use futures_util::future::join_all;
-use paxos_model::identity::{Contact, History, Identity, Known};
-use paxos_model::storage::planner::{MemberAnswer, OldCluster, OldClusterRuns};
+use paxos_consensus::identity::{Contact, History, Identity, Known};
+use paxos_storage::planner::{MemberAnswer, OldCluster, OldClusterRuns};
 use stateright::actor::Id;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -79,7 +79,7 @@ struct Survey<'a> {
     cluster: &'a OldCluster,
     book: AddressBook,
     /// The survivor's identity, in memory only.
-    pins: Pins,
+    peer_disk_ids: PeerDiskIds,
     tls: Option<Tls>,
     source: Option<IpAddr>,
 }
@@ -90,7 +90,7 @@ impl<'a> Survey<'a> {
         // Without its record, the members refuse the survivor, but they still answer.
         let saved = IdentityFiles::new(&old.data).read_identity_file().ok().flatten().unwrap_or_default();
         let identity = Identity::start(Id::from(cluster.survivor), saved.record.clone(), None);
-        let me = Hello {
+        let me = HandshakeHeader {
             protocol: PROTOCOL,
             cluster: old.identity.cluster.clone(),
             nodes: old.replica.configurations.at(0).members.len() as u64,
@@ -101,7 +101,7 @@ impl<'a> Survey<'a> {
         Ok(Survey {
             cluster,
             book: AddressBook { me, addresses: Default::default() },
-            pins: Pins::for_repair(node, identity, saved)?,
+            peer_disk_ids: PeerDiskIds::for_repair(node, identity, saved)?,
             tls: Survey::open_tls(old, cluster, config),
             source: config.serving.peer_source,
         })
@@ -150,17 +150,17 @@ impl<'a> Survey<'a> {
                 });
             }
         };
-        let testimony = greeting.testimony;
+        let disk_evidence = greeting.disk_evidence;
         Some(MemberAnswer {
             node: greeting.node.into(),
             disk: greeting.store,
             cluster: greeting.cluster,
-            survivor_disk: match testimony.of_receiver {
+            survivor_disk: match disk_evidence.of_receiver {
                 Known::Pinned { holder, .. } => holder.store(),
                 _ => None,
             },
-            takes_part: testimony.history != History::Blank && !testimony.is_excluded,
-            decided: testimony.stored,
+            takes_part: disk_evidence.history != History::Empty && !disk_evidence.is_excluded,
+            decided: disk_evidence.stored,
         })
     }
 
@@ -168,9 +168,9 @@ impl<'a> Survey<'a> {
     /// survivor.
     async fn probe(&self, node: usize, address: &str, tls: Option<&Tls>) -> Option<Result<Handshake, BadHandshake>> {
         let stream = timeout(ANSWER_TIMEOUT, resolve_and_connect(address, self.source)).await.ok()?.ok()?;
-        let mut own = self.book.build_handshake(node as u64, Contact::default(), &self.pins);
+        let mut own = self.book.build_handshake(node as u64, Contact::default(), &self.peer_disk_ids);
         own.identity.is_probe = true;
-        own.identity.testimony.stored = self.cluster.decided;
+        own.identity.disk_evidence.stored = self.cluster.decided;
         let exchange = async {
             let mut stream = match tls {
                 Some(tls) => {

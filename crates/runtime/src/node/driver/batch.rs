@@ -11,8 +11,8 @@
 
 use crate::machine::Hosted;
 use crate::{MessageOf, StoredOf};
-use paxos_model::kv::Kv;
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::executor::Executor;
 use stateright::actor::Id;
 
 /// Messages that the replica has sent, each with its receiver, in the order of sending.

@@ -42,18 +42,21 @@ pub struct DiskJobCompletion<M: Hosted> {
 /// How a [`DiskJob`] ended. The outgoing messages that waited for the job are sent only if the
 /// outcome is `Committed`.
 #[derive(Debug)]
-#[doc(hidden)]
 pub enum Outcome<M: Hosted> {
     /// The commit succeeded. Holds the messages that the node sent to itself, and the state that is
     /// now stored.
     Committed(Vec<MessageOf<M>>, StoredOf<M>),
     /// The disk is full. `failed` is the state that did not fit, and `stored` is the state that the
     /// store still holds.
+    #[allow(missing_docs, reason = "the variant's comment describes them")]
     Full { why: String, failed: StoredOf<M>, stored: Option<StoredOf<M>> },
     /// The disk failed, and the node must stop.
     Failed(Failure),
     /// The check for free space is done.
-    Probed { has_room: bool },
+    Probed {
+        /// Whether the disk has free space again.
+        has_room: bool,
+    },
 }
 
 impl<M: Hosted> DiskJob<M> {

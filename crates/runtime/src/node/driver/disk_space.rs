@@ -12,7 +12,7 @@
 //!    reached the replica are told that the outcome is unknown. From then on, the driver also drops
 //!    each input whose save would need as much space as the failed one, as if the network had lost
 //!    the message. Saves that need less, such as those of deletes, are still tried. The replica
-//!    [catches up](paxos_model::replica::catching_up) in memory.
+//!    [catches up](paxos_consensus::replica::catching_up) in memory.
 //!
 //! While the store is tight or full, the disk thread probes for free space
 //! ([`Order::Probe`](crate::node::Order::Probe)), because other programs may free some at any time.
@@ -21,7 +21,7 @@ use super::space_credit::SpaceCredit;
 use crate::StoredOf;
 use crate::machine::Hosted;
 use crate::storage::{SpaceClass, classify_commit_by_space_use};
-use paxos_model::replica::catching_up::has_unstored_snapshot_data;
+use paxos_consensus::replica::catching_up::has_unstored_snapshot_data;
 use std::time::{Duration, Instant};
 
 /// The shortest and the longest pause between two probes for free space.
@@ -143,9 +143,9 @@ mod tests {
     use super::*;
     use crate::Stored;
     use crate::storage::Usage;
-    use paxos_model::kv::Kv;
-    use paxos_model::replica::durable::Durable;
-    use paxos_model::replica::message::Entry;
+    use paxos_consensus::kv::Kv;
+    use paxos_consensus::replica::durable::Durable;
+    use paxos_consensus::replica::message::Entry;
     use std::sync::Arc;
 
     #[test]

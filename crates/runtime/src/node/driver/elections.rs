@@ -3,8 +3,8 @@
 use super::ReplicaDriver;
 use crate::MessageOf;
 use crate::machine::Hosted;
-use paxos_model::replica::Timer;
-use paxos_model::replica::message::Message;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::message::Message;
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 

@@ -68,7 +68,7 @@ mod tests {
     use super::*;
     use crate::host::now;
     use crate::node::flow::SharedOutboundFilter;
-    use paxos_model::replica::{ballot::Ballot, message::Message};
+    use paxos_consensus::replica::{ballot::Ballot, message::Message};
     use stateright::actor::Id;
 
     #[test]
@@ -79,7 +79,7 @@ mod tests {
         let ballot = Ballot { round: 1, node: Id::from(0) };
         let heartbeat = Message::Heartbeat { ballot, decided: 3, round: 2 };
         let before = now();
-        let outbound = SharedOutboundFilter::<paxos_model::kv::Kv>::default();
+        let outbound = SharedOutboundFilter::<paxos_consensus::kv::Kv>::default();
         outbound.lock().messages_to_send_now(
             [([peer].into(), heartbeat.clone()), ([peer].into(), Message::Prepare { ballot })].into(),
             before,

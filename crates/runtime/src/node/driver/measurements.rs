@@ -5,9 +5,9 @@ use super::{ReplicaDriver, ReplicaInput};
 use crate::machine::Hosted;
 use crate::memory::MemoryPressure;
 use crate::node::Common;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::message::{Act, Message};
-use paxos_model::replica::{Role, State, Timer};
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::{Act, Message};
+use paxos_consensus::replica::{Role, State, Timer};
 use std::time::Instant;
 
 /// Log entries that the snapshot already covers are kept for lagging peers, up to the size of the

@@ -32,15 +32,15 @@ use disk::{DiskJob, DiskJobCompletion, Outcome};
 use disk_space::DiskSpace;
 use output_router::{Envelope, OutputRouter};
 use own_messages::SelfMessageQueue;
-use paxos_model::identity::Participation;
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Message, Request};
-use paxos_model::replica::retained::RetainedState;
-use paxos_model::replica::room::{self, SpaceReports};
-use paxos_model::replica::unsaved::UnsavedDecisions;
-use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::identity::Participation;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::free_space::{self, SpaceReports};
+use paxos_consensus::replica::message::{Message, Request};
+use paxos_consensus::replica::retained::RetainedState;
+use paxos_consensus::replica::unsaved::UnsavedDecisions;
+use paxos_consensus::replica::{Options, Replica, State, Timer};
+use paxos_consensus::trace::Input;
 use space_admission::SpaceAdmission;
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
@@ -316,13 +316,11 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Replaces the replica's options. Tests use this to reproduce a counterexample of the model
     /// checker, which takes shortcuts although no link is measured.
-    #[doc(hidden)]
     pub fn set_replica_options(&mut self, options: Options) {
         self.replica.options = options;
     }
 
     /// Makes the replica take a snapshot when its periodic resend timer next fires.
-    #[doc(hidden)]
     pub fn request_snapshot(&mut self) {
         self.is_snapshot_requested = true;
     }
@@ -334,7 +332,6 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Sets the current memory pressure.
-    #[doc(hidden)]
     pub fn set_memory_pressure(&mut self, pressure: MemoryPressure) {
         self.pressure = pressure;
     }
@@ -470,11 +467,10 @@ impl<M: Hosted> ReplicaDriver<M> {
 
     /// Like [`take_message`](Self::take_message), for a message that may carry its sender's
     /// report of free disk space.
-    #[doc(hidden)]
     pub fn take_with_report(&mut self, src: Id, envelope: Envelope<M>, now: Instant) {
         let (message, report) = envelope;
-        if room::Report::goes_with::<M>(&message) {
-            self.reports.record_report(src, report.unwrap_or(room::Report::UNLIMITED));
+        if free_space::Report::goes_with::<M>(&message) {
+            self.reports.record_report(src, report.unwrap_or(free_space::Report::UNLIMITED));
             if is_learner(self.state(), src) {
                 self.router.health_samples.set_learner_is_full(src, report.is_some_and(|report| report.free == 0));
             }
@@ -551,7 +547,6 @@ impl<M: Hosted> ReplicaDriver<M> {
     ///
     /// While the disk is busy, this returns `None` and releases nothing, because any pending
     /// message may depend on a commit that is still in progress.
-    #[doc(hidden)]
     pub fn next_disk_job(&mut self, now: Instant) -> Option<DiskJob<M>> {
         let can_lead = self.can_lead();
         if let (Some(flow), Some(state)) = (&mut self.flow, &self.state) {
@@ -607,7 +602,6 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Handles the result of the disk's job. An error says why the node must stop.
-    #[doc(hidden)]
     pub fn handle_disk_completion(&mut self, completion: DiskJobCompletion<M>, now: Instant) -> Result<(), Failure> {
         assert!(self.awaits_disk, "a disk job should be in progress when its completion arrives");
         self.awaits_disk = false;

@@ -16,17 +16,17 @@ use crate::node::requests::pending_requests::{ClientAnswer, PendingRequests};
 use crate::storage::Store;
 use crate::telemetry::group;
 use crate::telemetry::trace::Trace;
-use crate::util::mutex::Mutex;
 use crate::{MessageOf, StoredOf};
-use paxos_model::kv::Kv;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::room::Report;
+use parking_lot::Mutex;
+use parking_lot::MutexGuard;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::free_space::Report;
+use paxos_consensus::replica::message::Message;
 use stateright::actor::Id;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::Instant;
 
 /// A message between nodes, with its sender's free-space report if it carries one.
-#[doc(hidden)]
 pub type Envelope<M> = (MessageOf<M>, Option<Report>);
 
 /// Sends messages to other nodes. Sending never blocks: a message that cannot be sent is dropped
@@ -45,14 +45,12 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
 
     /// Like [`Peers::send_all`], and attaches the free-space `report` to the messages that carry
     /// one.
-    #[doc(hidden)]
     fn send_with_report(&self, messages: Vec<(Vec<Id>, MessageOf<M>)>, _report: Report) {
         self.send_all(messages);
     }
 
     /// Like [`Peers::send_with_report`], but takes the messages and their destinations
     /// in small vectors, which avoid heap allocation.
-    #[doc(hidden)]
     fn send_to_destinations(&self, messages: AddressedMessages<M>, report: Report) {
         self.send_with_report(messages.into_iter().map(|(to, message)| (to.into_vec(), message)).collect(), report);
     }
@@ -60,26 +58,22 @@ pub trait Peers<M: Hosted = Kv>: Send + Sync + 'static {
     /// Returns the transport's measurements of the links to the peers, which flow control needs. If
     /// this returns `None`, flow control is off, and all unanswered messages are sent again each
     /// time the replica's resend timer fires.
-    #[doc(hidden)]
     fn links(&self) -> Option<Arc<Links>> {
         None
     }
 
     /// Returns the channels for messages about leases. By default, they reach no peer.
-    #[doc(hidden)]
     fn lease_channels(&self) -> Arc<LeaseChannels> {
         Arc::default()
     }
 
     /// Sends `body`, an encoded probe that measures the link, to node `dst`. The probe must stay in
     /// order with the large messages to that node.
-    #[doc(hidden)]
     fn send_probe(&self, _dst: Id, _body: Vec<u8>) {}
 
     /// Sends `body` to node `dst`, ahead of the queued messages. `body` encodes either a lease
     /// renewal that a node forwards to the leader, or the leader's answer. Returns false if nothing
     /// is sent, for example because the peer does not support forwarded renewals.
-    #[doc(hidden)]
     fn send_delegation(&self, _dst: Id, _body: Vec<u8>) -> bool {
         false
     }
@@ -144,14 +138,12 @@ impl<M: Hosted> OutputRouter<M> {
     /// Computes how many bytes of entries this node initially promises the leader to store (its
     /// *credit*), from the free space of `store` and from the durable state `stored`. Call this
     /// before a driver starts.
-    #[doc(hidden)]
     pub fn start_granting<S: Store<M> + ?Sized>(&self, store: &mut S, stored: Option<&StoredOf<M>>) {
         self.lock_space_credit().grant_initial_credit(store, &stored.cloned().unwrap_or_default());
     }
 
     /// Repeats heartbeats or their acknowledgements if the node is busy: see `keepalive.rs`. Call
     /// this once every `pause`, the interval between heartbeats.
-    #[doc(hidden)]
     pub fn keep_alive(&self, pause: std::time::Duration, now: Instant) {
         let repeats = self.outbound.lock().keepalives_to_resend(pause..self.keepalive.heartbeat_repeat_window(), now);
         self.send(repeats);

@@ -3,8 +3,8 @@
 
 use crate::MessageOf;
 use crate::machine::Hosted;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::message::Message;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::message::Message;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn a_vote_waits_for_its_slot_only_if_another_node_leads() {
         let vote = |slot| Message::Accepted { ballot: Default::default(), slot };
-        let mut own = SelfMessageQueue::<paxos_model::kv::Kv>::default();
+        let mut own = SelfMessageQueue::<paxos_consensus::kv::Kv>::default();
         own.ready.extend([vote(5), vote(1), vote(2)]);
         assert_eq!([own.pop(0.into(), 0), own.pop(1.into(), 0)], [Some(vote(5)), None]);
         own.release_early_votes(1);

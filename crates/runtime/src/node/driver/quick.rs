@@ -8,8 +8,8 @@
 use super::ReplicaDriver;
 use crate::machine::Hosted;
 use crate::{MessageOf, RequestOf};
-use paxos_model::replica::Role;
-use paxos_model::replica::message::{Act, Entry, Message, Operation, Payload, Request};
+use paxos_consensus::replica::Role;
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Payload, Request};
 
 /// The maximum number of operations in an input, and of pending log entries or requests, at which
 /// the receiving thread still handles the input itself. With more, it is faster to queue the input
@@ -77,9 +77,9 @@ mod tests {
     use crate::host::now;
     use crate::node::{OutputRouter, Settings, fake::NoPeers};
     use crate::storage::Usage;
-    use paxos_model::mvcc::{self, Delete, KeyRange, Mvcc, Txn};
-    use paxos_model::replica::message::{OperationId, SessionId};
-    use paxos_model::replica::{ballot::Ballot, configuration::Configuration};
+    use paxos_consensus::replica::message::{OperationId, SessionId};
+    use paxos_consensus::replica::{ballot::Ballot, configuration::Configuration};
+    use paxos_store::{Delete, KeyRange, Mvcc, Txn};
     use std::sync::Arc;
 
     #[test]
@@ -92,11 +92,14 @@ mod tests {
         let ballot = Ballot { round: 1, node: 1.into() };
         driver.take_message(ballot.node, Message::Heartbeat { ballot, decided: 0, round: 0 }, now());
         for (slot, keys) in [(0, KeyRange::one("k".into())), (1, KeyRange::all())] {
-            let txn =
-                Txn { success: vec![mvcc::Operation::Delete(Delete { keys, previous: false })], ..Txn::default() };
+            let txn = Txn {
+                success: vec![paxos_store::Operation::Delete(Delete { keys, previous: false })],
+                ..Txn::default()
+            };
             let (caller, attempt, idempotency_key) = Default::default();
-            let act =
-                Act::Apply(mvcc::Call { caller, attempt, idempotency_key, request: mvcc::Request::Txn(txn) }.into());
+            let act = Act::Apply(
+                paxos_store::Call { caller, attempt, idempotency_key, request: paxos_store::Request::Txn(txn) }.into(),
+            );
             let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: slot };
             let entry = Entry::Batch([Operation::InSession { id, acknowledged_below: 0, by_node: true, act }].into());
             let accept = Message::Accept { ballot, slot, entry };

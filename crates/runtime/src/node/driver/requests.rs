@@ -7,8 +7,8 @@ use crate::memory::MemoryPressure;
 use crate::node::channels::NumberedRequest;
 use crate::node::flow::UNMEASURED_LINK_BUDGET_BYTES;
 use crate::node::requests::pending_requests::ClientAnswer;
-use paxos_model::identity::Participation;
-use paxos_model::replica::message::{Act, Message, Outcome, Refusal, Request};
+use paxos_consensus::identity::Participation;
+use paxos_consensus::replica::message::{Act, Message, Outcome, Refusal, Request};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 

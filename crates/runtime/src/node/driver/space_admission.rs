@@ -16,8 +16,8 @@ use crate::memory::{MemoryHeadroom, MemoryPressure};
 use crate::storage::space::budget::value_share_bytes;
 use crate::storage::space::reserve::IN_FLIGHT_ENTRY_BYTES_MIN;
 use crate::storage::{EtcdQuota, Usage};
-use paxos_model::replica::message::{Act, Request};
-use paxos_model::replica::{Role, State};
+use paxos_consensus::replica::message::{Act, Request};
+use paxos_consensus::replica::{Role, State};
 
 /// All members together keep at most the free space divided by this number in flight. A value may
 /// take twice its size on disk, and the free space is measured a commit late.

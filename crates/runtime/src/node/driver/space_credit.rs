@@ -1,21 +1,21 @@
 //! Tracks a node's free disk space and its *credit*: the bytes of entries for which it has reserved
 //! disk space, and which the leader may therefore propose. The rules are in
-//! [`paxos_model::replica::room`].
+//! [`paxos_consensus::replica::free_space`].
 
 use crate::machine::Hosted;
 use crate::memory::Gauge;
 use crate::memory::MemoryHeadroom;
 use crate::memory::MemoryPressure;
 use crate::storage::{DataSpace, Store, Usage};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::room::{GrantedSpaceCredit, Report, Room};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::free_space::{FreeSpace, GrantedSpaceCredit, Report};
 
 /// A node's free disk space, and its credit: the bytes of entries that it has promised the leader
 /// to store. The disk thread updates both for the node loop and for the peers.
 #[derive(Clone, Copy)]
 pub(crate) struct SpaceCredit {
     /// The store's free space. `None` if this kind of store does not reserve disk space in advance.
-    pub(crate) room: Option<Room>,
+    pub(crate) free_space: Option<FreeSpace>,
     /// Whether the store compacts its log with each commit: see [`Store::compacts`].
     pub(crate) compacts: bool,
     pub(crate) grant: GrantedSpaceCredit,
@@ -54,7 +54,7 @@ pub(crate) struct DurableStateChange<'a, M: Hosted> {
 impl Default for SpaceCredit {
     fn default() -> Self {
         SpaceCredit {
-            room: None,
+            free_space: None,
             compacts: false,
             grant: GrantedSpaceCredit { report: Report::UNLIMITED, ..GrantedSpaceCredit::default() },
             entry_bytes: 0,
@@ -71,8 +71,8 @@ impl SpaceCredit {
     /// Computes how many bytes of entries a starting node promises the leader to store, from the
     /// free space of `store` and from the durable state `stored`.
     pub(crate) fn grant_initial_credit<M: Hosted, S: Store<M> + ?Sized>(&mut self, store: &mut S, stored: &Durable<M>) {
-        if let Some(room) = store.room() {
-            self.grant = GrantedSpaceCredit::assumed_after_restart(stored, room);
+        if let Some(free_space) = store.free_space() {
+            self.grant = GrantedSpaceCredit::assumed_after_restart(stored, free_space);
         }
         self.refresh_from_free_space(store, None);
     }
@@ -87,14 +87,14 @@ impl SpaceCredit {
     ) {
         store.expect_entries(self.entry_bytes);
         store.expect_writers(self.writers);
-        self.room = store.room();
+        self.free_space = store.free_space();
         self.data_space = store.data_space();
         self.compacts = store.compacts();
-        match (self.room, change) {
-            (Some(room), Some(DurableStateChange { before, after })) => {
-                self.grant.renew_after_commit(before, after, room)
+        match (self.free_space, change) {
+            (Some(free_space), Some(DurableStateChange { before, after })) => {
+                self.grant.renew_after_commit(before, after, free_space)
             }
-            (Some(room), None) => self.grant.update_free_space(room),
+            (Some(free_space), None) => self.grant.update_free_space(free_space),
             (None, _) => self.update_from_usage(store.usage()),
         }
         store.owe(self.grant.owed_credit);
@@ -104,7 +104,7 @@ impl SpaceCredit {
     /// space in advance. The report says "unlimited" until `usage` is near the store's limit, and
     /// zero from then on. Does nothing for other stores.
     pub(crate) fn update_from_usage(&mut self, usage: Usage) {
-        if self.room.is_none() {
+        if self.free_space.is_none() {
             let report = if usage.is_nearly_full() { Report::default() } else { Report::UNLIMITED };
             self.grant.report = Report { free_at_quorum: self.grant.report.free_at_quorum, ..report };
         }
@@ -135,6 +135,6 @@ impl SpaceCredit {
 
     /// Whether free space is so low that the node must truncate its log, or may refuse values.
     pub(crate) fn is_free_space_low(&self) -> bool {
-        self.room.map_or(self.grant.report.free == 0, |room| room.is_tight || self.compacts)
+        self.free_space.map_or(self.grant.report.free == 0, |free_space| free_space.is_tight || self.compacts)
     }
 }

@@ -5,15 +5,15 @@ use crate::machine::Hosted;
 use crate::node::Timeouts;
 use crate::node::channels::Status;
 use crate::node::health::leadership::LeaderView;
-use paxos_model::identity;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Done, Entry, Operation};
-use paxos_model::replica::{Role, State};
+use paxos_consensus::identity;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Done, Entry, Operation};
+use paxos_consensus::replica::{Role, State};
 
 impl<M: Hosted> ReplicaDriver<M> {
     /// Returns the part of the replica's state that is needed to detect a member whose disk was
-    /// lost, copied or replaced: see [`paxos_model::identity`].
+    /// lost, copied or replaced: see [`paxos_consensus::identity`].
     pub fn view(&self) -> identity::View {
         identity::View::of(self.replica.configurations.at(0).members.len(), self.state(), &self.stored)
     }
@@ -26,7 +26,6 @@ impl<M: Hosted> ReplicaDriver<M> {
     }
 
     /// Returns the current timeouts.
-    #[doc(hidden)]
     pub fn timeouts(&self) -> Timeouts {
         self.router.health_samples.timeouts()
     }

@@ -4,11 +4,11 @@ use crate::node::ClientAnswer;
 use crate::node::driver::disk::{self, DiskJob, DiskJobCompletion};
 use crate::node::fake::NoPeers;
 use crate::storage::memory::MemoryStore;
-use paxos_model::kv::{Command, Put};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Entry, Outcome};
-use paxos_model::replica::registration::{Registration, TEXT_MAX};
-use paxos_model::replica::settings::Change;
+use paxos_consensus::kv::{Command, Put};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Act, Entry, Outcome};
+use paxos_consensus::replica::registration::{Registration, TEXT_MAX};
+use paxos_consensus::replica::settings::Change;
 
 /// A full store periodically tests whether there is free space again. That test must run before
 /// pending commits. Otherwise a steady stream of small commits, which still fit, would keep the

@@ -1,6 +1,6 @@
 //! The replica's timers.
 
-use paxos_model::replica::Timer;
+use paxos_consensus::replica::Timer;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;

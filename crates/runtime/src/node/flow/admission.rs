@@ -8,9 +8,9 @@
 use super::conditions::{LinkAndDiskConditions, transferable_bytes};
 use crate::machine::Hosted;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, WRITES_IN_FLIGHT_MIN, transfer_time};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::leader::Leader;
-use paxos_model::replica::operation::operation_bytes;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::leader::Leader;
+use paxos_consensus::replica::operation::operation_bytes;
 use stateright::actor::Id;
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -52,7 +52,7 @@ pub(super) struct WriteCapacity {
     /// The maximum number of writes admitted, however small they are.
     pub(super) writes_max: usize,
     /// The size in bytes at which a batch of writes is full. See
-    /// [`Flow::batch_bytes`](paxos_model::replica::inputs::SendLimits::batch_bytes).
+    /// [`Flow::batch_bytes`](paxos_consensus::replica::inputs::SendLimits::batch_bytes).
     pub(super) batch_bytes: Option<usize>,
     /// The duration of one consensus round: a network round trip to a quorum, plus one disk sync.
     pub(super) round: Duration,

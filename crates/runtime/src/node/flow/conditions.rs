@@ -4,8 +4,8 @@
 use super::commits::{COMMIT_TIME_MAX, DISK_BANDWIDTH_MIN, DiskCommitStats};
 use super::links::{Link, time_since};
 use crate::memory::Gauge;
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::Configuration;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};

@@ -8,11 +8,11 @@ use super::links::time_since;
 use super::probe::PeerRole;
 use crate::machine::Hosted;
 use crate::node::health::timeouts::{ASSUMED_BANDWIDTH, transfer_time};
-use paxos_model::replica::backoff::ElectionBackoff;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::operation::entry_bytes;
-use paxos_model::replica::{Replica, Role, State};
+use paxos_consensus::replica::backoff::ElectionBackoff;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::operation::entry_bytes;
+use paxos_consensus::replica::{Replica, Role, State};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 

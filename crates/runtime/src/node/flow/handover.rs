@@ -9,8 +9,8 @@ use super::links::time_since;
 use super::probe::PeerRole;
 use crate::machine::Hosted;
 use crate::node::health::health_samples::HealthSamples;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::{Role, State};
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::{Role, State};
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 
@@ -154,10 +154,10 @@ mod tests {
     use super::*;
     use crate::host::now;
     use crate::node::health::health_samples::RoundTripKind;
-    use paxos_model::kv::Kv;
-    use paxos_model::replica::message::{Entry, Message};
-    use paxos_model::replica::preference::LogReport;
-    use paxos_model::replica::{Replica, configuration::Configuration};
+    use paxos_consensus::kv::Kv;
+    use paxos_consensus::replica::message::{Entry, Message};
+    use paxos_consensus::replica::preference::LogReport;
+    use paxos_consensus::replica::{Replica, configuration::Configuration};
     use stateright::actor::{Actor, Out};
 
     #[test]

@@ -5,13 +5,13 @@ use super::probe::{Micros, NodeLoad, PeerRole, Probe};
 use crate::node::health::health_samples::{LinkMeasurements, duration_as_ms};
 use crate::node::health::timeouts::ASSUMED_BANDWIDTH;
 use crate::node::side_frame::SideFrame;
-use crate::util::mutex::Mutex;
-use paxos_model::identity::Position;
-use paxos_model::kv::Kv;
-use paxos_model::replica::preference::{LogPosition, LogReport};
+use parking_lot::Mutex;
+use parking_lot::MutexGuard;
+use paxos_consensus::identity::Position;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::preference::{LogPosition, LogReport};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
-use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 /// The minimum size of a *large* message, which counts toward the bandwidth estimate. Heartbeats,

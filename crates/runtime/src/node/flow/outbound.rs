@@ -20,11 +20,11 @@ use super::proposals::ProposalTracker;
 use super::retry::ResendTimer;
 use crate::MessageOf;
 use crate::machine::{Hosted, sizes};
-use crate::util::mutex::Mutex;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::inputs::{SendLimits, Window};
-use paxos_model::replica::message::Message;
-use paxos_model::replica::{Role, State};
+use parking_lot::Mutex;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::inputs::{SendLimits, Window};
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::{Role, State};
 use smallvec::SmallVec;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
@@ -368,8 +368,8 @@ impl<M: Hosted> OutboundMessageFilter<M> {
 mod tests {
     use super::*;
     use crate::host::now;
-    use paxos_model::kv::Kv;
-    use paxos_model::replica::message::Entry;
+    use paxos_consensus::kv::Kv;
+    use paxos_consensus::replica::message::Entry;
 
     /// Passes each `(time in milliseconds, peer, message)` of `sent` through `outbound`. Returns,
     /// for each of them, how many messages `outbound` lets out at that time.

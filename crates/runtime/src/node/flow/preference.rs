@@ -5,9 +5,9 @@ use super::FlowControl;
 use super::conditions::LinkAndDiskConditions;
 use super::probe::{PeerRole, Probe};
 use crate::machine::Hosted;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::preference::{GrantedPreVote, PeerLog};
-use paxos_model::replica::{Replica, Role, State};
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::preference::{GrantedPreVote, PeerLog};
+use paxos_consensus::replica::{Replica, Role, State};
 use stateright::actor::Id;
 use std::time::Instant;
 
@@ -76,9 +76,9 @@ mod tests {
     use super::super::probe::{Micros, NodeLoad};
     use super::*;
     use crate::host::now;
-    use paxos_model::kv::Kv;
-    use paxos_model::replica::configuration::Configuration;
-    use paxos_model::replica::preference::LogReport;
+    use paxos_consensus::kv::Kv;
+    use paxos_consensus::replica::configuration::Configuration;
+    use paxos_consensus::replica::preference::LogReport;
     use stateright::actor::{Actor, Out};
     use std::time::Duration;
 

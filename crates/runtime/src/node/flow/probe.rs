@@ -5,9 +5,9 @@
 //! proxy. A probe is not an output of the replica, and does not wait for a disk sync. Its measurements
 //! affect only timing, never correctness.
 
-use paxos_model::identity::Position;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::preference::LogReport;
+use paxos_consensus::identity::Position;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::preference::LogReport;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! Remembers how far a leader had proposed at recent times. From this, flow control tells a learner
 //! that is far away from one that is far behind.
 
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::replica::ballot::Slot;
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 

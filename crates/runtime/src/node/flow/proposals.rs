@@ -2,10 +2,10 @@
 
 use super::conditions::LinkAndDiskConditions;
 use super::retry::ResendTimer;
-use paxos_model::machine::Value;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::inputs::ProposalsToResend;
-use paxos_model::replica::leader::Leader;
+use paxos_consensus::machine::Value;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::inputs::ProposalsToResend;
+use paxos_consensus::replica::leader::Leader;
 use stateright::actor::Id;
 use std::time::Duration;
 

@@ -4,7 +4,7 @@
 //! feature level 1, they are replicated through the log. A differing value in a node's file is then
 //! reported but has no effect.
 
-use paxos_model::replica::settings::{Change, Settings};
+use paxos_consensus::replica::settings::{Change, Settings};
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;
 
@@ -114,8 +114,8 @@ pub fn parse(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use paxos_model::replica::Options;
-    use paxos_model::replica::configuration::Configuration;
+    use paxos_consensus::replica::Options;
+    use paxos_consensus::replica::configuration::Configuration;
 
     #[test]
     fn a_setting_has_the_same_name_wherever_it_is_read_or_written() {

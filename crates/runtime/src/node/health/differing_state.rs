@@ -8,9 +8,9 @@ use crate::machine::Hosted;
 use crate::telemetry::log_throttle;
 use crate::util::private_files::NewFile;
 use crate::util::text_file;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::snapshot_items::SnapshotKeyOf;
-use paxos_model::replica::{Role, State};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::snapshot_items::SnapshotKeyOf;
+use paxos_consensus::replica::{Role, State};
 use std::io::{ErrorKind, Write};
 use std::path::Path;
 

@@ -1,6 +1,8 @@
 //! A node's health samples, for operators: sync times, contact with peers, and recent events. No
 //! guarantee depends on them. They can be read even while the node loop or the disk hangs.
 
+#![allow(missing_docs, reason = "`docs/reference/diagnosis.md` describes the fields")]
+
 pub use super::retention::EarlyCompaction;
 use super::retention::RetentionMonitor;
 use super::timeouts::Timeouts;
@@ -10,10 +12,10 @@ use crate::node::driver::space_credit::SpaceCredit;
 use crate::node::kept_log::SnapshotFailure;
 use crate::node::requests::waiter::WriteQueues;
 use crate::storage::{DataSpace, EtcdQuota, Usage};
-use crate::util::mutex::Mutex;
 use crossbeam_utils::atomic::AtomicCell;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::room::Room;
+use parking_lot::Mutex;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::free_space::FreeSpace;
 use serde::{Deserialize, Serialize};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, VecDeque};
@@ -92,7 +94,7 @@ struct LockedMeasurements {
     links: BTreeMap<Id, LinkMeasurements>,
     is_too_full_to_vote: bool,
     full_learners: Vec<Id>,
-    space: Option<(Usage, Option<Room>)>,
+    space: Option<(Usage, Option<FreeSpace>)>,
     data_space: DataSpace,
     etcd_quota: Option<EtcdQuota>,
     round_trips: BTreeMap<(Id, RoundTripKind), DurationSamples>,
@@ -316,7 +318,7 @@ impl HealthSamples {
 
     pub(crate) fn set_disk_space(&self, usage: Usage, credit: &SpaceCredit) {
         let mut measured = self.measured.lock();
-        measured.space = Some((usage, credit.room));
+        measured.space = Some((usage, credit.free_space));
         measured.data_space = credit.data_space;
     }
 
@@ -336,7 +338,7 @@ impl HealthSamples {
 
     /// Returns the store's used bytes and size limit. The second value describes the store's free
     /// and reserved disk space, and is `None` if the store reserves no space.
-    pub fn disk_space(&self) -> (Usage, Option<Room>) {
+    pub fn disk_space(&self) -> (Usage, Option<FreeSpace>) {
         self.measured.lock().space.unwrap_or((Usage { used: 0, limit: u64::MAX }, None))
     }
 

@@ -9,7 +9,7 @@ use super::timeouts::Timeouts;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::StateChangeLogLimiter;
 use metrics::Counter;
-use paxos_model::replica::ballot::Ballot;
+use paxos_consensus::replica::ballot::Ballot;
 use stateright::actor::Id;
 use std::time::{Duration, Instant};
 

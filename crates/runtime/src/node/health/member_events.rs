@@ -1,7 +1,7 @@
 //! Describes membership changes for the list of recent events.
 
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::settings::Settings;
 
 /// Returns a sentence for each member whose role has changed. The sentence includes the slot, to
 /// distinguish repeated changes.

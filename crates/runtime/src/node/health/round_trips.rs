@@ -5,10 +5,10 @@ use super::health_samples::{HealthSamples, RoundTripKind};
 use crate::MessageOf;
 use crate::machine::Hosted;
 use crate::telemetry::group;
-use crate::util::mutex::Mutex;
 use metrics::Histogram;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::message::Message;
+use parking_lot::Mutex;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::message::Message;
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,8 +99,8 @@ impl RoundTripTracker {
 mod tests {
     use super::*;
     use crate::host::now;
-    use paxos_model::kv::Kv;
-    use paxos_model::replica::message::Entry;
+    use paxos_consensus::kv::Kv;
+    use paxos_consensus::replica::message::Entry;
 
     #[test]
     fn only_the_vote_for_the_measured_proposal_ends_the_measurement() {

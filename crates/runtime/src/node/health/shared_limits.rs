@@ -6,8 +6,8 @@ use crate::CLUSTER_MEMBERS_MAX;
 use crate::node::channels::Status;
 use crate::telemetry::group;
 use metrics::gauge;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::settings::Settings;
+use paxos_store::Mvcc;
 use serde::{Deserialize, Serialize};
 
 /// How much of a shared limit is in use. Both numbers have the same unit.

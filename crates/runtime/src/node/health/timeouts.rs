@@ -2,7 +2,7 @@
 //! on them, so that no fixed timeout fails on slow links or disks.
 
 use crate::TIMEOUT_MS_MAX;
-use paxos_model::replica::Options;
+use paxos_consensus::replica::Options;
 use std::time::Duration;
 
 /// The bandwidth that is assumed until one is measured, in bytes per second: 10 Mbit/s.

@@ -18,8 +18,8 @@
 use super::pending_requests::Overloaded;
 use crate::machine::Hosted;
 use crate::node::notifier::Notifier;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use tokio::sync::watch;
@@ -56,7 +56,6 @@ impl<M: Hosted> StateChannel<M> {
 }
 
 /// A subscription to the applied state. It slows writes down, so drop it when it is not needed.
-#[doc(hidden)]
 pub struct AppliedStates<M: Hosted> {
     published: watch::Receiver<PublishedState<M>>,
     wake: Notifier,
@@ -126,7 +125,7 @@ impl<M: Hosted> Drop for StatePublisher<M> {
 mod tests {
     use super::*;
     use futures_util::FutureExt;
-    use paxos_model::mvcc::Mvcc;
+    use paxos_store::Mvcc;
 
     fn state_at(applied: Slot) -> Executor<Mvcc> {
         Executor { applied, ..Executor::default() }

@@ -7,11 +7,10 @@
 use super::pending_requests::{ClientAnswer, Overloaded};
 use crate::machine::Hosted;
 use crate::node::handle::NodeHandle;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::message::{Outcome, Refusal, Request};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::message::{Outcome, Refusal, Request};
 
 /// How recent the state that answers a read must be.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
     /// The read sees every write that was acknowledged before the read began. This needs a quorum.
@@ -22,9 +21,9 @@ pub enum Consistency {
 }
 
 /// Why a read barrier has failed. A barrier changes nothing, so it may be retried.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BarrierError {
+    /// The replica has refused the barrier.
     Refused(Refusal),
     /// The disk is full. Before its first read, the replica must save a new incarnation number, and
     /// there is no space to do so.
@@ -36,7 +35,6 @@ pub enum BarrierError {
 impl<M: Hosted> NodeHandle<M> {
     /// Starts a read barrier. The future completes once this node has applied everything that a
     /// read with this `consistency` must see, and returns the first unapplied slot at that moment.
-    #[doc(hidden)]
     pub fn queue_read_barrier(
         &self,
         consistency: Consistency,

@@ -1,6 +1,6 @@
 //! Sends lease renewals directly to the leader, which submits them on this node's behalf, and
 //! returns their outcomes. This is called *delegation*. The rules are in
-//! [`paxos_model::mvcc::delegation`].
+//! [`paxos_store::delegation`].
 //!
 //! The request and the outcome both overtake the messages queued for the peer, because that queue
 //! may be the very backlog that delegation avoids. The leader's replica sees a delegation as a
@@ -12,9 +12,9 @@ use crate::machine::Hosted;
 use crate::node::side_frame::{DELEGATION_MESSAGE_BYTES_MAX, DelegationMessage, SideFrame};
 use crate::node::{NodeHandle, Peers};
 use crate::telemetry::log_throttle::count_dropped;
-use crate::util::mutex::Mutex;
-use paxos_model::mvcc::delegation::{ForwardedLeaseRenewals, Ticket};
-use paxos_model::replica::message::{Act, Done, OperationId, Outcome, Request};
+use parking_lot::Mutex;
+use paxos_consensus::replica::message::{Act, Done, OperationId, Outcome, Request};
+use paxos_store::delegation::{ForwardedLeaseRenewals, Ticket};
 use stateright::actor::Id;
 use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -71,14 +71,12 @@ impl<M: Hosted> LeaseRenewalForwarder<M> {
 impl<M: Hosted> NodeHandle<M> {
     /// Whether this node has applied fewer slots than the leader had when it last answered a
     /// delegated lease renewal.
-    #[doc(hidden)]
     pub fn is_behind_leader(&self) -> bool {
         self.status.borrow().applied < self.delegator.leader_applied.load(Relaxed)
     }
 
     /// Sends `command` to `leader`. Returns `None` if nothing was sent, for example because the
     /// leader runs an older release. The future returns `None` if the outcome is unknown.
-    #[doc(hidden)]
     pub fn forward_lease_renewal(
         &self,
         leader: Id,

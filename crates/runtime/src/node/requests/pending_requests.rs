@@ -24,10 +24,10 @@ use crate::memory::shares;
 use crate::node::Timeouts;
 use crate::node::channels::NumberedRequest;
 use crate::node::health::timeouts::transfer_time;
-use crate::util::mutex::Mutex;
 use crate::{OutcomeOf, RequestOf};
-use paxos_model::kv::Kv;
-use paxos_model::replica::message::{Act, Outcome, Refusal, Request, Uncertainty};
+use parking_lot::Mutex;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::message::{Act, Outcome, Refusal, Request, Uncertainty};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -429,7 +429,6 @@ impl<M: Hosted> PendingRequests<M> {
 
     /// Like [`PendingRequests::begin`], but `waiter` says whether the request's deadline may move,
     /// and whether its client can give up.
-    #[doc(hidden)]
     pub fn begin_with_wait_mode(
         &self,
         waiter: WaitMode,

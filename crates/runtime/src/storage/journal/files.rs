@@ -1,4 +1,4 @@
-//! Performs the I/O that [`paxos_model::storage`] asks for, on the journal's file and on LMDB. Also
+//! Performs the I/O that [`paxos_storage`] asks for, on the journal's file and on LMDB. Also
 //! measures their free space.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
@@ -10,11 +10,11 @@ use crate::storage::lmdb::LmdbStore;
 use crate::storage::lmdb::schema::highest_feature_level_of_entries;
 use crate::storage::space::full_disk::is_disk_full_error;
 use crate::storage::{OpenError, SpaceClass, Usage, classify_commit_by_space_use, journal};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::room::{Credit, Room};
-use paxos_model::storage::delta::Delta;
-use paxos_model::storage::{Disk, Event, Fault, Space, Start};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::free_space::{Credit, FreeSpace};
+use paxos_storage::delta::Delta;
+use paxos_storage::{Disk, Event, Fault, Space, Start};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -76,7 +76,7 @@ impl<M: Hosted> StoreFiles<M> {
         Usage { used: used + 2 * bytes as u64 + 4096 * records, limit }
     }
 
-    pub(crate) fn free_space(&self, held: (u64, usize)) -> Room {
+    pub(crate) fn free_space(&self, held: (u64, usize)) -> FreeSpace {
         self.lmdb.budget.space_for_new_data(self.usage(held))
     }
 

@@ -1,8 +1,8 @@
 //! Decides whether a snapshot is too large for one LMDB transaction, and must be written in parts.
 
 use crate::machine::Hosted;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::operation::entry_bytes;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::operation::entry_bytes;
 
 /// The size threshold for writing a snapshot in parts. If the log entries since the stored snapshot
 /// have fewer bytes than this, the new snapshot is written in one transaction.
@@ -20,7 +20,7 @@ const LARGE_OPERATION_THRESHOLD_DIVISOR: u64 = 1024;
 
 /// Decides whether the snapshot of `value` is written in parts, on top of the older one in
 /// `stored`. Returns how many bytes of log entries each part applies, or `None` to write the
-/// snapshot at once. See [`paxos_model::storage::Disk::gradual_step`]. Outside tests, `bytes_min`
+/// snapshot at once. See [`paxos_storage::Disk::gradual_step`]. Outside tests, `bytes_min`
 /// is [`INCREMENTAL_SNAPSHOT_BYTES_MIN`].
 pub(crate) fn log_bytes_per_snapshot_part<M: Hosted>(
     stored: &Durable<M>,

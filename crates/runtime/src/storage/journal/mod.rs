@@ -1,5 +1,5 @@
 //! The journal (write-ahead log): its file, and the encoding of its records.
-//! [`paxos_model::storage`] decides what is written where, and which records are valid after a
+//! [`paxos_storage`] decides what is written where, and which records are valid after a
 //! restart.
 
 #![allow(clippy::disallowed_types, reason = "this is where files are")]
@@ -13,11 +13,11 @@ use super::migration::convert_journal_in_memory;
 use crate::StoredOf;
 use crate::machine::{Hosted, append_encoded, decode_exact};
 use crate::util::private_files;
-use paxos_model::replica::operation::entry_bytes;
-use paxos_model::storage::delta::Delta;
-use paxos_model::storage::recovery::{self, JournalScan};
-use paxos_model::storage::sector::{self, SectorCodec};
-use paxos_model::storage::{Limits, Start};
+use paxos_consensus::replica::operation::entry_bytes;
+use paxos_storage::delta::Delta;
+use paxos_storage::recovery::{self, JournalScan};
+use paxos_storage::sector::{self, SectorCodec};
+use paxos_storage::{Limits, Start};
 use std::fs::File;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;

@@ -42,11 +42,11 @@ use map::{allocate_reader_table, commit_durably, open_environment};
 use open_check::{
     VerifiedStore, complete_unnumbered_commit, find_unnumbered_commit, sync_data_file_at_open, verify_store,
 };
-use paxos_model::kv::Kv;
-use paxos_model::replica::durable::Durable;
-use paxos_model::storage::Fault;
-use paxos_model::storage::Start;
-use paxos_model::storage::delta::changes_incoming_snapshot;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::durable::Durable;
+use paxos_storage::Fault;
+use paxos_storage::Start;
+use paxos_storage::delta::changes_incoming_snapshot;
 use schema::{TableSizes, Tables, highest_feature_level_in_commit};
 use std::cmp::Ordering;
 use std::path::{Path, PathBuf};

@@ -12,7 +12,7 @@ use crate::storage::OpenError;
 use crate::storage::directory::{Lock, is_in_use};
 use crate::storage::identity::Identity;
 use heed::{CommitOrAbort, RoTxn, WithoutTls};
-use paxos_model::storage::Start;
+use paxos_storage::Start;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;

@@ -23,10 +23,10 @@ use crate::machine::Hosted;
 use heed::{CommitToken, OnCommit, RoTxn, RwTxn, WithoutTls};
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::{Executor, Session};
-use paxos_model::replica::message::{Done, OperationId, SessionId};
-use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::{Executor, Session};
+use paxos_consensus::replica::message::{Done, OperationId, SessionId};
+use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
 use serde::{Deserialize, Serialize};
 
 /// The two numbers of a snapshot that are stored in the `marks` record of the `meta` table: its

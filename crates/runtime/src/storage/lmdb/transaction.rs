@@ -8,9 +8,9 @@ use crate::machine::Hosted;
 use crate::storage::SpaceClass;
 use crate::storage::errors::classify_commit_error;
 use crate::storage::identity::Identity;
-use crate::util::mutex::Mutex;
 use heed::{Env, WithoutTls};
-use paxos_model::storage::{Fault, Start};
+use parking_lot::Mutex;
+use paxos_storage::{Fault, Start};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 

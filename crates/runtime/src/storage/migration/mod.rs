@@ -1,5 +1,5 @@
 //! Reads the stores of earlier disk formats, and converts them when a node opens them.
-//! [`paxos_model::storage::migration`] decides the steps that concern the journal.
+//! [`paxos_storage::migration`] decides the steps that concern the journal.
 //!
 //! | format | what it added | highest feature level of its data |
 //! |---|---|---|
@@ -17,8 +17,8 @@ use super::journal::sector_codec_for_store;
 use super::space::full_disk::probe_free_space;
 use super::space::reserve::{SMALL_COMMIT_BYTES, free_reserve_and_retry_if_full};
 use crate::machine::Hosted;
-use paxos_model::storage::migration::{self, OldDisk};
-use paxos_model::storage::{Fault, Start};
+use paxos_storage::migration::{self, OldDisk};
+use paxos_storage::{Fault, Start};
 
 const FIRST_FORMAT_WITHOUT_ZEROS: u32 = 8;
 

@@ -18,7 +18,7 @@
 //!
 //! The history of old revisions and the log are *reclaimable*: the node frees them by itself. So
 //! they never cause a write to be refused. They only delay writes, by lowering the node's
-//! [credit](paxos_model::replica::room): the bytes of log entries that it promises the leader to
+//! [credit](paxos_consensus::replica::room): the bytes of log entries that it promises the leader to
 //! accept. The exception is the log of an embedded node, because such a node retries a refused
 //! write by itself.
 //!
@@ -40,9 +40,9 @@ use super::reserve::{self, IN_FLIGHT_ENTRY_BYTES_MIN, SMALL_COMMIT_BYTES};
 use crate::machine::Hosted;
 use crate::storage::lmdb::schema::TableSizes;
 use crate::storage::{SpaceClass, Usage};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::room::Room;
-use paxos_model::storage::Limits;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::free_space::FreeSpace;
+use paxos_storage::Limits;
 use std::path::{Path, PathBuf};
 
 /// Commits that add no client data, such as deletes and snapshots, may grow the store to this
@@ -244,7 +244,7 @@ pub(crate) enum SpaceShortage {
 
 /// How much space the store has left, and whether that is too little for a large value.
 struct SpaceAssessment {
-    space: Room,
+    space: FreeSpace,
     /// Whether a large value would be refused for lack of space.
     refuses_large_values: bool,
 }
@@ -356,7 +356,7 @@ impl SpaceBudget {
     /// Returns how much space the store has for new data. The node uses the result to tell the
     /// leader how many bytes of log entries it can accept. `usage` must include the size of the
     /// journal.
-    pub(crate) fn space_for_new_data(&self, usage: Usage) -> Room {
+    pub(crate) fn space_for_new_data(&self, usage: Usage) -> FreeSpace {
         self.assess_remaining_space(usage).space
     }
 
@@ -408,7 +408,7 @@ impl SpaceBudget {
         let has_disk_space = usage.used < self.disk_ceiling_bytes();
         let is_tight = usage.is_nearly_full() || guaranteed_log_space_bytes < IN_FLIGHT_ENTRY_BYTES_MIN as u64;
         let refuses_large_values = below_limit < (self.entry_bytes as u64).min(usage.limit / 4);
-        let space = Room {
+        let space = FreeSpace {
             held: if has_disk_space { guaranteed_log_space_bytes.min(below_ceiling).min(below_hard_limit) } else { 0 },
             held_max: self.limit.min(reserve::in_flight_entry_bytes(Limits::PRODUCTION.ring_max) as u64),
             free,

@@ -5,11 +5,11 @@
 
 use crate::machine::Hosted;
 use imbl::ordmap::DiffItem;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Entry, Operation};
-use paxos_model::replica::room::Credit;
-use paxos_model::storage::SpaceClass;
-use paxos_model::storage::delta::changes_incoming_snapshot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::free_space::Credit;
+use paxos_consensus::replica::message::{Act, Entry, Operation};
+use paxos_storage::SpaceClass;
+use paxos_storage::delta::changes_incoming_snapshot;
 
 /// Classifies a commit of the durable state `value` by what it adds to `before`, the stored state.
 ///
@@ -71,10 +71,10 @@ fn entry_adds_client_data<M: Hosted>(entry: &Entry<M::Command>) -> bool {
 mod tests {
     use super::*;
     use crate::Command;
-    use paxos_model::kv::{Kv, Put};
-    use paxos_model::replica::executor::Executor;
-    use paxos_model::replica::message::{OperationId, SessionId};
-    use paxos_model::replica::snapshot::Arriving;
+    use paxos_consensus::kv::{Kv, Put};
+    use paxos_consensus::replica::executor::Executor;
+    use paxos_consensus::replica::message::{OperationId, SessionId};
+    use paxos_consensus::replica::snapshot::Arriving;
 
     #[test]
     fn entries_dropped_by_compaction_do_not_affect_the_class() {

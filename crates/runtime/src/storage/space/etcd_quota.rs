@@ -4,7 +4,7 @@
 //! store is as full as its original. The pages that the data really takes have a higher limit of
 //! their own: see [`super::budget`].
 
-use paxos_model::mvcc::Mvcc;
+use paxos_store::Mvcc;
 
 /// The smallest quota, in bytes. Smaller values are raised to it.
 const QUOTA_BYTES_MIN: u64 = (8 << 20) / 10 * 9;

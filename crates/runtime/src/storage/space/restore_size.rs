@@ -8,8 +8,8 @@ use crate::machine::Hosted;
 use crate::machine::mvcc::restore_memory_limit;
 use crate::storage::lmdb::page_count::PageCounter;
 use crate::storage::lmdb::{codec, split_table};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Item, ItemKey, MemoryFootprint, Mvcc, Position, Record, Revision, TableItem};
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{Item, ItemKey, MemoryFootprint, Mvcc, Position, Record, Revision, TableItem};
 use serde::{Deserialize, Serialize};
 
 /// The disk space that a lease takes, in bytes.

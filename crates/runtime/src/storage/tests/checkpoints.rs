@@ -10,11 +10,11 @@ use crate::storage::journal::{self, SECTOR_BYTES};
 use crate::storage::lmdb::file_names::DATA_FILE as LMDB_FILE;
 use crate::storage::space::reserve;
 use crate::storage::{OpenError, SaveError, Store};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::configuration::{Configuration, Configurations};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Act;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::configuration::{Configuration, Configurations};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Act;
+use paxos_store::Mvcc;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ struct CheckpointFixture {
     sizes: Vec<usize>,
 }
 
-fn command(slot: usize, bytes: usize) -> paxos_model::mvcc::Command {
+fn command(slot: usize, bytes: usize) -> paxos_store::Command {
     put(&slot.to_be_bytes(), &vec![slot as u8; bytes])
 }
 

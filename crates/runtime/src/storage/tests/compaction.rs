@@ -5,12 +5,12 @@
 use super::snapshots::{ReplicaFixture, SnapshotStep, scenarios, step, write_one_key};
 use crate::storage::disk::DiskStore;
 use crate::storage::{Store, tests::open};
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::{Configuration, Configurations};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Entry;
-use paxos_model::storage::recovery::check_durable_state;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::{Configuration, Configurations};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Entry;
+use paxos_storage::recovery::check_durable_state;
 use proptest::prelude::*;
 use std::path::Path;
 use std::sync::Arc;

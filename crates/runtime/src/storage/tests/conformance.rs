@@ -4,7 +4,7 @@ use super::{entry, open, open_lmdb, value};
 use crate::Stored;
 use crate::storage::Store;
 use crate::storage::memory::MemoryStore;
-use paxos_model::replica::durable::Durable;
+use paxos_consensus::replica::durable::Durable;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -15,10 +15,10 @@ use crate::storage::lmdb::schema::Tables;
 use crate::storage::migration::may_have_zeros;
 use crate::storage::space::reserve;
 use crate::storage::{OpenError, Store, directory};
-use paxos_model::kv::Kv;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::durable::Durable;
-use paxos_model::storage::delta::Delta;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::durable::Durable;
+use paxos_storage::delta::Delta;
+use paxos_store::Mvcc;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -5,8 +5,8 @@
 use super::{STORE_LIMIT, entry, open, value};
 use crate::storage::disk::{DiskStore, peek};
 use crate::storage::{OpenError, SaveError, Store};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Entry;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Entry;
 use std::fs;
 use std::io::Write;
 use std::path::Path;

@@ -5,11 +5,11 @@ use super::{open, open_lmdb, value};
 use crate::Stored;
 use crate::storage::Store;
 use crate::storage::disk;
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::snapshot::Arriving;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::snapshot::Arriving;
 use std::path::Path;
 use std::sync::Arc;
 

@@ -6,21 +6,21 @@ use super::mvcc::entry;
 use super::record_sizes::{random_record_length, settings};
 use crate::storage::Store;
 use crate::storage::disk::DiskStore;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Session;
+use paxos_consensus::replica::message::{Act, Done, SessionId};
+use paxos_consensus::replica::snapshot::Arriving;
+use paxos_consensus::replica::snapshot_items::SnapshotKey;
+use paxos_store::limits::{
     KEY_BYTES_MAX, LEASES_MAX, OPERATIONS_MAX, PERMISSIONS_MAX, REMEMBERED_MAX, REPLY_BYTES_MAX, REQUEST_BYTES_MAX,
     TTL_MAX, USERS_MAX,
 };
-use paxos_model::mvcc::{
+use paxos_store::{
     Call, Caller, Command, Delete, FirstToken, IdempotencyKey, KeyRange, Maintenance, Mvcc, NEWEST_LEVEL, Operation,
     Permission, Put, Reply, Request, TokenChange, Txn, UserChange,
 };
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Session;
-use paxos_model::replica::message::{Act, Done, SessionId};
-use paxos_model::replica::snapshot::Arriving;
-use paxos_model::replica::snapshot_items::SnapshotKey;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};

@@ -29,17 +29,17 @@ use super::lmdb::split_table::Table;
 use super::{OpenError, SaveError, SpaceClass, Store, Usage};
 use crate::{Command, Stored};
 use heed::RwTxn;
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
 use std::path::Path;
 
 /// The size limit of the stores in these tests, in bytes.
 pub(super) const STORE_LIMIT: usize = 16 << 20;
 
 pub(super) fn entry(number: u64, length: usize) -> Entry<Command> {
-    let put = paxos_model::kv::Put { key: format!("k{number}").into(), val: "v".repeat(length).into(), ver: None };
+    let put = paxos_consensus::kv::Put { key: format!("k{number}").into(), val: "v".repeat(length).into(), ver: None };
     let act = Act::Apply(Command::Write { puts: vec![put], atomic: false });
     let id = OperationId { session: SessionId { slot: 0, position: 0 }, sequence: number };
     Entry::Batch([Operation::InSession { id, by_node: true, acknowledged_below: 1, act }].into())

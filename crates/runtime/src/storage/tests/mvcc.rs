@@ -3,18 +3,18 @@
 use crate::machine::{Hosted, broken_law};
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::{OpenError, Store};
-use paxos_model::kv::{self, Kv};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use paxos_consensus::kv::{self, Kv};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::snapshot::Arriving;
+use paxos_store::{
     Call, Caller, Command, Delete, IdempotencyKey, KeyRange, Mvcc, Operation as TxnOperation, Put, Request, Txn,
 };
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::snapshot::Arriving;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -120,9 +120,9 @@ fn below_level_2_keys_and_records_have_the_legacy_encoding() {
 #[test]
 fn the_votes_of_the_largest_promise_fit_a_store() {
     let mut value = Durable::<Mvcc>::default();
-    let largest = entry(Act::Apply(put(b"k", &vec![0xff; paxos_model::mvcc::limits::REQUEST_BYTES_MAX])));
+    let largest = entry(Act::Apply(put(b"k", &vec![0xff; paxos_store::limits::REQUEST_BYTES_MAX])));
     value.log.extend((0..64u64).map(|slot| (slot, largest.clone())));
-    value.accepted.extend((0..64u64).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())));
+    value.accepted.extend((0..64u64).map(|slot| (slot, paxos_consensus::replica::ballot::Ballot::default())));
     assert_eq!(format_after_commit(tempfile::tempdir().unwrap().path(), &value), 10);
 }
 

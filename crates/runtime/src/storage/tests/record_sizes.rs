@@ -8,12 +8,12 @@ use crate::storage::lmdb::map::{open_environment_with_raw_error, write_with_open
 use crate::storage::lmdb::schema::META_TABLE;
 use crate::storage::lmdb::verify;
 use crate::storage::{Store, disk};
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::snapshot::Arriving;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::registration::{Promotion, Registration};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::snapshot::Arriving;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::BTreeMap;

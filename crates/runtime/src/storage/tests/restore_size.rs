@@ -3,9 +3,9 @@
 use super::mvcc::put;
 use crate::storage::disk::DiskStore;
 use crate::storage::{RestoreSizeCounter, Store, snapshot_page_bytes};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{KeyRange, Mvcc};
-use paxos_model::replica::durable::Durable;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::durable::Durable;
+use paxos_store::{KeyRange, Mvcc};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
 use std::ops::Range;

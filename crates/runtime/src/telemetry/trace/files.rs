@@ -4,7 +4,7 @@
 #![allow(clippy::disallowed_types, reason = "a trace is stored in files")]
 
 use crate::util::private_files;
-use paxos_model::trace::file::FileName;
+use paxos_consensus::trace::file::FileName;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};

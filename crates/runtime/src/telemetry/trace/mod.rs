@@ -1,6 +1,6 @@
 //! Writes the trace of a node (`--trace`), which `check replay` runs through the model. The trace
 //! records every step of the replica, every commit to disk, and every release of messages to the
-//! network. The module [`paxos_model::trace::line`] describes the lines.
+//! network. The module [`paxos_consensus::trace::line`] describes the lines.
 //!
 //! Each event is written to the trace before its effects become visible. A step is written before
 //! the state that it saved goes to disk. A commit, and the release of the messages that waited for
@@ -13,14 +13,14 @@
 mod files;
 
 use crate::machine::Hosted;
-use crate::util::mutex::Mutex;
 use crate::{MessageOf, StoredOf};
 use files::TraceFiles;
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::line::{At, Begin, FORMAT, Line, Outputs, StepTraceLine, StepWithInputs, Taken};
-use paxos_model::trace::{Input, OutputOf};
+use parking_lot::Mutex;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::{Options, Replica, State, Timer};
+use paxos_consensus::trace::line::{At, Begin, FORMAT, Line, Outputs, StepTraceLine, StepWithInputs, Taken};
+use paxos_consensus::trace::{Input, OutputOf};
 use serde::Serialize;
 use stateright::actor::{Command as Output, Id};
 use std::collections::BTreeMap;

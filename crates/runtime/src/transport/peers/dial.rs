@@ -5,7 +5,7 @@ use crate::host::Stream;
 use crate::identity::address_book::AddressBook;
 use crate::identity::explanation;
 use crate::identity::handshake::{BadHandshake, Handshake};
-use crate::identity::pins::{Pins, node_id_from_number};
+use crate::identity::peer_disk_ids::{PeerDiskIds, node_id_from_number};
 use crate::identity::verification::HandshakeRefusal;
 use crate::node::Links;
 use crate::options::{TlsMode, split_host_port};
@@ -15,9 +15,9 @@ use crate::tls::{MaybeTlsStream, describe_io_error};
 use crate::wire::codec::Seal;
 use crate::wire::rejection::{Rejection, UPGRADE_STOPPED_ADVICE};
 use crate::wire::tcp_frames::{HANDSHAKE_BYTES_MAX, read_frame, write_frame};
-use paxos_model::identity::lineage::is_derived_cluster_name;
-use paxos_model::identity::repair::Request;
-use paxos_model::identity::{Contact, History, Identity, Participation, Refusal};
+use paxos_consensus::identity::lineage::is_derived_cluster_name;
+use paxos_consensus::identity::repair::Request;
+use paxos_consensus::identity::{Contact, History, Identity, Participation, Refusal};
 use stateright::actor::Id;
 use std::convert::Infallible;
 use std::io;
@@ -122,7 +122,7 @@ pub(crate) async fn dial(
     last_address: Option<SocketAddr>,
     time_limit: Duration,
     book: &AddressBook,
-    pins: &Pins,
+    peer_disk_ids: &PeerDiskIds,
 ) -> Result<PeerConnection, DialFailure> {
     let found = name.resolve_or_use_cached(time_limit).await.map_err(|why| DialFailure { why, timed_out: false })?;
     let mut addresses = found.to_vec();
@@ -131,8 +131,9 @@ pub(crate) async fn dial(
     // A node that has restored a snapshot waits briefly at startup before it votes. During that
     // wait it has to find out whether another initial member has restored the snapshot alone. That
     // member may be far away, so use longer timeouts.
-    let is_listening =
-        pins.is_restored && !call.is_probe && pins.admission.borrow().participation == Participation::Listening;
+    let is_listening = peer_disk_ids.is_restored
+        && !call.is_probe
+        && peer_disk_ids.admission.borrow().participation == Participation::Listening;
     let connect_timeout = if is_listening { CONNECT_TIMEOUT } else { connect_timeout };
     let time_limit = if is_listening { RESTORED_NODE_HANDSHAKE_TIMEOUT } else { time_limit };
     let mut failed = Vec::new();
@@ -140,17 +141,17 @@ pub(crate) async fn dial(
     let is_reached = AtomicBool::new(false);
     for at in addresses {
         let attempt = async |encrypts| {
-            let connected = timeout(connect_timeout, connect(at, pins.source)).await?;
-            let _awaited = is_listening.then(|| pins.initial_handshakes.try_read());
+            let connected = timeout(connect_timeout, connect(at, peer_disk_ids.source)).await?;
+            let _awaited = is_listening.then(|| peer_disk_ids.initial_handshakes.try_read());
             Ok::<_, Elapsed>(match connected {
                 Ok(stream) => {
                     is_reached.store(true, Ordering::Relaxed);
-                    timeout(time_limit, perform_handshake(stream, encrypts, call, book, pins)).await?
+                    timeout(time_limit, perform_handshake(stream, encrypts, call, book, peer_disk_ids)).await?
                 }
                 Err(error) => Err(error.to_string().into()),
             })
         };
-        let mode = pins.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peer_tls_mode());
+        let mode = peer_disk_ids.tls.as_ref().map_or(TlsMode::Off, |tls| tls.peer_tls_mode());
         let mut result = attempt(mode != TlsMode::Off).await;
         // Never fall back to plain text after a revoked certificate: that would bypass the
         // revocation.
@@ -176,8 +177,8 @@ pub(crate) async fn dial(
         };
         failed.push(format!("{at}: {why}"));
     }
-    if !is_reached.into_inner() && pins.admission.borrow().awaited.is_some() {
-        pins.apply_identity_rule(|identity, _| identity.forget_absent_member(node_id_from_number(call.node)));
+    if !is_reached.into_inner() && peer_disk_ids.admission.borrow().awaited.is_some() {
+        peer_disk_ids.apply_identity_rule(|identity, _| identity.forget_absent_member(node_id_from_number(call.node)));
     }
     Err(DialFailure { why: failed.join("; "), timed_out })
 }
@@ -188,13 +189,15 @@ async fn perform_handshake(
     encrypts: bool,
     DialTarget { node, address, is_probe }: DialTarget<'_>,
     book: &AddressBook,
-    pins: &Pins,
+    peer_disk_ids: &PeerDiskIds,
 ) -> Result<(MaybeTlsStream<Stream>, Handshake), DialError> {
     stream.disable_nagle().map_err(|error| error.to_string())?;
-    let mut stream = match pins.tls.as_ref().filter(|_| encrypts) {
+    let mut stream = match peer_disk_ids.tls.as_ref().filter(|_| encrypts) {
         Some(tls) => {
-            let mut names =
-                tls.accepted_peer_certificate_names(node, pins.roster.expected_certificate_host(node, book).as_deref());
+            let mut names = tls.accepted_peer_certificate_names(
+                node,
+                peer_disk_ids.roster.expected_certificate_host(node, book).as_deref(),
+            );
             if is_probe {
                 // An operator may probe a node at its new host, so accept that host too.
                 names.extend(tls.accepted_peer_certificate_names(node, split_host_port(address).map(|(host, _)| host)));
@@ -203,8 +206,8 @@ async fn perform_handshake(
         }
         None => MaybeTlsStream::plain(stream),
     };
-    let contact = Contact::new(pins.roster.is_known_address_of_node(node, address, book), false);
-    let mut own = book.build_handshake(node, contact, pins);
+    let contact = Contact::new(peer_disk_ids.roster.is_known_address_of_node(node, address, book), false);
+    let mut own = book.build_handshake(node, contact, peer_disk_ids);
     own.identity.is_probe = is_probe;
     write_frame(&mut stream, &own.encode_into(Vec::new())).await?;
     let answer = read_frame(&mut stream, Seal::NONE, HANDSHAKE_BYTES_MAX).await?;
@@ -220,8 +223,8 @@ async fn perform_handshake(
     let refusal = peer.as_ref().and_then(|peer| peer.identity.refusal);
     let is_disputed = verdict.is_err() && refusal != Some(Refusal::Bootstrapping);
     if let Some(peer) = peer.as_ref().filter(|_| is_disputed && !is_probe) {
-        pins.record_peer_of_other_cluster(peer);
-        pins.apply_identity_rule(|identity, view| {
+        peer_disk_ids.record_peer_of_other_cluster(peer);
+        peer_disk_ids.apply_identity_rule(|identity, view| {
             identity.heed_successor((node_id_from_number(node), address), &peer.predecessors, view)
         });
         // The peer belongs to a cluster that was recovered from this node's cluster, and that never
@@ -230,15 +233,16 @@ async fn perform_handshake(
         // keeps voting and serving, because a recovery drill beside the real cluster would give the
         // same answer.
         if !peer.predecessors.is_empty() && is_derived_cluster_name(&peer.hello.cluster, true, &book.me.cluster) {
-            pins.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
+            peer_disk_ids.apply_identity_rule_with_node_count(book.me.nodes, |identity, view| {
                 identity.overhear(&peer.to_identity_greeting(), view)
             });
         }
     }
-    if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && pins.is_restored) {
-        let own_digest = pins.roster.initial_members_digest();
-        let has_voted = peer.identity.testimony.history != History::Blank;
-        pins.apply_identity_rule(|identity, view| {
+    if let Some(peer) = peer.as_ref().filter(|peer| peer.hello.cluster == book.me.cluster && peer_disk_ids.is_restored)
+    {
+        let own_digest = peer_disk_ids.roster.initial_members_digest();
+        let has_voted = peer.identity.disk_evidence.history != History::Empty;
+        peer_disk_ids.apply_identity_rule(|identity, view| {
             identity.compare_initial_members(
                 node_id_from_number(node),
                 has_voted,
@@ -253,8 +257,11 @@ async fn perform_handshake(
     // Record that another cluster answers at this peer's address only if this node has no data to
     // lose. The record leads to a log message on which a container image acts by discarding the
     // node's data.
-    if is_of_other_cluster && !is_probe && pins.apply_identity_rule(|_, view| Identity::has_no_vote_or_snapshot(view)) {
-        pins.refused.record_other_cluster_at_peer(node);
+    if is_of_other_cluster
+        && !is_probe
+        && peer_disk_ids.apply_identity_rule(|_, view| Identity::has_no_vote_or_snapshot(view))
+    {
+        peer_disk_ids.refused.record_other_cluster_at_peer(node);
     }
     // If the peer has rejected this node for another reason than a disk ID, such as its cluster
     // name, the peer's handshake was needed only for the checks above. Ignore it from here on.
@@ -263,44 +270,44 @@ async fn perform_handshake(
         return Err(format!("node {from} answers at this address").into());
     }
     let checked = match &peer {
-        Some(peer) if is_probe => book.check_peer_without_recording(&peer.to_identity_greeting(), pins),
-        Some(peer) => book.check_handshake(peer, Some(refusal.map_or(Ok(()), Err)), contact, pins),
+        Some(peer) if is_probe => book.check_peer_without_recording(&peer.to_identity_greeting(), peer_disk_ids),
+        Some(peer) => book.check_handshake(peer, Some(refusal.map_or(Ok(()), Err)), contact, peer_disk_ids),
         None => Ok(()),
     };
     if let Some(peer) = peer.as_ref().filter(|peer| peer.successor.is_some() && !is_probe) {
         let request = Request {
             peer: peer.to_identity_greeting(),
             is_at_its_address: contact.is_at_its_address,
-            original_answers: pins.versions.is_connected(node),
+            original_answers: peer_disk_ids.versions.is_connected(node),
             dialed_at: own.advertised.since,
         };
-        pins.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
+        peer_disk_ids.repair_requests.send_modify(|requests| drop(requests.insert(node, request)));
     }
     if !is_probe {
         let is_trusted = peer.as_ref().is_some_and(|peer| {
-            !pins.apply_identity_rule(|identity, view| {
+            !peer_disk_ids.apply_identity_rule(|identity, view| {
                 identity.should_ignore_peer_refusal(&peer.to_identity_greeting(), view)
             })
         });
         let verdict = if is_trusted { verdict.clone() } else { Ok(()) };
         if matches!(verdict, Err(Rejection::Removed(_))) {
-            pins.refused.record_own_removal();
+            peer_disk_ids.refused.record_own_removal();
         }
-        record_handshake_verdict(node, &verdict, &checked, pins);
-        pins.wait_until_identity_saved().await;
+        record_handshake_verdict(node, &verdict, &checked, peer_disk_ids);
+        peer_disk_ids.wait_until_identity_saved().await;
     }
     verdict.map_err(|rejection| {
         let why = refusal.and_then(|refusal| explanation::explain_handshake_refusal(refusal, node, book.me.from));
         let why = why.unwrap_or_else(|| {
             explanation::explain_connection_rejection(
                 &rejection,
-                pins.refused.node_setup_for_error_advice(book.me.from),
+                peer_disk_ids.refused.node_setup_for_error_advice(book.me.from),
             )
         });
         format!("this node was rejected by the peer: {why}")
     })?;
     let peer = peer.ok_or_else(no_handshake)?;
-    checked.map_err(|refused| book.explain_refusal(&refused, &peer.hello, pins))?;
+    checked.map_err(|refused| book.explain_refusal(&refused, &peer.hello, peer_disk_ids))?;
     Ok((stream, peer))
 }
 
@@ -310,13 +317,13 @@ fn record_handshake_verdict(
     node: u64,
     verdict: &Result<(), Rejection>,
     own_verdict: &Result<(), HandshakeRefusal>,
-    pins: &Pins,
+    peer_disk_ids: &PeerDiskIds,
 ) {
     let refuses_store = matches!(verdict, Err(Rejection::Store(_)));
     // Ignore a rejection by a peer that itself runs on the wrong disk, because such a peer may
     // reject every healthy node. All those nodes would then fail `/readyz`, and a load balancer
     // would stop using them.
-    pins.refused.record_handshake_answer(
+    peer_disk_ids.refused.record_handshake_answer(
         node,
         refuses_store && !own_verdict.as_ref().is_err_and(HandshakeRefusal::is_for_wrong_disk),
     );
@@ -326,13 +333,13 @@ fn record_handshake_verdict(
 mod tests {
     use super::*;
     use crate::storage::identity::StoreId;
-    use crate::wire::codec::{Hello, PROTOCOL};
+    use crate::wire::codec::{HandshakeHeader, PROTOCOL};
     use std::collections::BTreeMap;
     use tokio::net::TcpListener;
 
     #[tokio::test]
     async fn a_silent_address_does_not_block_the_next_one() {
-        let hello = |from, to| Hello {
+        let hello = |from, to| HandshakeHeader {
             protocol: PROTOCOL,
             cluster: "c".into(),
             nodes: 3,
@@ -341,7 +348,7 @@ mod tests {
             store: StoreId(from.into()),
         };
         let book = AddressBook { me: hello(0, 0), addresses: BTreeMap::from([(1, "test".into())]) };
-        let pins = Pins::load_from_directory(None, 3, false, false).unwrap();
+        let peer_disk_ids = PeerDiskIds::load_from_directory(None, 3, false, false).unwrap();
         let listen = async || TcpListener::bind("127.0.0.1:0").await.unwrap();
         let closed = listen().await;
         let silent = listen().await;
@@ -360,7 +367,7 @@ mod tests {
         let mut last_address = None;
         for failed in [2, 0] {
             let mut name = HostName::with_fixed_lookup_result(addresses.to_vec());
-            let reached = dial(call, &mut name, last_address, time_limit, &book, &pins).await;
+            let reached = dial(call, &mut name, last_address, time_limit, &book, &peer_disk_ids).await;
             let reached = reached.unwrap_or_else(|not| panic!("{}", not.why));
             assert_eq!((reached.at, reached.failed.len()), (addresses[2], failed), "{:?}", reached.failed);
             last_address = Some(reached.at);
@@ -372,7 +379,7 @@ mod tests {
             last_address,
             time_limit,
             &book,
-            &pins,
+            &peer_disk_ids,
         )
         .await;
         let Err(DialFailure { why, timed_out: true }) = none else { panic!("nobody answers there") };

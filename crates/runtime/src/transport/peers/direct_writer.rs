@@ -6,8 +6,8 @@
 //! everything at once gives the connection back, and messages are queued again.
 
 use crate::tls::MaybeTlsWriteHalf;
-use crate::util::mutex::Mutex;
 use crate::wire::codec::{self, EncodedMessage, Seal};
+use parking_lot::Mutex;
 
 /// The maximum number of bytes that a sending thread writes to the connection itself. Longer
 /// messages are queued, so that they do not hold up that thread.

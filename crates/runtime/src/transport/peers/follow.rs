@@ -4,13 +4,13 @@
 use super::peer_queue::PeerQueues;
 use crate::host;
 use crate::identity::address_book::AddressBook;
-use crate::identity::pins::{Pins, RECORD_FILE};
+use crate::identity::peer_disk_ids::{PeerDiskIds, RECORD_FILE};
 use crate::identity::verification::warn_if_peer_records_unsaved;
 use crate::machine::Hosted;
 use crate::node::{Common, NodeHandle};
 use crate::options::NamedPeer;
 use crate::telemetry::log_throttle;
-use paxos_model::identity::{Addresses, Calling};
+use paxos_consensus::identity::{Addresses, Dialer};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
@@ -35,7 +35,7 @@ const POSITIONS_SAVE_INTERVAL: Duration = Duration::from_secs(2);
 /// task is aborted.
 pub(crate) async fn follow_cluster_settings<M: Hosted>(
     book: Arc<AddressBook>,
-    pins: Arc<Pins>,
+    peer_disk_ids: Arc<PeerDiskIds>,
     queues: [PeerQueues; 2],
     node: NodeHandle<M>,
     named_peers: Vec<NamedPeer>,
@@ -45,25 +45,29 @@ pub(crate) async fn follow_cluster_settings<M: Hosted>(
     decide_initial_dialing_policy(
         &book,
         addresses_by_node_number(node, &named_peers).await.unwrap_or_default(),
-        &pins,
+        &peer_disk_ids,
         &stored,
     );
     let mut has_cluster_id = stored.settings.is_some();
-    let mut known = pins.roster.known.subscribe();
+    let mut known = peer_disk_ids.roster.known.subscribe();
     loop {
         let present = log.borrow_and_update().clone();
-        if present.settings.as_ref().is_some_and(|settings| pins.versions.set_cluster_feature_level(settings.level)) {
+        if present
+            .settings
+            .as_ref()
+            .is_some_and(|settings| peer_disk_ids.versions.set_cluster_feature_level(settings.level))
+        {
             // Make the connections check their peers again: a peer that does not support the new
             // feature level may still be connected.
-            pins.admission.send_modify(|_| ());
+            peer_disk_ids.admission.send_modify(|_| ());
         }
         // Update this node's identity record from the replica's new state. `apply_identity_rule`
         // does that before it calls the closure, so the closure can be empty.
-        pins.apply_identity_rule(|_, _| ());
+        peer_disk_ids.apply_identity_rule(|_, _| ());
         if present.settings.is_some() && !std::mem::replace(&mut has_cluster_id, true) {
-            pins.refused.forget_own_removal();
+            peer_disk_ids.refused.forget_own_removal();
         }
-        pins.roster.known.send_modify(|known| known.log = present);
+        peer_disk_ids.roster.known.send_modify(|known| known.log = present);
         let addresses = known.borrow_and_update().addresses(&book);
         queues.iter().for_each(|queues| queues.update_peers(&addresses));
         let changed = tokio::select! {
@@ -91,20 +95,20 @@ async fn addresses_by_node_number<M: Hosted>(node: NodeHandle<M>, named: &[Named
 /// Decides at startup whether this node may connect to the peer addresses that are recorded in the
 /// replicated log, and saves the decision. If the addresses have changed, the node may be running
 /// on a copy of another node's data, and must not contact the original cluster.
-fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, pins: &Pins, stored: &Common) {
-    let own = pins.roster.own_address();
-    if pins.lock().saved.addresses.get(&book.me.from).is_some_and(|last| *last != own) {
-        pins.apply_identity_rule(|identity, view| identity.handle_address_change(view));
+fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, peer_disk_ids: &PeerDiskIds, stored: &Common) {
+    let own = peer_disk_ids.roster.own_address();
+    if peer_disk_ids.lock().saved.addresses.get(&book.me.from).is_some_and(|last| *last != own) {
+        peer_disk_ids.apply_identity_rule(|identity, view| identity.handle_address_change(view));
     }
     let mut file = named.clone();
     file.extend(book.addresses.clone().into_iter().chain([(book.me.from, own)]));
-    let replica = (pins.apply_identity_rule(|_, view| view.history), stored.settings.as_deref());
-    let saved = pins.edit_and_save_files(|content| {
+    let replica = (peer_disk_ids.apply_identity_rule(|_, view| view.history), stored.settings.as_deref());
+    let saved = peer_disk_ids.edit_and_save_files(|content| {
         let saved = (&mut content.addresses, &mut content.abandoned);
-        let (mut dialing, have_all_moved) = Calling::start((book.me.from, file), saved, replica);
-        pins.roster.defer_dialing_if_address_moved(&mut dialing, stored);
+        let (mut dialing, have_all_moved) = Dialer::start((book.me.from, file), saved, replica);
+        peer_disk_ids.roster.defer_dialing_if_address_moved(&mut dialing, stored);
         if have_all_moved {
-            let is_embedded = pins.refused.node_setup_for_error_advice(book.me.from).is_embedded;
+            let is_embedded = peer_disk_ids.refused.node_setup_for_error_advice(book.me.from).is_embedded;
             let joined = if is_embedded {
                 ""
             } else {
@@ -116,7 +120,7 @@ fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, pins: &Pi
                  current addresses of the other nodes in its configuration{joined}"
             );
         }
-        pins.roster.known.send_modify(|known| {
+        peer_disk_ids.roster.known.send_modify(|known| {
             known.dialing = dialing;
             known.named = named;
         });
@@ -126,8 +130,8 @@ fn decide_initial_dialing_policy(book: &AddressBook, named: Addresses, pins: &Pi
 
 /// Ends the period at startup in which a node with a new address waits for a peer to dial it. Logs
 /// a warning if the node must keep waiting.
-fn end_wait_for_incoming_peer(pins: &Pins) {
-    let known = &pins.roster.known;
+fn end_wait_for_incoming_peer(peer_disk_ids: &PeerDiskIds) {
+    let known = &peer_disk_ids.roster.known;
     known.send_if_modified(|known| known.dialing.listened());
     if known.borrow().dialing.awaits_incoming_dial() {
         tracing::warn!(
@@ -142,8 +146,8 @@ fn end_wait_for_incoming_peer(pins: &Pins) {
 /// Keeps this node's identity record up to date: periodically updates the record from the replica's
 /// state, and saves it and the peers' positions. Also drives the identity's two timers, [`STARTUP_WAIT_FOR_PEERS`]
 /// and [`OTHER_CLUSTER_SILENCE_BEFORE_RESUME`]. Runs until the task is aborted.
-pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
-    pins.roster.wait_until_log_applied().await;
+pub(crate) async fn keep_identity_record_updated(peer_disk_ids: Arc<PeerDiskIds>) {
+    peer_disk_ids.roster.wait_until_log_applied().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended
     // does not count.
     let mut intervals = interval_at(Instant::now() + IDENTITY_UPDATE_INTERVAL, IDENTITY_UPDATE_INTERVAL);
@@ -153,19 +157,19 @@ pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
     loop {
         let mut saves_positions = false;
         tokio::select! {
-            () = pins.save_requested.notified() => {}
+            () = peer_disk_ids.save_requested.notified() => {}
             _ = intervals.tick() => {
                 listened = listened.saturating_add(IDENTITY_UPDATE_INTERVAL);
                 if listened.as_millis().is_multiple_of(OTHER_CLUSTER_SILENCE_BEFORE_RESUME.as_millis()) {
-                    pins.apply_identity_rule(|identity, view| identity.end_pause_unless_renewed(view));
+                    peer_disk_ids.apply_identity_rule(|identity, view| identity.end_pause_unless_renewed(view));
                 }
                 if listened == STARTUP_WAIT_FOR_PEERS {
-                    let _ended = pins.initial_handshakes.write().await;
-                    pins.apply_identity_rule(|identity, _| identity.listened());
-                    end_wait_for_incoming_peer(&pins);
+                    let _ended = peer_disk_ids.initial_handshakes.write().await;
+                    peer_disk_ids.apply_identity_rule(|identity, _| identity.listened());
+                    end_wait_for_incoming_peer(&peer_disk_ids);
                 }
                 if listened >= STARTUP_WAIT_FOR_PEERS
-                    && let Some(why) = pins.explain_bootstrap_wait()
+                    && let Some(why) = peer_disk_ids.explain_bootstrap_wait()
                     && logged_wait.as_ref() != Some(&why)
                 {
                     tracing::warn!("{why}");
@@ -174,7 +178,7 @@ pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
                 saves_positions = listened.as_millis().is_multiple_of(POSITIONS_SAVE_INTERVAL.as_millis());
             }
         }
-        let task_pins = pins.clone();
+        let task_pins = peer_disk_ids.clone();
         // Save on a blocking thread, since the disk may hang. If the disk is full, the save is
         // retried in the next interval.
         let saved = host::spawn_blocking(move || {
@@ -194,6 +198,6 @@ pub(crate) async fn keep_identity_record_updated(pins: Arc<Pins>) {
                 format_args!("{RECORD_FILE} cannot be written: {error}"),
             );
         }
-        pins.save_tried.send_replace(());
+        peer_disk_ids.save_tried.send_replace(());
     }
 }

@@ -14,14 +14,15 @@ use crate::node::Links;
 use crate::telemetry::group;
 use crate::telemetry::log_throttle::{count_and_log_dropped, count_dropped};
 use crate::tls::MaybeTlsWriteHalf;
-use crate::util::mutex::Mutex;
 use crate::wire::codec::{EncodedMessage, MESSAGE_MAX, Seal};
 use crossbeam_utils::atomic::AtomicCell;
+use parking_lot::Mutex;
+use parking_lot::{RwLock, RwLockReadGuard};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
 use tokio::sync::mpsc::{self, error::TrySendError};
 
 /// The maximum total size of the messages that are queued for one peer, in bytes. It is enough for
@@ -121,14 +122,14 @@ impl PeerQueues {
     }
 
     fn read_lock_queues(&self) -> RwLockReadGuard<'_, BTreeMap<Id, (String, PeerQueue)>> {
-        self.queues.read().unwrap_or_else(PoisonError::into_inner)
+        self.queues.read()
     }
 
     /// Updates the queues to match `addresses`: drops those of peers that left or moved, and
     /// creates the missing ones.
     pub(crate) fn update_peers(&self, addresses: &BTreeMap<u64, String>) {
         let number = |id: &Id| usize::from(*id) as u64;
-        let mut queues = self.queues.write().unwrap_or_else(PoisonError::into_inner);
+        let mut queues = self.queues.write();
         // The task of a queue ends when the queue is dropped.
         queues.retain(|id, (address, _)| addresses.get(&number(id)) == Some(address));
         for (node, address) in addresses {

@@ -11,19 +11,19 @@ use crate::machine::sizes;
 use crate::machine::sizes::BYTES_PER_DECODED_ELEMENT;
 use crate::node::Envelope;
 use crate::storage::identity::StoreId;
-use paxos_model::encoding::{self, Bounds};
-use paxos_model::kv::Kv;
-use paxos_model::replica::acceptor::VOTES_BYTES_MAX;
-use paxos_model::replica::message::MessageOf;
-use paxos_model::replica::room::Report;
-use paxos_model::replica::settings::WINDOW_MAX;
+use paxos_consensus::encoding::{self, Bounds};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::acceptor::VOTES_BYTES_MAX;
+use paxos_consensus::replica::free_space::Report;
+use paxos_consensus::replica::message::MessageOf;
+use paxos_consensus::replica::settings::WINDOW_MAX;
 use serde::{Deserialize, Serialize};
 
 /// An encoded message that is cheap to clone. This is `Bytes` and not `Arc<[u8]>`, because
 /// converting a `Vec` to an `Arc` would copy the message.
 pub(crate) type EncodedMessage = bytes::Bytes;
 
-/// The protocol version that a node states in its handshake (`Hello`). It stays fixed, because
+/// The protocol version that a node states in its handshake (`HandshakeHeader`). It stays fixed, because
 /// nodes of the first release refuse any other. [`super::versions`] explains how nodes agree on a
 /// later version.
 pub const PROTOCOL: u16 = 3;
@@ -53,7 +53,7 @@ pub const HEADER: usize = 12;
 
 /// The handshake message, with which a node identifies itself to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Hello {
+pub struct HandshakeHeader {
     /// The version of the protocol that the node speaks.
     pub protocol: u16,
     /// The name of the node's cluster.
@@ -76,7 +76,6 @@ pub fn encode(message: &Msg) -> Option<Vec<u8>> {
 
 /// Encodes a message of the state machine `M`. Returns `None` if it takes more than [`MESSAGE_MAX`]
 /// bytes.
-#[doc(hidden)]
 pub fn encode_for<M: Hosted>(message: &MessageOf<M>) -> Option<Vec<u8>> {
     let buffer = Vec::with_capacity(sizes::message_memory_bytes::<M>(message) + 2 * size_of::<Report>());
     let bytes = crate::machine::append_encoded(message, buffer);
@@ -92,13 +91,11 @@ pub fn decode(bytes: &[u8]) -> Option<Msg> {
 
 /// Decodes `bytes`, which must be exactly one message of the state machine `M`. Returns `None` in
 /// the same cases as [`decode`].
-#[doc(hidden)]
 pub fn decode_for<M: Hosted>(bytes: &[u8]) -> Option<MessageOf<M>> {
     decode_envelope::<M>(bytes).filter(|(_, report)| report.is_none()).map(|(message, _)| message)
 }
 
 /// Returns the `encoded` message followed by `report`, the sender's report of its free disk space.
-#[doc(hidden)]
 pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
     postcard::serialize_with_flavor(report, encoded.to_vec())
         .expect("a free-space report should serialize, because it holds only plain data")
@@ -106,7 +103,6 @@ pub fn with_report(encoded: &[u8], report: &Report) -> Vec<u8> {
 
 /// Decodes a message, and the sender's report of its free disk space if one follows the message.
 /// Returns `None` if `bytes` are invalid.
-#[doc(hidden)]
 pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
     let bounds = match M::IS_BUILT_IN {
         true => Bounds { elements: ELEMENTS_MAX, element_bytes: BYTES_PER_DECODED_ELEMENT, nesting: M::NESTING_MAX },
@@ -121,19 +117,19 @@ pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
     (rest.is_empty() && client_limits::is_allowed_from_peer::<M>(&message)).then_some((message, report))
 }
 
-/// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's `Hello`,
+/// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's `HandshakeHeader`,
 /// which identifies its node, store, cluster and protocol version. A frame that was written for a
-/// connection with a different `Hello` therefore fails its checksum.
+/// connection with a different `HandshakeHeader` therefore fails its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal(u32);
 
 impl Seal {
-    /// The checksum seed for handshake frames, which are sent before any `Hello` is known.
-    /// Datagrams also use it, because each datagram contains its own `Hello`.
+    /// The checksum seed for handshake frames, which are sent before any `HandshakeHeader` is known.
+    /// Datagrams also use it, because each datagram contains its own `HandshakeHeader`.
     pub const NONE: Seal = Seal(0);
 
     /// Returns the checksum seed for the frames that follow `hello` on a connection.
-    pub fn of(hello: &Hello) -> Seal {
+    pub fn of(hello: &HandshakeHeader) -> Seal {
         Seal(crc32fast::hash(
             &postcard::to_vec(hello).expect("a handshake message should serialize, because it holds only plain data"),
         ))

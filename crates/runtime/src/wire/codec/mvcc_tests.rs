@@ -4,14 +4,14 @@
 use super::{decode_for, encode_for};
 use crate::MessageOf;
 use crate::machine::Hosted;
-use paxos_model::mvcc::limits::{DEPTH_MAX, REQUEST_BYTES_MAX};
-use paxos_model::mvcc::{
+use paxos_consensus::replica::acceptor::VOTES_BYTES_MAX;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId, Vote};
+use paxos_consensus::replica::settings::WINDOW_MAX;
+use paxos_store::limits::{DEPTH_MAX, REQUEST_BYTES_MAX};
+use paxos_store::{
     Call, Caller, Command, Delete, KeyRange, Mvcc, Operation as TxnOperation, Put, Request, RequestLimits, Txn,
 };
-use paxos_model::replica::acceptor::VOTES_BYTES_MAX;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::message::{Act, Entry, Message, Operation, OperationId, SessionId, Vote};
-use paxos_model::replica::settings::WINDOW_MAX;
 
 fn command_for(request: Request) -> Command {
     Call::new(Caller::Token("a".repeat(64).into()), request).into()

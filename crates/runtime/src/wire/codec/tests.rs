@@ -2,20 +2,20 @@
 
 use crate::options::WINDOW_MAX;
 use crate::storage::identity::StoreId;
-use crate::wire::codec::{self, BATCHED_ENTRIES_BYTES_MAX, ELEMENTS_MAX, HEADER, Hello, PROTOCOL, Seal};
+use crate::wire::codec::{self, BATCHED_ENTRIES_BYTES_MAX, ELEMENTS_MAX, HEADER, HandshakeHeader, PROTOCOL, Seal};
 use crate::{Command, KEY_MAX, Msg, VALUE_MAX};
-use paxos_model::kv::{self, Kv, Put, Query, Reply, Versioned, Written};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::Options;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::message::{
+use paxos_consensus::kv::{self, Kv, Put, Query, Reply, Versioned, Written};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::message::{
     Act, Arrived, Done, Entry, Message, Operation, OperationId, Outcome, ReadId, Refusal, Request, SessionId,
     Uncertainty, Vote, operation_bytes,
 };
-use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::settings::{Change, Settings};
-use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
+use paxos_consensus::replica::registration::{Promotion, Registration};
+use paxos_consensus::replica::settings::{Change, Settings};
+use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
 use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
@@ -232,8 +232,8 @@ fn client_message() -> impl Strategy<Value = Msg> {
     ]
 }
 
-fn hello(protocol: u16, from: u64) -> Hello {
-    Hello { protocol, cluster: "c".into(), nodes: 3, from, to: 0, store: StoreId(7) }
+fn hello(protocol: u16, from: u64) -> HandshakeHeader {
+    HandshakeHeader { protocol, cluster: "c".into(), nodes: 3, from, to: 0, store: StoreId(7) }
 }
 
 proptest! {
@@ -290,7 +290,7 @@ proptest! {
         if let Some(message) = codec::decode(&bytes) {
             prop_assert_eq!(codec::decode(&codec::encode(&message).expect("the message fits")), Some(message));
         }
-        let _ = postcard::from_bytes::<Hello>(&bytes);
+        let _ = postcard::from_bytes::<HandshakeHeader>(&bytes);
     }
 
     #[test]

@@ -48,7 +48,6 @@ pub struct Comparison<S: StateMachine> {
 impl<S: StateMachine> Comparison<S> {
     /// Returns `Some(true)` if a quorum has reported the same digest, `Some(false)` if no quorum
     /// agrees and some digests differ, and `None` if too few members have answered.
-    #[doc(hidden)]
     pub fn has_quorum_agreement(&self, members: &Configuration) -> Option<bool> {
         let mut by_digest: BTreeMap<u64, BTreeSet<Id>> = BTreeMap::new();
         self.digests.iter().for_each(|(node, digest)| _ = by_digest.entry(*digest).or_default().insert(*node));

@@ -28,7 +28,7 @@ use std::hash::{Hash, Hasher};
 /// - `accepted` holds votes only for slots from `decided` on, and `log` holds the entry of each of
 ///   these votes.
 /// - A vote in slot 0 at the default ballot is not a real vote. It marks the disk of an initial
-///   member of a new cluster: see [`crate::replica::founding`].
+///   member of a new cluster: see [`crate::replica::bootstrap`].
 /// - `log` holds the decided entry of every slot in `snapshot.applied..decided`.
 /// - `log` may also hold entries that the snapshot already covers. They are kept for replicas that
 ///   are a little behind, and for members that are being sent an older snapshot and will need the

@@ -1,8 +1,8 @@
 //! Cluster membership and settings. These modules bootstrap a cluster, change its members, settings
 //! and feature level, and recover it from a surviving node.
 
+pub mod bootstrap;
 pub mod configuration;
-pub mod founding;
 pub(super) mod joining;
 pub mod level;
 pub mod members;

@@ -59,7 +59,6 @@ impl<S: StateMachine> Replica<S> {
     /// then all entries that the node has only voted for. A cluster that is recovered from `stored`
     /// has this state before its first write. The votes matter because a node saves its decisions
     /// lazily, so a vote may hold a write that was already acknowledged to a client.
-    #[doc(hidden)]
     pub fn state_with_votes_applied(&self, id: Id, stored: Arc<Durable<S>>) -> Executor<S> {
         let State { durable, mut executor, .. } = self.on_start(id, &Some(stored), &mut Out::new());
         let end = durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
@@ -73,7 +72,6 @@ impl<S: StateMachine> Replica<S> {
     /// [`Replica::recover`]. The entries must be applied first, because recovery changes the
     /// members and revisions. An entry that was applied afterwards could have a different result
     /// than its client was given.
-    #[doc(hidden)]
     pub fn treat_votes_as_decided(&self, id: Id, stored: Arc<Durable<S>>) -> Durable<S> {
         let snapshot = self.state_with_votes_applied(id, stored.clone());
         let Durable { promised, incarnation, .. } = *stored;
@@ -85,7 +83,6 @@ impl Settings {
     /// Gives a recovered cluster, which has not started yet, its own ID. Adds a learner for each
     /// element of `added`, which holds a peer address and a client address. These learners become
     /// voters once they have caught up.
-    #[doc(hidden)]
     pub fn prepare_recovered_cluster(&mut self, cluster_id: u64, added: &[[Arc<str>; 2]]) {
         let mut configuration = self.latest().clone();
         for [rpc, http] in added.iter().cloned() {

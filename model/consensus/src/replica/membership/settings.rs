@@ -11,7 +11,7 @@
 //! The cluster's level is never lowered. A leader proposes to raise it only once every member has
 //! reported that it supports the next level ([`super::level`]). Until the level is raised, each
 //! node can be downgraded to the previous release. A new cluster starts above level 0: see
-//! [`super::founding`].
+//! [`super::bootstrap`].
 
 use super::configuration::{Configuration, Configurations, Role};
 use super::registration::Registration;

@@ -20,7 +20,6 @@ use stateright::actor::Id;
 ///
 /// The acceptor checks this limit only before it votes for an entry that is larger than a normal
 /// batch (the option `bytes_max`). A vote in the first undecided slot is exempt.
-#[doc(hidden)]
 pub const VOTES_BYTES_MAX: usize = 24 << 20;
 
 impl<S: StateMachine> Handler<'_, '_, S> {

@@ -5,18 +5,22 @@
 //! once more with the same message. It compares the state, and the replies to the sender, with
 //! those of the first delivery.
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::seen::Seen;
 use crate::display;
 use crate::scopes::cluster;
-use paxos_model::replica::message::{Message, MessageOf};
-use paxos_model::replica::{Replica, State};
-use paxos_model::trace::{Input, step};
+use paxos_consensus::replica::message::{Message, MessageOf};
+use paxos_consensus::replica::{Replica, State};
+use paxos_consensus::trace::{Input, step};
 use stateright::actor::Id;
 
 /// Reports a replica that changes its state, or answers differently, when the step's prepare or
 /// accept is delivered a second time.
-pub fn answered_otherwise<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
+pub fn answered_otherwise<S: CheckedMachine>(
+    replica: &Replica<S>,
+    seen: &Seen<'_, S>,
+    after: &State<S>,
+) -> Option<String> {
     let (src, message) = seen.delivered()?;
     if !matches!(message, Message::Prepare { .. } | Message::Accept { .. }) {
         return None;

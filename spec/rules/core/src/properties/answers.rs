@@ -10,28 +10,28 @@
 //! its client. `linearizable` checks that the answer is right for the system as a whole.
 
 use super::audit::{AuditOf, Tagged};
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::participants::{ItemOf, WantOf};
 use super::record::RecordOf;
 use super::seen::Seen;
 use super::specified::Specified;
 use crate::display;
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::client_requests::{NodeSession, PendingWrite};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::client_requests::{NodeSession, PendingWrite};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{
     Act, Done, Message, Operation, OperationId, OperationKey, Outcome, OutcomeOf, Refusal, Request, SessionId,
     Uncertainty,
 };
-use paxos_model::replica::{Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::{Role, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 
 /// Reports a leader that leaves reads waiting. When its `Flush` timer fires, a leader must begin a
 /// heartbeat round to confirm the waiting reads, unless a round is already under way. It must do so
 /// even if it cannot propose anything.
-pub fn reads_starve<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
+pub fn reads_starve<S: CheckedMachine>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
     let Role::Leading(leader) = &after.role else { return None };
     let flushed = *seen.input == Input::Timeout(Timer::Flush);
     (flushed && !leader.reads.is_empty() && leader.rounds.is_empty())
@@ -39,7 +39,7 @@ pub fn reads_starve<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<S
 }
 
 /// The requests that are pending at a node, each as the client and the client's request number.
-fn waiting<S: Judged>(state: &State<S>) -> impl Iterator<Item = (Id, u64)> {
+fn waiting<S: CheckedMachine>(state: &State<S>) -> impl Iterator<Item = (Id, u64)> {
     let gateway = &state.gateway;
     let clients = gateway.writes.values().map(|write| write.client);
     clients.chain(gateway.reads.values().map(|read| read.client)).map(|client| (client.id, client.number))
@@ -48,7 +48,7 @@ fn waiting<S: Judged>(state: &State<S>) -> impl Iterator<Item = (Id, u64)> {
 /// Reports a request that the step loses or answers twice. Each request that was pending before the
 /// step or arrived in it must either get one answer in the step or still be pending after it. Only
 /// a crash may drop a request without an answer.
-pub fn miscounted<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+pub fn miscounted<S: CheckedMachine>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let mut due: Vec<(Id, u64)> = if seen.is_restart() { Vec::new() } else { waiting(before).collect() };
     if let Some((client, Message::Request { number, .. })) = seen.delivered() {
         due.push((client, *number));
@@ -70,7 +70,7 @@ pub fn miscounted<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &Stat
 
 /// Reports a node that keeps waiting for something that it knows to be done: a client's operation,
 /// or the opening of its own session.
-pub fn known<S: Judged>(node: Id, state: &State<S>) -> Option<String> {
+pub fn known<S: CheckedMachine>(node: Id, state: &State<S>) -> Option<String> {
     let gateway = &state.gateway;
     let executor = &state.executor;
     let done = |(id, by_node): &&(OperationId, bool)| {
@@ -87,7 +87,7 @@ pub fn known<S: Judged>(node: Id, state: &State<S>) -> Option<String> {
 
 /// Reports a node that keeps its own session, although it tells a client that this session has
 /// ended. All its later writes would fail in the same way.
-pub(crate) fn keeps_ended_session<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+pub(crate) fn keeps_ended_session<S: CheckedMachine>(seen: &Seen<'_, S>) -> Option<String> {
     let NodeSession::Open(session, _) = seen.after.gateway.session else { return None };
     let gateway = &seen.before.gateway;
     let is_in_session = |client: Id, number: u64| {
@@ -105,7 +105,7 @@ pub(crate) fn keeps_ended_session<S: Judged>(seen: &Seen<'_, S>) -> Option<Strin
 }
 
 /// Reports a request that is still pending after its deadline timer has fired.
-pub fn overdue<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
+pub fn overdue<S: CheckedMachine>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
     let Input::Timeout(Timer::Deadline(number)) = seen.input else { return None };
     let waits = after.gateway.writes.contains_key(number) || after.gateway.reads.contains_key(number);
     waits.then(|| format!("keeps request {number} waiting after its deadline"))
@@ -118,7 +118,7 @@ pub fn overdue<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String
 /// retry of a pending operation inherits the flag. The flag decides the answer when the request
 /// times out. An operation that was never handed on cannot be chosen, so the node may refuse it.
 /// Otherwise the node must answer that the outcome is unknown.
-pub fn forgets_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+pub fn forgets_hand_on<S: CheckedMachine>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let relays = matches!(seen.delivered(), Some((_, Message::Forward { .. })));
     let sent = seen.sends.iter().filter_map(|(_, message)| match message {
         Message::Forward { operations, .. } if !relays => Some(operations.iter().map(Operation::key)),
@@ -145,7 +145,7 @@ pub fn forgets_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: 
 /// operation. With the flag set, the node would answer a timeout with "outcome unknown" where it
 /// could give a definite refusal. Leaders are not checked, because they queue operations
 /// themselves.
-pub fn imagines_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+pub fn imagines_hand_on<S: CheckedMachine>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     if matches!(after.role, Role::Leading(_)) {
         return None;
     }
@@ -164,12 +164,12 @@ pub fn imagines_hand_on<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after:
 }
 
 /// Describes a pending write for an error message.
-fn operation<S: Judged>(write: &PendingWrite<S>) -> String {
+fn operation<S: CheckedMachine>(write: &PendingWrite<S>) -> String {
     write.id.map_or_else(|| "a write".into(), |(id, _)| format!("operation {id:?}"))
 }
 
 /// Reports a node whose next sequence number in its own session decreases.
-pub fn numbers_fall<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+pub fn numbers_fall<S: CheckedMachine>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     match (before.gateway.session, after.gateway.session) {
         (NodeSession::Open(session, next), NodeSession::Open(later, number))
             if session == later && number < next && !seen.is_restart() =>

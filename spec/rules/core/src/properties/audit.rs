@@ -4,11 +4,11 @@
 
 use super::specified::Specified;
 use crate::display::{self, Fields, Words};
-use paxos_model::encoding::EncodingFormat;
-use paxos_model::kv::{Command, Kv};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::Entry;
+use paxos_consensus::encoding::EncodingFormat;
+use paxos_consensus::kv::{Command, Kv};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::Entry;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Unbounded};
@@ -42,11 +42,9 @@ pub struct AuditOf<M> {
 }
 
 /// Once the command with this tag is applied, the state allows a snapshot only every eight slots.
-#[doc(hidden)]
 pub const LARGE: u8 = 253;
 /// Once the command with this tag is applied, the state cannot be stored until the command is
 /// applied a second time.
-#[doc(hidden)]
 pub const UNSTORABLE: u8 = 254;
 
 /// The key of an item in a snapshot.
@@ -79,16 +77,16 @@ impl<M: Specified> Words for AuditOf<M> {
         }
     }
 
-    fn tell_query(query: &M::Query) -> String {
-        M::tell_query(query)
+    fn describe_query(query: &M::Query) -> String {
+        M::describe_query(query)
     }
 
-    fn tell_reply(reply: &M::Reply) -> String {
-        M::tell_reply(reply)
+    fn describe_reply(reply: &M::Reply) -> String {
+        M::describe_reply(reply)
     }
 
-    fn tell_answer(answer: &M::Answer) -> String {
-        M::tell_answer(answer)
+    fn describe_answer(answer: &M::Answer) -> String {
+        M::describe_answer(answer)
     }
 
     fn fields(&self) -> Fields {

@@ -7,11 +7,11 @@
 //! The rule compares the applied settings before and after a step. `sessions` and `prefix` check
 //! that these are the settings that the log implies.
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::seen::Seen;
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::{Role, State};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::{Role, State};
 
 /// The ballot for which a replica counts promises, or in which it leads.
 pub(crate) fn ballot<S: StateMachine>(state: &State<S>) -> Option<Ballot> {
@@ -33,7 +33,7 @@ pub(crate) fn learns_of_change<S: StateMachine>(before: &State<S>, after: &State
 }
 
 /// Reports a candidate or leader that keeps its ballot after it learns of a membership change.
-pub(super) fn outlives_change<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+pub(super) fn outlives_change<S: CheckedMachine>(seen: &Seen<'_, S>) -> Option<String> {
     let unchanged = ballot(seen.before).filter(|before| ballot(seen.after) == Some(*before))?;
     learns_of_change(seen.before, seen.after)
         .then(|| format!("learns of a membership change, and goes on with the promises for ballot {unchanged}"))

@@ -7,35 +7,39 @@
 //! The rule does not check anything outside of the replica: connections, files and the node's own
 //! queues.
 
-use super::founding::founds;
-use super::judged::Judged;
+use super::bootstrap::founds;
+use super::checked_machine::CheckedMachine;
 use super::record::RecordOf;
 use super::seen::Seen;
 use super::specified::Specified;
 use crate::collections::{VecMap, collect};
 use crate::display;
 use crate::messages::{Payload, row};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::inputs::{RuntimeMeasurements, SendLimits, Window};
-use paxos_model::replica::message::{
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::inputs::{RuntimeMeasurements, SendLimits, Window};
+use paxos_consensus::replica::message::{
     Act, Done, Entry, Message, MessageOf, Operation, OperationId, OperationKey, SessionId, operation_bytes,
 };
-use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
-use paxos_model::replica::{Options, Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
+use paxos_consensus::replica::{Options, Role, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Describes the first limit that the replica exceeds, either in its state after the step or in the
 /// messages that it sends. Returns `None` if it keeps all limits.
-pub fn broken<S: Judged>(limits: (&Options, &Configuration), seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
+pub fn broken<S: CheckedMachine>(
+    limits: (&Options, &Configuration),
+    seen: &Seen<'_, S>,
+    state: &State<S>,
+) -> Option<String> {
     let (options, configuration) = limits;
     broken_within(options, configuration, RuntimeMeasurements::default(), seen, state)
 }
 
 /// Like [`broken`], for a replica whose `measured` inputs override some of its options.
-pub(crate) fn broken_within<S: Judged>(
+pub(crate) fn broken_within<S: CheckedMachine>(
     options: &Options,
     configuration: &Configuration,
     measured: RuntimeMeasurements,
@@ -57,7 +61,11 @@ pub(crate) fn broken_within<S: Judged>(
         .or_else(|| resends_too_much(options, flow, seen))
 }
 
-fn state_over_limit<S: Judged>(options: &Options, configuration: &Configuration, state: &State<S>) -> Option<String> {
+fn state_over_limit<S: CheckedMachine>(
+    options: &Options,
+    configuration: &Configuration,
+    state: &State<S>,
+) -> Option<String> {
     let gateway = &state.gateway;
     let sessions = &state.executor.sessions;
     let replies = sessions.values().map(|session| session.done.len()).max();
@@ -93,7 +101,7 @@ fn state_over_limit<S: Judged>(options: &Options, configuration: &Configuration,
 
 /// Reports bookkeeping that outlives its request or proposal, and anything that is queued or
 /// proposed twice.
-fn stale_bookkeeping<S: Judged>(state: &State<S>) -> Option<String> {
+fn stale_bookkeeping<S: CheckedMachine>(state: &State<S>) -> Option<String> {
     let gateway = &state.gateway;
     let waits = |(name, number): (&(OperationId, bool), &u64)| {
         gateway.writes.get(number).is_some_and(|write| write.id.map(|(id, _)| (id, write.by_node)) == Some(*name))
@@ -125,7 +133,7 @@ fn stale_bookkeeping<S: Judged>(state: &State<S>) -> Option<String> {
 
 /// The size of an operation in bytes: the replica's own estimate, or the total length of the
 /// operation's keys and values if that is larger.
-fn bytes<S: Judged>(operation: &Operation<S::Command>) -> usize {
+fn bytes<S: CheckedMachine>(operation: &Operation<S::Command>) -> usize {
     let text = match operation {
         Operation::InSession { act: Act::Apply(command), .. } => S::text(command),
         Operation::InSession { .. } | Operation::Open { .. } => 0,
@@ -134,7 +142,7 @@ fn bytes<S: Judged>(operation: &Operation<S::Command>) -> usize {
 }
 
 /// A lower bound on the size of a snapshot item: the bytes of its key and value.
-fn piece_bytes<S: Judged>(place: &SnapshotKeyOf<S>, piece: &SnapshotItemOf<S>) -> usize {
+fn piece_bytes<S: CheckedMachine>(place: &SnapshotKeyOf<S>, piece: &SnapshotItemOf<S>) -> usize {
     match (place, piece) {
         (SnapshotKey::Item(place), SnapshotItem::Item(item)) => S::item_text(place, item),
         (_, SnapshotItem::Done(Done::Applied(reply))) => S::reply_text(reply),
@@ -143,7 +151,11 @@ fn piece_bytes<S: Judged>(place: &SnapshotKeyOf<S>, piece: &SnapshotItemOf<S>) -
 }
 
 /// Reports a message that exceeds the byte limit. A message with a single item may exceed it.
-fn message_too_large<S: Judged>(options: &Options, window: Option<Window>, message: &MessageOf<S>) -> Option<String> {
+fn message_too_large<S: CheckedMachine>(
+    options: &Options,
+    window: Option<Window>,
+    message: &MessageOf<S>,
+) -> Option<String> {
     let size_of_batch = |operations: &[Operation<S::Command>]| operations.iter().map(bytes::<S>).sum::<usize>();
     let (count, bytes) = match row(message).payload {
         Payload::Proposed(entry) => (entry.operations().len(), size_of_batch(entry.operations())),
@@ -167,7 +179,11 @@ fn message_too_large<S: Judged>(options: &Options, window: Option<Window>, messa
 /// Reports a replica that resends more than `bytes_max` bytes of operations to one node when its
 /// resend timer fires. Such a burst could overload a slow node. The limit does not apply if only
 /// one `Accept` or `Forward` is resent to that node, or if the `flow` names that node.
-fn resends_too_much<S: Judged>(options: &Options, flow: Option<SendLimits>, seen: &Seen<'_, S>) -> Option<String> {
+fn resends_too_much<S: CheckedMachine>(
+    options: &Options,
+    flow: Option<SendLimits>,
+    seen: &Seen<'_, S>,
+) -> Option<String> {
     if *seen.input != Input::Timeout(Timer::Resend) {
         return None;
     }
@@ -196,7 +212,7 @@ fn resends_too_much<S: Judged>(options: &Options, flow: Option<SendLimits>, seen
 /// Reports a leader that proposes more operations while its undecided entries exceed
 /// `window_bytes_max`. No-ops add no bytes. A new leader's repeated proposals are exempt, because
 /// it must propose whatever was reported.
-fn beyond_window_bytes<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
+fn beyond_window_bytes<S: CheckedMachine>(options: &Options, seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let (Role::Leading(before), Role::Leading(leader)) = (&seen.before.role, &state.role) else { return None };
     if *seen.input != Input::Timeout(Timer::Flush) {
         return None;
@@ -210,7 +226,7 @@ fn beyond_window_bytes<S: Judged>(options: &Options, seen: &Seen<'_, S>, state: 
 
 /// Whether the leader had more bytes queued than its space credit covers. It may then propose a
 /// partial batch.
-fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
+fn lacks_credit<S: CheckedMachine>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
     let (Role::Leading(before), Role::Leading(after)) = (&seen.before.role, &seen.after.role) else { return false };
     credit.is_some_and(|credit| {
         // A flush first queues the requests of the leader's own clients, and may drop values.
@@ -239,7 +255,7 @@ fn lacks_credit<S: Judged>(credit: Option<u64>, seen: &Seen<'_, S>) -> bool {
 /// A leader may propose such a partial batch only if that empties its queue and leaves at most
 /// `pipeline` slots undecided. No-ops are exempt from the `pipeline` limit, because the leader
 /// needs them to complete a membership change. So is a batch that the flow lets overlap.
-fn early_partial_batch<S: Judged>(
+fn early_partial_batch<S: CheckedMachine>(
     options: &Options,
     flow: Option<SendLimits>,
     seen: &Seen<'_, S>,
@@ -267,7 +283,7 @@ fn early_partial_batch<S: Judged>(
     })
 }
 
-fn message_over_limit<S: Judged>(
+fn message_over_limit<S: CheckedMachine>(
     options: &Options,
     delivered: Option<&MessageOf<S>>,
     message: &MessageOf<S>,

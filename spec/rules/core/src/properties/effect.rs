@@ -10,13 +10,13 @@ use super::seen::Seen;
 use super::specified::Specified;
 use super::transition::stored_or_empty;
 use crate::collections::collect;
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -141,5 +141,4 @@ impl<M: Specified> Answering<M> {
     }
 }
 
-#[doc(hidden)]
 pub use crate::engine::stable_hash as digest;

@@ -5,17 +5,17 @@
 //! bounds. Steps of the setup script do not count. Supporting properties have no event: they are
 //! exercised by any step that they apply to ([`Rule::asked`]).
 
+use super::bootstrap;
 use super::effect::Effect;
-use super::founding;
-use super::judge::{Judge, Rule};
 use super::participants::{MsgOf, ParticipantOf, WantOf, item_of};
 use super::record::RecordOf;
 use super::recovery::RECOVERY;
 use super::specified::Specified;
+use super::step_checker::{Rule, StepChecker};
 use crate::engine::{Ghost, NO_PANIC, StepView, View};
-use paxos_model::machine::Value;
-use paxos_model::replica::message::{Act, Done, Entry, Message, Operation, OperationId, Outcome};
-use paxos_model::trace::Input;
+use paxos_consensus::machine::Value;
+use paxos_consensus::replica::message::{Act, Done, Entry, Message, Operation, OperationId, Outcome};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 
 /// An event that a main property needs. Each has one bit in a mask of events.
@@ -97,7 +97,7 @@ impl Event {
 /// The mask of the events that `step` may be, as far as the step alone shows. [`confirmed`] decides
 /// those that also depend on the rest of the system.
 pub(crate) fn candidates<M: Specified>(
-    checker: &Judge<M>,
+    checker: &StepChecker<M>,
     step: &StepView<'_, ParticipantOf<M>>,
     effect: Option<&Effect<M>>,
 ) -> u32 {
@@ -166,7 +166,7 @@ pub(crate) fn confirmed<M: Specified, G: Ghost<ParticipantOf<M>, Record = Record
 fn proposes_upgrade<M: Specified>(effect: &Effect<M>) -> bool {
     let raises = |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::RaiseLevel(_), .. });
     let mut proposed = effect.proposed.iter();
-    proposed.any(|(slot, _, entry)| entry.operations().iter().any(raises) && !founding::founds(*slot, entry))
+    proposed.any(|(slot, _, entry)| entry.operations().iter().any(raises) && !bootstrap::founds(*slot, entry))
 }
 
 /// Whether a client has sent an operation twice, or the chosen entries have a command twice.

@@ -1,16 +1,16 @@
 //! Checks that a step does exactly what the replica's measurements require. The checks of
 //! its messages belong to the rule `bounded`, and those of its saves to `promises-kept`.
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::seen::Seen;
-use paxos_model::replica::client_requests::ReadStage;
-use paxos_model::replica::inputs::{HandoverTarget, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
-use paxos_model::replica::message::{Act, Message, Operation, operation_bytes};
-use paxos_model::replica::{Role, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::client_requests::ReadStage;
+use paxos_consensus::replica::inputs::{HandoverTarget, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
+use paxos_consensus::replica::message::{Act, Message, Operation, operation_bytes};
+use paxos_consensus::replica::{Role, Timer};
+use paxos_consensus::trace::Input;
 
 /// Reports a step that is required to save its decisions, but does not.
-pub(super) fn unsaved<S: Judged>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
+pub(super) fn unsaved<S: CheckedMachine>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
     let stored = seen.stored_after.as_ref().map_or(0, |stored| stored.decided);
     if measured.is_full || stored == seen.after.durable.decided {
         return None;
@@ -25,7 +25,10 @@ pub(super) fn unsaved<S: Judged>(measured: &RuntimeMeasurements, seen: &Seen<'_,
 }
 
 /// Reports messages that ignore the step's space credit, flow or window.
-pub(super) fn ignores_measurements<S: Judged>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
+pub(super) fn ignores_measurements<S: CheckedMachine>(
+    measured: &RuntimeMeasurements,
+    seen: &Seen<'_, S>,
+) -> Option<String> {
     match seen.input {
         _ if seen.after.differs.is_some() => None,
         Input::Timeout(Timer::Flush) => beyond_credit(measured, seen).or_else(|| off_route(measured.flow?, seen)),
@@ -40,7 +43,7 @@ pub(super) fn ignores_measurements<S: Judged>(measured: &RuntimeMeasurements, se
     }
 }
 
-fn beyond_credit<S: Judged>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
+fn beyond_credit<S: CheckedMachine>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) -> Option<String> {
     let credit = if measured.lacks_memory { 0 } else { measured.credit? };
     let (Role::Leading(before), Role::Leading(after)) = (&seen.before.role, &seen.after.role) else { return None };
     let mut bytes = 0;
@@ -57,7 +60,7 @@ fn beyond_credit<S: Judged>(measured: &RuntimeMeasurements, seen: &Seen<'_, S>) 
     None
 }
 
-fn off_route<S: Judged>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> {
+fn off_route<S: CheckedMachine>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> {
     let is_request = |message: &_| matches!(message, Message::Forward { .. } | Message::ReadIndex { .. });
     let (dst, _) = seen.sends.iter().find(|(dst, message)| is_request(message) && Some(*dst) != flow.route)?;
     Some(format!("sends requests to node {}, which is not its route", usize::from(*dst)))
@@ -65,7 +68,7 @@ fn off_route<S: Judged>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> 
 
 /// Checks that a leader's resend tick repeats exactly the proposals that its flow names. If the
 /// settings make the named node a voter, it must be sent each of them that lacks its vote.
-fn wrong_resent_proposals<S: Judged>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> {
+fn wrong_resent_proposals<S: CheckedMachine>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> {
     let Role::Leading(leader) = &seen.before.role else { return None };
     let mut sent = Vec::new();
     for (dst, message) in seen.sends.iter().filter(|(dst, _)| *dst != seen.node) {
@@ -88,7 +91,7 @@ fn wrong_resent_proposals<S: Judged>(flow: SendLimits, seen: &Seen<'_, S>) -> Op
 }
 
 /// Checks that a follower's resend tick repeats every request that is due, and no other command.
-fn wrong_resent_requests<S: Judged>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> {
+fn wrong_resent_requests<S: CheckedMachine>(flow: SendLimits, seen: &Seen<'_, S>) -> Option<String> {
     if flow.route.is_none() || matches!(seen.after.role, Role::Leading(_)) {
         return None;
     }
@@ -122,7 +125,7 @@ fn wrong_resent_requests<S: Judged>(flow: SendLimits, seen: &Seen<'_, S>) -> Opt
 }
 
 /// Checks that a step sends consecutive chunks, until the window is full or nothing is left.
-fn wrong_chunks<S: Judged>(window: Window, seen: &Seen<'_, S>) -> Option<String> {
+fn wrong_chunks<S: CheckedMachine>(window: Window, seen: &Seen<'_, S>) -> Option<String> {
     let (_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. }) = seen.delivered()? else {
         return None;
     };

@@ -42,13 +42,12 @@ use crate::collections::{VecSet, collect};
 use crate::refinement::invariant::{DECIDED_IS_CHOSEN, clauses};
 use crate::refinement::protocol::{Domain, majorities};
 use facts::Value;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
 use std::collections::BTreeSet;
 
 impl Topic {
     /// The names of the invariant's clauses that read this topic.
-    #[doc(hidden)]
     pub fn clauses(self) -> &'static [&'static str] {
         match self {
             Topic::Safety => &["ProposalIsSafe"],
@@ -138,7 +137,6 @@ fn first_broken(
 }
 
 /// The first clause that fails for the union of all these facts, regardless of their topics.
-#[doc(hidden)]
 pub fn broken_together(configuration: &Configuration, forgets: bool, shown: &[&Facts]) -> Option<&'static str> {
     first_broken(configuration, forgets, &clauses::<Value>().map(|(name, _)| name), shown)
 }

@@ -7,12 +7,12 @@
 //! itself, so that a wrong limit in the replica cannot hide itself.
 
 use crate::collections::{VecMap, collect};
-use paxos_model::machine::Value;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::message::Act;
-use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::{Change, Settings};
+use paxos_consensus::machine::Value;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::registration::Registration;
+use paxos_consensus::replica::settings::{Change, Settings};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 
@@ -43,7 +43,6 @@ fn members_of(configuration: &Configuration) -> Members {
 impl LoggedSettings {
     /// The settings after `act` in `slot`, where `before` is `None` at feature level 0. Returns
     /// `None` if the act is refused, or is not about settings.
-    #[doc(hidden)]
     pub fn after<C: Value>(before: Option<&Self>, slot: Slot, act: &Act<C>) -> Option<Self> {
         match act {
             Act::RaiseLevel(to) => match before {
@@ -141,25 +140,21 @@ impl LoggedSettings {
     }
 
     /// The first slot for which these settings hold.
-    #[doc(hidden)]
     pub fn since(&self) -> Slot {
         self.since
     }
 
     /// The latest members, with the first slot in which they are in effect.
-    #[doc(hidden)]
     pub fn latest(&self) -> &(Slot, Members) {
         self.members.last().expect("somebody rules from the beginning")
     }
 
     /// The number of decided slots at which the latest membership change is complete.
-    #[doc(hidden)]
     pub fn complete_at(&self) -> Slot {
         if self.members.len() == 1 { 0 } else { self.latest().0 + self.horizon }
     }
 
     /// Whether `node` may be switched off once `decided` slots are decided.
-    #[doc(hidden)]
     pub fn has_left(&self, node: Id, decided: Slot) -> bool {
         usize::from(node) < self.next_number && !self.latest().1.contains_key(&node) && self.complete_at() <= decided
     }

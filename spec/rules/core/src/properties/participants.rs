@@ -8,14 +8,14 @@
 use super::audit::{Audit, AuditOf, Tagged};
 use super::specified::Specified;
 use crate::display;
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{
     Act, Done, Message, MessageOf, OperationId, Outcome, OutcomeOf, Request, SessionId,
 };
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Replica, State, Timer};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Replica, State, Timer};
 use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -80,8 +80,8 @@ impl<M: Specified> WantOf<M> {
             }
             WantOf::Command(command) => act(&Act::Apply(command.clone())),
             WantOf::Named(id, command) => format!("{} as {id:?}", act(&Act::Apply(command.clone()))),
-            WantOf::Read(query) => format!("read {}", M::tell_query(query)),
-            WantOf::LocalRead(query) => format!("local read {}", M::tell_query(query)),
+            WantOf::Read(query) => format!("read {}", M::describe_query(query)),
+            WantOf::LocalRead(query) => format!("local read {}", M::describe_query(query)),
             WantOf::Barrier => "barrier".into(),
             WantOf::LocalBarrier => "local barrier".into(),
         }

@@ -14,21 +14,21 @@
 //! faults, and one order of its messages is tried.
 
 use super::audit::{AuditOf, EntryOf, Tagged};
-use super::founding;
+use super::bootstrap;
 use super::participants::{MsgOf, Stored};
 use super::specified::Specified;
 use crate::collections::VecMap;
 use crate::engine::panic_text;
 use crate::scopes::cluster::{self, Network};
-use paxos_model::coverage;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Replica, Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::coverage;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::{Configuration, Role as MemberRole};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Replica, Role, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -74,7 +74,7 @@ fn recover<M: Specified>(replica: &Replica<AuditOf<M>>, node: Id, stored: &Store
     let (command, query) = M::probe();
     let write = Request::Write { session: None, act: Act::Apply(Tagged { tag: 0, command }) };
     cluster.serve(node, write.clone(), "a write")?;
-    if let Some((slot, _)) = founding::votes(stored).find(|(at, _)| cluster.proposed.get(*at) != stored.log.get(*at)) {
+    if let Some((slot, _)) = bootstrap::votes(stored).find(|(at, _)| cluster.proposed.get(*at) != stored.log.get(*at)) {
         return Err(format!("it does not propose the entry of its vote in slot {slot}"));
     }
 

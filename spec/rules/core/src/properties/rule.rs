@@ -9,8 +9,8 @@ use super::effect::Effect;
 use super::participants::MsgOf;
 use super::seen::Seen;
 use super::specified::Specified;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Done, Message, Outcome, OutcomeOf, Request};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Done, Message, Outcome, OutcomeOf, Request};
 
 /// A rule that is checked on steps. Each rule has one bit in the mask of violated rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

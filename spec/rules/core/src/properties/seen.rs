@@ -2,10 +2,10 @@
 
 use super::audit::Audit;
 use super::participants::Stored;
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::message::MessageOf;
-use paxos_model::replica::{State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::message::MessageOf;
+use paxos_consensus::replica::{State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::ptr;
 

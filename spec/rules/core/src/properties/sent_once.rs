@@ -4,16 +4,16 @@
 //! therefore runs the handler again and inspects its raw outputs. Sending a message again in a
 //! later step is no violation.
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::seen::Seen;
 use crate::collections::VecSet;
 use crate::display;
-use paxos_model::replica::Replica;
-use paxos_model::trace::step;
+use paxos_consensus::replica::Replica;
+use paxos_consensus::trace::step;
 use stateright::actor::Command;
 
 /// The message that a step sends twice to one receiver, if there is one.
-pub fn sent_twice<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option<String> {
+pub fn sent_twice<S: CheckedMachine>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option<String> {
     if seen.sends.is_empty() {
         return None;
     }

@@ -7,9 +7,9 @@
 
 use crate::collections::VecMap;
 use crate::display::Words;
-use paxos_model::kv::{Answer, Command, Entry, FLOOR_MAX, Kv, Query, Reply, VERSION_MAX, Written};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::message::SessionId;
+use paxos_consensus::kv::{Answer, Command, Entry, FLOOR_MAX, Kv, Query, Reply, VERSION_MAX, Written};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::message::SessionId;
 use stateright::semantics::SequentialSpec;
 
 /// An operation of a client of the key-value store.
@@ -43,8 +43,8 @@ impl<M: Words> RetOf<M> {
     /// The outcome in a few words.
     pub fn in_words(&self) -> String {
         match self {
-            RetOf::Reply(reply) => M::tell_reply(reply),
-            RetOf::Answer(answer) => M::tell_answer(answer),
+            RetOf::Reply(reply) => M::describe_reply(reply),
+            RetOf::Answer(answer) => M::describe_answer(answer),
             RetOf::Session(session) => format!("session {session:?}"),
             RetOf::Refused => "refused".into(),
         }

@@ -10,11 +10,11 @@ use super::audit::{AuditOf, EntryOf, Tagged};
 use super::logged_settings::LoggedSettings;
 use super::specified::Specified;
 use crate::display;
-use paxos_model::machine::Value;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_consensus::machine::Value;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -42,7 +42,6 @@ impl LoggedSession {
 
 /// The reference model: the sessions, command counts and settings that a log implies.
 #[derive(Clone, Default)]
-#[doc(hidden)]
 pub struct ReferenceModel {
     sessions: Vec<LoggedSession>,
     counts: BTreeMap<u8, u8>,
@@ -164,16 +163,16 @@ pub fn broken<'a, M: Specified>(
 }
 
 /// Describes how a replica's applied state differs from the reference model, if it does.
-#[doc(hidden)]
 pub fn differ<M: Specified>(reference: &mut ReferenceModel, executor: &Executor<AuditOf<M>>) -> Option<String> {
     reference.sessions.sort_by_key(|session| session.id);
-    let session = |(id, session): (&SessionId, &paxos_model::replica::executor::Session<AuditOf<M>>)| LoggedSession {
-        id: *id,
-        owner: session.owner,
-        used: session.used,
-        acknowledged_below: session.acknowledged_below,
-        done: session.done.keys().copied().collect(),
-    };
+    let session =
+        |(id, session): (&SessionId, &paxos_consensus::replica::executor::Session<AuditOf<M>>)| LoggedSession {
+            id: *id,
+            owner: session.owner,
+            used: session.used,
+            acknowledged_below: session.acknowledged_below,
+            done: session.done.keys().copied().collect(),
+        };
     let sessions: Vec<LoggedSession> = executor.sessions.iter().map(session).collect();
     if sessions != reference.sessions {
         let missing = reference.sessions.iter().find(|session| !sessions.contains(session));

@@ -6,7 +6,7 @@
 //! `level-is-supported` requires that:
 //!
 //! - The level is raised only once every member supports the new level. A quorum suffices for a
-//!   raise up to the lowest level that serves, and for a new cluster: see [`super::founding`].
+//!   raise up to the lowest level that serves, and for a new cluster: see [`super::bootstrap`].
 //! - No replica applies a level that it does not support.
 //! - A replica at level 0 sends only messages that the first release understands. The messages
 //!   needed to raise the level are exempt.
@@ -17,23 +17,23 @@
 //! only slots that it has decided. So a promotion depends on the learner's real state, although
 //! each step is checked by itself.
 
-use super::founding;
-use super::judged::Judged;
+use super::bootstrap;
+use super::checked_machine::CheckedMachine;
 use super::seen::Seen;
 use crate::display;
-use paxos_model::machine::Value;
-use paxos_model::replica::configuration::{Configuration, Role as MemberRole};
-use paxos_model::replica::leader::Leader;
-use paxos_model::replica::message::{Act, Entry, Message, Operation};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::machine::Value;
+use paxos_consensus::replica::configuration::{Configuration, Role as MemberRole};
+use paxos_consensus::replica::leader::Leader;
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Role, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 /// The options in force at a replica: its own `options`, overridden by any settings in its log.
-pub fn options_of<'a, S: Judged>(options: &'a Options, state: &State<S>) -> Cow<'a, Options> {
+pub fn options_of<'a, S: CheckedMachine>(options: &'a Options, state: &State<S>) -> Cow<'a, Options> {
     let Some(settings) = &state.executor.settings else { return Cow::Borrowed(options) };
     let Settings { window, horizon, snapshot_every, .. } = **settings;
     Cow::Owned(Options { window, horizon, snapshot_every, ..options.clone() })
@@ -41,13 +41,16 @@ pub fn options_of<'a, S: Judged>(options: &'a Options, state: &State<S>) -> Cow<
 
 /// The session limits in force at a replica: those in its log, or else `configuration` from its
 /// file.
-pub fn configuration_of<'a, S: Judged>(configuration: &'a Configuration, state: &'a State<S>) -> &'a Configuration {
+pub fn configuration_of<'a, S: CheckedMachine>(
+    configuration: &'a Configuration,
+    state: &'a State<S>,
+) -> &'a Configuration {
     state.executor.settings.as_ref().map_or(configuration, |settings| settings.latest())
 }
 
 /// Describes how a step violates `level-is-supported`, if it does. `supported` is the replica's
 /// highest feature level.
-pub fn beyond_level<S: Judged>(supported: u32, seen: &Seen<'_, S>) -> Option<String> {
+pub fn beyond_level<S: CheckedMachine>(supported: u32, seen: &Seen<'_, S>) -> Option<String> {
     let level = seen.after.executor.level();
     if level > supported {
         return Some(format!("has applied feature level {level}, which it does not support"));
@@ -56,7 +59,7 @@ pub fn beyond_level<S: Judged>(supported: u32, seen: &Seen<'_, S>) -> Option<Str
     {
         return Some("reports a feature level that it does not support".into());
     }
-    if founding::overlooks_older_store(seen) {
+    if bootstrap::overlooks_older_store(seen) {
         return Some("raises the feature level unasked, on the promise of a store that is not new".into());
     }
     // The three messages below are allowed at feature level 0, because they are needed to raise the
@@ -74,7 +77,7 @@ pub fn beyond_level<S: Judged>(supported: u32, seen: &Seen<'_, S>) -> Option<Str
     })
 }
 
-fn leader_of<S: Judged>(state: &State<S>) -> Option<&Leader<S::Command>> {
+fn leader_of<S: CheckedMachine>(state: &State<S>) -> Option<&Leader<S::Command>> {
     if let Role::Leading(leader) = &state.role { Some(leader) } else { None }
 }
 
@@ -82,18 +85,18 @@ fn leader_of<S: Judged>(state: &State<S>) -> Option<&Leader<S::Command>> {
 const HORIZONS_EXCUSED_MAX: u64 = 16;
 
 /// Reports a step that helps to promote a learner that has not caught up.
-pub fn unready_voter<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+pub fn unready_voter<S: CheckedMachine>(seen: &Seen<'_, S>) -> Option<String> {
     unready_voter_with_transit(0, seen)
 }
 
 /// Like [`unready_voter`]. A lag of `in_transit` slots is due to the delay of the learner's report,
 /// and does not count.
-pub(crate) fn unready_voter_with_transit<S: Judged>(in_transit: u64, seen: &Seen<'_, S>) -> Option<String> {
+pub(crate) fn unready_voter_with_transit<S: CheckedMachine>(in_transit: u64, seen: &Seen<'_, S>) -> Option<String> {
     overstated(seen).or_else(|| noted_without_report(in_transit, seen)).or_else(|| promoted_unnoted(seen))
 }
 
 /// Reports a replica that claims more decided slots than it has.
-fn overstated<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+fn overstated<S: CheckedMachine>(seen: &Seen<'_, S>) -> Option<String> {
     let has = seen.after.durable.decided;
     seen.sends.iter().find_map(|(_, message)| match message {
         Message::KnownLevel { decided: Some(decided), .. } if *decided > has => {
@@ -105,7 +108,7 @@ fn overstated<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
 
 /// Reports a leader that marks a node as caught up without a report from that node. A report is
 /// valid only in its own ballot, and only until the leader's election timer fires.
-fn noted_without_report<S: Judged>(in_transit: u64, seen: &Seen<'_, S>) -> Option<String> {
+fn noted_without_report<S: CheckedMachine>(in_transit: u64, seen: &Seen<'_, S>) -> Option<String> {
     let leader = leader_of(seen.after)?;
     let settings = seen.after.executor.settings.as_ref()?;
     let is_recent =
@@ -126,7 +129,7 @@ fn noted_without_report<S: Judged>(in_transit: u64, seen: &Seen<'_, S>) -> Optio
 
 /// Reports a leader that queues or proposes the promotion of a learner that it has not marked as
 /// caught up. Proposals that it repeats from earlier ballots are exempt.
-fn promoted_unnoted<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+fn promoted_unnoted<S: CheckedMachine>(seen: &Seen<'_, S>) -> Option<String> {
     let leader = leader_of(seen.after)?;
     let members = &seen.after.executor.settings.as_ref()?.latest().members;
     let before = leader_of(seen.before).filter(|before| before.ballot == leader.ballot);

@@ -10,23 +10,23 @@
 //!
 //! Another rule, `prefix`, checks that all replicas have the same state at the same slot.
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::seen::{Extent, Seen};
 use super::transition::stored_or_empty;
 use super::unlisted::is_left_out;
 use crate::display;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::{RuntimeMeasurements, Window};
-use paxos_model::replica::message::{Message, MessageOf, entry_bytes};
-use paxos_model::replica::operation::Entry;
-use paxos_model::replica::snapshot::{OutgoingTransfer, Sent};
-use paxos_model::replica::{Options, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::inputs::{RuntimeMeasurements, Window};
+use paxos_consensus::replica::message::{Message, MessageOf, entry_bytes};
+use paxos_consensus::replica::operation::Entry;
+use paxos_consensus::replica::snapshot::{OutgoingTransfer, Sent};
+use paxos_consensus::replica::{Options, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 
 /// Describes how a step violates the rule `snapshots`, if it does.
-pub fn broken<S: Judged>(
+pub fn broken<S: CheckedMachine>(
     options: &Options,
     seen: &Seen<'_, S>,
     before: &State<S>,
@@ -37,7 +37,7 @@ pub fn broken<S: Judged>(
 }
 
 /// Like [`broken`], for a replica with `measured` inputs, such as a window or a lack of memory.
-pub(crate) fn broken_within<S: Judged>(
+pub(crate) fn broken_within<S: CheckedMachine>(
     options: &Options,
     measured: RuntimeMeasurements,
     seen: &Seen<'_, S>,
@@ -51,7 +51,7 @@ pub(crate) fn broken_within<S: Judged>(
         .or_else(|| if measured.is_full { None } else { not_saved(seen, before, after) })
 }
 
-fn broken_in_memory<S: Judged>(
+fn broken_in_memory<S: CheckedMachine>(
     options: &Options,
     measured: RuntimeMeasurements,
     seen: &Seen<'_, S>,
@@ -86,7 +86,7 @@ fn broken_in_memory<S: Judged>(
 }
 
 /// Reports a replica whose decided slots decrease, as they would if it installed an old snapshot.
-fn goes_back<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+fn goes_back<S: CheckedMachine>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let decided_before = before.durable.decided;
     let decided_after = after.durable.decided;
     (decided_after < decided_before && !seen.is_restart())
@@ -96,14 +96,14 @@ fn goes_back<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>)
 /// The slot at which the replica's latest snapshot should be: the last multiple of `snapshot_every`
 /// that it has reached. Returns `None` if that slot lies before the current settings took effect,
 /// because another interval may have applied then.
-fn due<S: Judged>(options: &Options, state: &State<S>) -> Option<Slot> {
+fn due<S: CheckedMachine>(options: &Options, state: &State<S>) -> Option<Slot> {
     let slot = state.durable.decided.checked_div(options.snapshot_every);
     let slot = slot.map_or(0, |times| times * options.snapshot_every);
     (slot >= since(state)).then_some(slot)
 }
 
 /// The first slot for which the present settings hold.
-fn since<S: Judged>(state: &State<S>) -> Slot {
+fn since<S: CheckedMachine>(state: &State<S>) -> Slot {
     state.executor.settings.as_ref().map_or(0, |settings| settings.since)
 }
 
@@ -113,7 +113,7 @@ fn since<S: Judged>(state: &State<S>) -> Slot {
 ///
 /// The caller must rule out that the snapshot came from a node with a different snapshot interval,
 /// or was made for a node that joins. Such a snapshot may rightly be at another slot.
-pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Option<String> {
+pub fn not_the_common_one<S: CheckedMachine>(options: &Options, state: &State<S>) -> Option<String> {
     let decided = state.durable.decided;
     let has = state.durable.snapshot.applied;
     let Some(slot) = due(options, state) else {
@@ -131,7 +131,7 @@ pub fn not_the_common_one<S: Judged>(options: &Options, state: &State<S>) -> Opt
 ///
 /// A deployed node starts with the snapshot that its storage has chosen, which may be of any slot.
 /// It keeps that one until it reaches the next multiple, and so one that `is_early`.
-fn misplaced_snapshot<S: Judged>(
+fn misplaced_snapshot<S: CheckedMachine>(
     options: &Options,
     is_early: bool,
     seen: &Seen<'_, S>,
@@ -172,7 +172,7 @@ fn misplaced_snapshot<S: Judged>(
 ///
 /// A member is too far behind if the log entries that it still needs exceed its byte budget. The
 /// budget is the option `kept_bytes` plus the snapshot bytes that the member has already received.
-fn wrong_truncation<S: Judged>(
+fn wrong_truncation<S: CheckedMachine>(
     options: &Options,
     measured: &RuntimeMeasurements,
     counts_tick: bool,
@@ -224,7 +224,7 @@ fn wrong_truncation<S: Judged>(
 
 /// The entry that is decided in `slot` after the step. The step may have replaced a vote for
 /// another entry there, and truncated the slot at once.
-fn decided_entry<'a, S: Judged>(
+fn decided_entry<'a, S: CheckedMachine>(
     slot: Slot,
     seen: &'a Seen<'_, S>,
     before: &'a State<S>,
@@ -242,7 +242,7 @@ fn decided_entry<'a, S: Judged>(
 
 /// Checks two counters that a replica keeps for each outgoing transfer, by computing them again:
 /// the log bytes that the receiver still lacks, and the snapshot bytes that it has received.
-fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) -> Option<String> {
+fn miscounted<S: CheckedMachine>(before: &State<S>, after: &State<S>, extent: Extent) -> Option<String> {
     let durable = &after.durable;
     let is_same =
         |node: &Id, served: &OutgoingTransfer<S>| before.serving.get(node).is_some_and(|was| was.sent == served.sent);
@@ -272,7 +272,7 @@ fn miscounted<S: Judged>(before: &State<S>, after: &State<S>, extent: Extent) ->
 /// Reports a replica that truncates a slot which a lagging member will ask for next. A joining node
 /// asks for slot 0, but needs no entry before its snapshot. That request may arrive late, when the
 /// node has installed the snapshot.
-fn truncated_too_early<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
+fn truncated_too_early<S: CheckedMachine>(seen: &Seen<'_, S>, state: &State<S>) -> Option<String> {
     let first = state.durable.first();
     if let Some((src, Message::Fetch { from, .. })) = seen.delivered()
         && let Some(served) = state.serving.get(&src)
@@ -299,7 +299,7 @@ fn truncated_too_early<S: Judged>(seen: &Seen<'_, S>, state: &State<S>) -> Optio
 /// - The sender starts to send a later snapshot.
 ///
 /// After a restart it must keep the chunks that are on its disk, which may be a new one.
-fn discarded_too_early<S: Judged>(
+fn discarded_too_early<S: CheckedMachine>(
     options: &Options,
     seen: &Seen<'_, S>,
     before: &State<S>,
@@ -323,7 +323,7 @@ fn discarded_too_early<S: Judged>(
 /// Checks that a sender drops an outgoing transfer after `patience` resend ticks without progress.
 /// The transfer's field `silent` counts these ticks, so each tick must raise it, unless a chunk is
 /// under way. It may fall only when the receiver asks for later data.
-fn wrong_transfer_timeout<S: Judged>(
+fn wrong_transfer_timeout<S: CheckedMachine>(
     options: &Options,
     counts_tick: bool,
     seen: &Seen<'_, S>,
@@ -360,7 +360,7 @@ fn wrong_transfer_timeout<S: Judged>(
 /// Checks that a replica remembers which node sent the latest chunk of its incoming snapshot. If
 /// the transfer stalls, the replica's `Fetch` requests must alternate between that node and the
 /// leader.
-fn wrong_snapshot_source<S: Judged>(
+fn wrong_snapshot_source<S: CheckedMachine>(
     options: &Options,
     seen: &Seen<'_, S>,
     before: &State<S>,
@@ -394,7 +394,7 @@ fn wrong_snapshot_source<S: Judged>(
 
 /// Reports a replica that still waits for an earlier `Fetch` after a resend tick, without sending
 /// it again.
-fn fetch_not_repeated<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
+fn fetch_not_repeated<S: CheckedMachine>(seen: &Seen<'_, S>, after: &State<S>) -> Option<String> {
     let asks = || seen.sends.iter().any(|(_, message)| matches!(message, Message::Fetch { .. }));
     (*seen.input == Input::Timeout(Timer::Resend) && after.fetching && !asks())
         .then(|| "still waits for an earlier fetch after a resend tick, and does not ask again".into())
@@ -414,7 +414,7 @@ fn fetch_not_repeated<S: Judged>(seen: &Seen<'_, S>, after: &State<S>) -> Option
 /// of slot 0: the applied state, unless the latest snapshot has the settings. Which nodes must be
 /// treated so is left to `prefix`, and a node that the log does not list to
 /// `unlisted-gets-nothing`.
-fn wrong_chunk<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
+fn wrong_chunk<S: CheckedMachine>(window: Option<Window>, seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let passed = match seen.delivered() {
         Some((_, Message::Fetch { from, .. } | Message::Heartbeat { decided: from, .. })) => *from,
         _ => 0,
@@ -465,7 +465,7 @@ fn wrong_chunk<S: Judged>(window: Option<Window>, seen: &Seen<'_, S>, before: &S
 }
 
 /// Without a window, the pause before a chunk is resent doubles each time, up to 16 resend ticks.
-fn resent_too_early<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+fn resent_too_early<S: CheckedMachine>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     seen.sends.iter().find_map(|(dst, message)| {
         let Message::Part { slot, after: place, .. } = message else { return None };
         let earlier = before.serving.get(dst)?;
@@ -486,7 +486,7 @@ fn resent_too_early<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &St
 
 /// Checks that a replica saves each snapshot chunk in the step in which it accepts the chunk. When
 /// the last chunk arrives, it must save the complete snapshot.
-fn not_saved<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
+fn not_saved<S: CheckedMachine>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>) -> Option<String> {
     let Some((_, Message::Part { .. })) = seen.delivered() else { return None };
     let stored = stored_or_empty(seen.stored_after);
     let memory = &after.durable;
@@ -499,7 +499,7 @@ fn not_saved<S: Judged>(seen: &Seen<'_, S>, before: &State<S>, after: &State<S>)
 /// Whether memory and storage may hold different chunks after this step. Only a node whose disk is
 /// full may accept a chunk without saving it. Until its next save or restart, later steps may keep
 /// that chunk or catch up from the log instead.
-pub(super) fn may_have_unsaved_chunks<S: Judged>(is_full: bool, seen: &Seen<'_, S>) -> bool {
+pub(super) fn may_have_unsaved_chunks<S: CheckedMachine>(is_full: bool, seen: &Seen<'_, S>) -> bool {
     let before = &seen.before.durable;
     let after = &seen.after.durable;
     let takes_one = is_full && matches!(seen.delivered(), Some((_, Message::Part { .. })));
@@ -511,7 +511,7 @@ pub(super) fn may_have_unsaved_chunks<S: Judged>(is_full: bool, seen: &Seen<'_, 
 
 /// Reports a replica that asks for the next chunk of a snapshot before it has stored the earlier
 /// ones.
-fn asks_before_storing<S: Judged>(is_full: bool, seen: &Seen<'_, S>, message: &MessageOf<S>) -> Option<String> {
+fn asks_before_storing<S: CheckedMachine>(is_full: bool, seen: &Seen<'_, S>, message: &MessageOf<S>) -> Option<String> {
     let Message::Fetch { arriving: Some(arrived), .. } = message else { return None };
     let stored = stored_or_empty(seen.stored_after);
     let has = if may_have_unsaved_chunks(is_full, seen) { &seen.after.durable } else { &stored }.arriving.as_ref();
@@ -524,7 +524,7 @@ fn asks_before_storing<S: Judged>(is_full: bool, seen: &Seen<'_, S>, message: &M
 /// Checks that splitting the applied state into snapshot items and restoring it gives the same
 /// state, and describes any difference. Also checks that the splitting can resume after any item,
 /// and then yields exactly the items that follow it.
-fn round_trip_mismatch<S: Judged>(executor: &Executor<S>) -> Option<String> {
+fn round_trip_mismatch<S: CheckedMachine>(executor: &Executor<S>) -> Option<String> {
     let pieces: Vec<_> = executor.pieces(None).collect();
     let mut whole = Executor { applied: executor.applied, ..Executor::default() };
     for (index, (place, piece)) in pieces.iter().enumerate() {

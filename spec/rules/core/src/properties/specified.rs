@@ -1,13 +1,13 @@
 //! The traits that a state machine must implement to be model-checked, in addition to
 //! `StateMachine`.
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::sequential::{Itself, OpOf, RetOf, Store};
 use crate::display::{Fields, Words};
 use crate::scopes::ScopeOf;
-use paxos_model::encoding::EncodingFormat;
-use paxos_model::kv::{self, Kv, Put, Written};
-use paxos_model::machine::StateMachine;
+use paxos_consensus::encoding::EncodingFormat;
+use paxos_consensus::kv::{self, Kv, Put, Written};
+use paxos_consensus::machine::StateMachine;
 use serde::Serialize;
 use stateright::semantics::SequentialSpec;
 use std::fmt::Debug;
@@ -52,7 +52,7 @@ pub trait Checkable: StateMachine {
 }
 
 /// A state machine with a sequential specification, against which its answers are checked.
-pub trait Specified: Judged {
+pub trait Specified: CheckedMachine {
     /// The sequential specification: a second machine that executes one operation at a time, and
     /// gives the expected answers.
     type Sequential: SequentialSpec<Op = OpOf<Self>, Ret = RetOf<Self>>
@@ -113,7 +113,7 @@ pub(crate) const SIZE_SLACK: usize = 16;
 
 /// The serialized size of `value` in bytes, on disk and in messages.
 pub(crate) fn written(value: &impl Serialize) -> usize {
-    paxos_model::encoding::encoded_bytes(value)
+    paxos_consensus::encoding::encoded_bytes(value)
 }
 
 fn nth<T>(mut all: Vec<T>, number: u8) -> T {
@@ -136,7 +136,7 @@ impl<M: Checkable> Words for M {
     }
 }
 
-impl<M: Checkable> Judged for M {
+impl<M: Checkable> CheckedMachine for M {
     const COMPARED_AS: EncodingFormat = EncodingFormat::Nameless;
 
     fn text(command: &M::Command) -> usize {

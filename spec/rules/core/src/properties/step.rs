@@ -4,24 +4,24 @@
 //! that a deployed node recorded. Each rule explains a violation by a phrase that continues "node 1
 //! …", as in "votes in slot 0 at ballot 1.0, below its promise 2.1".
 
-pub use super::judged::Judged;
+pub use super::checked_machine::CheckedMachine;
 pub use super::seen::{Extent, Seen};
 
 use super::rule::Rule;
 use super::transition::{self, ReplicaStep, stored_or_empty};
 use super::{again, answers, ballots, bounds, inputs, refines, sent_once, settings, snapshots, timers, unlisted};
-use paxos_model::replica::Replica;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::Replica;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
 
 /// Checks the rule `promises-kept`. Describes the violation if the step goes back on a promise or
 /// vote, announces one that is not stored, or acts on a stale reply from a peer, such as a vote for
 /// a ballot other than the replica's current one.
-pub fn breaks_promises<S: Judged>(seen: &Seen<'_, S>) -> Option<String> {
+pub fn breaks_promises<S: CheckedMachine>(seen: &Seen<'_, S>) -> Option<String> {
     breaks_promises_with(false, seen)
 }
 
-fn breaks_promises_with<S: Judged>(is_full: bool, seen: &Seen<'_, S>) -> Option<String> {
+fn breaks_promises_with<S: CheckedMachine>(is_full: bool, seen: &Seen<'_, S>) -> Option<String> {
     let before = stored_or_empty(seen.stored_before);
     let after = stored_or_empty(seen.stored_after);
     let step = ReplicaStep { node: seen.node, before: &before, after: &after, state: seen.after, sends: seen.sends };
@@ -31,7 +31,7 @@ fn breaks_promises_with<S: Judged>(is_full: bool, seen: &Seen<'_, S>) -> Option<
 
 /// Checks all rules that need no history. Returns each violated rule with an explanation.
 #[inline(never)]
-pub fn broken_anyway<S: Judged>(
+pub fn broken_anyway<S: CheckedMachine>(
     replica: &Replica<S>,
     configuration: &Configuration,
     seen: &Seen<'_, S>,

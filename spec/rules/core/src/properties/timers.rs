@@ -8,18 +8,18 @@
 //!
 //! Time itself does not pass in a scope: a timer that is set may run out at any moment.
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::seen::Seen;
 use crate::display;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::trace::{Input, step};
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::{Replica, State, Timer};
+use paxos_consensus::trace::{Input, step};
 use stateright::actor::Command;
 use std::ops::Range;
 use std::time::Duration;
 
 /// Describes a timer that is missing or should not be set, if there is one.
-pub fn amiss<S: Judged>(state: &State<S>, set: &[Timer]) -> Option<String> {
+pub fn amiss<S: CheckedMachine>(state: &State<S>, set: &[Timer]) -> Option<String> {
     let gateway = &state.gateway;
     let waits = |number: &u64| gateway.writes.contains_key(number) || gateway.reads.contains_key(number);
     let deadlines = gateway.writes.keys().chain(gateway.reads.keys()).map(|number| Timer::Deadline(*number));
@@ -39,7 +39,7 @@ pub fn amiss<S: Judged>(state: &State<S>, set: &[Timer]) -> Option<String> {
 /// handler again to see the durations. It checks only steps in which the replica starts, its
 /// election or resend timer fires, or it receives a heartbeat or a client request. Other steps are
 /// skipped, because they set timers through the same code as these.
-pub fn otherwise_long<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option<String> {
+pub fn otherwise_long<S: CheckedMachine>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option<String> {
     let timeout_ms = match seen.input {
         Input::Start | Input::Timeout(Timer::Election | Timer::Resend) => None,
         Input::Deliver { msg: Message::Heartbeat { .. }, .. } => None,

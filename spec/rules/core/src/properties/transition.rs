@@ -5,15 +5,15 @@
 //! what is in memory after it, and what is sent in it. It does not check whether a vote is
 //! justified; `refines-spec` does.
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::participants::Stored;
 use super::seen::Seen;
 use crate::display;
 use crate::messages::{BallotRelation, row};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Message, MessageOf, Operation};
-use paxos_model::replica::{Role, State};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Message, MessageOf, Operation};
+use paxos_consensus::replica::{Role, State};
 use stateright::actor::Id;
 
 /// One step of a replica, as this rule sees it.
@@ -31,16 +31,16 @@ pub struct ReplicaStep<'a, S: StateMachine> {
 }
 
 /// The stored state, or the empty one that a new replica begins with.
-pub fn stored_or_empty<S: Judged>(stored: &Option<Stored<S>>) -> Stored<S> {
+pub fn stored_or_empty<S: CheckedMachine>(stored: &Option<Stored<S>>) -> Stored<S> {
     stored.clone().unwrap_or_default()
 }
 
 /// Describes how a step violates `promises-kept`, if it does.
-pub fn broken<S: Judged>(step: &ReplicaStep<'_, S>) -> Option<String> {
+pub fn broken<S: CheckedMachine>(step: &ReplicaStep<'_, S>) -> Option<String> {
     broken_with(false, step)
 }
 
-pub(super) fn broken_with<S: Judged>(has_unsaved_chunks: bool, step: &ReplicaStep<'_, S>) -> Option<String> {
+pub(super) fn broken_with<S: CheckedMachine>(has_unsaved_chunks: bool, step: &ReplicaStep<'_, S>) -> Option<String> {
     storage_goes_back(step.before, step.after)
         .or_else(|| not_stored(has_unsaved_chunks, step))
         .or_else(|| step.sends.iter().find_map(|(_, m)| announced(step, m)))
@@ -49,7 +49,7 @@ pub(super) fn broken_with<S: Judged>(has_unsaved_chunks: bool, step: &ReplicaSte
 /// Reports a replica that acts on a stale answer, such as a promise or a vote. An answer is stale
 /// if the replica did not ask for it in its current role and ballot. A stale answer must change
 /// nothing and trigger no message.
-pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
+pub fn heeds_another_ballot<S: CheckedMachine>(seen: &Seen<'_, S>, before: &State<S>) -> Option<String> {
     let (_, message) = seen.delivered()?;
     let wanted = match (&before.role, row(message).ballot_relation) {
         (Role::Polling { ballot, .. }, BallotRelation::ToPoller(answered)) => *ballot == answered,
@@ -68,9 +68,8 @@ pub fn heeds_another_ballot<S: Judged>(seen: &Seen<'_, S>, before: &State<S>) ->
 
 /// Describes how the stored state has regressed from `before` to `after`, if it has. Any number of
 /// steps may lie between the two.
-#[doc(hidden)]
 #[inline(never)]
-pub fn storage_goes_back<S: Judged>(before: &Durable<S>, after: &Durable<S>) -> Option<String> {
+pub fn storage_goes_back<S: CheckedMachine>(before: &Durable<S>, after: &Durable<S>) -> Option<String> {
     if after.promised < before.promised {
         return Some(format!("lowers its stored promise from {} to {}", before.promised, after.promised));
     }
@@ -136,7 +135,7 @@ pub fn storage_goes_back<S: Judged>(before: &Durable<S>, after: &Durable<S>) -> 
 /// Reports a difference between the replica's durable state in memory and its storage. Memory may
 /// be ahead of storage only in knowing that more slots are decided, because decisions need not be
 /// stored at once, and by the chunks that it has taken with a full disk.
-fn not_stored<S: Judged>(has_unsaved_chunks: bool, step: &ReplicaStep<'_, S>) -> Option<String> {
+fn not_stored<S: CheckedMachine>(has_unsaved_chunks: bool, step: &ReplicaStep<'_, S>) -> Option<String> {
     let memory = &step.state.durable;
     let stored = step.after;
     if memory.promised != stored.promised {
@@ -167,10 +166,10 @@ fn not_stored<S: Judged>(has_unsaved_chunks: bool, step: &ReplicaStep<'_, S>) ->
         .map(|slot| format!("has stored a vote in slot {slot}, but not in memory"))
 }
 
-fn announced<S: Judged>(step: &ReplicaStep<'_, S>, message: &MessageOf<S>) -> Option<String> {
+fn announced<S: CheckedMachine>(step: &ReplicaStep<'_, S>, message: &MessageOf<S>) -> Option<String> {
     let stored = step.after;
     let memory = &step.state.durable;
-    let own = |ballot: &paxos_model::replica::ballot::Ballot| ballot.node == step.node;
+    let own = |ballot: &paxos_consensus::replica::ballot::Ballot| ballot.node == step.node;
     match message {
         Message::Promise { ballot, first, votes } => {
             if stored.promised != *ballot {

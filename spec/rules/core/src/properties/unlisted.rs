@@ -2,20 +2,20 @@
 //! operation, snapshot, digest or read index from it, and has no operation accepted.
 //!
 //! The rule reads the members from the applied state, or at feature level 0 from the configuration
-//! file. It cannot judge a joining replica that knows no members yet.
+//! file. It cannot check a joining replica that knows no members yet.
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::seen::Seen;
 use crate::display;
 use crate::messages::{Payload, row};
-use paxos_model::replica::configuration::Configurations;
-use paxos_model::replica::message::{Message, MessageOf};
-use paxos_model::replica::{Replica, State};
-use paxos_model::trace::step;
+use paxos_consensus::replica::configuration::Configurations;
+use paxos_consensus::replica::message::{Message, MessageOf};
+use paxos_consensus::replica::{Replica, State};
+use paxos_consensus::trace::step;
 use stateright::actor::Id;
 
 /// Whether `replica`, in `state`, knows members and `node` is none of them.
-pub fn is_unlisted<S: Judged>(replica: &Replica<S>, state: &State<S>, node: Id) -> bool {
+pub fn is_unlisted<S: CheckedMachine>(replica: &Replica<S>, state: &State<S>, node: Id) -> bool {
     let settings = state.executor.settings.as_ref();
     is_left_out(settings.map_or(&replica.configurations, |settings| &settings.configurations), node)
 }
@@ -27,7 +27,7 @@ pub(super) fn is_left_out(schedule: &Configurations, node: Id) -> bool {
 }
 
 /// Whether the receiver of `message` learns something about the data, or may answer a read.
-fn gives_data<S: Judged>(message: &MessageOf<S>) -> bool {
+fn gives_data<S: CheckedMachine>(message: &MessageOf<S>) -> bool {
     match row(message).payload {
         Payload::Nothing => matches!(message, Message::ReadSlot { .. } | Message::Compared { .. }),
         Payload::Decisions(entries) => !entries.is_empty(),
@@ -36,7 +36,7 @@ fn gives_data<S: Judged>(message: &MessageOf<S>) -> bool {
 }
 
 /// Describes what a step gives to an unlisted node, or accepts from it.
-pub fn served<S: Judged>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option<String> {
+pub fn served<S: CheckedMachine>(replica: &Replica<S>, seen: &Seen<'_, S>) -> Option<String> {
     let is_stranger =
         |node: Id| node != seen.node && [seen.before, seen.after].iter().all(|state| is_unlisted(replica, state, node));
     if let Some((dst, message)) = seen.sends.iter().find(|(dst, sent)| gives_data::<S>(sent) && is_stranger(*dst)) {

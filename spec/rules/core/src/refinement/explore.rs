@@ -6,7 +6,7 @@ use super::invariant::clauses;
 use super::protocol::{Action, Domain, Protocol, majorities};
 use crate::collections::{VecSet, collect};
 use crate::scopes::sequences::Commands;
-use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
 use stateright::actor::Id;
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;

@@ -7,7 +7,7 @@
 //! protocol.
 //!
 //! Membership can change, so each slot has its own quorums. [`explore`] derives them from the
-//! decided values, as the TLA+ specification does. When a replica is checked, `Judge::ruling`
+//! decided values, as the TLA+ specification does. When a replica is checked, `StepChecker::ruling`
 //! derives them from the decided log entries.
 
 pub mod explore;

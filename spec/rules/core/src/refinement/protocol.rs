@@ -1,7 +1,7 @@
 //! The state and the actions of `MultiPaxos.tla`, with the guards of each action.
 
 use crate::collections::collect;
-use paxos_model::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,15 +1,15 @@
 //! Building blocks that many scopes share: options, setup scripts and clients.
 
-use super::prefix::Play;
+use super::prefix::SetupStep;
 use super::witness::Witness;
 use super::{Losses, Scope, ScopeOf, Timers};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Item, ItemOf, MsgOf, Want, WantOf};
 use crate::properties::specified::Specified;
-use paxos_model::kv::{Command, Put, Query};
-use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
-use paxos_model::replica::settings::LEVEL;
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::kv::{Command, Put, Query};
+use paxos_consensus::replica::message::{Act, Message, Operation, OperationId, SessionId};
+use paxos_consensus::replica::settings::LEVEL;
+use paxos_consensus::replica::{Options, Timer};
 use stateright::actor::Id;
 use std::time::Duration;
 
@@ -94,8 +94,8 @@ pub fn base<M: Specified>(name: &'static str, description: &'static str) -> Scop
 }
 
 /// The election timer of node 0 runs out. Node 0 becomes the leader, and all nodes hear of it.
-pub fn elect() -> Play {
-    Play::Fire(0, Timer::Election)
+pub fn elect() -> SetupStep {
+    SetupStep::Fire(0, Timer::Election)
 }
 
 /// A base scope in which no node restarts.
@@ -128,7 +128,7 @@ pub fn takeover(name: &'static str, description: &'static str) -> Scope {
         slots: 9,
         rounds: 1,
         losses: Losses::Third,
-        prefix: vec![elect(), Play::Admit(3)],
+        prefix: vec![elect(), SetupStep::Admit(3)],
         witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
         ..quiet(name, description)
     }
@@ -136,15 +136,14 @@ pub fn takeover(name: &'static str, description: &'static str) -> Scope {
 
 impl<M: Specified> ScopeOf<M> {
     /// Allows one restart, of any one of `nodes`.
-    #[doc(hidden)]
     pub fn with_restart(self, nodes: &[usize]) -> Self {
         ScopeOf { restarts: Some(1), restarting: nodes.to_vec(), ..self }
     }
 }
 
 /// The election timer of `node` runs out while the nodes in `cut` are cut off.
-pub fn elect_without(node: usize, cut: &[usize]) -> Play {
-    Play::FireWithout(node, Timer::Election, cut.to_vec())
+pub fn elect_without(node: usize, cut: &[usize]) -> SetupStep {
+    SetupStep::FireWithout(node, Timer::Election, cut.to_vec())
 }
 
 pub fn script(items: impl Into<Vec<Item>>) -> Client {

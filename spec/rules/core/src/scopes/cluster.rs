@@ -1,12 +1,12 @@
 //! Runs replicas that exchange their messages in order. Coarse steps, setup scripts and liveness
 //! checks use this. The caller supplies its own disks, message losses and checks.
 
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::message::{Message, MessageOf, OutcomeOf};
-use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::trace::{self, Input};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::{Message, MessageOf, OutcomeOf};
+use paxos_consensus::replica::{Replica, State, Timer};
+use paxos_consensus::trace::{self, Input};
 use stateright::actor::{Actor, Command as Output, Id, Out};
 use std::borrow::Cow;
 use std::collections::{BTreeSet, VecDeque};

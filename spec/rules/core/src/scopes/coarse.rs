@@ -16,7 +16,7 @@ use std::time::Duration;
 /// A world of a few hosts, with its own checker, that advances in coarse steps.
 pub trait Coarse: Clone + 'static {
     /// The fixed configuration of a host.
-    type Seat: Clone + Debug + Send + Sync;
+    type HostConfig: Clone + Debug + Send + Sync;
     /// A step.
     type Action: Clone + Debug + Display + Send + Sync;
     /// The word for these steps in the description of a scope's bounds.
@@ -26,7 +26,7 @@ pub trait Coarse: Clone + 'static {
     fn properties() -> Vec<&'static str>;
 
     /// The world before any step.
-    fn new(seats: &[Self::Seat]) -> Self;
+    fn new(host_configs: &[Self::HostConfig]) -> Self;
 
     /// Performs `action`, and returns the results of checking it.
     fn apply(&mut self, action: &Self::Action) -> Findings;
@@ -35,38 +35,33 @@ pub trait Coarse: Clone + 'static {
     fn fingerprint(&self) -> u64;
 
     /// A hash of all mutable state that differs for each `salt`.
-    #[doc(hidden)]
     fn salted(&self, salt: u64) -> u64 {
         salted(salt, &self.fingerprint())
     }
 
     /// The stateright model of `scope`. The worlds in this crate return `scope.model()`, so that
     /// the model is compiled here, with optimisation.
-    #[doc(hidden)]
     fn model(scope: &CoarseScope<Self>) -> SpaceModel {
         scope.model_with(|_| None)
     }
 
     /// The state, for stateright's UI.
-    #[doc(hidden)]
     fn show(&self) -> String {
         String::new()
     }
 
     /// Checks that `hosts` recover if all faults end in this state.
-    fn judge_recovery(&self, _hosts: &[usize]) -> Findings {
+    fn check_recovery(&self, _hosts: &[usize]) -> Findings {
         Findings::default()
     }
 
     /// The steps that are possible now and use up no budget in [`CoarseScope::moves`].
-    #[doc(hidden)]
     fn free_steps(&self) -> Vec<Self::Action> {
         Vec::new()
     }
 
     /// Describes the bounds on the free steps after `script`. `None` if this world has no free
     /// steps.
-    #[doc(hidden)]
     fn free_bounds(_script: &[Self::Action]) -> Option<String> {
         None
     }
@@ -83,12 +78,12 @@ pub struct CoarseScope<W: Coarse> {
     /// Whether `check` visits the scope by default.
     pub default: bool,
     /// The hosts.
-    pub seats: Vec<W::Seat>,
+    pub host_configs: Vec<W::HostConfig>,
     /// What happens before the search.
     pub script: Vec<W::Action>,
     /// Sets of actions, each with the number of steps that a run may take from it.
     pub moves: Vec<(u8, Vec<W::Action>)>,
-    /// The hosts for which [`Coarse::judge_recovery`] must pass in each state. Empty to skip that
+    /// The hosts for which [`Coarse::check_recovery`] must pass in each state. Empty to skip that
     /// check.
     pub recovering: Vec<usize>,
     /// The witnesses that some run must reach.
@@ -106,7 +101,6 @@ struct SearchState<W: Coarse> {
 }
 
 /// An action that the search may take next.
-#[doc(hidden)]
 #[derive(Clone)]
 pub struct BudgetedAction<A> {
     /// The index of the set in [`CoarseScope::moves`] whose budget of steps the action uses. `None`
@@ -127,7 +121,7 @@ struct CoarseSpace<W: Coarse> {
 impl<W: Coarse> CoarseSpace<W> {
     fn world<'a>(&self, visit: &'a SearchState<W>) -> Cow<'a, W> {
         visit.world.as_deref().and_then(|world| world.downcast_ref()).map(Cow::Borrowed).unwrap_or_else(|| {
-            let mut world = W::new(&self.scope.seats);
+            let mut world = W::new(&self.scope.host_configs);
             self.scope.script.iter().chain(&visit.path).for_each(|action| drop(world.apply(action)));
             Cow::Owned(world)
         })
@@ -165,7 +159,7 @@ impl<W: Coarse> Space for CoarseSpace<W> {
 
     fn inspect(&self, _: &SearchState<W>, visit: &SearchState<W>, findings: &mut Findings) -> Check {
         if self.has_begun() && !self.scope.recovering.is_empty() {
-            *findings = self.world(visit).judge_recovery(&self.scope.recovering);
+            *findings = self.world(visit).check_recovery(&self.scope.recovering);
         }
         findings.violated.extend(self.of_script.violated.clone());
         Ok(())
@@ -189,7 +183,7 @@ impl<W: Coarse> Space for CoarseSpace<W> {
     }
 }
 
-/// Runs the search of an [`Alone`](super::standalone::Alone) whose world needs no host
+/// Runs the search of an [`StandaloneScope`](super::standalone::Alone) whose world needs no host
 /// configuration.
 pub(crate) fn explore<W: Coarse + Send + Sync>(
     script: Vec<W::Action>,
@@ -199,13 +193,14 @@ pub(crate) fn explore<W: Coarse + Send + Sync>(
 ) -> Found {
     let name = "";
     let description = "";
-    let seats = Vec::new();
+    let host_configs = Vec::new();
     let witnesses = witnesses.to_vec();
-    CoarseScope::<W> { name, description, default: true, seats, script, moves, recovering, witnesses }.model().found()
+    CoarseScope::<W> { name, description, default: true, host_configs, script, moves, recovering, witnesses }
+        .model()
+        .found()
 }
 
 /// Returns the findings of `run`. A panic becomes a violation of `no-panic`.
-#[doc(hidden)]
 pub fn caught(run: impl FnOnce() -> Findings) -> Findings {
     let mut findings = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|payload| Findings {
         violated: collect([(NO_PANIC, panic_text(&*payload))]),
@@ -226,7 +221,7 @@ impl<W: Coarse> CoarseScope<W> {
         let set = |(steps, actions): &(u8, Vec<W::Action>)| format!("{steps} of {}", actions.len());
         let moves: Vec<String> = self.moves.iter().map(set).collect();
         let recovery = if self.recovering.is_empty() { "" } else { ", recovery checked" };
-        let hosts = self.seats.len();
+        let hosts = self.host_configs.len();
         let moves = moves.join(" and ");
         let script = if self.script.is_empty() { "" } else { "a scripted beginning, then " };
         let counted = (!moves.is_empty()).then(|| format!("up to {moves} {} in every order", W::STEPS));
@@ -243,7 +238,6 @@ impl<W: Coarse> CoarseScope<W> {
     }
 
     /// All actions in the order of both pages of the Explorer, each with the number of its set.
-    #[doc(hidden)]
     pub fn actions(&self, world: &W) -> Vec<BudgetedAction<W::Action>> {
         let counted = self.moves.iter().enumerate().flat_map(|(set, (_, all))| {
             all.iter().map(move |action| BudgetedAction { set: Some(set), action: action.clone() })
@@ -252,7 +246,7 @@ impl<W: Coarse> CoarseScope<W> {
     }
 
     fn model_with(&self, share: fn(W) -> Option<Shared>) -> SpaceModel {
-        let mut world = W::new(&self.seats);
+        let mut world = W::new(&self.host_configs);
         let mut worlds = CoarseSpace { scope: self.clone(), share, of_script: Findings::default() };
         for action in &self.script {
             if worlds.has_begun() {

@@ -12,12 +12,12 @@ use crate::properties::audit::AuditOf;
 use crate::properties::participants::{ClientState, ParticipantStateOf, Stored, WantOf};
 use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::client_requests::{ClientRequests, NodeSession, PendingWrite, ReadStage};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::ReadId;
-use paxos_model::replica::snapshot::Sent;
-use paxos_model::replica::{Role, State, Timer};
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::client_requests::{ClientRequests, NodeSession, PendingWrite, ReadStage};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::ReadId;
+use paxos_consensus::replica::snapshot::Sent;
+use paxos_consensus::replica::{Role, State, Timer};
 use stateright::actor::Id;
 use std::fmt::Display;
 
@@ -64,7 +64,6 @@ pub(super) fn memory_and_disk<S: Words>(state: &State<S>, stored: &Durable<S>) -
 }
 
 /// The fields that differ, each as `name: before → after`.
-#[doc(hidden)]
 pub fn changes(before: &[(String, String)], after: &[(String, String)]) -> Vec<String> {
     engine::changes(before, after).iter().map(|(name, before, after)| format!("{name}: {before} → {after}")).collect()
 }
@@ -239,7 +238,7 @@ fn gateway<S: Words>(gateway: &ClientRequests<S>) -> Fields {
         NodeSession::Opening => field("own session".into(), "being opened".into()),
         NodeSession::Open(id, next) => field("own session".into(), format!("{id:?}, next {next}")),
     }
-    let whom = |client: &paxos_model::replica::client_requests::Client| {
+    let whom = |client: &paxos_consensus::replica::client_requests::Client| {
         format!("#{} of client {}", client.number, usize::from(client.id))
     };
     for (number, PendingWrite { client, act: what, id, handed_on, .. }) in &gateway.writes {
@@ -254,7 +253,7 @@ fn gateway<S: Words>(gateway: &ClientRequests<S>) -> Fields {
             ReadStage::From(read, slot) => format!("read {read}, to be served from slot {slot}"),
         };
         let want =
-            read.query.as_ref().map_or_else(|| "barrier".into(), |query| format!("read {}", S::tell_query(query)));
+            read.query.as_ref().map_or_else(|| "barrier".into(), |query| format!("read {}", S::describe_query(query)));
         field(format!("request {number}"), format!("{}, {want}, {stage}", whom(&read.client)));
     }
     if gateway.requests > 0 {

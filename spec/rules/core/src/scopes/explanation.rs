@@ -4,24 +4,24 @@
 //! the explanations that need the whole path or the whole state.
 
 use super::display::{self, want};
-use super::referee::{INDUCTIVE_INVARIANT, Referee, SUCCESSORS};
+use super::oracle::{INDUCTIVE_INVARIANT, Oracle, SUCCESSORS};
 use crate::engine::{self, Action, State, StepRecord};
 use crate::properties::audit::AuditOf;
-use crate::properties::founding::FOUNDED_IF_NEW;
-use crate::properties::judge::{Rule, operation};
+use crate::properties::bootstrap::FOUNDED_IF_NEW;
 use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf};
 use crate::properties::record::ProgressOf;
 use crate::properties::recovery::RECOVERY;
 use crate::properties::specified::Specified;
+use crate::properties::step_checker::{Rule, operation};
 use crate::scopes::SystemOf;
-use paxos_model::replica::message::{Message, Outcome};
+use paxos_consensus::replica::message::{Message, Outcome};
 use stateright::actor::Id;
 
 /// Explains why the last step of `path`, or the state that it leads to, violates `property`.
 #[inline(never)]
 pub fn why<M: Specified>(system: &SystemOf<M>, path: &[Action], property: &str) -> String {
     if property == engine::DEAD_STAYS_DEAD {
-        return system.universe().revived().into_iter().next().unwrap_or_default();
+        return system.interner().revived().into_iter().next().unwrap_or_default();
     }
     let states = engine::walk(system, path);
     let records = engine::replay(system, path);
@@ -49,7 +49,7 @@ pub(super) fn reasons<M: Specified>(
     steps: &[StepRecord<ParticipantOf<M>>],
     index: usize,
 ) -> Vec<(Rule, String)> {
-    let checker = system.universe().ghost();
+    let checker = system.interner().ghost();
     let step = &steps[index];
     let mut reasons = checker.reasons(system.view(&states[index]).record(), step);
     for (rule, why) in &mut reasons {
@@ -65,10 +65,10 @@ pub(super) fn reasons<M: Specified>(
 /// Explains a violation of a property that is checked on states rather than on steps.
 fn why_in_state<M: Specified>(system: &SystemOf<M>, state: &State, property: &str) -> Option<String> {
     let view = system.view(state);
-    let checker = system.universe().ghost();
+    let checker = system.interner().ghost();
     match property {
-        "timers-set" => Referee::timer_amiss(&view),
-        SUCCESSORS => Referee::complete_too_early(&view),
+        "timers-set" => Oracle::timer_amiss(&view),
+        SUCCESSORS => Oracle::complete_too_early(&view),
         FOUNDED_IF_NEW => checker.founded_wrongly(&view),
         RECOVERY => view.locals().find_map(|local| checker.not_recovered(local)),
         INDUCTIVE_INVARIANT => {
@@ -81,7 +81,6 @@ fn why_in_state<M: Specified>(system: &SystemOf<M>, state: &State, property: &st
 }
 
 /// `text` with a capital letter at its beginning and a full stop at its end.
-#[doc(hidden)]
 pub fn sentence(text: &str) -> String {
     let mut characters = text.chars();
     let first = characters.next().into_iter().flat_map(char::to_uppercase);
@@ -133,7 +132,7 @@ fn operations<M: Specified>(system: &SystemOf<M>, states: &[State]) -> String {
 /// Returns the requests in the clients' scripts that are checked for linearizability: commands, and
 /// reads other than local ones. Each comes with its client and its index in that client's script.
 fn linearizable_items<M: Specified>(system: &SystemOf<M>) -> impl Iterator<Item = (Id, usize, &ItemOf<M>)> {
-    let parties = system.universe().actors().iter().enumerate();
+    let parties = system.interner().actors().iter().enumerate();
     let scripts = parties.filter_map(|(number, party)| match party {
         ParticipantOf::Client(ClientOf::Script(items)) => Some((Id::from(number), items)),
         ParticipantOf::Client(ClientOf::Source(_)) | ParticipantOf::Replica { .. } => None,

@@ -1,4 +1,4 @@
-//! Checks that full disks never block a delete. Runs the rules of [`paxos_model::replica::room`] on
+//! Checks that full disks never block a delete. Runs the rules of [`paxos_consensus::replica::free_space`] on
 //! real replicas, each with its own disk.
 //!
 //! Disk space is counted in values. Nothing ever frees space, which is the worst case. A disk's
@@ -9,20 +9,20 @@
 use super::cluster::{self, InputOf, Network};
 use super::coarse::{self, Coarse};
 use super::identity::Findings;
-use super::standalone::{Alone, Found, Method};
+use super::standalone::{Found, Method, StandaloneScope};
 use crate::scopes::space::salted;
 use FullDiskStep::{Ask, Elect, Fill, Restart, Run, Snapshot};
-use paxos_model::kv::{Command, Kv, Put, Query};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation, Outcome, OutcomeOf, Request};
-use paxos_model::replica::retained::RetainedState;
-use paxos_model::replica::room::{GrantedSpaceCredit, Report, Room, SpaceReports};
-use paxos_model::replica::{Options, Replica, Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::kv::{Command, Kv, Put, Query};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::free_space::{FreeSpace, GrantedSpaceCredit, Report, SpaceReports};
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::{Act, Entry, Message, MessageOf, Operation, Outcome, OutcomeOf, Request};
+use paxos_consensus::replica::retained::RetainedState;
+use paxos_consensus::replica::{Options, Replica, Role, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
 use std::fmt;
@@ -47,8 +47,8 @@ const AMPLE: u8 = 40;
 /// A group counts as idle after this many resend ticks.
 const TICKS: usize = 3;
 
-pub const SCOPES: [Alone; 4] = [
-    Alone {
+pub const SCOPES: [StandaloneScope; 4] = [
+    StandaloneScope {
         name: "disks-fill",
         description: "Another program fills any disks while more values wait than a reserve holds.",
         bounds: "3 replicas, a scripted beginning, then 3 disks that fill, 2 bursts of 3 values and 2 coarse steps",
@@ -60,7 +60,7 @@ pub const SCOPES: [Alone; 4] = [
             explore(&[], moves, &[VALUE_REFUSED, RETAINED_READ])
         },
     },
-    Alone {
+    StandaloneScope {
         name: "disks-fill-amid-faults",
         description: "The disks of two nodes are full while one is cut off or restarts, or the leader changes.",
         bounds: "3 replicas, a scripted beginning, then 2 bursts of 3 values and 3 coarse steps with faults",
@@ -69,7 +69,7 @@ pub const SCOPES: [Alone; 4] = [
         property: DELETE_IS_ANSWERED,
         explore: || explore(&[Fill(1), Fill(2)], vec![(2, vec![Ask(0)]), (3, faults())], &[]),
     },
-    Alone {
+    StandaloneScope {
         name: "disks-fill-amid-snapshots",
         description: "Two full followers replace their logs by snapshots, while the leader has their old credit.",
         bounds: "3 replicas, a scripted beginning, then 2 snapshots, 2 bursts of 3 values and 2 coarse steps",
@@ -81,7 +81,7 @@ pub const SCOPES: [Alone; 4] = [
             explore(&[Fill(1), Fill(2)], moves, &[])
         },
     },
-    Alone {
+    StandaloneScope {
         name: "disks-fill-longer",
         description: "As disks-fill-amid-faults, where any disk fills at any time.",
         bounds: "3 replicas, a scripted beginning, then 3 disks that fill, 2 bursts of 3 values and 3 coarse steps",
@@ -152,9 +152,9 @@ struct NodeWithDisk {
 }
 
 impl NodeWithDisk {
-    fn free_space(&self) -> Room {
+    fn free_space(&self) -> FreeSpace {
         let held = if self.has_reserve && self.free > 0 { CREDIT } else { 0 };
-        Room { held, held_max: CREDIT, free: held, is_tight: held == 0 }
+        FreeSpace { held, held_max: CREDIT, free: held, is_tight: held == 0 }
     }
 
     /// Writes the durable state `value` to the disk. Returns false if there is no space for it.
@@ -350,7 +350,7 @@ impl FullDiskWorld {
 }
 
 impl Coarse for FullDiskWorld {
-    type Seat = ();
+    type HostConfig = ();
     type Action = FullDiskStep;
     const STEPS: &'static str = "coarse steps";
 
@@ -425,7 +425,7 @@ impl Coarse for FullDiskWorld {
 
     /// Ends the faults without freeing any space, and checks that the cluster still serves deletes
     /// and reads.
-    fn judge_recovery(&self, _: &[usize]) -> Findings {
+    fn check_recovery(&self, _: &[usize]) -> Findings {
         let mut world = self.clone();
         let mut findings = Findings::default();
         world.run(&members("012"));

@@ -1,26 +1,26 @@
 //! Checks that a node with a full disk votes again once clients have deleted all keys. Runs the
-//! rules of [`paxos_model::replica::catching_up`] on real replicas.
+//! rules of [`paxos_consensus::replica::catching_up`] on real replicas.
 //!
 //! Only the last node's disk is limited. Its usage is the number of values in the log, in the
-//! snapshot and in an incoming snapshot. As in `paxos_model::storage`, a save that does not fit is
+//! snapshot and in an incoming snapshot. As in `paxos_storage`, a save that does not fit is
 //! stored without its decided entries.
 
 use super::cluster::{self, InputOf, Network};
 use super::coarse::{self, Coarse};
 use super::full_disks::{DELETE_IS_ANSWERED, client_request, is_value, members, write};
 use super::identity::Findings;
-use super::standalone::{Alone, Method};
+use super::standalone::{Method, StandaloneScope};
 use crate::scopes::space::salted;
 use SmallDiskStep::{Probe, Restart, Run, Write};
-use paxos_model::kv::Kv;
-use paxos_model::replica::catching_up::has_unstored_snapshot_data;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::message::{Message, MessageOf, Outcome};
-use paxos_model::replica::{Options, Replica, Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::catching_up::has_unstored_snapshot_data;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::{Message, MessageOf, Outcome};
+use paxos_consensus::replica::{Options, Replica, Role, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::{Actor, Out};
 use std::borrow::Cow;
 use std::fmt;
@@ -34,7 +34,7 @@ const SMALL: usize = 2;
 /// The number of values that fit on the small node's disk, counting its keys and its votes.
 const VALUES_MAX: usize = 2;
 
-pub const SCOPES: [Alone; 1] = [Alone {
+pub const SCOPES: [StandaloneScope; 1] = [StandaloneScope {
     name: "full-node-behind",
     description: "A small disk misses values, and needs entries or a snapshot for which it has no space.",
     bounds: "3 replicas, a scripted beginning, then 3 writes, 1 restart and 2 coarse steps",
@@ -156,7 +156,7 @@ impl SmallDiskWorld {
 }
 
 impl Coarse for SmallDiskWorld {
-    type Seat = ();
+    type HostConfig = ();
     type Action = SmallDiskStep;
     const STEPS: &'static str = "coarse steps";
 
@@ -200,7 +200,7 @@ impl Coarse for SmallDiskWorld {
     }
 
     /// Clients delete all keys. Then node 1 fails, so that the next delete needs the small node.
-    fn judge_recovery(&self, _: &[usize]) -> Findings {
+    fn check_recovery(&self, _: &[usize]) -> Findings {
         let mut world = self.clone();
         (0..KEYS.len()).for_each(|key| _ = world.write(key, "", "01"));
         for _ in 0..3 {

@@ -6,14 +6,14 @@
 //! become another's state. A broken law may go unnoticed until a node crashes or falls behind.
 
 use super::sequences::Commands;
-use super::standalone::scope::{Alone, Found};
+use super::standalone::scope::{Found, StandaloneScope};
 use crate::display::Words;
 use crate::engine::panic_text;
 use crate::properties::effect::digest;
 use crate::properties::specified::{Checkable, SIZE_SLACK, written};
 use crate::scopes::standalone::Method;
-use paxos_model::encoding::{COMMAND_MAX, ITEM_MAX, check_round_trip};
-use paxos_model::machine::{StateMachine, Value};
+use paxos_consensus::encoding::{COMMAND_MAX, ITEM_MAX, check_round_trip};
+use paxos_consensus::machine::{StateMachine, Value};
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -25,8 +25,8 @@ const STATES_MAX: usize = 2_000;
 type Items<M> = Vec<(<M as StateMachine>::Place, <M as StateMachine>::Item)>;
 
 /// The scope that tries the laws of `M`.
-pub const fn scope<M: Checkable>() -> Alone {
-    Alone {
+pub const fn scope<M: Checkable>() -> StandaloneScope {
+    StandaloneScope {
         name: "machine-laws",
         description: "The state machine keeps its invariant, is deterministic, and has the right items, sizes and bytes.",
         bounds: "no replicas; the first 2,000 states that the commands of the machine lead to",

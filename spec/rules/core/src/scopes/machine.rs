@@ -12,17 +12,17 @@
 
 use super::fields;
 use super::sequences::Commands;
-use super::standalone::scope::{Alone, Found};
+use super::standalone::scope::{Found, StandaloneScope};
 use crate::collections::{VecMap, VecSet};
 use crate::display::{self, Words, contrast, listed};
 use crate::properties::sequential::{Op, Ret, Store};
 use crate::scopes::standalone::Method;
-use paxos_model::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX, Versioned};
-use paxos_model::machine::StateMachine;
+use paxos_consensus::kv::{Command, FLOOR_MAX, Kv, Put, Query, StoreKey, VERSION_MAX, Versioned};
+use paxos_consensus::machine::StateMachine;
 use stateright::semantics::SequentialSpec;
 
 /// The scope that checks the key-value machine against the reference store.
-pub const SCOPE: Alone = Alone {
+pub const SCOPE: StandaloneScope = StandaloneScope {
     name: "key-value-machine",
     description: "The state machine does what a naive store does, for every command in every state.",
     bounds: "no replicas; 2 keys, versions up to 3 and the two highest, commands of up to three puts, collection",
@@ -49,7 +49,6 @@ fn puts() -> Vec<Put> {
     all
 }
 
-#[doc(hidden)]
 pub fn commands() -> Vec<Command> {
     let write =
         |puts: &[&Put], atomic| Command::Write { puts: puts.iter().map(|put| (*put).clone()).collect(), atomic };
@@ -89,7 +88,6 @@ fn queries() -> Vec<Query> {
 
 /// Carries out `command` on both the state machine and the reference store. Returns a description
 /// of the difference if their replies or their states differ.
-#[doc(hidden)]
 pub fn carry_out(machine: &mut Kv, store: &mut Store, command: &Command) -> Option<String> {
     reply_mismatch(machine, store, command).or_else(|| answer_mismatch(machine, store))
 }

@@ -1,36 +1,26 @@
 //! The kinds of scopes and their searches. [`Scope`] is a bounded system of replicas and clients.
 
 pub mod anywhere;
-#[doc(hidden)]
 pub mod blocks;
-#[doc(hidden)]
 pub mod cluster;
 pub mod coarse;
-#[doc(hidden)]
 pub mod combinations;
 pub mod display;
 pub mod explanation;
-#[doc(hidden)]
 pub mod fields;
-#[doc(hidden)]
 pub mod full_disks;
-#[doc(hidden)]
 pub mod full_node_behind;
 pub mod identity;
 pub mod laws;
 pub mod machine;
 mod network;
+pub mod oracle;
 mod own;
-#[doc(hidden)]
 pub mod plain;
 pub mod prefix;
-pub mod referee;
 pub mod run;
-#[doc(hidden)]
 pub mod sequences;
-#[doc(hidden)]
 pub mod shortest;
-#[doc(hidden)]
 pub mod space;
 pub mod standalone;
 pub mod story;
@@ -39,7 +29,6 @@ pub mod witness;
 
 #[doc(inline)]
 pub use crate::store::replicated as level_2;
-#[doc(hidden)]
 pub use crate::store::standalone as store;
 pub use network::{Losses, arrives_once};
 
@@ -48,12 +37,12 @@ use crate::properties::audit::AuditOf;
 use crate::properties::participants::{ClientOf, ItemOf, ParticipantOf};
 use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::{Options, Timer};
-use prefix::Play;
-use referee::Referee;
+use oracle::Oracle;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::{Options, Timer};
+use prefix::SetupStep;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 use witness::{Witness, WitnessRule};
@@ -79,7 +68,7 @@ pub const PLAIN_PAXOS: &str = "no shortcuts or flow control";
 pub type Scope = ScopeOf<Kv>;
 
 /// The system that the engine explores for a scope of the machine `M`.
-pub type SystemOf<M> = System<ParticipantOf<M>, Referee<M>>;
+pub type SystemOf<M> = System<ParticipantOf<M>, Oracle<M>>;
 
 /// A bounded system of replicas and clients.
 #[derive(Clone, Debug)]
@@ -140,14 +129,14 @@ pub struct ScopeOf<M: Specified> {
     /// The clients.
     pub clients: Vec<ClientOf<M>>,
     /// The script that is played before the exploration begins.
-    pub prefix: Vec<Play>,
+    pub prefix: Vec<SetupStep>,
     /// The sets of working network links under which liveness is checked. From each state, and with
     /// each of these sets, a leader must emerge and every request must be answered.
     pub progress: Vec<Links>,
     /// Events that must happen somewhere in the scope.
     pub witnesses: Vec<Witness>,
     /// Further such events, which are specific to the state machine.
-    pub machine_witnesses: Vec<WitnessRule<Referee<M>, M>>,
+    pub machine_witnesses: Vec<WitnessRule<Oracle<M>, M>>,
     /// Whether a new cluster is recovered from each state that a node stores.
     pub recovers: bool,
     /// Whether the checker's record of history drops the votes for a value, and the proposals of
@@ -203,7 +192,7 @@ impl<M: Specified> ScopeOf<M> {
 
     /// The initial members: the nodes that begin with a store for a new cluster.
     fn initial_members(&self) -> BTreeSet<Id> {
-        self.prefix.iter().filter_map(Play::initial_member::<AuditOf<M>>).map(|(node, _)| node.into()).collect()
+        self.prefix.iter().filter_map(SetupStep::initial_member::<AuditOf<M>>).map(|(node, _)| node.into()).collect()
     }
 
     /// The items of all scripts.
@@ -216,7 +205,7 @@ impl<M: Specified> ScopeOf<M> {
 
     /// The number of different operations that leaders are given without a client's script.
     fn values(&self) -> usize {
-        let mut all = self.judge().operations;
+        let mut all = self.step_checker().operations;
         all.truncate(all.len() - self.initial_members().len());
         all.iter().enumerate().filter(|(index, operation)| !all[..*index].contains(operation)).count()
     }

@@ -6,9 +6,9 @@ use crate::messages::{Removal, row};
 use crate::properties::audit::AuditOf;
 use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
-use paxos_model::machine::Value;
-use paxos_model::replica::State;
-use paxos_model::replica::message::Message;
+use paxos_consensus::machine::Value;
+use paxos_consensus::replica::State;
+use paxos_consensus::replica::message::Message;
 use stateright::actor::Id;
 
 /// Whether a message is delivered at most once. This is true of requests from clients and

@@ -7,7 +7,7 @@ use crate::properties::participants::{ClientOf, WantOf};
 use crate::properties::progress::Links;
 use crate::properties::specified::Specified;
 use crate::scopes::{Losses, ScopeOf, Timers};
-use paxos_model::replica::Options;
+use paxos_consensus::replica::Options;
 
 impl<M: Specified> ScopeOf<M> {
     /// Builds a scope from these bounds. The error says which bounds contradict each other.

@@ -3,19 +3,19 @@
 
 use super::run::OUT_OF_TIME;
 use super::space::Ui;
-use super::standalone::scope::{Alone, Found, context, is_only_shown, note_limit};
+use super::standalone::scope::{Found, StandaloneScope, context, is_only_shown, note_limit};
 use crate::engine::now;
 use crate::scopes::standalone::Method;
 use paxos_agreement::actor_model::{AGREEMENT, Bounds, Msg};
 use paxos_agreement::linearizable::{self, LINEARIZABLE};
 use paxos_agreement::scopes::{SCOPES as PLAIN, SCOPES_WITH_CLIENTS};
 use paxos_agreement::search::{Options, Outcome, Verdict, search, search_with_clients, serve};
-use paxos_model::replica::message::Message;
+use paxos_consensus::replica::message::Message;
 use stateright::Model;
 use stateright::actor::Envelope;
 use std::sync::Arc;
 
-pub const SCOPES: [Alone; PLAIN.len() + SCOPES_WITH_CLIENTS.len()] = [
+pub const SCOPES: [StandaloneScope; PLAIN.len() + SCOPES_WITH_CLIENTS.len()] = [
     scope::<0>(),
     scope::<1>(),
     scope::<2>(),
@@ -26,10 +26,10 @@ pub const SCOPES: [Alone; PLAIN.len() + SCOPES_WITH_CLIENTS.len()] = [
     with_clients::<2>(),
 ];
 
-/// Wraps the scope at `INDEX`. The index is a const parameter because [`Alone::explore`] is a
+/// Wraps the scope at `INDEX`. The index is a const parameter because [`StandaloneScope::explore`] is a
 /// function pointer and cannot capture variables.
-const fn scope<const INDEX: usize>() -> Alone {
-    Alone {
+const fn scope<const INDEX: usize>() -> StandaloneScope {
+    StandaloneScope {
         name: PLAIN[INDEX].name,
         description: "Rival leaders in stateright's own ActorModel, without pre-votes, resends and step-downs.",
         bounds: PLAIN[INDEX].summary,
@@ -40,8 +40,8 @@ const fn scope<const INDEX: usize>() -> Alone {
     }
 }
 
-const fn with_clients<const INDEX: usize>() -> Alone {
-    Alone {
+const fn with_clients<const INDEX: usize>() -> StandaloneScope {
+    StandaloneScope {
         name: SCOPES_WITH_CLIENTS[INDEX].name,
         description: "Stateright's own clients and LinearizabilityTester, with rival leaders in its ActorModel.",
         bounds: SCOPES_WITH_CLIENTS[INDEX].summary,

@@ -19,11 +19,11 @@ use crate::properties::participants::{MsgOf, ParticipantStateOf, Stored};
 use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
 use crate::properties::step::Seen;
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::Timer;
-use paxos_model::replica::durable::Durable;
-use paxos_model::trace::Input;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
@@ -33,7 +33,7 @@ pub const BEGINNING: &str = "beginning";
 /// One event in the script that sets up a scope. After each event, the messages that it causes are
 /// delivered until none is left.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Play {
+pub enum SetupStep {
     /// A timer of a node fires.
     Fire(usize, Timer),
     /// A timer of a node fires, while all messages from and to the nodes in the list are lost.
@@ -56,24 +56,25 @@ pub enum Play {
     ///
     /// The first field is the node. The second is a number that distinguishes the new store from
     /// the node's earlier stores: see
-    /// [`Durable::of_new_store`]. The highest numbers are left to [`Play::found`].
+    /// [`Durable::of_new_store`]. The highest numbers are left to [`SetupStep::found`].
     ReplaceDisk(usize, u64),
 }
 
-/// Store numbers from this one on denote the stores of initial members: see [`Play::found`].
+/// Store numbers from this one on denote the stores of initial members: see [`SetupStep::found`].
 const FIRST_BOOTSTRAP_STORE: u64 = u64::MAX << 16;
 
-impl Play {
+impl SetupStep {
     /// `node` starts for the first time, with a store that was created for a new cluster: see
-    /// [`Durable::of_founder`].
-    pub fn found(node: usize) -> Play {
-        Play::ReplaceDisk(node, FIRST_BOOTSTRAP_STORE + 4 * node as u64)
+    /// [`Durable::of_initial_member`].
+    pub fn found(node: usize) -> SetupStep {
+        SetupStep::ReplaceDisk(node, FIRST_BOOTSTRAP_STORE + 4 * node as u64)
     }
 
-    /// The node and its initial store, if this event is a [`Play::found`].
+    /// The node and its initial store, if this event is a [`SetupStep::found`].
     pub(super) fn initial_member<S: StateMachine>(&self) -> Option<(usize, Durable<S>)> {
-        let Play::ReplaceDisk(node, number) = self else { return None };
-        (*number >= FIRST_BOOTSTRAP_STORE).then(|| (*node, Durable::of_founder(number - FIRST_BOOTSTRAP_STORE + 4)))
+        let SetupStep::ReplaceDisk(node, number) = self else { return None };
+        (*number >= FIRST_BOOTSTRAP_STORE)
+            .then(|| (*node, Durable::of_initial_member(number - FIRST_BOOTSTRAP_STORE + 4)))
     }
 
     /// Describes the event.
@@ -85,22 +86,22 @@ impl Play {
         let fire = |node: &usize, timer: &Timer| format!("the {} timer of node {node} runs out", display::timer(timer));
         let admit = |client: &usize| format!("the request of client {client} arrives");
         let what = match self {
-            Play::Fire(node, timer) => fire(node, timer),
-            Play::FireWithout(node, timer, cut) => fire(node, timer) + &without(cut),
-            Play::FireWithLateFetch(node, timer, to) => {
+            SetupStep::Fire(node, timer) => fire(node, timer),
+            SetupStep::FireWithout(node, timer, cut) => fire(node, timer) + &without(cut),
+            SetupStep::FireWithLateFetch(node, timer, to) => {
                 format!("{}, with its fetch to node {to} late", fire(node, timer))
             }
-            Play::Admit(client) => admit(client),
-            Play::AdmitWithout(client, cut) => admit(client) + &without(cut),
-            Play::AdmitUnheard(client, nodes) => {
+            SetupStep::Admit(client) => admit(client),
+            SetupStep::AdmitWithout(client, cut) => admit(client) + &without(cut),
+            SetupStep::AdmitUnheard(client, nodes) => {
                 let nodes: Vec<String> = nodes.iter().map(usize::to_string).collect();
                 format!("{}, with what is sent to node {} late", admit(client), nodes.join(", "))
             }
-            Play::Restart(node) => format!("node {node} crashes and starts again"),
-            Play::ReplaceDisk(node, FIRST_BOOTSTRAP_STORE..) => {
+            SetupStep::Restart(node) => format!("node {node} crashes and starts again"),
+            SetupStep::ReplaceDisk(node, FIRST_BOOTSTRAP_STORE..) => {
                 format!("node {node} starts with a store for a new cluster")
             }
-            Play::ReplaceDisk(node, _) => format!("node {node} loses its disk, and starts again with a new one"),
+            SetupStep::ReplaceDisk(node, _) => format!("node {node} loses its disk, and starts again with a new one"),
         };
         what + ", and all that follows happens"
     }
@@ -108,7 +109,7 @@ impl Play {
 
 /// The state, storage and timers of one participant at one point of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Seat<M: Specified = Kv> {
+pub struct Host<M: Specified = Kv> {
     /// The participant's state in memory.
     pub state: ParticipantStateOf<M>,
     /// The participant's storage.
@@ -119,9 +120,9 @@ pub struct Seat<M: Specified = Kv> {
 
 /// The state in which a scope begins.
 #[derive(Clone, Debug)]
-pub struct Beginning<M: Specified = Kv> {
+pub struct InitialState<M: Specified = Kv> {
     /// Every participant, in order.
-    pub seats: Vec<Seat<M>>,
+    pub hosts: Vec<Host<M>>,
     /// The record of what has happened so far.
     pub record: RecordOf<M>,
     /// The messages in flight: source, destination, contents.
@@ -138,9 +139,9 @@ pub struct Played<M: Specified = Kv> {
     /// The input that made it take the step.
     pub input: Input<MsgOf<M>, Timer>,
     /// The participant before the step.
-    pub before: Seat<M>,
+    pub before: Host<M>,
     /// The participant after the step.
-    pub after: Seat<M>,
+    pub after: Host<M>,
     /// The messages that it sent.
     pub sends: Vec<(Id, MsgOf<M>)>,
     /// Whether the step saved the durable state.

@@ -2,8 +2,8 @@
 //!
 //! Scopes without replicas bring their own search function: see [`super::standalone`].
 
-use super::prefix::{BEGINNING, Broken, Play};
-use super::referee::Referee;
+use super::oracle::Oracle;
+use super::prefix::{BEGINNING, Broken, SetupStep};
 use super::standalone::Found;
 use super::{Scope, ScopeOf, SystemOf, Variation, explanation, story};
 use crate::engine::{self, Action, DEAD_STAYS_DEAD, Limits, NO_PANIC, Outcome, Stop, Strategy};
@@ -199,7 +199,7 @@ fn report<M: Specified>(scope: &ScopeOf<M>, system: &SystemOf<M>, outcome: &Outc
         name: name.into(),
         verdict: if violated.contains(name) {
             Verdict::Violated
-        } else if outcome.exhausted && !system.universe().ghost().was_asked(name) {
+        } else if outcome.exhausted && !system.interner().ghost().was_asked(name) {
             Verdict::NotAsked
         } else if outcome.exhausted || name == BEGINNING {
             // Only a scope whose scripted beginning could be played has states to visit.
@@ -239,7 +239,6 @@ fn report<M: Specified>(scope: &ScopeOf<M>, system: &SystemOf<M>, outcome: &Outc
     }
 }
 
-#[doc(hidden)]
 pub const OUT_OF_TIME: &str = "the time was up (see --seconds)";
 pub(super) const OUT_OF_MEMORY: &str = "the memory limit was reached (see --memory-mib)";
 
@@ -253,7 +252,7 @@ impl RunOptions {
 
 /// The names of the properties that a scope checks.
 fn checked_properties<M: Specified>(scope: &ScopeOf<M>, reductions: bool) -> Vec<&'static str> {
-    let checker = Referee::new(scope.clone(), scope.judge());
+    let checker = Oracle::new(scope.clone(), scope.step_checker());
     let rules = engine::Ghost::rules(&checker).into_iter().map(|rule| rule.name);
     let own = [(NO_PANIC, true), (DEAD_STAYS_DEAD, reductions), (BEGINNING, !scope.prefix.is_empty())];
     let own = own.into_iter().filter(|(_, is_checked)| *is_checked).map(|(name, _)| name);
@@ -303,7 +302,7 @@ fn counterexample<M: Specified>(
         scope: scope.name.into(),
         property: property.into(),
         explanation: explanation::why(system, &path, property),
-        beginning: scope.prefix.iter().map(Play::tell).collect(),
+        beginning: scope.prefix.iter().map(SetupStep::tell).collect(),
         steps: story::steps(system, &path),
         explore: format!("#/steps/{}", engine::encode(system, &path)),
     }

@@ -5,7 +5,7 @@ use super::witness::Witness;
 use super::{Scope, ScopeOf, Variation};
 use crate::engine::{self, Limits, RunOptions, Stop, Strategy};
 use crate::properties::specified::Specified;
-use paxos_model::kv::Kv;
+use paxos_consensus::kv::Kv;
 
 /// The result of a search for a witness.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,6 +11,7 @@ use super::run::{OUT_OF_MEMORY, OUT_OF_TIME, RunOptions};
 use super::standalone::scope::{Found, context, is_only_shown, note_event, note_limit};
 use crate::collections::collect;
 use crate::engine::{NO_PANIC, now, panic_text, resident_bytes};
+use parking_lot::{Mutex, MutexGuard};
 use rustc_hash::FxHashMap;
 use stateright::{Checker, Expectation, Model, Property};
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,7 +21,7 @@ use std::net::SocketAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::mpsc::{RecvTimeoutError::Timeout, channel};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 /// An error explains a violation of the scope's first property.
@@ -296,7 +297,7 @@ impl SpaceModel {
         Outcome { found, is_exhausted: !is_cut, limit, seen, discovered, path }
     }
 
-    /// Runs the search of an [`Alone`](super::standalone::Alone). A missing witness counts as a
+    /// Runs the search of an [`StandaloneScope`](super::standalone::Alone). A missing witness counts as a
     /// violation of its only property.
     pub fn found(mut self) -> Found {
         self.properties[0] = super::standalone::scope::property().unwrap_or(self.properties[0]);
@@ -327,7 +328,7 @@ impl SpaceModel {
     }
 
     fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tally.lock()
     }
 
     fn names(&self) -> impl Iterator<Item = &'static str> {

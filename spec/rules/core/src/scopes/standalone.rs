@@ -4,4 +4,4 @@ mod method;
 pub mod scope;
 
 pub use method::Method;
-pub use scope::{Alone, Found};
+pub use scope::{Found, StandaloneScope};

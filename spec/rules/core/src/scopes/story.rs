@@ -4,16 +4,16 @@ pub use super::explanation::why;
 
 use super::display::{self, Fields, Words};
 use super::explanation::reasons;
-use super::prefix::{Broken, Played, Seat};
+use super::prefix::{Broken, Host, Played};
 use crate::engine::{self, Action, StepRecord};
 use crate::properties::audit::AuditOf;
 use crate::properties::participants::ParticipantOf;
 use crate::properties::specified::Specified;
 use crate::scopes::SystemOf;
 use crate::verdict::{StepKind, StoryStep};
-use paxos_model::replica::Timer;
-use paxos_model::replica::message::MessageOf;
-use paxos_model::trace::Input;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::message::MessageOf;
+use paxos_consensus::trace::Input;
 use stateright::actor::{Actor, Id};
 
 /// The steps of a path, in words. Each names the rules that it breaks, with the reasons.
@@ -41,7 +41,7 @@ pub fn steps<M: Specified>(system: &SystemOf<M>, path: &[Action]) -> Vec<StorySt
 /// One step of a path in words, without the rules that it breaks.
 pub fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepRecord<ParticipantOf<M>>) -> StoryStep {
     let fields = |local: &engine::Local<ParticipantOf<M>>| display::local(&local.state, &local.stored, &local.timers);
-    let described = Told::<AuditOf<M>> {
+    let described = StepDescription::<AuditOf<M>> {
         node: record.node,
         input: &record.input,
         before: fields(&record.before),
@@ -51,7 +51,7 @@ pub fn step<M: Specified>(system: &SystemOf<M>, number: usize, record: &StepReco
         sends: record.sends.iter().filter(|(_, _, new)| *new).map(|(dst, message, _)| (*dst, message)).collect(),
     };
     let mut step = described.step(number, |node| system.who(node));
-    step.what += &engine::Ghost::describe_variant(system.universe().ghost(), record.node, record.action.variant());
+    step.what += &engine::Ghost::describe_variant(system.interner().ghost(), record.node, record.action.variant());
     step
 }
 
@@ -61,9 +61,9 @@ pub fn played<M: Specified>(parties: &[ParticipantOf<M>], broken: &Broken<M>) ->
     let who = |node: usize| {
         parties.get(node).map_or_else(|| format!("client {node}"), |party| format!("{} {node}", party.name()))
     };
-    let fields = |seat: &Seat<M>| display::local(&seat.state, &seat.stored, &seat.timers);
+    let fields = |host: &Host<M>| display::local(&host.state, &host.stored, &host.timers);
     let step = |(number, step): (usize, &Played<M>)| {
-        let described = Told::<AuditOf<M>> {
+        let described = StepDescription::<AuditOf<M>> {
             node: step.node,
             input: &step.input,
             before: fields(&step.before),
@@ -82,7 +82,7 @@ pub fn played<M: Specified>(parties: &[ParticipantOf<M>], broken: &Broken<M>) ->
 }
 
 /// The data needed to describe one step, from a scope or from the trace of a deployed node.
-pub struct Told<'a, S: Words> {
+pub struct StepDescription<'a, S: Words> {
     /// The number of the node or client that takes the step.
     pub node: usize,
     /// The event that the step begins with.
@@ -99,7 +99,7 @@ pub struct Told<'a, S: Words> {
     pub sends: Vec<(Id, &'a MessageOf<S>)>,
 }
 
-impl<S: Words> Told<'_, S> {
+impl<S: Words> StepDescription<'_, S> {
     /// The step in words. `who` returns the name of a node or client by its number.
     pub fn step(self, number: usize, who: impl Fn(usize) -> String) -> StoryStep {
         let actor = who(self.node);

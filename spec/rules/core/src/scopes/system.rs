@@ -1,19 +1,19 @@
 //! Builds the replicas of a scope, its checker, and the system to search.
 
-use super::prefix::{self, Beginning, Broken, Play};
-use super::referee::Referee;
+use super::oracle::Oracle;
+use super::prefix::{self, Broken, InitialState, SetupStep};
 use super::{ScopeOf, SystemOf, Variation, arrives_once, network};
 use crate::collections::collect;
 use crate::engine::{Settings, System};
 use crate::messages::row;
 use crate::properties::audit::{AuditOf, Tagged};
-use crate::properties::founding;
-use crate::properties::judge::Judge;
+use crate::properties::bootstrap;
 use crate::properties::participants::{ClientOf, ItemOf, MsgOf, ParticipantOf, WantOf};
 use crate::properties::specified::Specified;
-use paxos_model::replica::Replica;
-use paxos_model::replica::configuration::{Configuration, Configurations};
-use paxos_model::replica::message::{Act, Message, Operation};
+use crate::properties::step_checker::StepChecker;
+use paxos_consensus::replica::Replica;
+use paxos_consensus::replica::configuration::{Configuration, Configurations};
+use paxos_consensus::replica::message::{Act, Message, Operation};
 use stateright::actor::{Actor, Id, Out};
 
 impl<M: Specified> ScopeOf<M> {
@@ -50,11 +50,11 @@ impl<M: Specified> ScopeOf<M> {
     }
 
     /// The checker for this scope's steps, which knows the rules and the clients' scripts.
-    pub fn judge(&self) -> Judge<M> {
+    pub fn step_checker(&self) -> StepChecker<M> {
         let reads_locally = |item: &ItemOf<M>| matches!(item.want, WantOf::LocalRead(_) | WantOf::LocalBarrier);
         let nodes = self.nodes();
         let differing = self.differing.iter().map(|(node, _)| node).chain(&self.joining).copied();
-        let mut checker = Judge {
+        let mut checker = StepChecker {
             replica: self.replica(),
             configuration: self.configuration(),
             everybody: self.everybody(),
@@ -77,8 +77,8 @@ impl<M: Specified> ScopeOf<M> {
                     .extend(messages.iter().flat_map(|(_, message)| row(message).forwarded()).cloned()),
             }
         }
-        let initial_members = self.prefix.iter().filter_map(Play::initial_member);
-        checker.operations.extend(initial_members.map(|(node, first)| founding::operation_of(&nodes[node], &first)));
+        let initial_members = self.prefix.iter().filter_map(SetupStep::initial_member);
+        checker.operations.extend(initial_members.map(|(node, first)| bootstrap::operation_of(&nodes[node], &first)));
         let names = |operation: &Operation<Tagged<M::Command>>| {
             matches!(operation, Operation::InSession { act: Act::ChangeMembers { .. }, .. })
         };
@@ -94,8 +94,8 @@ impl<M: Specified> ScopeOf<M> {
     /// # Errors
     ///
     /// Returns the violation that stopped the script.
-    pub fn begin(&self, sought: Option<&str>) -> Result<Beginning<M>, Box<Broken<M>>> {
-        prefix::play(&self.parties(), &self.judge(), sought, &self.prefix)
+    pub fn begin(&self, sought: Option<&str>) -> Result<InitialState<M>, Box<Broken<M>>> {
+        prefix::play(&self.parties(), &self.step_checker(), sought, &self.prefix)
     }
 
     /// The system that the engine explores.
@@ -109,7 +109,7 @@ impl<M: Specified> ScopeOf<M> {
         let beginning = self.begin(variation.sought)?;
         let mut nodes = self.nodes();
         self.downgraded.iter().for_each(|node| run_first_release(&mut nodes[*node]));
-        let mut checker = self.judge();
+        let mut checker = self.step_checker();
         for node in &self.downgraded {
             checker.differing.insert(Id::from(*node), nodes[*node].clone());
         }
@@ -135,16 +135,16 @@ impl<M: Specified> ScopeOf<M> {
             lost: self.losses.lost::<M>(),
             timers: |_, _| true,
         };
-        Ok(System::new(parties, Referee::new(self.clone(), checker), settings).beginning(beginning.into_engine()))
+        Ok(System::new(parties, Oracle::new(self.clone(), checker), settings).beginning(beginning.into_engine()))
     }
 
     /// Whether a replica at feature level 0 may get a `Prepare` from a node that is no voter in its
     /// file: from a client, or from a node that was promoted.
-    fn hears_unlisted_candidate(&self, checker: &Judge<M>, beginning: &Beginning<M>) -> bool {
+    fn hears_unlisted_candidate(&self, checker: &StepChecker<M>, beginning: &InitialState<M>) -> bool {
         let is_at_level_0 = |node: &usize| {
-            let seat = &beginning.seats[*node];
-            let restarted = || checker.replica.on_start((*node).into(), &seat.stored, &mut Out::new());
-            seat.state.replica().is_some_and(|state| state.executor.level() == 0)
+            let host = &beginning.hosts[*node];
+            let restarted = || checker.replica.on_start((*node).into(), &host.stored, &mut Out::new());
+            host.state.replica().is_some_and(|state| state.executor.level() == 0)
                 || self.restarting.contains(node) && restarted().executor.level() == 0
         };
         let unlisted = || self.learners.iter().chain(&self.joining).filter(|node| self.elections[**node] > 0);

@@ -8,9 +8,9 @@ use crate::properties::participants::{ClientOf, ParticipantOf, ParticipantStateO
 use crate::properties::record::RecordOf;
 use crate::properties::sequential::RetOf;
 use crate::properties::specified::Specified;
-use paxos_model::kv::Kv;
-use paxos_model::replica::message::Entry;
-use paxos_model::replica::{Role, State};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::message::Entry;
+use paxos_consensus::replica::{Role, State};
 use stateright::actor::Id;
 
 /// The name of a witness, what it depends on, and the condition.

@@ -10,16 +10,16 @@ use super::world::StorageStep::{
     self, Commit, FlipBit, Idle, Kill, Measure, Offer, OldFormat, PowerCut, RaiseLevel, Start, Zero,
 };
 use super::world::{Check, SECTORS, STORE};
-use crate::scopes::standalone::{Alone, Found, Method};
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::{Configuration, Configurations};
-use paxos_model::replica::durable::Durable;
-use paxos_model::storage::equivalence::starts_alike;
-use paxos_model::storage::recovery::{JournalScan, check_durable_state, replay};
-use paxos_model::storage::sector::is_unused;
-use paxos_model::storage::{Disk, Fault, Limits, Storage};
+use crate::scopes::standalone::{Found, Method, StandaloneScope};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::{Configuration, Configurations};
+use paxos_consensus::replica::durable::Durable;
+use paxos_storage::equivalence::starts_alike;
+use paxos_storage::recovery::{JournalScan, check_durable_state, replay};
+use paxos_storage::sector::is_unused;
+use paxos_storage::{Disk, Fault, Limits, Storage};
 
-pub(super) const SCOPE: Alone = Alone {
+pub(super) const SCOPE: StandaloneScope = StandaloneScope {
     name: "storage-cases",
     description: "Storage takes the cheapest safe action, and refuses files that were cut, mixed or set back.",
     bounds: "fixed cases",
@@ -371,7 +371,7 @@ fn needed_space() -> Result<Check, Fault> {
     ] {
         value = Durable {
             decided,
-            log: (0..decided).map(|slot| (slot, paxos_model::replica::message::Entry::Noop)).collect(),
+            log: (0..decided).map(|slot| (slot, paxos_consensus::replica::message::Entry::Noop)).collect(),
             ..value
         };
         run.files.free_space = free_space;
@@ -398,8 +398,8 @@ fn caught_up() -> Result<Check, Fault> {
     run.log_max = 1;
     let mut results = Vec::new();
     for (decided, end) in [(0, 1), (2, 3), (2, 5)] {
-        let log = (0..end).map(|slot| (slot, paxos_model::replica::message::Entry::Noop)).collect();
-        let accepted = (decided..end).map(|slot| (slot, paxos_model::replica::ballot::Ballot::default())).collect();
+        let log = (0..end).map(|slot| (slot, paxos_consensus::replica::message::Entry::Noop)).collect();
+        let accepted = (decided..end).map(|slot| (slot, paxos_consensus::replica::ballot::Ballot::default())).collect();
         let value = Durable { decided, log, accepted, ..Durable::default() }.into();
         let (_, lean) = storage.space_class_and_smallest_state(&run, &value);
         results.push((
@@ -413,7 +413,7 @@ fn caught_up() -> Result<Check, Fault> {
 
 fn first_ring() -> Result<Check, Fault> {
     let mut codec = Codec::default();
-    let files = Files::new(paxos_model::storage::Start::after(1, 24));
+    let files = Files::new(paxos_storage::Start::after(1, 24));
     let mut run = DiskRun::new(files, Choices::default(), &mut codec);
     let mut sizes = Vec::new();
     for sectors in [20, 16] {

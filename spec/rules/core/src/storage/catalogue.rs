@@ -6,8 +6,8 @@ use super::saves::Save::{Chunk, DecisionsAndSnapshot, LosingVote, PeerSnapshot, 
 use super::search::Scope;
 use super::search::Witness::{CrashInCheckpoint, Noted, PeerSnapshotInCheckpoint, Refused, TornInOldFormat};
 use super::world::StorageStep::{Commit, Kill, Measure, Offer, OldFormat};
-use crate::scopes::standalone::{Alone, Method};
-use paxos_model::storage::Event::{Checkpointed, DeadSector, Grown, Settled, Torn, Wrapped};
+use crate::scopes::standalone::{Method, StandaloneScope};
+use paxos_storage::Event::{Checkpointed, DeadSector, Grown, Settled, Torn, Wrapped};
 
 pub(super) const PLAIN: Scope = Scope {
     sectors: (6, 6),
@@ -79,7 +79,7 @@ const NUMBERS: Scope = Scope { record: u32::MAX - 2, ..PLAIN };
 macro_rules! scope {
     ($name:literal, $default:literal, $description:literal, $scope:expr, sectors $first:literal to $most:literal,
         steps $depth:literal, crashes $crashes:literal, faults $faults:literal, damages $damages:literal) => {
-        Alone {
+        StandaloneScope {
             name: $name,
             description: $description,
             bounds: concat!(
@@ -108,7 +108,7 @@ macro_rules! scope {
     };
 }
 
-pub static SCOPES: &[Alone] = &[
+pub static SCOPES: &[StandaloneScope] = &[
     scope!("storage-power-cuts", true, "Power fails at every action, also during recovery, and keeps any unsynced sectors.",
         RING, sectors 6 to 6, steps 3, crashes 3, faults 0, damages 0),
     scope!("storage-failed-syncs", true, "Any write, sync or transaction finds no space, or fails.",

@@ -3,13 +3,13 @@
 
 use super::saves::Value;
 use super::world::SECTORS;
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::storage::delta::Delta;
-use paxos_model::storage::migration::OldDisk;
-use paxos_model::storage::sector::{erased_sectors, is_unused};
-use paxos_model::storage::{Disk, Event, Fault, Space, SpaceClass, Start};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_storage::delta::Delta;
+use paxos_storage::migration::OldDisk;
+use paxos_storage::sector::{erased_sectors, is_unused};
+use paxos_storage::{Disk, Event, Fault, Space, SpaceClass, Start};
 use rustc_hash::FxHashMap;
 use smallvec::SmallVec;
 

@@ -1,4 +1,4 @@
-//! Checks the journal, checkpoints and recovery, by running [`paxos_model::storage`] on a disk that
+//! Checks the journal, checkpoints and recovery, by running [`paxos_storage`] on a disk that
 //! fails.
 //!
 //! The real state machine writes real sectors with real checksums. Each sector has 32 bytes. The

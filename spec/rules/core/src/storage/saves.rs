@@ -4,14 +4,14 @@
 
 use crate::engine::changes;
 use crate::scopes::display::{self, Fields};
-use paxos_model::kv::{Command, Kv};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Entry, Operation};
-use paxos_model::replica::snapshot::Arriving;
-use paxos_model::replica::snapshot_items::SnapshotKey;
+use paxos_consensus::kv::{Command, Kv};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Entry, Operation};
+use paxos_consensus::replica::snapshot::Arriving;
+use paxos_consensus::replica::snapshot_items::SnapshotKey;
 use std::sync::{Arc, LazyLock};
 
 pub(super) type Value = Arc<Durable<Kv>>;

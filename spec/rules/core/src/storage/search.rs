@@ -8,11 +8,11 @@ use crate::engine::panic_text;
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
 use crate::scopes::standalone::scope::Found;
-use paxos_model::kv::Kv;
-use paxos_model::replica::operation::entry_bytes;
-use paxos_model::storage::{Event, Limits, Start};
+use parking_lot::Mutex;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::operation::entry_bytes;
+use paxos_storage::{Event, Limits, Start};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::{Mutex, PoisonError};
 
 /// An event that some run of a scope must reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -150,7 +150,7 @@ impl Space for StorageSearch {
 
     fn actions(&self, state: &State) -> Vec<StepOutcome> {
         let mut all = Vec::new();
-        let mut codec = self.codec.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut codec = self.codec.lock();
         for step in self.scope.steps(state) {
             let mut outcomes = Some(Choices::default());
             while let Some(choices) = outcomes {

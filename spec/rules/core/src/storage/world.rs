@@ -9,10 +9,10 @@
 
 use super::disk::{Action, DiskRun, Files, FreeSpace, SECTOR};
 use super::saves::{Save, Value, applied, difference, is_equivalent};
-use paxos_model::kv::Kv;
-use paxos_model::replica::configuration::{Configuration, Configurations};
-use paxos_model::storage::sector::SectorCodec;
-use paxos_model::storage::{Fault, Limits, Storage, migration};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::configuration::{Configuration, Configurations};
+use paxos_storage::sector::SectorCodec;
+use paxos_storage::{Fault, Limits, Storage, migration};
 
 pub(super) const STORE: u128 = 0x0123_4567_89ab_cdef_0011_2233_4455_6677;
 pub(super) const SECTORS: SectorCodec = SectorCodec { store: STORE, bytes: SECTOR };

@@ -11,20 +11,18 @@ use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
 use crate::scopes::identity::restart::lost_in_restart;
 use crate::scopes::space::salted;
-use crate::scopes::standalone::{Alone, Found, Method};
+use crate::scopes::standalone::{Found, Method, StandaloneScope};
 use RecoveryStep::{
     Dial, Grow, Rebuild, Recover, RecoverNew, RecoverWithoutClock, Restore, StartOld, WriteNew, WriteOld,
 };
-use paxos_model::identity::succession::{self, Predecessor, Predecessors};
-use paxos_model::identity::{Holder, Identity, Origin, Participation, Pin, Record, View};
-use paxos_model::mvcc::{
-    self, Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, RevisionBumpOptions, WithLease, Write,
-};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Done, Message, Outcome, Request};
-use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::identity::succession::{self, Predecessor, Predecessors};
+use paxos_consensus::identity::{Holder, Identity, Origin, Participation, PeerDiskId, Record, View};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Act, Done, Message, Outcome, Request};
+use paxos_consensus::replica::{Options, Replica, State, Timer};
+use paxos_consensus::trace::Input;
+use paxos_store::{Call, Caller, LeaseId, Mvcc, Reply, Response, Revision, RevisionBumpOptions, WithLease, Write};
 use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
 use std::fmt;
@@ -46,9 +44,9 @@ const PAUSE: i64 = 1000;
 /// The clock reading at the operator's first command.
 pub(super) const CLOCK: i64 = 1 << 50;
 
-pub const SCOPES: [Alone; 4] = [
+pub const SCOPES: [StandaloneScope; 4] = [
     super::served::SCOPE,
-    Alone {
+    StandaloneScope {
         name: "lost-majority",
         description: "After each way back from a lost majority, also twice, no revision is given out again.",
         bounds: "3 replicas, a scripted beginning, then 2 ways back, 1 from the new cluster, 2 writes before and 2 after, in coarse steps",
@@ -61,7 +59,7 @@ pub const SCOPES: [Alone; 4] = [
             scope(vec![(2, before), (2, recoveries), (1, vec![RecoverNew]), (2, vec![WriteNew])], &[LOST_WRITE])
         },
     },
-    Alone {
+    StandaloneScope {
         name: "old-cluster-returns",
         description: "Old nodes return beside a recovered cluster, or go on beside a drill.",
         bounds: "3 replicas, a scripted beginning, then 2 recoveries, 2 more from the new cluster, a new member and 3 returns, in coarse steps",
@@ -75,7 +73,7 @@ pub const SCOPES: [Alone; 4] = [
             scope(moves, &[OLD_FENCED, RETIRED, DRILL])
         },
     },
-    Alone {
+    StandaloneScope {
         name: "cluster-rebuilt",
         description: "A cluster that is rebuilt empty, restored or recovered gives out no lease ID of an earlier one.",
         bounds: "3 replicas, a scripted beginning, then 2 new clusters, 1 write before and 2 after, in coarse steps",
@@ -142,7 +140,12 @@ impl Replicas {
 
     /// Sends `request` to the first node of `group`, which tries to lead. Returns the revision and
     /// the lease ID in the answer.
-    fn ask(&mut self, replica: &Replica<Mvcc>, group: &[usize], request: mvcc::Request) -> Option<(Revision, LeaseId)> {
+    fn ask(
+        &mut self,
+        replica: &Replica<Mvcc>,
+        group: &[usize],
+        request: paxos_store::Request,
+    ) -> Option<(Revision, LeaseId)> {
         let first = *group.first()?;
         let mut answer = None;
         let request = Request::Write { session: None, act: Act::Apply(Call::new(Caller::Anonymous, request).into()) };
@@ -176,8 +179,13 @@ impl Replicas {
     }
 }
 
-fn put() -> mvcc::Request {
-    mvcc::Request::Write(Write { key: "k".into(), value: "v".into(), lease: WithLease::New(5), ..Write::default() })
+fn put() -> paxos_store::Request {
+    paxos_store::Request::Write(Write {
+        key: "k".into(),
+        value: "v".into(),
+        lease: WithLease::New(5),
+        ..Write::default()
+    })
 }
 
 /// The newest cluster that the operator has created.
@@ -318,10 +326,10 @@ impl LostMajorityWorld {
     fn restore(&mut self) {
         let revision = replica(3).state_with_votes_applied(0.into(), self.stop_survivor().into()).machine.revision();
         let mut replicas = Replicas::default();
-        replicas.start(&replica(1), 0, Durable::of_founder_at(self.clock as u64, mvcc::NEWEST_LEVEL));
-        let end = mvcc::Restore::Users { accounts: Vec::new(), enforced: false, secret: "".into() };
-        for part in [mvcc::Restore::Begin { revision, clock: self.clock }, end] {
-            replicas.ask(&replica(1), &[0], mvcc::Request::Restore(part));
+        replicas.start(&replica(1), 0, Durable::of_initial_member_at(self.clock as u64, paxos_store::NEWEST_LEVEL));
+        let end = paxos_store::Restore::Users { accounts: Vec::new(), enforced: false, secret: "".into() };
+        for part in [paxos_store::Restore::Begin { revision, clock: self.clock }, end] {
+            replicas.ask(&replica(1), &[0], paxos_store::Request::Restore(part));
         }
         self.new = Some(Successor { replicas, file: 1, address: 0, predecessors: Predecessors::default() });
     }
@@ -349,7 +357,7 @@ impl LostMajorityWorld {
 }
 
 impl Coarse for LostMajorityWorld {
-    type Seat = ();
+    type HostConfig = ();
     type Action = RecoveryStep;
     const STEPS: &'static str = "coarse steps";
 
@@ -362,12 +370,13 @@ impl Coarse for LostMajorityWorld {
         let record = |node: usize| {
             let mut record = Record::new(store(node), Origin::Explicit, true, 1);
             let peers = (0..3).filter(|peer| *peer != node);
-            record.pins.extend(peers.map(|peer| (Id::from(peer), Pin::new(Holder::Met(store(peer))))));
+            record.peer_disk_ids.extend(peers.map(|peer| (Id::from(peer), PeerDiskId::new(Holder::Met(store(peer))))));
             record
         };
         let mut old = Replicas::default();
-        (0..3)
-            .for_each(|node| old.start(&replica(3), node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL)));
+        (0..3).for_each(|node| {
+            old.start(&replica(3), node, Durable::of_initial_member_at(7 << node << 40, paxos_store::NEWEST_LEVEL))
+        });
         let identities = (0..3).map(|node| (node, Identity::start(node.into(), record(node), None))).collect();
 
         let replaced = Vec::new();
@@ -398,7 +407,7 @@ impl Coarse for LostMajorityWorld {
             }
             Rebuild => {
                 self.stop_survivor();
-                self.start_unaware(1, Durable::of_founder_at(self.clock as u64, mvcc::NEWEST_LEVEL));
+                self.start_unaware(1, Durable::of_initial_member_at(self.clock as u64, paxos_store::NEWEST_LEVEL));
             }
             Restore => self.restore(),
             Grow => self.new.iter_mut().for_each(|new| {

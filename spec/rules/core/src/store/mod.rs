@@ -1,4 +1,4 @@
-//! The scopes and properties of the store, `paxos_model::mvcc`.
+//! The scopes and properties of the store, `paxos_store`.
 //!
 //! - [`standalone`] compares the store with a reference model, without replicas.
 //! - [`replicated`] runs it on real replicas, in coarse steps.

@@ -15,15 +15,15 @@ use crate::scopes::cluster::{self, InputOf};
 use crate::scopes::coarse::{self, Coarse};
 use crate::scopes::identity::Findings;
 use crate::scopes::space::salted;
-use crate::scopes::standalone::{Alone, Method};
+use crate::scopes::standalone::{Method, StandaloneScope};
 use SurvivorStep::{Compact, Elect, Restart, Tick, Write};
-use paxos_model::mvcc::{self, Call, Caller, KeyRange, Mvcc, Record, RevisionBumpOptions};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::message::{Act, Message, Request};
-use paxos_model::replica::unsaved::UnsavedDecisions;
-use paxos_model::replica::{State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::{Act, Message, Request};
+use paxos_consensus::replica::unsaved::UnsavedDecisions;
+use paxos_consensus::replica::{State, Timer};
+use paxos_consensus::trace::Input;
+use paxos_store::{Call, Caller, KeyRange, Mvcc, Record, RevisionBumpOptions};
 use stateright::actor::{Actor, Out};
 use std::borrow::Cow;
 use std::fmt;
@@ -35,7 +35,7 @@ const ONLY_LEARNED: &str = "sometimes only the last save of a clean stop keeps a
 const OVERRULED: &str = "sometimes a served write has overruled a stored vote";
 const BY_SNAPSHOT: &str = "sometimes the survivor catches up by a snapshot";
 
-pub(super) const SCOPE: Alone = Alone {
+pub(super) const SCOPE: StandaloneScope = StandaloneScope {
     name: "survivor-has-served",
     description: "A recovery keeps the values and revisions that the survivor has served, also if it has not voted for them.",
     bounds: "3 replicas, a scripted beginning, then 2 writes, 1 catch-up, 1 snapshot or restart and 2 ticks, in coarse steps",
@@ -155,7 +155,7 @@ impl SurvivorWorld {
 }
 
 impl Coarse for SurvivorWorld {
-    type Seat = ();
+    type HostConfig = ();
     type Action = SurvivorStep;
     const STEPS: &'static str = "coarse steps";
 
@@ -164,8 +164,9 @@ impl Coarse for SurvivorWorld {
     }
 
     fn new(_: &[()]) -> SurvivorWorld {
-        let initial_member =
-            |node| StoreNode::start(node, Durable::of_founder_at(7 << node << 40, mvcc::NEWEST_LEVEL).into());
+        let initial_member = |node| {
+            StoreNode::start(node, Durable::of_initial_member_at(7 << node << 40, paxos_store::NEWEST_LEVEL).into())
+        };
         SurvivorWorld {
             nodes: (0..3).map(initial_member).collect(),
             writes: 0,
@@ -187,12 +188,12 @@ impl Coarse for SurvivorWorld {
             }
             Write(group) => {
                 self.writes += 1;
-                let put = mvcc::Write {
+                let put = paxos_store::Write {
                     key: self.writes.to_string().as_str().into(),
                     value: "v".into(),
                     ..Default::default()
                 };
-                let act = Act::Apply(Call::new(Caller::Anonymous, mvcc::Request::Write(put)).into());
+                let act = Act::Apply(Call::new(Caller::Anonymous, paxos_store::Request::Write(put)).into());
                 let msg = Message::Request {
                     number: self.writes,
                     timeout_ms: 1,
@@ -211,7 +212,7 @@ impl Coarse for SurvivorWorld {
         found
     }
 
-    fn judge_recovery(&self, _: &[usize]) -> Findings {
+    fn check_recovery(&self, _: &[usize]) -> Findings {
         let mut found = Findings::default();
         let served = self.nodes[0].served();
         let StoreNode { state, stored, .. } = &self.nodes[0];

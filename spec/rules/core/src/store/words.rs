@@ -2,10 +2,10 @@
 //! for trace replay.
 
 use crate::display::{self, Fields, Words};
-use crate::properties::judged::Judged;
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use crate::properties::checked_machine::CheckedMachine;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{
     Answer, Bytes, Command, Item, ItemKey, KeyRange, Maintenance, Mvcc, Operation, Position, Query, Read, Record,
     Reply, Request, Response, Returned, TableItem, Txn,
 };
@@ -86,7 +86,7 @@ impl Words for Mvcc {
         place.to_kv().as_ref().map_or_else(|| shortened(place), Kv::place)
     }
 
-    fn tell_query(query: &Query) -> String {
+    fn describe_query(query: &Query) -> String {
         match query {
             Query::Read(read) => match &read.1 {
                 Read::Get(key) => text(key),
@@ -94,18 +94,18 @@ impl Words for Mvcc {
                 Read::Txn(shown) => txn(shown),
                 other => shortened(other),
             },
-            _ => query.to_kv().as_ref().map_or_else(|| shortened(query), Kv::tell_query),
+            _ => query.to_kv().as_ref().map_or_else(|| shortened(query), Kv::describe_query),
         }
     }
 
-    fn tell_reply(reply: &Reply) -> String {
+    fn describe_reply(reply: &Reply) -> String {
         match reply {
             Reply::Returned(shown) => returned(shown),
-            _ => reply.to_kv().as_ref().map_or_else(|| shortened(reply), Kv::tell_reply),
+            _ => reply.to_kv().as_ref().map_or_else(|| shortened(reply), Kv::describe_reply),
         }
     }
 
-    fn tell_answer(answer: &Answer) -> String {
+    fn describe_answer(answer: &Answer) -> String {
         match answer {
             Answer::Returned(shown) => returned(shown),
             Answer::Entry(entry) => display::stored_entry(entry),
@@ -135,7 +135,7 @@ impl Words for Mvcc {
     }
 }
 
-impl Judged for Mvcc {
+impl CheckedMachine for Mvcc {
     fn text(command: &Command) -> usize {
         let of_operation = |operation: &Operation| match operation {
             Operation::Put(put) => put.key.len() + put.value.len(),

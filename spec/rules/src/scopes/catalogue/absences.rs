@@ -11,11 +11,11 @@ use super::{options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, read_at, script, session, trio, writer};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
-use paxos_model::replica::message::Act;
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::{Options, Timer};
 
 /// The first client of a scope with four nodes.
 const CLIENT: usize = 4;
@@ -32,7 +32,7 @@ fn only_unknown_peer_survives(voters: &[usize], learners: &[usize]) -> Scope {
         ..level_1_scope(with_pre_votes(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[3] })
             .after_request(
                 Want::Members(RAISED_SINCE, membership(&[0, 1, 2], &[3])),
-                vec![Play::AdmitWithout(CLIENT, vec![2])],
+                vec![SetupStep::AdmitWithout(CLIENT, vec![2])],
             )
             .after_request(Want::Members(RAISED_SINCE + 1, membership(voters, learners)), promotion_steps(CLIENT, &[2]))
             .with_restart(&[2, 3])
@@ -47,7 +47,7 @@ fn only_learner_survives() -> Scope {
         progress: vec![Links::among(&[2, 3])],
         ..level_1_scope(with_pre_votes(), Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] }).after_request(
             Want::Members(RAISED_SINCE, membership(&[1, 2, 3], &[])),
-            vec![Play::AdmitWithout(CLIENT, vec![2])],
+            vec![SetupStep::AdmitWithout(CLIENT, vec![2])],
         )
     }
 }
@@ -62,8 +62,8 @@ fn level_0_scopes() -> Vec<Scope> {
     };
     // Node 2 receives only the message that asks which feature levels it supports.
     never_raised.prefix[0] = elect_without(0, &[2]);
-    never_raised.prefix[1] = Play::AdmitWithout(CLIENT, vec![2]);
-    never_raised.prefix[3] = Play::FireWithout(0, Timer::Resend, vec![2]);
+    never_raised.prefix[1] = SetupStep::AdmitWithout(CLIENT, vec![2]);
+    never_raised.prefix[3] = SetupStep::FireWithout(0, Timer::Resend, vec![2]);
     vec![
         Scope {
             name: "voter-back-at-level-0",
@@ -89,9 +89,9 @@ fn level_0_scopes() -> Vec<Scope> {
 
 fn outbid_scopes() -> Vec<Scope> {
     // Node 3 already reported that it had caught up, when the level was raised.
-    let promoted = vec![Play::AdmitWithout(CLIENT, vec![3])];
+    let promoted = vec![SetupStep::AdmitWithout(CLIENT, vec![3])];
     let alone = || elect_without(2, &[0, 1]);
-    let demoted = vec![Play::AdmitWithout(3, vec![2]), alone(), alone(), Play::Restart(2)];
+    let demoted = vec![SetupStep::AdmitWithout(3, vec![2]), alone(), alone(), SetupStep::Restart(2)];
     let mut learns = Scope {
         name: "demoted-with-a-higher-promise",
         description: "A node has promised a higher ballot than the leader's, and then learns that it is a learner.",
@@ -104,7 +104,7 @@ fn outbid_scopes() -> Vec<Scope> {
     };
     // A request makes node 2 fetch the change.
     learns.clients.push(script([read_at(2)]));
-    learns.prefix.extend([Play::Admit(5), Play::Fire(2, Timer::Resend)]);
+    learns.prefix.extend([SetupStep::Admit(5), SetupStep::Fire(2, Timer::Resend)]);
     let mut unknown = Scope {
         name: "leader-unknown-and-outbid",
         description: "A demoted node has promised a higher ballot than a leader that it never heard of.",
@@ -146,13 +146,13 @@ fn promise_of_a_lost_disk(name: &'static str, description: &'static str, options
     let client = 5;
     let all = [0, 1, 2, 3, 4];
     let mut demoted = vec![elect_without(1, &[0, 3, 4]); 3];
-    demoted.extend([Play::ReplaceDisk(2, 1 << 4), Play::AdmitWithout(client, vec![1, 2])]);
-    let promoted = [vec![Play::FireWithout(0, Timer::Resend, vec![1])], promotion_steps(client, &[1])].concat();
+    demoted.extend([SetupStep::ReplaceDisk(2, 1 << 4), SetupStep::AdmitWithout(client, vec![1, 2])]);
+    let promoted = [vec![SetupStep::FireWithout(0, Timer::Resend, vec![1])], promotion_steps(client, &[1])].concat();
     // The restart makes node 2 forget that the write is decided, so that it would vote again.
     let written = vec![
-        Play::AdmitWithout(client, vec![1, 3]),
-        Play::Restart(2),
-        Play::FireWithout(1, Timer::Resend, vec![0, 2, 4]),
+        SetupStep::AdmitWithout(client, vec![1, 3]),
+        SetupStep::Restart(2),
+        SetupStep::FireWithout(1, Timer::Resend, vec![0, 2, 4]),
     ];
     Scope {
         name,
@@ -193,7 +193,7 @@ fn join_after_level_0_entries(name: &'static str, description: &'static str) -> 
     if let Client::Script(script) = &mut scope.clients[0] {
         script.insert(0, session(0));
     }
-    scope.prefix.insert(1, Play::Admit(2));
+    scope.prefix.insert(1, SetupStep::Admit(2));
     Scope {
         name,
         description,
@@ -262,7 +262,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 2,
             rounds: 1,
             options: snapshot_every_slot(options()),
-            prefix: vec![elect_without(0, &[2]), Play::AdmitUnheard(3, vec![2])],
+            prefix: vec![elect_without(0, &[2]), SetupStep::AdmitUnheard(3, vec![2])],
             clients: vec![writer(1, 0), script([read_at(2)])],
             progress: vec![Links::among(&[0, 2])],
             witnesses: vec![Witness::Installed, Witness::ReadAnswered],

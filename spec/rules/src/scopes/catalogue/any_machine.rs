@@ -7,9 +7,9 @@ use crate::properties::audit::Tagged;
 use crate::properties::participants::{ClientOf, WantOf};
 use crate::properties::specified::Specified;
 use crate::scopes::ScopeOf;
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::replica::{Options, Timer};
 
 /// The number of commands that the receiver of a snapshot has missed.
 const MISSED: u8 = 3;
@@ -27,10 +27,10 @@ pub fn scopes<M: Specified>() -> Vec<ScopeOf<M>> {
         slots: u64::from(MISSED) + 1,
         restarts: Some(1),
         options: Options { snapshot_every: 1, bytes_max: 1, ..options() },
-        prefix: [Play::FireWithout(0, Timer::Election, vec![2])]
+        prefix: [SetupStep::FireWithout(0, Timer::Election, vec![2])]
             .into_iter()
-            .chain((0..MISSED).map(|_| Play::AdmitWithout(3, vec![2])))
-            .chain([Play::AdmitUnheard(3, vec![2])])
+            .chain((0..MISSED).map(|_| SetupStep::AdmitWithout(3, vec![2])))
+            .chain([SetupStep::AdmitUnheard(3, vec![2])])
             .collect(),
         clients: vec![ClientOf::Script([item(WantOf::Session, &[0])].into_iter().chain(commands.clone()).collect())],
         witnesses: vec![Witness::AllApplied, Witness::Installed],

@@ -7,10 +7,10 @@ use crate::properties::participants::Want;
 use crate::properties::progress::Links;
 use crate::scopes::Scope;
 use crate::scopes::blocks::{read_at, script, session, solo, writer};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
-use paxos_model::replica::Options;
-use paxos_model::replica::message::{OperationId, SessionId};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::message::{OperationId, SessionId};
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -24,7 +24,7 @@ pub(super) fn scopes() -> Vec<Scope> {
                 script([item(Want::Named(ahead, other), &[0])]),
             ],
             progress: vec![Links::among(&[0])],
-            prefix: vec![elect(), Play::Admit(1)],
+            prefix: vec![elect(), SetupStep::Admit(1)],
             witnesses: vec![Witness::CommandDone, Witness::ScriptDone],
             ..solo(
                 "late-and-early",
@@ -53,7 +53,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             clients: vec![script([session(0), command(1, "a", &[0, 0])]), writer(2, 0)],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered, Witness::Refused],
             small: true,
-            prefix: vec![elect(), Play::Admit(1)],
+            prefix: vec![elect(), SetupStep::Admit(1)],
             ..solo("retry-at-a-full-node", "A client tries again at a node that has no capacity for a further request.")
         },
     ]

@@ -3,10 +3,10 @@
 use super::{base, for_leader, item, one_operation_each, options};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::replica::{Options, Timer};
 
 /// One client for each of these nodes, which asks that node to open a session.
 fn session_openings(nodes: &[usize]) -> Vec<Client> {
@@ -28,11 +28,11 @@ pub(super) fn scopes() -> Vec<Scope> {
     let half_voted = |name, description, elections: Vec<u8>| Scope {
         elections,
         prefix: vec![
-            Play::FireWithout(0, Timer::Election, vec![2]),
-            Play::AdmitWithout(3, vec![1, 2]),
-            Play::AdmitWithout(4, vec![1, 2]),
-            Play::FireWithout(1, Timer::Election, vec![0]),
-            Play::AdmitWithout(5, vec![0, 2]),
+            SetupStep::FireWithout(0, Timer::Election, vec![2]),
+            SetupStep::AdmitWithout(3, vec![1, 2]),
+            SetupStep::AdmitWithout(4, vec![1, 2]),
+            SetupStep::FireWithout(1, Timer::Election, vec![0]),
+            SetupStep::AdmitWithout(5, vec![0, 2]),
         ],
         clients: session_openings(&[0, 0, 1]),
         witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::ThirdBallot],
@@ -119,7 +119,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             restarting: vec![],
             losses: Losses::Counting,
             options: Options { window: 2, pre_vote: true, bytes_max: 100, window_bytes_max: 100, ..options() },
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
+            prefix: vec![SetupStep::FireWithout(0, Timer::Election, vec![2])],
             clients: vec![Client::Source(vec![for_leader(0, &[1, 2]), for_leader(1, &[3])])],
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleProposed],
             ..two_slots(
@@ -140,7 +140,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             restarts: Some(0),
             restarting: vec![],
             default: false,
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
+            prefix: vec![SetupStep::FireWithout(0, Timer::Election, vec![2])],
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleFilled, Witness::ThirdBallot],
             ..two_slots(
                 "two-slots-three-ballots-decided",
@@ -152,7 +152,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             restarts: Some(1),
             restarting: vec![0, 1],
             default: false,
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
+            prefix: vec![SetupStep::FireWithout(0, Timer::Election, vec![2])],
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleFilled, Witness::ThirdBallot],
             ..two_slots(
                 "two-slots-three-ballots-restart",
@@ -199,7 +199,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             restarting: vec![],
             clients: vec![one_operation_each(&[0, 1, 2])],
             elections: vec![0, 1, 1, 0, 0],
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![3, 4])],
+            prefix: vec![SetupStep::FireWithout(0, Timer::Election, vec![3, 4])],
             losses: Losses::Counting,
             default: false,
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::ThirdBallot],
@@ -213,7 +213,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 3,
             overfull: false,
             options: Options { window: 3, ..options() },
-            prefix: vec![Play::FireWithout(0, Timer::Election, vec![2])],
+            prefix: vec![SetupStep::FireWithout(0, Timer::Election, vec![2])],
             clients: vec![Client::Source(vec![for_leader(0, &[1, 2, 3]), for_leader(1, &[4])])],
             witnesses: vec![Witness::Chosen, Witness::Recovered, Witness::HoleFilled],
             losses: Losses::Third,

@@ -4,7 +4,7 @@
 use super::CORE;
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{quiet, read_at, script};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
 
@@ -15,7 +15,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         elections: vec![1, 1, 0],
         timers: Timers { resend: true, ..CORE },
         losses: Losses::Heartbeats,
-        prefix: initial_members.iter().copied().map(Play::found).collect(),
+        prefix: initial_members.iter().copied().map(SetupStep::found).collect(),
         witnesses: vec![Witness::Chosen],
         ..quiet("", "")
     };

@@ -5,10 +5,10 @@ use super::{CORE, base, command, elect, item, majorities, options, put, read};
 use crate::properties::participants::{Item, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, pair, put_at, read_at, script, session, solo, takeover, trio, writer};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::Options;
+use paxos_consensus::replica::Options;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -16,7 +16,7 @@ pub(super) fn scopes() -> Vec<Scope> {
     let delete = |nodes: &[usize]| item(Want::Command(put(3, "k", "", Some(2))), nodes);
     let conflict = || item(Want::Command(put(2, "k", "b", Some(1))), &[1]);
     let two_clients = |one: Item, other: Vec<Item>| Scope {
-        prefix: vec![elect(), Play::Admit(3), Play::Admit(4), Play::Admit(3)],
+        prefix: vec![elect(), SetupStep::Admit(3), SetupStep::Admit(4), SetupStep::Admit(3)],
         clients: vec![script([session(0), put_at(0), one]), script([vec![session(1)], other].concat())],
         witnesses: vec![Witness::CommandDone, Witness::ReadAnswered, Witness::Conflict, Witness::RetryAnswered],
         ..takeover("", "").with_restart(&[0, 1])
@@ -79,7 +79,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             name: "two-clients-restart",
             description: "Two clients issue a conflicting put, a delete and a read, in any order, and a node restarts.",
-            prefix: vec![elect(), Play::Admit(3), Play::Admit(4)],
+            prefix: vec![elect(), SetupStep::Admit(3), SetupStep::Admit(4)],
             default: false,
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered, Witness::Conflict],
             elections: vec![0, 0, 0],
@@ -119,7 +119,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             slots: 5,
             timers: quick,
-            prefix: vec![elect(), Play::Admit(3)],
+            prefix: vec![elect(), SetupStep::Admit(3)],
             clients: vec![script([session(0), command(1, "a", &[1, 1])])],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered],
             losses: Losses::Third,

@@ -5,10 +5,10 @@ use super::{CORE, command, elect, for_leader, item, options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, pair, quiet, read_at, script, session, solo, stranger, trio, writer};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::Options;
+use paxos_consensus::replica::Options;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -85,7 +85,13 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             sessions: (1, 2),
             timers: Timers { resend: true, ..CORE },
-            prefix: vec![elect(), Play::Admit(2), Play::Admit(4), Play::AdmitWithout(3, vec![0]), Play::Admit(2)],
+            prefix: vec![
+                elect(),
+                SetupStep::Admit(2),
+                SetupStep::Admit(4),
+                SetupStep::AdmitWithout(3, vec![0]),
+                SetupStep::Admit(2),
+            ],
             clients: vec![
                 script([command(1, "x", &[1]), item(Want::Command(put(2, "j", "b", None)), &[1])]),
                 script([read_at(1)]),
@@ -100,7 +106,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0, 0, 1, 0, 0],
             slots: 5,
             rounds: 1,
-            prefix: vec![elect(), Play::Admit(5)],
+            prefix: vec![elect(), SetupStep::Admit(5)],
             losses: Losses::Sides,
             clients: vec![script([session(0), command(1, "a", &[2])]), script([read_at(0)])],
             witnesses: vec![Witness::CommandDone],
@@ -111,7 +117,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 5,
-            prefix: vec![elect(), Play::Admit(2)],
+            prefix: vec![elect(), SetupStep::Admit(2)],
             clients: vec![script([command(1, "a", &[1]), command(4, "d", &[1])]), writer(2, 1), stranger(1, 3, 1)],
             ..pair(
                 "overtaken-beside-a-stranger",
@@ -122,7 +128,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             options: Options { horizon: 1, ..options() },
             elections: vec![0, 0, 1],
             slots: 3,
-            prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2])],
+            prefix: vec![elect_without(0, &[2]), SetupStep::AdmitWithout(3, vec![2])],
             clients: vec![script([session(0), command(1, "a", &[0])]), Client::Source(vec![for_leader(2, &[9])])],
             witnesses: vec![Witness::AllApplied],
             ..quiet(

@@ -4,10 +4,10 @@
 use super::{base, for_leader, majorities, one_operation_each, options};
 use crate::properties::participants::Client;
 use crate::scopes::blocks::{elect_without, quiet, read_at, script};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::replica::{Options, Timer};
 
 /// Node 0 was elected without node 2, and node 1 may follow it. Each has an operation to propose.
 pub(super) fn successive_leaders(name: &'static str, description: &'static str) -> Scope {
@@ -59,7 +59,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0, 0, 1, 0, 0],
             overfull: false,
             losses: Losses::Sides,
-            prefix: vec![Play::Admit(5), Play::FireWithLateFetch(0, Timer::Resend, 3), elect_without(0, &[2, 4])],
+            prefix: vec![
+                SetupStep::Admit(5),
+                SetupStep::FireWithLateFetch(0, Timer::Resend, 3),
+                elect_without(0, &[2, 4]),
+            ],
             clients: vec![
                 script([read_at(0)]),
                 script([read_at(0)]),

@@ -5,10 +5,10 @@
 use super::{CORE, command, elect};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{pair, read_at, script, writer};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Scope, Timers};
-use paxos_model::replica::Timer;
+use paxos_consensus::replica::Timer;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -17,12 +17,12 @@ pub(super) fn scopes() -> Vec<Scope> {
         rounds: 3,
         timers: Timers { resend: true, ..CORE },
         prefix: vec![
-            Play::ReplaceDisk(1, first),
+            SetupStep::ReplaceDisk(1, first),
             elect(),
             // The leader's answer to this read is still under way when the disk is lost.
-            Play::AdmitUnheard(3, vec![1]),
-            Play::Admit(2),
-            Play::ReplaceDisk(1, second),
+            SetupStep::AdmitUnheard(3, vec![1]),
+            SetupStep::Admit(2),
+            SetupStep::ReplaceDisk(1, second),
         ],
         clients: vec![writer(1, 1), script([read_at(1)]), script([command(2, "b", &[1]), read_at(1)])],
         progress: vec![Links::among(&[0, 1])],
@@ -43,11 +43,11 @@ pub(super) fn scopes() -> Vec<Scope> {
 /// The second disk has skipped the incarnations of the first. The third catches up one entry at a
 /// time, so it may skip those of the first, too, before it has heard of the second.
 fn replaced_twice() -> Scope {
-    let mut prefix = vec![Play::ReplaceDisk(1, 1 << 12), elect(), Play::Admit(2)];
-    prefix.extend([Play::ReplaceDisk(1, 0), Play::Admit(3)]);
+    let mut prefix = vec![SetupStep::ReplaceDisk(1, 1 << 12), elect(), SetupStep::Admit(2)];
+    prefix.extend([SetupStep::ReplaceDisk(1, 0), SetupStep::Admit(3)]);
     // The second disk catches up, opens its session, and writes.
-    prefix.extend([0, 1, 0].map(|node| Play::Fire(node, Timer::Resend)));
-    prefix.push(Play::ReplaceDisk(1, 1 << 6));
+    prefix.extend([0, 1, 0].map(|node| SetupStep::Fire(node, Timer::Resend)));
+    prefix.push(SetupStep::ReplaceDisk(1, 1 << 6));
     Scope {
         learners: vec![1],
         slots: 6,

@@ -6,10 +6,10 @@ use super::{CORE, command, elect, for_leader, majorities, options};
 use crate::properties::participants::Client;
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, script, session, writer};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::Options;
+use paxos_consensus::replica::Options;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -41,13 +41,13 @@ pub(super) fn scopes() -> Vec<Scope> {
             options: Options { pre_vote: true, ..options() },
             prefix: vec![
                 elect(),
-                Play::Admit(3),
-                Play::Admit(4),
-                Play::AdmitWithout(3, vec![1, 2]),
+                SetupStep::Admit(3),
+                SetupStep::Admit(4),
+                SetupStep::AdmitWithout(3, vec![1, 2]),
                 elect_without(1, &[0, 2]),
                 elect_without(2, &[0]),
-                Play::AdmitWithout(4, vec![0]),
-                Play::Restart(1),
+                SetupStep::AdmitWithout(4, vec![0]),
+                SetupStep::Restart(1),
             ],
             clients: vec![script([session(0), command(1, "a", &[0])]), script([session(2), command(2, "b", &[2])])],
             losses: Losses::Third,
@@ -59,7 +59,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 9,
-            prefix: vec![elect(), Play::Admit(3)],
+            prefix: vec![elect(), SetupStep::Admit(3)],
             timers: Timers { deadline: true, ..CORE },
             clients: vec![script([session(1), command(1, "a", &[1])])],
             losses: Losses::Third,
@@ -91,11 +91,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             losses: Losses::Counting,
             prefix: vec![
                 elect(),
-                Play::Admit(5),
-                Play::Admit(6),
-                Play::AdmitWithout(5, vec![1, 2]),
-                Play::Restart(3),
-                Play::Restart(4),
+                SetupStep::Admit(5),
+                SetupStep::Admit(6),
+                SetupStep::AdmitWithout(5, vec![1, 2]),
+                SetupStep::Restart(3),
+                SetupStep::Restart(4),
             ],
             clients: vec![script([session(0), command(1, "a", &[0])]), script([session(0), command(2, "b", &[1])])],
             ..handover(

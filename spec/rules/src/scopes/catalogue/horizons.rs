@@ -7,13 +7,13 @@
 use super::members::{Nodes, RAISED_SINCE, ScopeBuilder, change_members, level_1_scope, membership};
 use super::{CORE, options, put};
 use crate::properties::participants::Want;
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::message::Act;
-use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::settings::Change;
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::registration::{Promotion, Registration};
+use paxos_consensus::replica::settings::Change;
+use paxos_consensus::replica::{Options, Timer};
 
 fn wide_horizon() -> Options {
     Options { horizon: 2, ..options() }
@@ -35,12 +35,14 @@ pub(super) fn scopes() -> Vec<Scope> {
         register(RAISED_SINCE + 4, 1),
     ];
     let writes = (1..=3).map(|tag| Act::Apply(write(tag))).collect();
-    let missed = || Play::AdmitWithout(2, vec![1]);
+    let missed = || SetupStep::AdmitWithout(2, vec![1]);
     // All three voters have voted to make node 0 the only voter. No node knows that this change is
     // chosen.
     let shrinking = |options| {
-        level_1_scope(options, Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
-            .after_request(Want::Members(RAISED_SINCE, membership(&[0], &[])), vec![Play::AdmitUnheard(3, vec![0])])
+        level_1_scope(options, Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] }).after_request(
+            Want::Members(RAISED_SINCE, membership(&[0], &[])),
+            vec![SetupStep::AdmitUnheard(3, vec![0])],
+        )
     };
     // Node 0 can propose in its first slot as the only voter while the slot before is undecided. In
     // that first slot, its own vote is a quorum. Node 1 needs a promise from node 0 to learn of
@@ -91,7 +93,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             ..level_1_scope(wide_horizon(), Nodes { voters: &[0], learners: &[1], joining: &[] })
                 .after_request(Want::Command(write(1)), vec![missed()])
                 .after_request(Want::Command(write(2)), vec![missed()])
-                .after_request(Want::Command(write(3)), vec![missed(), Play::Fire(0, Timer::Election)])
+                .after_request(Want::Command(write(3)), vec![missed(), SetupStep::Fire(0, Timer::Election)])
                 .with_forward(0, 5, vec![change_members(RAISED_SINCE, &[0, 1], &[])])
                 .with_restart(&[1])
         },

@@ -4,12 +4,12 @@ use super::members::{Nodes, RAISED_SINCE, ScopeBuilder, level_1_scope, membershi
 use super::{CORE, command, for_leader, put};
 use crate::properties::participants::{Client, Msg, Want};
 use crate::scopes::blocks::{read_at, script, session, takeover};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Scope, Timers};
-use paxos_model::replica::Options;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::message::{Act, Entry, Message, ReadId, Vote};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::message::{Act, Entry, Message, ReadId, Vote};
 use stateright::actor::Id;
 
 /// The number of the client that intrudes. Three replicas and two clients come before it.
@@ -97,8 +97,8 @@ pub(super) fn scopes() -> Vec<Scope> {
             timers: Timers { resend: true, ..CORE },
             slots: 12,
             ..level_1_scope(narrow_horizon(), three)
-                .after_request(without(RAISED_SINCE, &[1]), vec![Play::AdmitWithout(3, vec![2])])
-                .after_request(without(RAISED_SINCE + 1, &[]), vec![Play::AdmitWithout(3, vec![2])])
+                .after_request(without(RAISED_SINCE, &[1]), vec![SetupStep::AdmitWithout(3, vec![2])])
+                .after_request(without(RAISED_SINCE + 1, &[]), vec![SetupStep::AdmitWithout(3, vec![2])])
                 .with_client(command(1, "a", &[2]))
         },
     ]

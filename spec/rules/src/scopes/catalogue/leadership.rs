@@ -5,10 +5,10 @@ use super::{CORE, base, command, elect, for_leader, majorities, one_operation_ea
 use crate::properties::participants::Client;
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, quiet, read_at, script, session};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::Options;
+use paxos_consensus::replica::Options;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -24,7 +24,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         slots: 5,
         timers: Timers { resend: true, ..CORE },
         options: Options { window: 2, ..options() },
-        prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitWithout(3, vec![2])],
+        prefix: vec![elect_without(0, &[2]), SetupStep::AdmitWithout(3, vec![2]), SetupStep::AdmitWithout(3, vec![2])],
         clients: vec![script([session(0), command(1, "a", &[0])])],
         witnesses: vec![Witness::AllApplied],
         progress: majorities(),
@@ -89,7 +89,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             restarting: vec![0, 1],
             rounds: 1,
             slots: 9,
-            prefix: vec![elect(), Play::Admit(3)],
+            prefix: vec![elect(), SetupStep::Admit(3)],
             clients: vec![script([session(0), command(1, "a", &[0])]), script([read_at(1)])],
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
             losses: Losses::Third,
@@ -116,7 +116,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             restarts: Some(0),
             restarting: vec![],
             timers: CORE,
-            prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2])],
+            prefix: vec![elect_without(0, &[2]), SetupStep::AdmitWithout(3, vec![2])],
             ..behind("beyond-horizon", "A replica is too far behind to vote, or to count a promise.")
         },
         Scope {

@@ -11,14 +11,14 @@ use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Msg, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{script, session, trio, writer};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
-use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::{Change, Settings};
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::{Act, Message, Operation, OperationId, SessionId};
+use paxos_consensus::replica::registration::Registration;
+use paxos_consensus::replica::settings::{Change, Settings};
+use paxos_consensus::replica::{Options, Timer};
 use stateright::actor::Id;
 use std::sync::Arc;
 
@@ -50,7 +50,7 @@ pub(super) fn scopes() -> Vec<Scope> {
     let begun = || Scope {
         slots: 4,
         options: snapshot_every_slot(),
-        prefix: vec![elect(), Play::Admit(CLIENT)],
+        prefix: vec![elect(), SetupStep::Admit(CLIENT)],
         witnesses: vec![Witness::AllApplied],
         ..trio("", "")
     };
@@ -65,7 +65,8 @@ pub(super) fn scopes() -> Vec<Scope> {
     // the level, and asks the members which level they support. So the script fires the resend
     // timer, which submits the operation to the leader again.
     let raised = || script([session(0), item(Want::RaiseLevel(settings()), &[0])]);
-    let raising = || vec![elect(), Play::Admit(CLIENT), Play::Admit(CLIENT), Play::Fire(0, Timer::Resend)];
+    let raising =
+        || vec![elect(), SetupStep::Admit(CLIENT), SetupStep::Admit(CLIENT), SetupStep::Fire(0, Timer::Resend)];
     let changes = vec![
         register(),
         register(),
@@ -121,7 +122,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             name: "level-unknown",
             description: "A member goes back to the previous release while the feature level is raised, and applies nothing of it.",
             downgraded: vec![2],
-            prefix: vec![elect(), Play::Admit(CLIENT), Play::Admit(CLIENT), Play::Restart(2)],
+            prefix: vec![elect(), SetupStep::Admit(CLIENT), SetupStep::Admit(CLIENT), SetupStep::Restart(2)],
             witnesses: vec![Witness::Truncated],
             clients: vec![raised(), Client::Source(vec![acts(0, 2, vec![raise()])])],
             ..begun()
@@ -150,10 +151,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             // Node 2 has supported the level, and was then cut off.
             prefix: vec![
                 elect(),
-                Play::Admit(CLIENT),
-                Play::Admit(CLIENT),
-                Play::FireWithout(0, Timer::Resend, vec![2]),
-                Play::AdmitUnheard(CLIENT + 1, vec![2]),
+                SetupStep::Admit(CLIENT),
+                SetupStep::Admit(CLIENT),
+                SetupStep::FireWithout(0, Timer::Resend, vec![2]),
+                SetupStep::AdmitUnheard(CLIENT + 1, vec![2]),
             ],
             clients: vec![raised(), writer(1, 0)],
             witnesses: vec![Witness::AllApplied, Witness::Installed],

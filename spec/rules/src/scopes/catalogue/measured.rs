@@ -11,9 +11,9 @@ use crate::properties::progress::Links;
 use crate::scopes::blocks::{put_at, read_at, script, session};
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
-use paxos_model::replica::Options;
-use paxos_model::replica::inputs::{ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
-use paxos_model::replica::message::{Message, operation_bytes};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::inputs::{ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
+use paxos_consensus::replica::message::{Message, operation_bytes};
 use std::time::Duration;
 
 /// A variant of the scope called `original`.

@@ -10,13 +10,13 @@ use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Item, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, quiet, read_at, script, session};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::message::Act;
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Timer};
 use stateright::actor::Id;
 use std::sync::Arc;
 
@@ -37,8 +37,8 @@ pub(super) fn with_pre_votes() -> Options {
 
 /// Returns the script steps that carry out a promotion while the nodes in `cut` are cut off. The
 /// leader drops the first attempt, and asks the learners how far they have caught up.
-pub(super) fn promotion_steps(client: usize, cut: &[usize]) -> Vec<Play> {
-    vec![Play::AdmitWithout(client, cut.to_vec()), Play::FireWithout(0, Timer::Resend, cut.to_vec())]
+pub(super) fn promotion_steps(client: usize, cut: &[usize]) -> Vec<SetupStep> {
+    vec![SetupStep::AdmitWithout(client, cut.to_vec()), SetupStep::FireWithout(0, Timer::Resend, cut.to_vec())]
 }
 
 fn settings(options: &Options, voters: &[usize], learners: &[usize]) -> Arc<Settings> {
@@ -78,7 +78,7 @@ pub(super) fn level_1_scope(options: Options, Nodes { voters, learners, joining 
         options,
         elections: vec![0; client],
         slots: 7,
-        prefix: vec![elect(), Play::Admit(client), Play::Admit(client), Play::Fire(0, Timer::Resend)],
+        prefix: vec![elect(), SetupStep::Admit(client), SetupStep::Admit(client), SetupStep::Fire(0, Timer::Resend)],
         clients: vec![script([session(0), raise]), Client::Source(vec![])],
         witnesses: vec![Witness::NamedRule],
         ..quiet("", "")
@@ -89,7 +89,7 @@ pub(super) fn level_1_scope(options: Options, Nodes { voters, learners, joining 
 pub(super) trait ScopeBuilder {
     /// Makes the first client request `want` during the setup script. `plays` are the steps that
     /// carry out the request.
-    fn after_request(self, want: Want, plays: Vec<Play>) -> Scope;
+    fn after_request(self, want: Want, plays: Vec<SetupStep>) -> Scope;
     /// Puts a `Forward` message with these operations in flight when the search begins. See
     /// [`acts`].
     fn with_forward(self, node: usize, first: u64, all: Vec<Act<Tagged>>) -> Scope;
@@ -97,7 +97,7 @@ pub(super) trait ScopeBuilder {
 }
 
 impl ScopeBuilder for Scope {
-    fn after_request(mut self, want: Want, plays: Vec<Play>) -> Scope {
+    fn after_request(mut self, want: Want, plays: Vec<SetupStep>) -> Scope {
         let Client::Script(items) = &mut self.clients[0] else { unreachable!("the first client has a script") };
         items.push(item(want, &[0]));
         self.prefix.extend(plays);
@@ -120,11 +120,11 @@ impl ScopeBuilder for Scope {
 pub(super) fn scopes() -> Vec<Scope> {
     let write = |tag: u8, val: &str| Act::Apply(put(tag, "k", val, None));
     let earlier = |voters: &[usize], learners: &[usize]| Want::Members(RAISED_SINCE, membership(voters, learners));
-    let unknown_to_node_1 = |options, then: &[Play]| Scope {
+    let unknown_to_node_1 = |options, then: &[SetupStep]| Scope {
         slots: 13,
         progress: vec![Links::among(&[1, 3])],
         ..level_1_scope(options, Nodes { voters: &[0, 1, 2], learners: &[], joining: &[3] })
-            .after_request(earlier(&[0, 1, 2], &[3]), vec![Play::AdmitWithout(CLIENT + 1, vec![1])])
+            .after_request(earlier(&[0, 1, 2], &[3]), vec![SetupStep::AdmitWithout(CLIENT + 1, vec![1])])
             .after_request(
                 Want::Members(RAISED_SINCE + 1, membership(&[0, 1, 3], &[])),
                 [&promotion_steps(CLIENT + 1, &[1]), then].concat(),
@@ -181,7 +181,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[3], joining: &[] })
                 .after_request(
                     earlier(&[3], &[]),
-                    vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0, 3])],
+                    vec![SetupStep::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0, 3])],
                 )
                 .with_forward(0, 3, vec![write(1, "a")])
         },
@@ -191,7 +191,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0, 1, 0],
             slots: 8,
             ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
-                .after_request(earlier(&[2], &[]), vec![Play::AdmitWithout(CLIENT, vec![1])])
+                .after_request(earlier(&[2], &[]), vec![SetupStep::AdmitWithout(CLIENT, vec![1])])
                 .with_forward(0, 3, vec![write(1, "a")])
                 .with_forward(1, 4, vec![write(2, "b")])
         },
@@ -217,7 +217,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![1, 1, 0],
             slots: 8,
             ..level_1_scope(narrow_horizon(), Nodes { voters: &[0], learners: &[1, 2], joining: &[] })
-                .after_request(earlier(&[0, 1], &[2]), vec![Play::AdmitWithout(CLIENT, vec![])])
+                .after_request(earlier(&[0, 1], &[2]), vec![SetupStep::AdmitWithout(CLIENT, vec![])])
                 .with_forward(0, 3, vec![change_members(RAISED_SINCE + 1, &[0, 1, 2], &[])])
         },
         // Node 0 has proposed a membership change in slot 3. Node 1 has since been elected without
@@ -236,7 +236,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             )
             .after_request(
                 earlier(&[1, 2], &[0, 3]),
-                vec![Play::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0])],
+                vec![SetupStep::AdmitUnheard(CLIENT + 1, vec![0]), elect_without(1, &[0])],
             )
         },
         // The first of these changes is forgotten with the second.
@@ -247,10 +247,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             slots: 12,
             rounds: 1,
             ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
-                .after_request(earlier(&[0, 1], &[]), vec![Play::AdmitWithout(CLIENT, vec![])])
+                .after_request(earlier(&[0, 1], &[]), vec![SetupStep::AdmitWithout(CLIENT, vec![])])
                 .after_request(
                     Want::Members(RAISED_SINCE + 1, membership(&[0, 1], &[])),
-                    vec![Play::AdmitWithout(CLIENT, vec![])],
+                    vec![SetupStep::AdmitWithout(CLIENT, vec![])],
                 )
                 .with_client(read_at(2))
         },
@@ -260,7 +260,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![1, 1, 0],
             slots: 10,
             ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
-                .after_request(earlier(&[0, 1], &[]), vec![Play::AdmitWithout(CLIENT, vec![])])
+                .after_request(earlier(&[0, 1], &[]), vec![SetupStep::AdmitWithout(CLIENT, vec![])])
                 .with_forward(0, 3, vec![change_members(RAISED_SINCE + 1, &[1], &[])])
                 .with_forward(0, 4, vec![change_members(RAISED_SINCE + 1, &[1], &[])])
                 .with_forward(0, 5, vec![change_members(RAISED_SINCE + 1, &[0, 1], &[2])])
@@ -298,7 +298,7 @@ pub(super) fn scopes() -> Vec<Scope> {
                 Options { snapshot_every: 1, ..narrow_horizon() },
                 Nodes { voters: &[0, 1], learners: &[2], joining: &[] },
             )
-            .after_request(Want::Command(put(1, "k", "a", None)), vec![Play::AdmitWithout(CLIENT, vec![2])])
+            .after_request(Want::Command(put(1, "k", "a", None)), vec![SetupStep::AdmitWithout(CLIENT, vec![2])])
             .with_forward(0, 3, vec![change_members(RAISED_SINCE, &[0], &[1, 2])])
             .with_restart(&[2])
         },

@@ -5,10 +5,10 @@
 use super::{CORE, command, elect, options};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, quiet, script, session};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::Options;
+use paxos_consensus::replica::Options;
 
 /// Sets of working links that connect five replicas as a star or as a chain. The node in the center
 /// is the leader, the candidate for the next leader, or another node.
@@ -55,7 +55,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             elections: vec![0, 0, 1],
             slots: 3,
-            prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), elect_without(1, &[0, 2])],
+            prefix: vec![elect_without(0, &[2]), SetupStep::AdmitWithout(3, vec![2]), elect_without(1, &[0, 2])],
             clients: vec![script([session(0), command(1, "a", &[1])])],
             ..three(
                 "partitions-behind",
@@ -68,7 +68,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             timers: CORE,
             prefix: vec![
                 elect_without(0, &[1]),
-                Play::AdmitWithout(5, vec![1]),
+                SetupStep::AdmitWithout(5, vec![1]),
                 elect_without(2, &[0, 1, 3, 4]),
                 elect_without(3, &[0, 1, 2, 4]),
             ],

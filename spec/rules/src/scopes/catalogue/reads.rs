@@ -3,10 +3,10 @@
 use super::{CORE, elect, item};
 use crate::properties::participants::Want;
 use crate::scopes::blocks::{pair, put_at, read_at, script, session, takeover, trio};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::kv::Query;
+use paxos_consensus::kv::Query;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -27,7 +27,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             replicas: 4,
             learners: vec![3],
             elections: vec![0, 1, 0, 0],
-            prefix: vec![elect(), Play::Admit(4)],
+            prefix: vec![elect(), SetupStep::Admit(4)],
             clients: vec![script([session(0), put_at(1), read_at(0)])],
             ..new_leader("learner-vouches", "A client reads at a deposed leader that a learner still hears.")
         },
@@ -53,7 +53,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             slots: 3,
             timers: Timers { resend: true, ..CORE },
-            prefix: vec![elect(), Play::Admit(3)],
+            prefix: vec![elect(), SetupStep::Admit(3)],
             clients: vec![script([read_at(1), read_at(1)]), script([session(0), put_at(0)])],
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
             ..pair(

@@ -5,10 +5,10 @@ use super::{elect, item};
 use crate::properties::participants::{Client, Item, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{put_at, quiet, read_at, session, takeover, trio};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope};
-use paxos_model::kv::Query;
+use paxos_consensus::kv::Query;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
@@ -23,12 +23,12 @@ pub(super) fn scopes() -> Vec<Scope> {
             // flight.
             prefix: vec![
                 elect(),
-                Play::Admit(3),
-                Play::Admit(5),
-                Play::AdmitUnheard(5, vec![0]),
-                Play::Restart(0),
+                SetupStep::Admit(3),
+                SetupStep::Admit(5),
+                SetupStep::AdmitUnheard(5, vec![0]),
+                SetupStep::Restart(0),
                 elect(),
-                Play::Admit(4),
+                SetupStep::Admit(4),
             ],
             clients: scripts(vec![
                 vec![session(0), put_at(1)],
@@ -44,7 +44,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 9,
-            prefix: vec![elect(), Play::Admit(3), Play::AdmitUnheard(4, vec![2])],
+            prefix: vec![elect(), SetupStep::Admit(3), SetupStep::AdmitUnheard(4, vec![2])],
             clients: scripts(vec![vec![session(0), put_at(0)], vec![read_at(2)], vec![read_at(2)]]),
             witnesses: vec![Witness::CommandDone, Witness::ReadAnswered],
             // The others can confirm a read for node 2 before node 2 hears what is decided.
@@ -71,11 +71,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             // put.
             prefix: vec![
                 elect(),
-                Play::Admit(3),
-                Play::Admit(4),
-                Play::AdmitWithout(3, vec![1]),
-                Play::Admit(4),
-                Play::Restart(2),
+                SetupStep::Admit(3),
+                SetupStep::Admit(4),
+                SetupStep::AdmitWithout(3, vec![1]),
+                SetupStep::Admit(4),
+                SetupStep::Restart(2),
             ],
             clients: scripts(vec![
                 vec![session(0), put_at(0)],

@@ -6,12 +6,12 @@ use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Msg, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, pair, quiet, read_at, script, session, solo, stranger, trio, writer};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::kv::{Command, Put, Query, VERSION_MAX};
-use paxos_model::replica::message::{Act, Message, Operation, OperationId, SessionId};
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::kv::{Command, Put, Query, VERSION_MAX};
+use paxos_consensus::replica::message::{Act, Message, Operation, OperationId, SessionId};
+use paxos_consensus::replica::{Options, Timer};
 use stateright::actor::Id;
 
 /// A client that sends every kind of command once, and receives every kind of answer. Its script
@@ -81,7 +81,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             sessions: (3, 2),
-            prefix: vec![elect(), Play::Admit(1)],
+            prefix: vec![elect(), SetupStep::Admit(1)],
             clients: vec![script([session(0)]), Client::Source(numbered.into())],
             witnesses: vec![],
             ..solo(
@@ -116,7 +116,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             // Two operations do not fit into one message.
             options: Options { bytes_max: 100, ..options() },
             timers: Timers { resend: true, deadline: true, ..CORE },
-            prefix: vec![elect(), Play::Admit(2), elect_without(1, &[0])],
+            prefix: vec![elect(), SetupStep::Admit(2), elect_without(1, &[0])],
             clients: vec![script([command(1, "a", &[1]), command(2, "b", &[1])]), writer(3, 1)],
             progress: vec![Links::among(&[0, 1])],
             ..pair(
@@ -155,13 +155,13 @@ pub(super) fn scopes() -> Vec<Scope> {
             options: Options { window: 2, ..options() },
             prefix: vec![
                 elect(),
-                Play::Admit(3),
-                Play::Admit(4),
-                Play::AdmitWithout(3, vec![1, 2]),
-                Play::AdmitWithout(4, vec![1, 2]),
-                Play::Fire(4, Timer::Resend),
+                SetupStep::Admit(3),
+                SetupStep::Admit(4),
+                SetupStep::AdmitWithout(3, vec![1, 2]),
+                SetupStep::AdmitWithout(4, vec![1, 2]),
+                SetupStep::Fire(4, Timer::Resend),
                 elect_without(1, &[0]),
-                Play::AdmitWithout(4, vec![0]),
+                SetupStep::AdmitWithout(4, vec![0]),
             ],
             clients: vec![script([session(0), command(1, "a", &[0])]), script([session(0), command(2, "b", &[0, 1])])],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered],
@@ -174,10 +174,10 @@ pub(super) fn scopes() -> Vec<Scope> {
             options: Options { window: 2, ..options() },
             prefix: vec![
                 elect(),
-                Play::Admit(3),
-                Play::AdmitWithout(3, vec![1, 2]),
-                Play::Fire(0, Timer::Deadline(1)),
-                Play::AdmitWithout(4, vec![1, 2]),
+                SetupStep::Admit(3),
+                SetupStep::AdmitWithout(3, vec![1, 2]),
+                SetupStep::Fire(0, Timer::Deadline(1)),
+                SetupStep::AdmitWithout(4, vec![1, 2]),
             ],
             clients: vec![script([session(1), command(1, "a", &[0])]), writer(2, 0)],
             losses: Losses::Chain,
@@ -197,7 +197,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             slots: 12,
-            prefix: vec![elect(), Play::Admit(1)],
+            prefix: vec![elect(), SetupStep::Admit(1)],
             clients: vec![
                 script([session(0), command(1, "a", &[0, 0])]),
                 script([session(0), command(2, "b", &[0]), item(Want::ExpireUnused(3), &[0])]),
@@ -208,7 +208,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             sessions: (5, 4),
-            prefix: vec![elect(), Play::Admit(1), Play::Admit(2)],
+            prefix: vec![elect(), SetupStep::Admit(1), SetupStep::Admit(2)],
             clients: vec![
                 script([session(0)]),
                 script([session(0)]),
@@ -222,7 +222,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![1],
             slots: 7,
             sessions: (2, 4),
-            prefix: vec![elect(), Play::Admit(1), Play::Admit(2)],
+            prefix: vec![elect(), SetupStep::Admit(1), SetupStep::Admit(2)],
             clients: vec![script([session(0), command(1, "a", &[0])]), writer(2, 0), writer(3, 0)],
             small: true,
             ..solo(
@@ -263,7 +263,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             slots: 9,
             sessions: (2, 1),
-            prefix: vec![elect(), Play::Admit(3)],
+            prefix: vec![elect(), SetupStep::Admit(3)],
             clients: vec![script([session(0), command(1, "a", &[0, 1])]), script([session(0)])],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered],
             losses: Losses::Third,

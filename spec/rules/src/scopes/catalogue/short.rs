@@ -4,7 +4,7 @@
 use crate::properties::participants::Client;
 use crate::properties::progress::Links;
 use crate::scopes::Scope;
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 
 /// The name of a smaller version (the original's name plus `-short`), and the function that shrinks
 /// the original.
@@ -18,7 +18,7 @@ const SHORT: &[Short] = &[
     ("leader-behind-truncated-short", |scope| scope.progress = vec![Links::among(&[0, 1])]),
     // The first client begins with its session, and the second one only writes.
     ("limits-short", |scope| {
-        scope.prefix.push(Play::Admit(1));
+        scope.prefix.push(SetupStep::Admit(1));
         if let Client::Script(items) = &mut scope.clients[1] {
             items.truncate(1);
         }

@@ -7,18 +7,18 @@ use super::{CORE, elect, for_leader, one_operation_each, options, put};
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, put_at, read_at, script, session, takeover};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::replica::Options;
-use paxos_model::replica::message::Act;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::message::Act;
 
 /// Returns the scopes of this module.
 pub(super) fn scopes() -> Vec<Scope> {
     let rivals =
         |name, description| Scope { witnesses: vec![Witness::Chosen], ..successive_leaders(name, description) };
     let moved_on = |cut: &[usize], client| {
-        vec![elect(), Play::Admit(client), elect_without(2, cut), Play::AdmitWithout(client, cut.to_vec())]
+        vec![elect(), SetupStep::Admit(client), elect_without(2, cut), SetupStep::AdmitWithout(client, cut.to_vec())]
     };
     let deposed = |name, description| Scope {
         elections: vec![0; 3],
@@ -76,7 +76,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             rounds: 1,
             losses: Losses::HeartbeatsToThird,
             ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
-                .after_request(Want::Members(RAISED_SINCE, membership(&[1, 2], &[0])), vec![Play::Admit(3)])
+                .after_request(Want::Members(RAISED_SINCE, membership(&[1, 2], &[0])), vec![SetupStep::Admit(3)])
                 .with_forward(0, 3, vec![Act::Apply(put(2, "other", "b", None))])
                 .with_client(read_at(1))
         },
@@ -110,7 +110,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             )
         },
         Scope {
-            prefix: [moved_on(&[0], 3), vec![Play::Restart(1)]].concat(),
+            prefix: [moved_on(&[0], 3), vec![SetupStep::Restart(1)]].concat(),
             ..deposed("shortcuts-deposed", "A node that has forgotten a write asks a deposed leader for a read.")
         },
         deposed("shortcuts-deposed-followed", "The follower of a new leader also asks the deposed one for a read."),
@@ -140,7 +140,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             ..level_1_scope(narrow_horizon(), Nodes { voters: &[0, 1, 2], learners: &[], joining: &[] })
                 .after_request(
                     Want::Members(RAISED_SINCE, membership(&[0, 2], &[1])),
-                    vec![Play::AdmitWithout(3, vec![1])],
+                    vec![SetupStep::AdmitWithout(3, vec![1])],
                 )
                 .with_client(read_at(1))
         },

@@ -11,11 +11,11 @@ use crate::properties::audit::Tagged;
 use crate::properties::participants::{Client, Want};
 use crate::properties::progress::Links;
 use crate::scopes::blocks::{elect_without, pair, quiet, script, session, trio, writer};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::witness::Witness;
 use crate::scopes::{Losses, Scope, Timers};
-use paxos_model::kv::{Command, Put};
-use paxos_model::replica::Options;
+use paxos_consensus::kv::{Command, Put};
+use paxos_consensus::replica::Options;
 
 /// Returns options with which a node takes a snapshot after each slot, and truncates all of the log
 /// before it.
@@ -47,7 +47,7 @@ pub(super) fn scopes() -> Vec<Scope> {
     let lagging = |name, description| Scope {
         slots: 3,
         options: one_item_per_chunk(),
-        prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitUnheard(3, vec![2])],
+        prefix: vec![elect_without(0, &[2]), SetupStep::AdmitWithout(3, vec![2]), SetupStep::AdmitUnheard(3, vec![2])],
         clients: vec![in_session(0)],
         witnesses: vec![Witness::AllApplied, Witness::Installed],
         ..trio(name, description)
@@ -198,7 +198,11 @@ pub(super) fn scopes() -> Vec<Scope> {
             elections: vec![0, 0, 1],
             clients: vec![script([session(0), command(1, "a", &[0, 2])])],
             options: snapshot_every_slot(),
-            prefix: vec![elect_without(0, &[2]), Play::AdmitWithout(3, vec![2]), Play::AdmitUnheard(3, vec![2, 3])],
+            prefix: vec![
+                elect_without(0, &[2]),
+                SetupStep::AdmitWithout(3, vec![2]),
+                SetupStep::AdmitUnheard(3, vec![2, 3]),
+            ],
             witnesses: vec![Witness::CommandDone, Witness::RetryAnswered, Witness::Installed],
             ..lagging(
                 "session-in-snapshot",
@@ -213,7 +217,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         Scope {
             slots: 3,
             options: one_item_per_chunk(),
-            prefix: vec![elect_without(0, &[2]), Play::Admit(3)],
+            prefix: vec![elect_without(0, &[2]), SetupStep::Admit(3)],
             clients: vec![script([session(0)]), one_operation_each(&[0])],
             progress: vec![Links::among(&[0, 1])],
             witnesses: vec![Witness::Chosen, Witness::Installed],
@@ -234,7 +238,7 @@ pub(super) fn scopes() -> Vec<Scope> {
         },
         Scope {
             learners: vec![2],
-            prefix: vec![elect(), Play::AdmitUnheard(3, vec![2])],
+            prefix: vec![elect(), SetupStep::AdmitUnheard(3, vec![2])],
             clients: vec![in_session(2)],
             ..waits(
                 "opening-past-a-snapshot",
@@ -242,7 +246,7 @@ pub(super) fn scopes() -> Vec<Scope> {
             )
         },
         Scope {
-            prefix: vec![elect(), Play::Admit(3), Play::AdmitUnheard(3, vec![2])],
+            prefix: vec![elect(), SetupStep::Admit(3), SetupStep::AdmitUnheard(3, vec![2])],
             clients: vec![in_session(2)],
             witnesses: vec![Witness::CommandDone, Witness::Installed],
             ..waits(
@@ -256,7 +260,12 @@ pub(super) fn scopes() -> Vec<Scope> {
             options: Options { snapshot_every: 5, ..options() },
             sessions: (1, 2),
             slots: 6,
-            prefix: vec![elect(), Play::Admit(3), Play::AdmitUnheard(3, vec![2]), Play::AdmitUnheard(4, vec![2])],
+            prefix: vec![
+                elect(),
+                SetupStep::Admit(3),
+                SetupStep::AdmitUnheard(3, vec![2]),
+                SetupStep::AdmitUnheard(4, vec![2]),
+            ],
             clients: vec![
                 script([command(1, "a", &[2]), item(Want::Command(put(2, "j", "b", None)), &[2])]),
                 script([session(0)]),
@@ -308,7 +317,12 @@ pub(super) fn scopes() -> Vec<Scope> {
         // Node 2 waits for two operations that are done, and has not heard of them.
         Scope {
             slots: 5,
-            prefix: vec![elect(), Play::Admit(3), Play::AdmitUnheard(3, vec![2]), Play::AdmitUnheard(4, vec![2])],
+            prefix: vec![
+                elect(),
+                SetupStep::Admit(3),
+                SetupStep::AdmitUnheard(3, vec![2]),
+                SetupStep::AdmitUnheard(4, vec![2]),
+            ],
             clients: vec![script([command(1, "a", &[2]), command(2, "b", &[2])]), writer(3, 2)],
             witnesses: vec![Witness::CommandDone, Witness::ScriptDone, Witness::Installed],
             ..waits(

@@ -9,15 +9,15 @@ use crate::properties::participants::Msg;
 use crate::scopes::cluster;
 use crate::scopes::probe::{Broken, Probe, Tally, applied, configuration, operation};
 use crate::scopes::standalone::Found;
-use paxos_model::kv::{Command, Put, StoreKey};
-use paxos_model::replica::Replica;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Message};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotKey};
-use paxos_model::replica::{Options, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::kv::{Command, Put, StoreKey};
+use paxos_consensus::replica::Replica;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Message};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotKey};
+use paxos_consensus::replica::{Options, Timer};
+use paxos_consensus::trace::Input;
 use std::sync::Arc;
 
 /// A value of this many bytes ends a range.

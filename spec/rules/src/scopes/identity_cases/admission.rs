@@ -3,11 +3,11 @@
 
 use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables, peer_disk, runs};
 use crate::scopes::fields;
-use paxos_model::identity::Holder::{Admitted, Expected, Forced, Met, Registered};
-use paxos_model::identity::Refusal::{
+use paxos_consensus::identity::Holder::{Admitted, Expected, Forced, Met, Registered};
+use paxos_consensus::identity::Refusal::{
     BelowFloor, Copy, Displaced, Excluded, NotAdmittedYet, OtherCluster, OtherStore, PeerExcluded, Removed, Stranger,
 };
-use paxos_model::identity::{Fence, History, Known, Origin};
+use paxos_consensus::identity::{Fence, History, Known, Origin};
 
 pub(super) fn cases(tables: &Tables<'_>) {
     verdicts(tables);
@@ -53,14 +53,14 @@ fn verdicts(tables: &Tables<'_>) {
     t.case("a successor is awaited", |c| c.peer_disk().holder = Expected, Err(NotAdmittedYet));
     let awaited = t.given(|c| c.at_level_0().peer_at_level_0().peer_disk().holder = Expected);
     awaited.is("the successor's log may belong to another cluster", Err(OtherCluster));
-    awaited.case("the successor is empty", |c| c.evidence.history = History::Blank, Err(NotAdmittedYet));
+    awaited.case("the successor is empty", |c| c.evidence.history = History::Empty, Err(NotAdmittedYet));
     awaited.case("it is the lost store", |c| c.peer_disk().lost = Some(Met(PEER)), Err(NotAdmittedYet));
     awaited.case("another node has admitted it", |c| c.evidence.is_replacement = true, Err(NotAdmittedYet));
     let admitted = awaited.given(|c| c.evidence.is_replacement = true);
     admitted.case("it lacks the ID of the node's cluster", |c| c.record.cluster = Some(7), Err(OtherCluster));
     awaited.case("an early release has admitted it", |c| c.evidence.is_admitted_by_release = true, Err(NotAdmittedYet));
     awaited.case("no successor is awaited", |c| c.peer_disk().holder = Met(PEER), Ok(()));
-    awaited.case("no disk is recorded for the number", |c| c.record.pins.clear(), Ok(()));
+    awaited.case("no disk is recorded for the number", |c| c.record.peer_disk_ids.clear(), Ok(()));
     t.case("the peer enforces its own floor", |c| c.peer_disk().floor = 31, Ok(()));
 
     let met = t.given(|c| c.peer_disk().runs = runs([1, 2]));
@@ -82,7 +82,11 @@ fn verdicts(tables: &Tables<'_>) {
     t.case("the peer is fenced", |c| c.evidence.is_excluded = true, Err(PeerExcluded));
     let new = t.given(|c| c.record.floor = 31);
     new.is("the peer lacks a slot below the node's floor", Err(BelowFloor));
-    new.case("the peer lacks such a slot, and its disk is not recorded", |c| c.record.pins.clear(), Err(BelowFloor));
+    new.case(
+        "the peer lacks such a slot, and its disk is not recorded",
+        |c| c.record.peer_disk_ids.clear(),
+        Err(BelowFloor),
+    );
     new.case("the peer has all slots below the floor", |c| c.evidence.stored = 31, Ok(()));
     new.case("it was admitted without a quorum", |c| c.peer_disk().holder = Forced(PEER, None), Ok(()));
 
@@ -96,11 +100,11 @@ fn verdicts(tables: &Tables<'_>) {
 fn recorded_disks(tables: &Tables<'_>) {
     let t = tables.table("the recorded disk after a handshake", |c| {
         c.record_after_handshake()
-            .pins
+            .peer_disk_ids
             .get(&c.peer.node)
             .map(|peer_disk| (peer_disk.holder, peer_disk.runs.latest(), peer_disk.created))
     });
-    let first = t.given(|c| c.record.pins.clear());
+    let first = t.given(|c| c.record.peer_disk_ids.clear());
     first.is("a first contact", Some((Met(PEER), Some(1), 40)));
     first.case("a first contact with an unassigned number", |c| c.peer.node = 3.into(), None);
     first.case("a first contact with a peer that is refused", |c| c.evidence.is_excluded = true, None);
@@ -118,7 +122,7 @@ fn recorded_disks(tables: &Tables<'_>) {
     let t = t.given(|c| _ = c.register_disk(1, PEER));
     let registered = Registered(PEER, SINCE);
     let replaced = Some((Registered(PEER, SINCE), SINCE, None));
-    t.case("no disk is recorded", |c| c.record.pins.clear(), Some((registered, 0, None)));
+    t.case("no disk is recorded", |c| c.record.peer_disk_ids.clear(), Some((registered, 0, None)));
     t.case("the disk was verified", |c| c.peer_disk().lost = Some(Met(OTHER)), Some((registered, 0, None)));
     t.case(
         "it was registered before",

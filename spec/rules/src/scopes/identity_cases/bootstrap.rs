@@ -2,11 +2,11 @@
 
 use super::{Case, OTHER, OWN, PEER, Tables, runs};
 use crate::scopes::fields;
-use paxos_model::identity::{
-    Greeting, History, Holder, Identity, Known, Opened, Origin, Participation, Pin, Refusal, StoreNumber,
+use paxos_consensus::identity::{
+    HandshakeMessage, History, Holder, Identity, Known, Opened, Origin, Participation, PeerDiskId, Refusal, StoreNumber,
 };
-use paxos_model::kv::Kv;
-use paxos_model::replica::durable::Durable;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::durable::Durable;
 
 pub(super) fn cases(tables: &Tables<'_>) {
     who_waits(tables);
@@ -17,25 +17,25 @@ pub(super) fn cases(tables: &Tables<'_>) {
 /// Node 0 and its peers have empty disks, and have not met.
 fn first_start(case: &mut Case) {
     case.with_empty_store().view.bootstraps_with_majority = false;
-    case.record.pins.clear();
+    case.record.peer_disk_ids.clear();
     case.peer.cluster = None;
     case.peer.members.clear();
-    case.evidence.history = History::Blank;
+    case.evidence.history = History::Empty;
 }
 
 /// The handshake of `node` with the disk `store`. `confirms` says that it has recorded this disk.
-fn hello(case: &Case, node: usize, store: StoreNumber, confirms: bool) -> Greeting {
+fn hello(case: &Case, node: usize, store: StoreNumber, confirms: bool) -> HandshakeMessage {
     let mut handshake = case.handshake();
     handshake.node = node.into();
     handshake.store = store;
     if confirms {
-        handshake.testimony.of_receiver = Known::Pinned { holder: Holder::Met(OWN), floor: 0 };
+        handshake.disk_evidence.of_receiver = Known::Pinned { holder: Holder::Met(OWN), floor: 0 };
     }
     handshake
 }
 
 /// Lets node 0 handle `handshakes`, and returns it with its last verdict.
-fn after(case: &Case, handshakes: &[Greeting]) -> (Identity, Result<(), Refusal>) {
+fn after(case: &Case, handshakes: &[HandshakeMessage]) -> (Identity, Result<(), Refusal>) {
     let mut identity = case.identity();
     let verdicts = Vec::from_iter(handshakes.iter().map(|peer| identity.meet(peer, case.contact, &case.view)));
     let verdict = verdicts[verdicts.len() - 1];
@@ -44,7 +44,7 @@ fn after(case: &Case, handshakes: &[Greeting]) -> (Identity, Result<(), Refusal>
 }
 
 fn recorded_disks(identity: &Identity) -> Vec<StoreNumber> {
-    identity.record().pins.values().filter_map(|pin| pin.holder.store()).collect()
+    identity.record().peer_disk_ids.values().filter_map(|pin| pin.holder.store()).collect()
 }
 
 /// The members that are absent, and those that are present but have not recorded this disk.
@@ -69,14 +69,14 @@ fn who_waits(tables: &Tables<'_>) {
     t.case("it restores a snapshot", |c| c.view.is_restored = true, (false, false));
     t.case("a majority is enough", |c| c.view.bootstraps_with_majority = true, (false, false));
     let accept = |c: &mut Case, node: usize| {
-        c.record.pins.entry(node.into()).or_insert(Pin::new(Holder::Met(PEER))).runs = runs([1]);
+        c.record.peer_disk_ids.entry(node.into()).or_insert(PeerDiskId::new(Holder::Met(PEER))).runs = runs([1]);
     };
-    let recorded = [1, 2].map(|node| (node.into(), Pin::new(Holder::Met(PEER))));
-    t.case("it has recorded both peers, and accepted none", |c| c.record.pins = recorded.into(), (true, true));
+    let recorded = [1, 2].map(|node| (node.into(), PeerDiskId::new(Holder::Met(PEER))));
+    t.case("it has recorded both peers, and accepted none", |c| c.record.peer_disk_ids = recorded.into(), (true, true));
     t.case("it has accepted one peer", |c| accept(c, 1), (true, true));
     let t = t.given(|c| [1, 2].into_iter().for_each(|node| accept(c, node)));
     t.is("it has accepted both peers", (false, false));
-    let opened = Opened::of(&Durable::<Kv>::of_founder(1), false);
+    let opened = Opened::of(&Durable::<Kv>::of_initial_member(1), false);
     t.case("only the identity files of that disk are left", |c| c.record.adopt(OTHER, opened, 1), (true, true));
 
     let t = tables.table("whether a majority is present, alone and with one peer", |c| {
@@ -94,7 +94,7 @@ fn steps(tables: &Tables<'_>) {
     let [one_confirms, two_confirms] = [hello(&c, 1, PEER, true), hello(&c, 2, OTHER, true)];
     let wiped = hello(&c, 1, OTHER + 1, false);
     let mut fenced = two_confirms.clone();
-    fenced.testimony.is_excluded = true;
+    fenced.disk_evidence.is_excluded = true;
     let waits = Err(Refusal::Bootstrapping);
     let rows = [
         ("one peer", vec![&one_confirms], waits, vec![], Some([vec![2], vec![]])),
@@ -140,7 +140,9 @@ fn steps(tables: &Tables<'_>) {
 
 fn late_members(tables: &Tables<'_>) {
     let t = tables.table("the members that the node lists for its peer", |c| {
-        Vec::from_iter(c.identity().greet(1.into(), c.contact, &c.view).members.into_iter().map(usize::from))
+        Vec::from_iter(
+            c.identity().handshake_message(1.into(), c.contact, &c.view).members.into_iter().map(usize::from),
+        )
     });
     t.case("the log has no disk for the peer", |c| _ = c.members(&[0, 1], &[3]), vec![0, 1, 3]);
     t.case("the log has the peer's disk", |c| _ = c.register_disk(1, PEER), vec![]);

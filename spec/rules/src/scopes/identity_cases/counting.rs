@@ -6,12 +6,12 @@ use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::probe::{change_members, configuration, started};
 use crate::scopes::sequences::lists;
 use Member::{Learner, Removed, Returning, Unmet, Unstarted, Voter};
-use paxos_model::identity::succession::{Predecessor, Predecessors};
-use paxos_model::identity::{Contact, Fence, Holder, JoinAnswer, Pin, is_pair, repair};
-use paxos_model::replica::Replica;
-use paxos_model::replica::configuration::Configurations;
-use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::{Options, executor::Executor};
+use paxos_consensus::identity::succession::{Predecessor, Predecessors};
+use paxos_consensus::identity::{Contact, Fence, Holder, JoinAnswer, PeerDiskId, is_pair, repair};
+use paxos_consensus::replica::Replica;
+use paxos_consensus::replica::configuration::Configurations;
+use paxos_consensus::replica::registration::{Promotion, Registration};
+use paxos_consensus::replica::{Options, executor::Executor};
 use stateright::actor::Id;
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -53,7 +53,7 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         let promotion = if all[node] == Learner { Promotion::Never } else { Promotion::Votes };
         settings.registered.push((node.into(), Registration { promotion, rpc: node.to_string().into(), ..known }));
     }
-    case.record.pins.clear();
+    case.record.peer_disk_ids.clear();
     case.record = case.record_after_log();
     let identity = case.identity();
     let view = &case.view;
@@ -73,8 +73,8 @@ fn cluster(tables: &Tables<'_>, all: &[Member]) {
         let store = OWN + peer as u128;
         let at = (all, peer);
         let has_run = have_run.contains(&peer);
-        let peer_disk = has_run.then(|| Pin::new(Holder::Registered(store, SINCE)));
-        tables.expect(&at, "the peer's recorded disk", case.record.pins.get(&id), peer_disk.as_ref());
+        let peer_disk = has_run.then(|| PeerDiskId::new(Holder::Registered(store, SINCE)));
+        tables.expect(&at, "the peer's recorded disk", case.record.peer_disk_ids.get(&id), peer_disk.as_ref());
         tables.expect(&at, "whether they are a pair", is_pair(&replica, &state, 0.into(), id), voters == [0, peer]);
         // The members come in every order, so it is enough that the first few are connected.
         for end in 1..=all.len() {

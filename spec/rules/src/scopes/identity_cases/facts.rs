@@ -5,14 +5,14 @@ use super::{PEER, Tables, runs};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{applied, change_members, configuration, operation, started};
-use paxos_model::identity::Participation::{Excluded, From, Full, Listening};
-use paxos_model::identity::{Fence, History, Holder, Known, Origin, View, is_pair};
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Message};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Replica, Timer};
+use paxos_consensus::identity::Participation::{Excluded, From, Full, Listening};
+use paxos_consensus::identity::{Fence, History, Holder, Known, Origin, View, is_pair};
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Message};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Replica, Timer};
 use std::sync::Arc;
 
 pub(super) fn cases(tables: &Tables<'_>) {
@@ -51,18 +51,18 @@ fn inputs(tables: &Tables<'_>) {
 
 fn reported_evidence(tables: &Tables<'_>) {
     let t = tables.table("what the node reports about the peer's number", |c| {
-        c.identity().greet(1.into(), c.contact, &c.view).testimony.of_receiver
+        c.identity().handshake_message(1.into(), c.contact, &c.view).disk_evidence.of_receiver
     });
     t.case(
         "it has recorded the peer's disk",
         |c| c.peer_disk().floor = 5,
         Known::Pinned { holder: Holder::Met(PEER), floor: 5 },
     );
-    t.case("it has recorded no disk", |c| c.record.pins.clear(), Known::Nothing);
+    t.case("it has recorded no disk", |c| c.record.peer_disk_ids.clear(), Known::Nothing);
     t.case("the peer was removed", |c| _ = c.members(&[0, 2], &[]), Known::Removed);
 
     let t = tables.table("whether the node says that it is excluded", |c| {
-        c.identity().greet(1.into(), c.contact, &c.view).testimony.is_excluded
+        c.identity().handshake_message(1.into(), c.contact, &c.view).disk_evidence.is_excluded
     });
     t.is("it is healthy", false);
     t.case("it is fenced", |c| c.record.fence = Some(Fence::Removed), true);
@@ -79,7 +79,7 @@ fn views(tables: &Tables<'_>) {
         let snapshot = Executor { applied: c.view.applied, settings: c.view.settings.clone(), ..Executor::default() };
         let mut state = started(&replica(), 0, snapshot);
         let durable = Arc::make_mut(&mut state.durable);
-        durable.accepted = Durable::<Audit>::of_founder(1).accepted;
+        durable.accepted = Durable::<Audit>::of_initial_member(1).accepted;
         if c.view.has_stored_vote {
             durable.accepted.insert(c.view.applied + 1, Ballot { round: 1, node: 1.into() });
         }
@@ -93,7 +93,7 @@ fn views(tables: &Tables<'_>) {
         |c| c.with_empty_store().view.has_stored_vote = true,
         (History::Voted, History::Voted, true),
     );
-    t.case("it has only the bootstrap mark", |c| _ = c.with_empty_store(), (History::Blank, History::Blank, false));
+    t.case("it has only the bootstrap mark", |c| _ = c.with_empty_store(), (History::Empty, History::Empty, false));
     let state = started(&replica(), 0, Executor::default());
     tables.expect(
         &"nobody says so",

@@ -1,9 +1,9 @@
 //! Cases of which evidence fences a node, and which fences the operator may override.
 
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, runs};
-use paxos_model::identity::Holder::{Met, Registered};
-use paxos_model::identity::Origin::{Awaiting, Existing, Explicit, Implicit};
-use paxos_model::identity::{Fence, History, Holder, JoinAnswer, Known, Refusal};
+use paxos_consensus::identity::Holder::{Met, Registered};
+use paxos_consensus::identity::Origin::{Awaiting, Existing, Explicit, Implicit};
+use paxos_consensus::identity::{Fence, History, Holder, JoinAnswer, Known, Refusal};
 
 pub(super) fn cases(tables: &Tables<'_>) {
     other_stores(tables);
@@ -57,7 +57,7 @@ fn other_stores(tables: &Tables<'_>) {
     empty.is("an empty store", met);
     empty.case("it awaits admission", |c| c.record.origin = Awaiting, met);
     empty.case("the operator made it", |c| c.record.origin = Explicit, None);
-    empty.case("the peer is empty, too", |c| c.evidence.history = History::Blank, None);
+    empty.case("the peer is empty, too", |c| c.evidence.history = History::Empty, None);
     empty.case("the peer is fenced", |c| c.evidence.is_excluded = true, None);
 
     t.is("a member of the same cluster has only verified that disk", None);
@@ -130,7 +130,7 @@ fn stray_calls(tables: &Tables<'_>) {
         t.case(&format!("a {store} store was initialized"), |c| c.record.origin = Explicit, [None; 2]);
         t.case(&format!("a {store} store has joined"), |c| c.record.origin = Existing, [None; 2]);
         t.case("the caller is fenced", |c| c.evidence.is_excluded = true, [None; 2]);
-        t.case("the caller is empty", |c| c.evidence.history = History::Blank, [None; 2]);
+        t.case("the caller is empty", |c| c.evidence.history = History::Empty, [None; 2]);
         t.case("the caller has another address for that number", |c| c.evidence.is_at_its_address = false, [None; 2]);
         t.case("the caller has removed that number", |c| c.evidence.of_receiver = Known::Removed, [None; 2]);
         t.case("the caller has recorded this very store", |c| c.peer_reports(Met(OWN)), [None; 2]);

@@ -2,7 +2,7 @@
 //! the names match how they were derived.
 
 use super::Tables;
-use paxos_model::identity::lineage::{
+use paxos_consensus::identity::lineage::{
     CLUSTER_NAME_BYTES_MAX, are_mismatched_restore_names, have_common_ancestor_cluster, is_derived_cluster_name,
     is_usable_as_cluster_name, recovered_cluster_name, restored_cluster_name,
 };

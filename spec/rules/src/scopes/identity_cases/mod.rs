@@ -1,4 +1,4 @@
-//! Checks each rule of [`paxos_model::identity`] in single calls, with one case on each side of
+//! Checks each rule of [`paxos_consensus::identity`] in single calls, with one case on each side of
 //! each of its conditions.
 //!
 //! The scopes of [`super::identity`] show that the rules together keep the guarantees. But most
@@ -25,21 +25,21 @@ mod succession;
 use super::fields;
 use super::identity::restart::lost_in_restart;
 use super::probe::{Broken, Tally, applied, change_members, configuration};
-use super::standalone::{Alone, Method};
-use paxos_model::identity::{
-    Contact, Greeting, History, Holder, Identity, JoinAnswer, Known, Origin, Pin, Record, Refusal, Runs, StoreNumber,
-    Testimony, View,
+use super::standalone::{Method, StandaloneScope};
+use paxos_consensus::identity::{
+    Contact, Evidence, HandshakeMessage, History, Holder, Identity, JoinAnswer, Known, Origin, PeerDiskId, Record,
+    Refusal, Runs, StoreNumber, View,
 };
-use paxos_model::replica::Options;
-use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::registration::Registration;
+use paxos_consensus::replica::settings::Settings;
 use stateright::actor::Id;
 use std::cell::OnceCell;
 use std::fmt::Debug;
 use std::panic::Location;
 use std::sync::Arc;
 
-pub(super) const SCOPE: Alone = Alone {
+pub(super) const SCOPE: StandaloneScope = StandaloneScope {
     name: "identity-cases",
     description: "Each rule of bootstrap, admission and fencing gives the expected result in its cases.",
     bounds: "no replicas; fixed cases of single calls, on both sides of each condition, with 1 to 5 members",
@@ -66,8 +66,8 @@ struct Case {
     view: View,
     contact: Contact,
     /// The peer's handshake. [`Case::handshake`] puts `evidence` into it.
-    peer: Greeting,
-    evidence: Testimony,
+    peer: HandshakeMessage,
+    evidence: Evidence,
     /// The addresses with which node 0 has started.
     files: &'static [&'static str],
     /// The members' answers to node 0's request to join.
@@ -94,9 +94,9 @@ impl Case {
             record.runs = runs([1]);
             record
         });
-        record.pins.insert(1.into(), Pin::new(Holder::Met(PEER)));
-        let peer = Identity::start(1.into(), other, None).greet(0.into(), Contact::default(), &view);
-        let evidence = peer.testimony.clone();
+        record.peer_disk_ids.insert(1.into(), PeerDiskId::new(Holder::Met(PEER)));
+        let peer = Identity::start(1.into(), other, None).handshake_message(0.into(), Contact::default(), &view);
+        let evidence = peer.disk_evidence.clone();
         Case { record, view, contact: Contact::default(), peer, evidence, files: &[], join_answers: Vec::new() }
     }
 
@@ -120,7 +120,7 @@ impl Case {
     fn with_empty_store(&mut self) -> &mut Case {
         self.record.cluster = None;
         self.view.settings = None;
-        self.view.history = History::Blank;
+        self.view.history = History::Empty;
         self.view.applied = 0;
         self.view.stored = 0;
         self
@@ -131,8 +131,8 @@ impl Case {
         self.evidence.of_receiver = Known::Pinned { holder, floor: 15 };
     }
 
-    fn peer_disk(&mut self) -> &mut Pin {
-        self.record.pins.get_mut(&self.peer.node).expect("the peer's disk is recorded")
+    fn peer_disk(&mut self) -> &mut PeerDiskId {
+        self.record.peer_disk_ids.get_mut(&self.peer.node).expect("the peer's disk is recorded")
     }
 
     fn settings(&mut self) -> &mut Settings {
@@ -157,9 +157,9 @@ impl Case {
         Identity::start(0.into(), self.record.clone(), None)
     }
 
-    fn handshake(&self) -> Greeting {
+    fn handshake(&self) -> HandshakeMessage {
         let mut handshake = self.peer.clone();
-        handshake.testimony = self.evidence.clone();
+        handshake.disk_evidence = self.evidence.clone();
         handshake
     }
 
@@ -196,8 +196,8 @@ fn runs(numbers: impl IntoIterator<Item = u64>) -> Runs {
 }
 
 /// Returns what `record` holds about the peer's disk.
-fn peer_disk(record: &Record) -> Option<&Pin> {
-    record.pins.get(&Id::from(1))
+fn peer_disk(record: &Record) -> Option<&PeerDiskId> {
+    record.peer_disk_ids.get(&Id::from(1))
 }
 
 /// All tables, and the first case that has failed.

@@ -1,10 +1,10 @@
 //! Cases of when a disk counts as having gone back.
 
 use super::{Case, Tables, runs};
-use paxos_model::identity::{Fence, Holder, Identity, Position, Refusal, RunEnds, SeenPosition, SeenPositions};
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::durable::Durable;
+use paxos_consensus::identity::{Fence, Holder, Identity, Position, Refusal, RunEnds, SeenPosition, SeenPositions};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::durable::Durable;
 
 fn position(round: u64, decided: u64, filled: u64) -> Position {
     Position { promised: Ballot { round, node: 1.into() }, decided, filled }
@@ -42,7 +42,7 @@ fn run_ends(tables: &Tables<'_>) {
         let saved = position(1, 2, 3);
         let mut identity = c.identity();
         identity.end_earlier_runs(&RunEnds::from([(1, saved), (9, saved)]), seen().position);
-        identity.greet(1.into(), c.contact, &c.view).run_ends
+        identity.handshake_message(1.into(), c.contact, &c.view).run_ends
     });
     t.case("it has started once", |c| c.record.runs = runs([1]), RunEnds::new());
     let ends = RunEnds::from([(1, position(1, 2, 3)), (2, seen().position)]);
@@ -53,7 +53,7 @@ fn peers_disk(tables: &Tables<'_>) {
     let t = tables.table("the verdict on a peer, and what is seen of it afterwards", |c| {
         let mut identity = having_seen_peer(c);
         let verdict = identity.meet(&c.handshake(), c.contact, &c.view);
-        let returned = identity.greet(1.into(), c.contact, &c.view).seen_position;
+        let returned = identity.handshake_message(1.into(), c.contact, &c.view).seen_position;
         (verdict, identity.seen_positions().values().copied().find(|seen| Some(seen.position) == returned))
     });
     let same_start = t.given(|c| c.peer_disk().runs = runs([1]));

@@ -2,11 +2,11 @@
 
 use super::{COMPLETE, Case, OTHER, OWN, PEER, SINCE, Tables, peer_disk, registration, runs};
 use crate::properties::audit::Tagged;
-use paxos_model::identity::Holder::{Admitted, Any, Expected, Registered};
-use paxos_model::identity::repair::{Damage, RepairObstacle, Request};
-use paxos_model::identity::{Contact, Fence, Identity, Runs, StoreNumber};
-use paxos_model::replica::message::Act;
-use paxos_model::replica::registration::{Promotion, Registration};
+use paxos_consensus::identity::Holder::{Admitted, Any, Expected, Registered};
+use paxos_consensus::identity::repair::{Damage, RepairObstacle, Request};
+use paxos_consensus::identity::{Contact, Fence, Identity, Runs, StoreNumber};
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::registration::{Promotion, Registration};
 
 /// A successor of a store whose last run is 1.
 const NEXT: StoreNumber = 1 << 64 | 5;
@@ -25,7 +25,10 @@ fn copy() -> Fence {
 
 fn start(case: &Case, damage: Damage) -> Result<Option<StoreNumber>, RepairObstacle> {
     let identity = Identity::start_damaged(0.into(), case.record.clone(), damage, 5)?;
-    Ok(identity.greet(1.into(), Contact::default(), &case.view).successor.filter(|_| identity.is_excluded()))
+    Ok(identity
+        .handshake_message(1.into(), Contact::default(), &case.view)
+        .successor
+        .filter(|_| identity.is_excluded()))
 }
 
 /// Records in the log that `node` will vote again, with the disk `store`.
@@ -41,7 +44,7 @@ fn repair_requests(tables: &Tables<'_>) {
     let t = t.given(|c| c.register_disk(0, OWN).settings().level = 3);
     t.is("it is one of three voters", true);
     t.case("it is registered in slot 1", |c| c.settings().since = 1, true);
-    for level in 1..=paxos_model::mvcc::NEWEST_LEVEL {
+    for level in 1..=paxos_store::NEWEST_LEVEL {
         t.case(&format!("the level is {level}"), |c| c.settings().level = level, true);
     }
 
@@ -53,7 +56,7 @@ fn repair_requests(tables: &Tables<'_>) {
     t.case("it is fenced as a copy", |c| c.record.fence = Some(copy()), Err(RepairObstacle::Fenced));
     t.case(
         "the record is a peer's",
-        |c| c.record.pins = [(0.into(), c.peer_disk().clone())].into(),
+        |c| c.record.peer_disk_ids = [(0.into(), c.peer_disk().clone())].into(),
         Err(RepairObstacle::Fenced),
     );
     let t = tables.table("why a damaged node does not ask", |c| {
@@ -72,7 +75,7 @@ fn repair_requests(tables: &Tables<'_>) {
     let t = tables.table("the successor for which a running node asks, in its first start of a new version", |c| {
         let mut identity = c.identity();
         identity.ask_for_repair_of_copy(Damage { is_new_version: true, ..DAMAGE }, 5)?;
-        Ok(identity.greet(1.into(), Contact::default(), &c.view).successor)
+        Ok(identity.handshake_message(1.into(), Contact::default(), &c.view).successor)
     });
     t.case("its cluster does not support repairs", |c| c.record.fence = Some(copy()), Err(RepairObstacle::Unsupported));
     let t = t.given(|c| c.record.is_repairable = true);

@@ -3,10 +3,10 @@
 use super::{COMPLETE, OTHER, OWN, PEER, SINCE, Tables, peer_disk, registration, runs};
 use crate::properties::audit::Tagged;
 use crate::scopes::probe::{change_members, configuration};
-use paxos_model::identity::Holder::{Admitted, Any, Expected, Forced, Met, Registered};
-use paxos_model::identity::{Fence, History, Origin, Record, Step};
-use paxos_model::replica::message::Act;
-use paxos_model::replica::registration::{Promotion, Registration};
+use paxos_consensus::identity::Holder::{Admitted, Any, Expected, Forced, Met, Registered};
+use paxos_consensus::identity::{Fence, History, Origin, Record, Step};
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::registration::{Promotion, Registration};
 
 pub(super) fn cases(tables: &Tables<'_>) {
     losses(tables);
@@ -29,7 +29,7 @@ fn losses(tables: &Tables<'_>) {
         });
     let declared = |had_pin, lost| [Expected, Any].map(|holder| (had_pin, Some((holder, lost))));
     t.is("a disk that was verified", declared(true, Some(Met(PEER))));
-    t.case("a disk that was never verified", |c| c.record.pins.clear(), declared(false, None));
+    t.case("a disk that was never verified", |c| c.record.peer_disk_ids.clear(), declared(false, None));
     let successor = t.given(|c| (c.peer_disk().holder, c.peer_disk().lost) = (Admitted(PEER), Some(Met(OTHER))));
     successor.is("a successor that never registered", declared(true, Some(Met(OTHER))));
 
@@ -49,7 +49,7 @@ fn successors(tables: &Tables<'_>) {
     let kept = Some((Met(PEER), 0));
     let taken = Some((Registered(OTHER, 25), 25));
     ahead.is("another store is registered in a slot that the node lacks", taken);
-    ahead.case("no disk is recorded", |c| c.record.pins.clear(), Some((Met(OTHER), 0)));
+    ahead.case("no disk is recorded", |c| c.record.peer_disk_ids.clear(), Some((Met(OTHER), 0)));
     ahead.case("that store is fenced", |c| c.evidence.is_excluded = true, kept);
     let lagging = ahead.given(|c| c.at_level_0().evidence.begins_at_level_1 = false);
     lagging.is("the node knows no cluster ID", kept);
@@ -66,7 +66,7 @@ fn successors(tables: &Tables<'_>) {
         c.peer.store = OTHER;
         c.evidence.is_replacement = true;
         c.evidence.floor = 15;
-        c.evidence.history = History::Blank;
+        c.evidence.history = History::Empty;
     });
     let waits = Some((Expected, 0));
     awaited.is("at level 0, only the successor says that it was admitted", waits);
@@ -105,7 +105,7 @@ fn admissions(tables: &Tables<'_>) {
     unlogged.is("the evidence is in no log, and the store may have registered itself", stays(by_recorded_disk, false));
     unlogged.case("it is empty, so it cannot have registered itself", |c| _ = c.with_empty_store(), admitted(26, 26));
     fenced.case("it is admitted", |c| c.peer_reports(Admitted(OWN)), admitted(15, 0));
-    let by_empty_peer = fenced.given(|c| c.evidence.history = History::Blank);
+    let by_empty_peer = fenced.given(|c| c.evidence.history = History::Empty);
     by_empty_peer.case(
         "by a peer that may have lost its disk, too",
         |c| c.peer_reports(Admitted(OWN)),
@@ -136,11 +136,11 @@ fn admissions(tables: &Tables<'_>) {
     let apart = (None, true);
     empty.is("its cluster began at level 0", (Some(7), false));
     empty.case("the store has voted", |c| c.view.history = History::Voted, apart);
-    empty.case("the peer is empty, too", |c| c.evidence.history = History::Blank, apart);
+    empty.case("the peer is empty, too", |c| c.evidence.history = History::Empty, apart);
     empty.case("the store is fenced", |c| c.record.fence = Some(Fence::Removed), apart);
     empty.case("it awaits admission", |c| c.record.origin = Origin::Awaiting, apart);
     let admitted = empty.given(|c| c.peer_reports(Admitted(OWN)));
-    admitted.case("a peer that lost its log admits it", |c| c.evidence.history = History::Blank, (Some(7), false));
+    admitted.case("a peer that lost its log admits it", |c| c.evidence.history = History::Empty, (Some(7), false));
 }
 
 fn steps(tables: &Tables<'_>) {
@@ -207,5 +207,5 @@ fn floors(tables: &Tables<'_>) {
     t.case("at level 0", |c| _ = c.at_level_0(), true);
     t.case("it has all slots below that floor", |c| c.view.stored = 31, false);
     t.case("it is a learner", |c| _ = c.members(&[1, 2], &[0]), false);
-    t.case("the peer's disk is not recorded", |c| c.record.pins.clear(), false);
+    t.case("the peer's disk is not recorded", |c| c.record.peer_disk_ids.clear(), false);
 }

@@ -5,10 +5,10 @@ use super::{Case, OTHER, OWN, Tables};
 use crate::properties::audit::Audit;
 use crate::scopes::fields;
 use crate::scopes::sequences::lists;
-use paxos_model::identity::Origin::{Existing, Implicit};
-use paxos_model::identity::{ABANDONED_MAX, Abandoned, Addresses, Calling, Opened};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::registration::Registration;
+use paxos_consensus::identity::Origin::{Existing, Implicit};
+use paxos_consensus::identity::{ABANDONED_MAX, Abandoned, Addresses, Dialer, Opened};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::registration::Registration;
 
 pub(super) fn cases(tables: &Tables<'_>) {
     records(tables);
@@ -18,11 +18,18 @@ pub(super) fn cases(tables: &Tables<'_>) {
 
 fn records(tables: &Tables<'_>) {
     let t = tables.table("the origin, time, mark, admission by an early release, and number of recorded disks", |c| {
-        let marked = if c.evidence.begins_at_level_1 { Durable::<Audit>::of_founder(1) } else { Durable::default() };
+        let marked =
+            if c.evidence.begins_at_level_1 { Durable::<Audit>::of_initial_member(1) } else { Durable::default() };
         let stored = Durable { decided: c.view.stored, ..marked };
         let mut record = c.record.clone();
         record.adopt(OWN, Opened::of(&stored, c.view.file == 0), 70);
-        (record.origin, record.created, record.begins_at_level_1, record.is_admitted_by_release, record.pins.len())
+        (
+            record.origin,
+            record.created,
+            record.begins_at_level_1,
+            record.is_admitted_by_release,
+            record.peer_disk_ids.len(),
+        )
     });
     t.is("the store has a record", (Implicit, 50, true, false, 1));
     let t = t.given(|c| c.record.store = OTHER);
@@ -36,11 +43,11 @@ fn records(tables: &Tables<'_>) {
 
 /// Starts node 0 with each of `files` in turn. In a file, each letter is the address of the node at
 /// that position. Returns the dialing state after the last start, and whether all nodes had moved.
-fn started(case: &Case, files: &[&str]) -> (Calling, bool) {
+fn started(case: &Case, files: &[&str]) -> (Dialer, bool) {
     let (mut last, mut abandoned) = Default::default();
     let start = |file: &&str| {
         let file: Addresses = (0..).zip(file.chars().map(String::from)).collect();
-        Calling::start((0, file), (&mut last, &mut abandoned), (case.view.history, case.view.settings.as_deref()))
+        Dialer::start((0, file), (&mut last, &mut abandoned), (case.view.history, case.view.settings.as_deref()))
     };
     let mut starts: Vec<_> = files.iter().map(start).collect();
     fields::note("Abandoned", || &abandoned);
@@ -48,7 +55,7 @@ fn started(case: &Case, files: &[&str]) -> (Calling, bool) {
 }
 
 /// Returns those of the addresses `a`, `b` and `c` that the node dials.
-fn dialed_addresses(dialing: &Calling) -> String {
+fn dialed_addresses(dialing: &Dialer) -> String {
     (0..).zip("abc".chars()).filter(|(node, at)| dialing.calls(*node, &at.to_string())).map(|(_, at)| at).collect()
 }
 
@@ -99,7 +106,7 @@ fn moves(tables: &Tables<'_>) {
 fn peers(tables: &Tables<'_>) {
     let t = tables.table("whether a peer's addresses are news, twice; whether a wait ends; what is then dialed", |c| {
         let mut dialing = started(c, c.files).0;
-        let advertised = started(c, &["ab", "xy"]).0.told();
+        let advertised = started(c, &["ab", "xy"]).0.abandoned_to_advertise();
         ([dialing.follow(&advertised), dialing.follow(&advertised)], dialing.listened(), dialed_addresses(&dialing))
     });
     t.case("the node has not moved", |c| c.files = &["a"], ([false; 2], false, "abc".into()));
@@ -153,7 +160,7 @@ fn peers(tables: &Tables<'_>) {
         let addresses = |node, count| (0..count).map(|digest| (node, digest)).collect::<Abandoned>();
         let mut dialing = started(c.clone().with_empty_store(), &["a"]).0;
         dialing.follow(&addresses(1, c.view.applied as u32));
-        (dialing.follow(&addresses(2, 2)), dialing.told().len())
+        (dialing.follow(&addresses(2, 2)), dialing.abandoned_to_advertise().len())
     });
     t.case("it has capacity for one", |c| c.view.applied = ABANDONED_MAX as u64 - 1, (true, ABANDONED_MAX));
     t.case("it has no capacity left", |c| c.view.applied = ABANDONED_MAX as u64, (false, ABANDONED_MAX));

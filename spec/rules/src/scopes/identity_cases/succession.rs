@@ -2,8 +2,8 @@
 //! cluster's nodes.
 
 use super::{Case, OTHER, PEER, Tables};
-use paxos_model::identity::succession::{Predecessor, Predecessors, must_retire_survivor_directory};
-use paxos_model::identity::{Fence, History, Identity, Origin};
+use paxos_consensus::identity::succession::{Predecessor, Predecessors, must_retire_survivor_directory};
+use paxos_consensus::identity::{Fence, History, Identity, Origin};
 
 /// The fence of the node after it has dialed node 1 at `address`, and heard of `old`.
 fn fence(case: &Case, address: &str, old: Predecessor) -> Option<Fence> {
@@ -35,7 +35,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
     t.case("the log has an empty address", |c| registers_at(c, ""), fenced);
     t.case("the log has that address", |c| registers_at(c, "a"), fenced);
     t.case("the member has moved", |c| registers_at(c, "b"), None);
-    t.case("the member has never run", |c| c.record.pins.clear(), None);
+    t.case("the member has never run", |c| c.record.peer_disk_ids.clear(), None);
     t.case("the member was removed", |c| _ = c.members(&[0, 2], &[]), None);
     for witness in [1, 2].map(|node| Some(Fence::Succeeded { witness: node.into() })) {
         t.case("a successor has fenced it already", |c| c.record.fence = witness, witness);
@@ -81,7 +81,7 @@ pub(super) fn cases(tables: &Tables<'_>) {
 
 fn lone_initial_members(tables: &Tables<'_>) {
     let restored =
-        |c: &mut Case| (c.view.history, c.view.is_restored, c.record.origin) = (History::Blank, true, Origin::Implicit);
+        |c: &mut Case| (c.view.history, c.view.is_restored, c.record.origin) = (History::Empty, true, Origin::Implicit);
     // Each answer consists of a node and the number of initial members that it reports. Only node 3
     // has voted.
     let t = tables.table("whether an initial member waits after each answer", |c| {
@@ -99,5 +99,5 @@ fn lone_initial_members(tables: &Tables<'_>) {
     t.is("it has data", false);
     t.case("it has only a snapshot", restored, false);
     t.case("it has only a vote", |c| c.view.history = History::Voted, false);
-    t.case("it is empty", |c| c.view.history = History::Blank, true);
+    t.case("it is empty", |c| c.view.history = History::Empty, true);
 }

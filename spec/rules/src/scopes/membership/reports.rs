@@ -5,16 +5,16 @@
 use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
 use crate::scopes::probe::{applied, change_members, configuration, operation, proposes, session_openings, subsets};
-use crate::scopes::standalone::{Alone, Method};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Message, Vote};
-use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::{Change, Settings};
-use paxos_model::replica::{Options, Replica, Timer};
+use crate::scopes::standalone::{Method, StandaloneScope};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Message, Vote};
+use paxos_consensus::replica::registration::Registration;
+use paxos_consensus::replica::settings::{Change, Settings};
+use paxos_consensus::replica::{Options, Replica, Timer};
 
-pub(super) const PROMOTIONS: Alone = Alone {
+pub(super) const PROMOTIONS: StandaloneScope = StandaloneScope {
     name: "promotions",
     description: "A leader promotes learners exactly if each has lately been within the horizon, apart from slots in transit.",
     bounds: "1 voter, 2 learners that lack 0 to 4 slots or all; window 2, horizon 3; fixed cases with reports lost, renewed or outdated; 1 learner that lacks 0 to 54 slots, with 0 to 49 or any number in transit",
@@ -24,7 +24,7 @@ pub(super) const PROMOTIONS: Alone = Alone {
     explore: || Tally::run(|tally| promotions(tally).and_then(|()| promotions_of_distant_learners(tally))),
 };
 
-pub(super) const UPGRADES: Alone = Alone {
+pub(super) const UPGRADES: StandaloneScope = StandaloneScope {
     name: "upgrades",
     description: "A leader raises the level exactly if all members support it, and replicas ignore levels that they don't support.",
     bounds: "3 voters and 1 learner, each of level 0 or 1; fixed cases with reports lost, renewed or outdated",

@@ -10,23 +10,23 @@ use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Nodes, Probe, Sends, Tally};
 use crate::scopes::probe::{applied, change_members, configuration, operation, receivers, subsets};
-use crate::scopes::standalone::{Alone, Method};
-use paxos_model::mvcc::NEWEST_LEVEL;
-use paxos_model::replica::Replica;
-use paxos_model::replica::backoff::ElectionBackoff;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::inputs::{HandoverTarget, SendLimits};
-use paxos_model::replica::message::{Act, Entry, Message, Operation, ReadId};
-use paxos_model::replica::room::{Report, SpaceReports};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Timer};
+use crate::scopes::standalone::{Method, StandaloneScope};
+use paxos_consensus::replica::Replica;
+use paxos_consensus::replica::backoff::ElectionBackoff;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::free_space::{Report, SpaceReports};
+use paxos_consensus::replica::inputs::{HandoverTarget, SendLimits};
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation, ReadId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Timer};
+use paxos_store::NEWEST_LEVEL;
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-pub(super) const SCOPE: Alone = Alone {
+pub(super) const SCOPE: StandaloneScope = StandaloneScope {
     name: "member-roles",
     description: "A replica campaigns, leads, hands over and leaves as its role says, in each phase of a change.",
     bounds: "1 replica, a voter or a learner; fixed cases for every change of 4 members' roles, at 6 slots and 2 feature levels; window 2, horizon 3",

@@ -13,18 +13,18 @@ use crate::scopes::fields;
 use crate::scopes::identity::Findings;
 use crate::scopes::probe::{change_members, configuration, operation, session_openings, started, subsets};
 use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
-use crate::scopes::standalone::{Alone, Found, Method};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::{Configuration, Configurations, Role};
-use paxos_model::replica::executor::{Executor, Verdict};
-use paxos_model::replica::message::{Act, Done, Entry};
-use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::settings::{Change, Settings};
-use paxos_model::replica::snapshot_items::{SnapshotItem, SnapshotKey};
-use paxos_model::replica::{Options, Replica};
+use crate::scopes::standalone::{Found, Method, StandaloneScope};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::{Configuration, Configurations, Role};
+use paxos_consensus::replica::executor::{Executor, Verdict};
+use paxos_consensus::replica::message::{Act, Done, Entry};
+use paxos_consensus::replica::registration::{Promotion, Registration};
+use paxos_consensus::replica::settings::{Change, Settings};
+use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotKey};
+use paxos_consensus::replica::{Options, Replica};
 use stateright::actor::Id;
 
-pub(super) const SCOPE: Alone = Alone {
+pub(super) const SCOPE: StandaloneScope = StandaloneScope {
     name: "settings-operations",
     description: "Operations on members, registrations, settings and the level do what a reference does.",
     bounds: "no replicas; 4 node numbers, each limit from both sides; after up to 3 changes with window 2 and \

@@ -5,9 +5,9 @@
 
 use crate::scopes::law::{Law, check_laws};
 use crate::scopes::probe::{Broken, Tally};
-use paxos_model::identity::StoreNumber;
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::storage::planner::{MemberAnswer, OldCluster, OldClusterRuns};
+use paxos_consensus::identity::StoreNumber;
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_storage::planner::{MemberAnswer, OldCluster, OldClusterRuns};
 
 const CLUSTER_ID: u64 = 7;
 const SURVIVOR_DISK: StoreNumber = 10;

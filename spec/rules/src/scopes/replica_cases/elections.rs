@@ -3,10 +3,10 @@
 use super::{COMPLETE, Case, Cluster, HORIZON, ballot, elected, fetches, heartbeat, read, receivers_and_kinds};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Nodes, Probe, session_openings};
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Entry, Message, Vote};
-use paxos_model::replica::{NUMBER_MAX, Options, Timer};
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Entry, Message, Vote};
+use paxos_consensus::replica::{NUMBER_MAX, Options, Timer};
 use stateright::actor::Id;
 use std::sync::Arc;
 
@@ -126,7 +126,7 @@ fn candidates(cluster: &Cluster<'_>) -> Result<(), Broken> {
     )?;
 
     let mut initial_member = cluster.empty(&cluster.listed, 0, "node 0 has a store for a new cluster");
-    initial_member.state.durable = Arc::new(Durable::of_founder(77));
+    initial_member.state.durable = Arc::new(Durable::of_initial_member(77));
     initial_member.fire(Timer::Election);
     initial_member.deliver(1, promise(0, vec![Vote { slot: 0, ballot: Ballot::default(), entry: Entry::Noop }]));
     initial_member.expect(

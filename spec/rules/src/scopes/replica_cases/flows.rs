@@ -7,10 +7,10 @@ use super::{Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds
 use crate::properties::audit::Audit;
 use crate::scopes::probe::{Broken, Probe, Sends, change_members, proposes, session_openings};
 use crate::scopes::sequences::lists;
-use paxos_model::replica::backoff::ElectionBackoff;
-use paxos_model::replica::inputs::{HandoverTarget, ProposalsToResend, SendLimits, Window};
-use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId, operation_bytes};
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::replica::backoff::ElectionBackoff;
+use paxos_consensus::replica::inputs::{HandoverTarget, ProposalsToResend, SendLimits, Window};
+use paxos_consensus::replica::message::{Act, Message, OperationId, Request, SessionId, operation_bytes};
+use paxos_consensus::replica::{Options, Timer};
 use std::time::Duration;
 
 pub(super) const CASES: &[Case] =

@@ -5,23 +5,23 @@ mod generated;
 
 use crate::scopes::cluster;
 use crate::scopes::probe::{Broken, Tally};
-use paxos_model::kv::{Command, Kv, Put, Query};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::catching_up::has_unstored_snapshot_data;
-use paxos_model::replica::configuration::{Configuration, Role as Member};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::message::{
+use paxos_consensus::kv::{Command, Kv, Put, Query};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::catching_up::has_unstored_snapshot_data;
+use paxos_consensus::replica::configuration::{Configuration, Role as Member};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::free_space::{Credit, FreeSpace, GrantedSpaceCredit, Report, SpaceReports};
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::{
     Act, Entry, Message, MessageOf, Operation, OperationId, Outcome, SessionId, entry_bytes,
 };
-use paxos_model::replica::registration::Promotion;
-use paxos_model::replica::retained::RetainedState;
-use paxos_model::replica::room::{Credit, GrantedSpaceCredit, Report, Room, SpaceReports};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::snapshot::Arriving;
-use paxos_model::replica::{Options, Replica, Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::registration::Promotion;
+use paxos_consensus::replica::retained::RetainedState;
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::snapshot::Arriving;
+use paxos_consensus::replica::{Options, Replica, Role, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::{Actor, Id, Out};
 use std::borrow::Cow;
 use std::fmt::Debug;
@@ -178,7 +178,7 @@ fn grants(c: &Cases<'_>) -> Result<(), Broken> {
         [covers(value_bytes(), 2), covers(9 * value_bytes(), 1)],
         [true, false],
     )?;
-    let space = |held| Room { held, held_max: 5 * value_bytes(), free: held + 7, ..Room::default() };
+    let space = |held| FreeSpace { held, held_max: 5 * value_bytes(), free: held + 7, ..FreeSpace::default() };
     let started = GrantedSpaceCredit::assumed_after_restart(&stored(0, 2), space(value_bytes()));
     let granted =
         Report { credit: Credit { from: 2, bytes: value_bytes() }, free: value_bytes() + 7, free_at_quorum: 0 };

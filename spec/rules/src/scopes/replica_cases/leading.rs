@@ -3,10 +3,10 @@
 use super::{Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Sends, applied, change_members, configuration, operation, session_openings};
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::message::{Entry, Message, ReadId, Vote};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Role, Timer};
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::message::{Entry, Message, ReadId, Vote};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Role, Timer};
 
 pub(super) const CASES: &[Case] = &[batches, votes, reads, heartbeats, decisions];
 

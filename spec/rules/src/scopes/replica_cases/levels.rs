@@ -4,16 +4,16 @@ use super::{Case, Cluster, elected};
 use crate::properties::audit::Tagged;
 use crate::properties::specified::Specified;
 use crate::scopes::probe::{Broken, Probe, configuration, operation, proposes, receivers};
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::Mvcc;
-use paxos_model::replica::Timer;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Message, Operation, Vote};
-use paxos_model::replica::operation::{OperationId, SessionId};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Vote};
+use paxos_consensus::replica::operation::{OperationId, SessionId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_store::Mvcc;
 use std::sync::Arc;
 
 pub(super) const CASES: &[Case] =
@@ -30,7 +30,7 @@ fn bootstrap_level(cluster: &Cluster<'_>) -> Result<(), Broken> {
             cluster.tally.situation();
             let situation = "all stores are for a new cluster, and may have a vote in slot 1";
             let mut node = Probe::start(cluster.tally, &replica, 0, Executor::default(), situation);
-            node.state.durable = Arc::new(Durable { promised: earlier, ..Durable::of_founder_at(77, own) });
+            node.state.durable = Arc::new(Durable { promised: earlier, ..Durable::of_initial_member_at(77, own) });
             node.fire(Timer::Election);
             let mut votes = vec![mark(others)];
             votes.extend(has_voted.then_some(Vote { slot: 1, ballot: earlier, entry: Entry::Noop }));

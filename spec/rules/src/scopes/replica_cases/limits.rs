@@ -6,12 +6,12 @@ use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::fields;
 use crate::scopes::probe::{Broken, Probe, Sends, operation, session_openings};
-use paxos_model::kv::Query;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::message::{Act, Entry, Message, Operation, Request};
-use paxos_model::replica::settings::Change;
-use paxos_model::replica::{Options, Replica, Timer};
-use paxos_model::trace::{Input, step};
+use paxos_consensus::kv::Query;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Request};
+use paxos_consensus::replica::settings::Change;
+use paxos_consensus::replica::{Options, Replica, Timer};
+use paxos_consensus::trace::{Input, step};
 use stateright::actor::Command as Output;
 
 pub(super) const CASES: &[Case] = &[highest_numbers, incarnations, deadlines, sizes];

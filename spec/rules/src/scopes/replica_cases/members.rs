@@ -2,10 +2,10 @@
 
 use super::{COMPLETE, Case, Cluster, ballot, elected, fetches, has, heartbeat};
 use crate::scopes::probe::{Broken, Probe, change_members, configuration, operation, proposes, session_openings};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::SendLimits;
-use paxos_model::replica::message::{Act, Entry, Message, ReadId};
-use paxos_model::replica::{Role, Timer};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::inputs::SendLimits;
+use paxos_consensus::replica::message::{Act, Entry, Message, ReadId};
+use paxos_consensus::replica::{Role, Timer};
 use std::sync::Arc;
 
 pub(super) const CASES: &[Case] = &[non_voters, candidates, leaders, strangers, unlisted_leaders, joiners];

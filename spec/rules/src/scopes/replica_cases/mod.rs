@@ -21,18 +21,18 @@ mod three_elements;
 mod transfers;
 
 use super::probe::{Broken, Probe, Sends, Tally, applied, change_members, configuration, receivers, session_openings};
-use super::standalone::{Alone, Method};
+use super::standalone::{Method, StandaloneScope};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
-use paxos_model::kv::Query;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::{Configuration, Configurations};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Entry, Message, Request};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Replica, Timer};
+use paxos_consensus::kv::Query;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::{Configuration, Configurations};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Entry, Message, Request};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Replica, Timer};
 
-pub(super) const SCOPE: Alone = Alone {
+pub(super) const SCOPE: StandaloneScope = StandaloneScope {
     name: "replica-cases",
     description: "Rules of the replica whose mutants no other scope refutes give the expected results.",
     bounds: "1 replica; fixed cases of single steps, on both sides of each condition",

@@ -6,10 +6,10 @@ use super::{Case, Cluster, ballot, elected, heartbeat};
 use crate::properties::audit::Audit;
 use crate::scopes::probe::{Broken, Probe, configuration, session_openings};
 use crate::scopes::sequences::lists;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::message::{Entry, Message};
-use paxos_model::replica::preference::{ElectionPreference, GrantedPreVote, LogPosition, LogReport, PeerLog};
-use paxos_model::replica::{Options, Replica, Role, Timer};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::message::{Entry, Message};
+use paxos_consensus::replica::preference::{ElectionPreference, GrantedPreVote, LogPosition, LogReport, PeerLog};
+use paxos_consensus::replica::{Options, Replica, Role, Timer};
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -6,11 +6,11 @@ use crate::properties::audit::Tagged;
 use crate::properties::participants::Msg;
 use crate::properties::specified::Specified;
 use crate::scopes::probe::{Broken, Probe, operation};
-use paxos_model::kv::{Kv, Query};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::Timer;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{
+use paxos_consensus::kv::{Kv, Query};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{
     Act, Entry, Message, Operation, OperationId, Outcome, ReadId, Refusal, Request, SessionId, Uncertainty,
 };
 

@@ -4,12 +4,12 @@ use super::{Case, Cluster, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Probe, Sends, configuration, operation, session_openings};
-use paxos_model::kv::Query;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{
+use paxos_consensus::kv::Query;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{
     Act, Entry, Message, Operation, OperationId, Outcome, ReadId, Refusal, Request, SessionId,
 };
-use paxos_model::replica::{Options, Replica, Timer};
+use paxos_consensus::replica::{Options, Replica, Timer};
 use std::sync::Arc;
 
 pub(super) const CASES: &[Case] = &[writes, reads, relays, incarnations, own_sessions];

@@ -4,10 +4,10 @@ use super::requests::CLIENT;
 use super::{COMPLETE, Case, Cluster, ballot, elected, heartbeat, read, receivers_and_kinds};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, change_members, configuration, operation, session_openings};
-use paxos_model::replica::Replica;
-use paxos_model::replica::Timer;
-use paxos_model::replica::inputs::SendLimits;
-use paxos_model::replica::message::{Act, Entry, Message, ReadId};
+use paxos_consensus::replica::Replica;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::inputs::SendLimits;
+use paxos_consensus::replica::message::{Act, Entry, Message, ReadId};
 use std::time::Duration;
 
 pub(super) const CASES: &[Case] = &[leading, exceptions, following, overlap];

@@ -3,19 +3,19 @@
 use super::{COMPLETE, Case, Cluster, ballot, elected, has};
 use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::probe::{Broken, Nodes, configuration, operation, receivers, session_openings};
-use paxos_model::kv::{Command, Put};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::Timer;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::comparison::Comparison;
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Message, Operation, Vote};
-use paxos_model::replica::operation::operation_bytes;
-use paxos_model::replica::registration::{Registration, TEXT_MAX};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::snapshot_items::SnapshotKey;
+use paxos_consensus::kv::{Command, Put};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::comparison::Comparison;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Message, Operation, Vote};
+use paxos_consensus::replica::operation::operation_bytes;
+use paxos_consensus::replica::registration::{Registration, TEXT_MAX};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::snapshot_items::SnapshotKey;
 use stateright::actor::Id;
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(super) const CASES: &[Case] = &[bootstrap, learners, comparisons, verdicts, 
 
 fn bootstrap(cluster: &Cluster<'_>) -> Result<(), Broken> {
     let mut initial_member = cluster.start(0, Executor::default(), "node 0 has a store for a new cluster");
-    initial_member.state.durable = Arc::new(Durable::of_founder(77));
+    initial_member.state.durable = Arc::new(Durable::of_initial_member(77));
     let mut voter = initial_member.clone();
     let id = initial_member.state.durable.incarnation;
     initial_member.fire(Timer::Election);

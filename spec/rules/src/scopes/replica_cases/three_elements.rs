@@ -3,9 +3,9 @@
 
 use super::{Case, Cluster, ballot};
 use crate::scopes::probe::{Broken, operation, session_openings};
-use paxos_model::replica::Timer;
-use paxos_model::replica::message::{Act, Entry, Message, SessionId, Vote};
-use paxos_model::replica::settings::Change;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::message::{Act, Entry, Message, SessionId, Vote};
+use paxos_consensus::replica::settings::Change;
 
 pub(super) const CASES: &[Case] = &[entries, sessions];
 

@@ -4,13 +4,13 @@ use super::{Case, Cluster, ballot, elected, fetches, has, heartbeat};
 use crate::properties::audit::{Audit, LARGE, Tagged, UNSTORABLE};
 use crate::properties::participants::Msg;
 use crate::scopes::probe::{Broken, Probe, Sends, operation, receivers, session_openings};
-use paxos_model::kv::Command;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Arrived, Entry, Message, SessionId};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
-use paxos_model::replica::{Options, Replica, Timer};
+use paxos_consensus::kv::Command;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Arrived, Entry, Message, SessionId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::snapshot_items::{SnapshotKey, SnapshotKeyOf};
+use paxos_consensus::replica::{Options, Replica, Timer};
 
 pub(super) const CASES: &[Case] =
     &[transfer_progress, log_retention, later_snapshots, chunks, installs, skipped_snapshots];

@@ -4,12 +4,13 @@ use super::{InputGenerator, compare};
 use crate::properties::audit::Tagged;
 use crate::scopes::fields;
 use crate::scopes::probe::{Broken, Tally, configuration};
-use paxos_model::identity::{
-    Contact, Fence, Greeting, History, Holder, Identity, Origin, Pin, Record, Refusal, Runs, Step, StoreNumber, View,
+use paxos_consensus::identity::{
+    Contact, Fence, HandshakeMessage, History, Holder, Identity, Origin, PeerDiskId, Record, Refusal, Runs, Step,
+    StoreNumber, View,
 };
-use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Timer};
+use paxos_consensus::replica::registration::Registration;
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Timer};
 use serde_json::json;
 use std::fmt::Debug;
 use std::hash::Hash;
@@ -35,10 +36,11 @@ impl InputGenerator {
         let [(mut own, view), (peer, view_of_peer)] = [0, 1].map(|node| (self.identity(node), self.view()));
         let contact = Contact::new(self.one_in(2), false);
         let before = own.record().clone();
-        let Greeting { node, store, cluster, testimony, .. } = peer.greet(0.into(), contact, &view_of_peer);
+        let HandshakeMessage { node, store, cluster, disk_evidence, .. } =
+            peer.handshake_message(0.into(), contact, &view_of_peer);
         fields::note("Record", || &before);
-        fields::note("Handshake", || (node, store, cluster, &testimony));
-        let peer_handshake = Greeting::new(node, store, cluster, testimony);
+        fields::note("Handshake", || (node, store, cluster, &disk_evidence));
+        let peer_handshake = HandshakeMessage::new(node, store, cluster, disk_evidence);
         let verdict = own.answered((&peer_handshake, self.pick(&[Ok(()), Ok(()), Err(Refusal::Copy)])), contact, &view);
         let answered = own.record().clone();
         own.observe(&view);
@@ -94,12 +96,12 @@ impl InputGenerator {
         record.is_replacement = self.one_in(3);
         let fence = Fence::OtherStore { witness: peer.into(), holder: Some(self.holder(node)) };
         record.fence = self.one_in(6).then_some(fence);
-        let mut peer_disk = Pin::new(self.holder(peer));
+        let mut peer_disk = PeerDiskId::new(self.holder(peer));
         peer_disk.floor = self.near_or_none();
         peer_disk.created = self.near();
         peer_disk.runs = self.runs();
         peer_disk.lost = self.one_in(3).then(|| self.holder(peer));
-        record.pins.insert(peer.into(), peer_disk);
+        record.peer_disk_ids.insert(peer.into(), peer_disk);
         Identity::start(node.into(), record, self.one_in(2).then_some(1))
     }
 
@@ -109,7 +111,7 @@ impl InputGenerator {
         view.applied = self.near();
         view.stored = self.near();
         view.has_stored_vote = self.one_in(2);
-        view.history = self.pick(&[History::Blank, History::AtLevel0, History::InCluster, History::InCluster]);
+        view.history = self.pick(&[History::Empty, History::AtLevel0, History::InCluster, History::InCluster]);
         let file = Settings::of_file(&configuration(&[0, 1, 2], &[]), &Options::default());
         let registered = Vec::from_iter([0, 1].map(|node: usize| {
             let store = format!("{:032x}", self.pick(&DISKS[node])).into();

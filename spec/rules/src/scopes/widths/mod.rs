@@ -13,12 +13,12 @@ mod identity;
 mod replicas;
 
 use super::probe::Tally;
-use super::standalone::{Alone, Method};
+use super::standalone::{Method, StandaloneScope};
 use crate::engine::Random;
 use std::fmt::Debug;
 use std::hash::{Hash, Hasher};
 
-pub(super) const SCOPE: Alone = Alone {
+pub(super) const SCOPE: StandaloneScope = StandaloneScope {
     name: "wide-numbers",
     description: "Replicas and the rules of identity act on numbers of 61 bits as they do on small ones.",
     bounds: "4 replicas in 24 seeded runs of 1,000 steps, and 4,000 seeded handshakes; each near 2^10 and near 2^61",

@@ -8,13 +8,13 @@
 use super::requests::call;
 use super::timers::with_quorum;
 use super::{Check, Commands, Found, Step, raised};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
+use paxos_rules_core::{ensure, same};
+use paxos_store::{
     Contact, LEASE_AGES_PER_REPORT_MAX, LeaseAge, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL,
     Request,
 };
-use paxos_model::replica::executor::Executor;
-use paxos_rules_core::{ensure, same};
 
 const TICK_MS: u64 = 100;
 /// The maximum by which the remaining time that a node reports may exceed that of the first timer
@@ -70,7 +70,7 @@ struct World {
     unheard: Option<usize>,
 }
 
-fn apply(state: &mut Executor<Mvcc>, command: impl Into<paxos_model::mvcc::Command>) {
+fn apply(state: &mut Executor<Mvcc>, command: impl Into<paxos_store::Command>) {
     state.machine.apply(&command.into());
     state.applied += 1;
 }

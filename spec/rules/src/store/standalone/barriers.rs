@@ -3,9 +3,9 @@
 
 use super::{Check, Commands, Found, Step};
 use crate::collections::VecMap;
-use paxos_model::mvcc::BegunBarrier;
-use paxos_model::mvcc::ReadBarrierQueue;
 use paxos_rules_core::ensure;
+use paxos_store::BegunBarrier;
+use paxos_store::ReadBarrierQueue;
 
 const READS: u8 = 4;
 const WRITES: u8 = 2;

@@ -3,14 +3,14 @@
 
 use super::requests::{call, call_by, first_token, get, if_exists, keys, put, put_leased, set_user, txn};
 use super::{Case, Check, Pair, raised, snapshot};
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, OPERATIONS_MAX, PERMISSIONS_MAX};
-use paxos_model::mvcc::{
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
+use paxos_rules_core::{ensure, same};
+use paxos_store::limits::{LEASE_BATCH_MAX, OPERATIONS_MAX, PERMISSIONS_MAX};
+use paxos_store::{
     Caller, KeyRange, LeaseId, LeaseTimers, Maintenance, Mvcc, Range, Read, Request, Response, SortOrder, SortTarget,
     TokenChange, Txn, Waiting,
 };
-use paxos_rules_core::{ensure, same};
 
 pub(super) const CASES: [Case; 4] = [
     ("one element of a list at its limit decides the request", single_element_decides),

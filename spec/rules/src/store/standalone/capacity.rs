@@ -3,17 +3,17 @@
 
 use super::requests::{call, call_by, delete, first_token, keys, put, put_leased, txn, write};
 use super::{Case, Check, at_level_2, raised};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{
+use paxos_consensus::machine::StateMachine;
+use paxos_rules_core::{ensure, same};
+use paxos_store::limits::{
     ANSWER_BYTES_MAX, KEYS_MAX, LEASE_BATCH_MAX, LEASES_MAX, REMEMBERED_MAX, REPLY_BYTES_MAX, USERS_BYTES_MAX,
     USERS_MAX,
 };
-use paxos_model::mvcc::{
+use paxos_store::{
     Account, Bytes, Call, Caller, Command, Compare, Delete, Error, Expiry, FirstToken, IdempotencyKey, Item, ItemKey,
     KeyRange, Lease, LeaseTimers, Maintenance, Mvcc, Operation, Permission, Position, Range, Read, Record, Relation,
     Reply, Request, Restore, TableItem, Target, Txn, WithLease, Write,
 };
-use paxos_rules_core::{ensure, same};
 use std::sync::Arc;
 
 pub(super) const CASES: [Case; 10] = [

@@ -6,20 +6,20 @@ use super::requests::{
     call, call_by, change, delete, first_token, get, if_exists, keys, nest, put, put_leased, set_user, txn, write,
 };
 use super::{Case, Check, Pair, Questions, brief, snapshot};
-use paxos_model::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{
+use paxos_consensus::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::durable::Durable;
+use paxos_rules_core::{ensure, same};
+use paxos_store::limits::{
     self, DEPTH_MAX, JUMP_MAX, KEY_BYTES_MAX, LEASE_BATCH_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX, PERMISSIONS_MAX,
     REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX,
 };
-use paxos_model::mvcc::migration::FEATURE_LEVEL_2;
-use paxos_model::mvcc::{
+use paxos_store::migration::FEATURE_LEVEL_2;
+use paxos_store::{
     Account, Bytes, Call, Caller, Command, Error, Expiry, FirstToken, IdempotencyKey, ItemKey, KeyRange, Maintenance,
     Mvcc, NEWEST_LEVEL, Operation, Permission, Put, Range, Read, Record, Reply, Request, Restore, RevisionBumpOptions,
     Target, TokenChange, Txn, UserChange, Versions, WithLease, Write,
 };
-use paxos_model::replica::durable::Durable;
-use paxos_rules_core::{ensure, same};
 
 /// The quick ones come first, since the first violation ends the scope.
 pub(super) const CASES: [Case; 25] = [
@@ -301,7 +301,7 @@ fn compacted_revision() -> Check {
 
 fn commands_that_add_data() -> Check {
     let legacy = |vals: &[&str]| {
-        let puts = vals.iter().map(|val| paxos_model::kv::Put { key: "k".into(), val: (*val).into(), ver: None });
+        let puts = vals.iter().map(|val| paxos_consensus::kv::Put { key: "k".into(), val: (*val).into(), ver: None });
         Command::Write { puts: puts.collect(), atomic: false }
     };
     let with_value = [legacy(&["", "v"]), call(Request::Write(write("k", "v")))];

@@ -12,10 +12,10 @@ use super::{
     owners, quotas, random, roles, run_cases, seeded_runs, similar_elements, streams, timers, waiting,
 };
 use crate::scopes::standalone::Method::{self, Cases, Seeded, SingleSteps};
-use crate::scopes::standalone::{Alone, Found};
-use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
-use paxos_model::mvcc::limits::TTL_MAX;
-use paxos_model::mvcc::{
+use crate::scopes::standalone::{Found, StandaloneScope};
+use paxos_consensus::kv::{Entry, FLOOR_MAX, VERSION_MAX};
+use paxos_store::limits::TTL_MAX;
+use paxos_store::{
     Account, Call, Caller, Command, Compare, Delete, Expiry, IdempotencyKey, KeyRange, Maintenance, NEWEST_LEVEL,
     Operation, Permission, Put, Range, Read, Record, Relation, Request, Restore, SortOrder, SortTarget, Target,
     TokenChange, Txn, UserChange, Versions, WithLease, Write,
@@ -27,25 +27,25 @@ pub(super) const fn scope(
     description: &'static str,
     bounds: &'static str,
     explore: fn() -> Found,
-) -> Alone {
-    Alone { name, description, bounds, method, default: true, property: "store-as-specified", explore }
+) -> StandaloneScope {
+    StandaloneScope { name, description, bounds, method, default: true, property: "store-as-specified", explore }
 }
 
 /// Leaves the scope out of the default check, so that it runs only with `--full` or by its name.
-pub(super) const fn larger(scope: Alone) -> Alone {
-    Alone { default: false, ..scope }
+pub(super) const fn larger(scope: StandaloneScope) -> StandaloneScope {
+    StandaloneScope { default: false, ..scope }
 }
 
 /// Makes the scope check `property` instead of `store-as-specified`.
-pub(super) const fn checking(property: &'static str, scope: Alone) -> Alone {
-    Alone { property, ..scope }
+pub(super) const fn checking(property: &'static str, scope: StandaloneScope) -> StandaloneScope {
+    StandaloneScope { property, ..scope }
 }
 
 const OWNERS: &str = "no replicas; 4 users, 4 keys, 1 named lease and those of writes; up to 3 commands";
 const LOCKS: &str = "no replicas; 1 lock, 3 calls with 1 to 3 leases; their transactions in every order";
 
 /// All standalone scopes of the store.
-pub(crate) static SCOPES: &[Alone] = &[
+pub(crate) static SCOPES: &[StandaloneScope] = &[
     scope(
         SingleSteps,
         "store-ranges",

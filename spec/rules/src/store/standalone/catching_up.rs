@@ -4,11 +4,11 @@
 use super::reference::has;
 use super::requests::{call, delete, keys, put, txn};
 use super::{Case, Check, raised};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::dispatcher::{HistoryIndex, Poll, State};
-use paxos_model::mvcc::{Caller, Cursor, Event, KeyRange, Mvcc, Request, Revision};
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
+use paxos_store::dispatcher::{HistoryIndex, Poll, State};
+use paxos_store::{Caller, Cursor, Event, KeyRange, Mvcc, Request, Revision};
 use std::cell::{Cell, RefCell};
 
 pub(super) const CASES: [Case; 5] = [

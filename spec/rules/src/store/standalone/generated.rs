@@ -4,16 +4,16 @@
 use super::requests::{put, txn};
 use super::{Case, Check, raised};
 use crate::scopes::sequences::lists;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::settings::Settings;
+use paxos_rules_core::{ensure, same};
+use paxos_store::{
     AutoCompaction, EtcdDirectory, EtcdWal, HistoryRetention, HistoryTrimScheduler, LoginAgeEstimator, LoginLifetime,
     Maintenance, Mvcc, ReadBarrierTimes, Revision, RevisionBumpOptions,
 };
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::settings::Settings;
-use paxos_rules_core::{ensure, same};
 use std::sync::Arc;
 
 pub(super) const CASES: [Case; 8] = [
@@ -100,7 +100,7 @@ fn history_shares() -> Check {
         store.apply(&txn([put(&key.to_string(), "x")]));
     }
     for (has_retention, mut retention) in [
-        (false, HistoryTrimScheduler::keeping(paxos_model::mvcc::limits::HISTORY_BYTES)),
+        (false, HistoryTrimScheduler::keeping(paxos_store::limits::HISTORY_BYTES)),
         (true, HistoryTrimScheduler::by_size_only()),
     ] {
         retention.observe(0, store.revision());
@@ -125,7 +125,7 @@ fn history_shares() -> Check {
 fn samples() -> Check {
     for pace_ms in [7_001, 60_000, 299_999] {
         let after = |first: u64| {
-            let mut retention = HistoryTrimScheduler::keeping(paxos_model::mvcc::limits::HISTORY_BYTES);
+            let mut retention = HistoryTrimScheduler::keeping(paxos_store::limits::HISTORY_BYTES);
             (first..200).for_each(|tick| retention.observe(tick * pace_ms, tick as i64));
             retention
         };
@@ -197,10 +197,8 @@ impl Timeline {
 fn trims() -> Check {
     for pauses in lists(&[1, 99, 100, 900, 1000], 3) {
         let mut timeline = Timeline::new();
-        let mut schedulers = [
-            HistoryTrimScheduler::keeping(paxos_model::mvcc::limits::HISTORY_BYTES),
-            HistoryTrimScheduler::by_size_only(),
-        ];
+        let mut schedulers =
+            [HistoryTrimScheduler::keeping(paxos_store::limits::HISTORY_BYTES), HistoryTrimScheduler::by_size_only()];
         for pause_ms in &pauses {
             timeline.write_after(*pause_ms);
             let Timeline { store, now_ms, .. } = &timeline;

@@ -3,13 +3,13 @@
 use super::capacity::leased_keys;
 use super::requests::{call, call_by, delete, first_token, keys, put, put_leased, set_user, txn};
 use super::{Case, Check, raised};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::dispatcher::{EVENTS_PER_PAGE_MAX, Poll};
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
+use paxos_rules_core::{ensure, same};
+use paxos_store::dispatcher::{EVENTS_PER_PAGE_MAX, Poll};
+use paxos_store::{
     Caller, Error, KeyRange, Mvcc, Range, Read, Reply, Request, Response, SortOrder, TokenChange, Txn, TxnResponse,
 };
-use paxos_model::replica::executor::Executor;
-use paxos_rules_core::{ensure, same};
 
 pub(super) const CASES: [Case; 3] = [
     ("a range is read in pages, in both orders", ranges),

@@ -2,8 +2,8 @@
 //! a user, and that user keeps asking for a backup.
 
 use super::{Check, Commands, Found, Step};
-use paxos_model::mvcc::local_backup::{LocalBackupConditions, LocalBackupDecision};
 use paxos_rules_core::ensure;
+use paxos_store::local_backup::{LocalBackupConditions, LocalBackupDecision};
 use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]

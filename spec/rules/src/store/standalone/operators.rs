@@ -4,12 +4,12 @@
 use super::requests::{call, get, keys, nest, put, txn};
 use super::search::{Distances, Search};
 use super::{Case, Check, Found, raised, snapshot};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_rules_core::same;
+use paxos_store::{
     Alarm, AlarmKind, AutoCompaction, Command, DeclaredNodeLimits, Error, HistoryRetention, HistoryTrimScheduler,
     Maintenance, MemberLabel, MemberLabelKind, MemoryFootprint, Mvcc, Reply, Request, RequestLimits, Txn,
 };
-use paxos_rules_core::same;
 
 const CASES: [Case; 4] = [
     ("members get labels", labels),
@@ -101,12 +101,13 @@ fn auto_compaction() -> Check {
     let value = "v".repeat(8 << 20);
     (0..10).for_each(|_| drop(store.apply(&txn([put("a", &value)]))));
     let trims =
-        [HistoryTrimScheduler::keeping(paxos_model::mvcc::limits::HISTORY_BYTES), HistoryTrimScheduler::by_size_only()]
-            .map(|mut retention| {
+        [HistoryTrimScheduler::keeping(paxos_store::limits::HISTORY_BYTES), HistoryTrimScheduler::by_size_only()].map(
+            |mut retention| {
                 retention.observe(0, store.revision());
                 [(300_000, u64::MAX), (1000, 200 << 20)]
                     .map(|(ms, quota)| retention.due(ms, &store, quota, false).is_some())
-            });
+            },
+        );
     same!(trims, [[true; 2], [false; 2]], "whether revisions go by age and by size, without and with a retention");
     let wanted = [20, 21].map(|ms| {
         let mut compaction = AutoCompaction::new(HistoryRetention::Time(10));

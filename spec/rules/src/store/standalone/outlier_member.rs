@@ -5,13 +5,13 @@ use super::requests::{put, txn};
 use super::{Case, Check, at_level_2, raised};
 use crate::scopes::probe::{applied, change_members};
 use crate::scopes::sequences::lists;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{LoginAgeEstimator, LoginLifetime, Mvcc, NEWEST_LEVEL, ReadBarrierTimes};
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::settings::Settings;
 use paxos_rules_core::{ensure, same};
+use paxos_store::{LoginAgeEstimator, LoginLifetime, Mvcc, NEWEST_LEVEL, ReadBarrierTimes};
 
 pub(super) const QUOTAS: [Case; 2] = [
     ("the members of a new cluster declare quotas", || quotas(raised())),

@@ -6,13 +6,13 @@ use super::requests::{
 };
 use super::search::{Distances, Search};
 use super::{Case, Check, Commands, Found, Questions, Step, raised, snapshot};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::LEASES_MAX;
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_rules_core::{ensure, same};
+use paxos_store::limits::LEASES_MAX;
+use paxos_store::{
     Caller, Command, Error, Item, ItemKey, Lease, LeaseAge, LeaseId, Maintenance, Mvcc, Record, Reply, Request,
     Restore, TableItem, TokenChange, Txn, UserChange, WithLease, Write,
 };
-use paxos_rules_core::{ensure, same};
 
 /// A lease ID that would be 1 if it were truncated to 32 bits.
 const LEASE: LeaseId = (1 << 32) + 1;

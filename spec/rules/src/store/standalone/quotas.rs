@@ -7,21 +7,21 @@ use super::pair::filled;
 use super::requests::{call, delete, first_token, get, if_exists, keys, nest, put, put_leased, txn};
 use super::{Case, Check, Pair, at_level_2, raised, snapshot};
 use crate::scopes::sequences::lists;
-use paxos_model::kv::{self, Kv};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::dispatcher::{EVENTS_PER_PAGE_MAX, Poll};
-use paxos_model::mvcc::limits::{HISTORY_BYTES, KEYS_MAX, REPLY_BYTES_MAX};
-use paxos_model::mvcc::migration::FEATURE_LEVEL_3;
-use paxos_model::mvcc::{
+use paxos_consensus::kv::{self, Kv};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::{Configuration, Configurations, Role};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::settings::Settings;
+use paxos_rules_core::{ensure, same};
+use paxos_store::dispatcher::{EVENTS_PER_PAGE_MAX, Poll};
+use paxos_store::limits::{HISTORY_BYTES, KEYS_MAX, REPLY_BYTES_MAX};
+use paxos_store::migration::FEATURE_LEVEL_3;
+use paxos_store::{
     Bytes, Call, Caller, Command, Compare, DeclaredNodeLimits, Delete, Error, HistoryTrimScheduler, IdempotencyKey,
     KeyRange, Maintenance, Mvcc, Operation, OperationResponse, Put, RETAIN_BY_AGE, Range, Read, Record, Relation,
     Reply, Request, RequestLimits, Response, Restore, Returned, Revision, SortOrder, Target, Txn, TxnResponse,
 };
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::{Configuration, Configurations, Role};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::settings::Settings;
-use paxos_rules_core::{ensure, same};
 use std::sync::Arc;
 
 pub(super) const CASES: [Case; 11] = [
@@ -425,8 +425,8 @@ fn retention_of_old_history() -> Check {
     let value = Bytes::from(vec![0; (8 << 20) - 185]);
     let mut store = raised();
     store.apply(&call(Request::SetHistory(RETAIN_BY_AGE)));
-    let mut retention = HistoryTrimScheduler::keeping(paxos_model::mvcc::OLD_HISTORY_BYTES);
-    same!(paxos_model::mvcc::OLD_HISTORY_BYTES, 2 << 30, "the history that stays however old it is");
+    let mut retention = HistoryTrimScheduler::keeping(paxos_store::OLD_HISTORY_BYTES);
+    same!(paxos_store::OLD_HISTORY_BYTES, 2 << 30, "the history that stays however old it is");
     for (writes, quota, is_trimmed) in [(257, 1 << 40, false), (0, (8 << 30) - 4, true), (1, 1 << 40, true)] {
         (0..writes).for_each(|_| drop(store.apply(&txn([put_bytes("a", &value)]))));
         retention.observe(0, store.revision());

@@ -8,7 +8,7 @@ use super::requests::{
 use super::search::{Distances, Search};
 use super::{Found, Questions};
 use crate::scopes::sequences::lists;
-use paxos_model::mvcc::{
+use paxos_store::{
     Account, Call, Caller, Command, Compare, Expiry, FirstToken, IdempotencyKey, KeyRange, LeaseId, Maintenance,
     Operation, Permission, Read, Relation, Request, Restore, Target, TokenChange, Txn, UserChange, Versions, WithLease,
     Write,

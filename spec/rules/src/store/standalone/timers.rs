@@ -9,13 +9,11 @@ use super::generator::Choices;
 use super::requests::call;
 use super::{Check, Commands, Found, Step, raised};
 use crate::scopes::probe::{Broken, Tally};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::migration::FEATURE_LEVEL_2;
-use paxos_model::mvcc::{
-    Command, Contact, LeaseAge, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request,
-};
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
+use paxos_store::migration::FEATURE_LEVEL_2;
+use paxos_store::{Command, Contact, LeaseAge, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc, NEWEST_LEVEL, Request};
 use reference::{LogPrefix, TimersWithReference};
 
 const RUNS: u64 = 2000;

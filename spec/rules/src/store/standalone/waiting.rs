@@ -5,9 +5,9 @@ use super::reference::has;
 use super::requests::{call, keys, put, txn, write};
 use super::{Check, Commands, Found, Step, raised};
 use crate::collections::VecMap;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Bytes, Cursor, KeyRange, Mvcc, Request, Revision, Waiting, Write};
+use paxos_consensus::machine::StateMachine;
 use paxos_rules_core::{ensure, same};
+use paxos_store::{Bytes, Cursor, KeyRange, Mvcc, Request, Revision, Waiting, Write};
 
 /// The key that each revision from 2 on writes. The last one is followed by a compaction.
 const WRITTEN: [&str; 4] = ["a", "c", "b", "d"];

@@ -2,10 +2,10 @@
 
 use super::*;
 use crate::service::backup::format::{Entries, LINE_BYTES_MAX, check_store_fits_format_1};
-use paxos_model::kv::{self, Kv};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::REQUEST_BYTES_MAX;
-use paxos_model::mvcc::{Call, Command, FirstToken, KeyRange, Maintenance, Reply, Response, WithLease, Write};
+use paxos_consensus::kv::{self, Kv};
+use paxos_consensus::machine::StateMachine;
+use paxos_store::limits::REQUEST_BYTES_MAX;
+use paxos_store::{Call, Command, FirstToken, KeyRange, Maintenance, Reply, Response, WithLease, Write};
 
 fn admin_caller() -> Caller {
     Caller::Token("hash".into())

@@ -3,16 +3,16 @@
 
 mod verdict;
 
-use super::cluster::{Cluster, Member, lock};
+use super::cluster::{Cluster, Member};
 use super::plan::{Capacity, Disturbance, Fault, FaultKind, Moment, Target};
 use super::{faults, journal};
 use crate::random::Random;
 use crate::workload::grpc::{Call, Connections, LEASE_GRANT, PUT, RANGE};
 use crate::workload::protobuf::{Message, message};
+use parking_lot::Mutex;
 use paxos_runtime::host::{self, Stream};
 use paxos_simulation::Link;
 use std::ops::Range;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
@@ -136,7 +136,7 @@ pub(super) async fn run(cluster: &'static Cluster, plan: &'static Capacity) {
     let run: &Run =
         Box::leak(Box::new(Run { cluster, plan, schedule, began: Instant::now(), observed: Mutex::default() }));
     tokio::join!(run.write_steadily(), run.send_urgent_requests(), run.compact(), run.disturb(), run.watch_cluster());
-    lock(&run.observed).check(plan, &run.schedule);
+    run.observed.lock().check(plan, &run.schedule);
 }
 
 impl Run {
@@ -158,7 +158,7 @@ impl Run {
         let call = Call { to: at.client_address(), path, token: None, timeout };
         let failure = connections.unary(call, request).await.err();
         let request = Request { member: at.index, value_bytes, time: began..self.began.elapsed(), failure };
-        lock(&self.observed).requests.push(request);
+        self.observed.lock().requests.push(request);
     }
 
     async fn put(&self, connections: Connections, at: &Member, key: u64, value_bytes: u64) {
@@ -245,11 +245,11 @@ impl Run {
             if leading > ballot {
                 ballot = leading;
                 journal::count("leaders");
-                lock(&self.observed).elected_at.push(self.began.elapsed());
+                self.observed.lock().elected_at.push(self.began.elapsed());
             }
             let sent =
                 addresses().flat_map(|from| addresses().map(move |to| self.cluster.network.sent_bytes(from, to)));
-            lock(&self.observed).sent_bytes.insert(self.began.elapsed().as_secs() + 1, sent.sum());
+            self.observed.lock().sent_bytes.insert(self.began.elapsed().as_secs() + 1, sent.sum());
             sleep(Duration::from_millis(50)).await;
         }
     }
@@ -261,7 +261,7 @@ impl Run {
         let inject =
             async |at, lasts, kind, target| faults::inject(self.cluster, &Fault::new(at, lasts, kind, target)).await;
         let hit_one = async |kind, target| {
-            lock(&self.observed).victim = faults::resolve(self.cluster, target).first().map(|member| member.index);
+            self.observed.lock().victim = faults::resolve(self.cluster, target).first().map(|member| member.index);
             inject(Duration::ZERO, lasts, kind, target).await;
         };
         let leader = self.cluster.leader().unwrap_or(&self.cluster.members[0]);

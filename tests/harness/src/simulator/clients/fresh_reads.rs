@@ -2,16 +2,16 @@
 //! that is behind, still takes itself for the leader, or has just restarted.
 
 use super::Client;
-use crate::simulator::cluster::{Member, lock};
+use crate::simulator::cluster::Member;
 use crate::simulator::{journal, rules};
 use crate::workload::grpc::{RANGE, TXN};
 use crate::workload::http::{HttpRequest, Timeouts};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::message;
+use parking_lot::Mutex;
 use paxos_runtime::host;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::sleep;
 
@@ -56,7 +56,7 @@ pub(in crate::simulator) async fn write_and_read(
         for other in &client.cluster.members {
             let chance = if other.decided() < member.decided() { 40 } else { 10 };
             if is_deposed(other) || other.is_current() && client.random.percent(chance) {
-                host::spawn(read(client.fork(), other, *lock(&counter.latest)));
+                host::spawn(read(client.fork(), other, *counter.latest.lock()));
             }
         }
     }
@@ -65,7 +65,7 @@ pub(in crate::simulator) async fn write_and_read(
 /// Returns whether the write was answered.
 async fn write(client: &mut Client, member: &Member, counter: &Counter) -> bool {
     let path = format!("/kvstore/{}", key());
-    let before = *lock(&counter.latest);
+    let before = *counter.latest.lock();
     let ms = client.random.within(200..1000);
     let timeouts = Timeouts { server_ms: ms, client: Duration::from_millis(ms) };
     let request = HttpRequest::new("PUT", &path, r#"{"val": "x"}"#);
@@ -75,7 +75,7 @@ async fn write(client: &mut Client, member: &Member, counter: &Counter) -> bool 
     if written.version <= before.version {
         journal::violate(rules::FRESH_READS, format_args!("m{} writes {written:?} after {before:?}", member.index));
     }
-    let mut latest = lock(&counter.latest);
+    let mut latest = counter.latest.lock();
     *latest = written.max(*latest);
     true
 }
@@ -136,14 +136,14 @@ async fn get_entry(client: &Client, member: &Member, query: &str) -> Option<Valu
 
 /// Returns whether the read was answered.
 async fn read_locally(client: &Client, member: &Member, counter: &Counter) -> bool {
-    let before = lock(&counter.local_versions).get(&member.index).copied().unwrap_or(0);
+    let before = counter.local_versions.lock().get(&member.index).copied().unwrap_or(0);
     let Some(entry) = get_entry(client, member, "?consistency=local").await else { return false };
     // An absent key reports the highest version of any forgotten key.
     let version = entry["ver"].as_u64().filter(|_| entry["val"] != "").unwrap_or(0);
     if version < before {
         journal::violate(rules::LOCAL_READS, format_args!("m{} shows version {version} after {before}", member.index));
     }
-    let mut versions = lock(&counter.local_versions);
+    let mut versions = counter.local_versions.lock();
     let highest = versions.entry(member.index).or_default();
     *highest = version.max(*highest);
     member.has_answered.notify_waiters();

@@ -2,14 +2,13 @@
 //! `docs/reference/locks.md` describes. Each write is fenced by the holder's key.
 
 use super::Client;
-use crate::simulator::cluster::lock;
 use crate::simulator::health::Waited;
 use crate::simulator::{journal, rules};
 use crate::workload::grpc::{Failure, LEASE_GRANT, LEASE_KEEP_ALIVE, RANGE, TXN, prefix_end};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
@@ -158,7 +157,7 @@ async fn increment(client: &mut Client, counter: &Counter, own_key: &str) -> Res
     if holder.as_deref() != Some(own_key) {
         journal::violate(rules::LOCKS, format_args!("{own_key} has the lock, but {holder:?} came before it"));
     }
-    if !lock(&counter.values).insert(next) {
+    if !counter.values.lock().insert(next) {
         journal::violate(rules::LOCKS, format_args!("two holders have raised the counter to {next}"));
     }
     Ok(())

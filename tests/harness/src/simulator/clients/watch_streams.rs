@@ -2,14 +2,14 @@
 //! A second client writes the watched keys, and lists the changes that were answered.
 
 use super::Client;
-use crate::simulator::cluster::{Member, lock};
+use crate::simulator::cluster::Member;
 use crate::simulator::health::Waited;
 use crate::simulator::{journal, rules};
 use crate::workload::grpc::{CallStream, TXN, WATCH, prefix_end};
 use crate::workload::keys::FILLER_PREFIX;
 use crate::workload::protobuf::{Message, message};
+use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Mutex;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -73,7 +73,7 @@ async fn write(mut client: Client, changes: &Changes) {
         let Ok(answer) = client.call(member, TXN, txn, Duration::from_secs(1)).await else { continue };
         for ((key, is_delete), response) in writes.into_iter().zip(answer.all(3)) {
             if !is_delete || response.at(3).number(2) > 0 {
-                lock(changes).insert(Change { revision: answer.revision(), key, is_delete });
+                changes.lock().insert(Change { revision: answer.revision(), key, is_delete });
             }
         }
     }
@@ -149,7 +149,7 @@ async fn use_stream(client: &mut Client, changes: &Changes) -> Result<(), String
 }
 
 fn latest_revision(changes: &Changes) -> i64 {
-    lock(changes).last().map_or(1, |change| change.revision)
+    changes.lock().last().map_or(1, |change| change.revision)
 }
 
 fn progress_request() -> Message {
@@ -255,7 +255,7 @@ impl Stream {
 
     /// Describes a change that a watch lacks, although its revision is at most `until`.
     fn missing(&self, changes: &Changes, until: impl Fn(&Watch) -> i64) -> Option<String> {
-        let changes = lock(changes);
+        let changes = changes.lock();
         self.watches.iter().find_map(|(id, watch)| {
             let until = until(watch);
             let is_received = |change: &Change| self.received.get(id).is_some_and(|all| all.contains(change));

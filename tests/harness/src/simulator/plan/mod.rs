@@ -13,10 +13,10 @@ pub use features::{Accident, Bulk, Change, Features};
 
 use crate::random::Random;
 use crate::workload::revisions::Mix;
-use paxos_model::mvcc::NEWEST_LEVEL;
 use paxos_runtime::options::Options;
 use paxos_runtime::transport::Kind as Transport;
 use paxos_simulation::Link;
+use paxos_store::NEWEST_LEVEL;
 use std::fmt;
 use std::ops::Range;
 use std::time::Duration;

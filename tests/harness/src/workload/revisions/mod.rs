@@ -15,8 +15,9 @@ use crate::checker::revisions::history::{FaultFreePeriod, History, Keys, Revisio
 use crate::checker::revisions::{CaseCounts, check_history, counts};
 use client::Client;
 use futures_util::future::{BoxFuture, join_all};
+use parking_lot::{Mutex, MutexGuard};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::time::sleep;
 use users::Guest;
@@ -95,11 +96,11 @@ impl<'a> Workload<'a> {
     }
 
     fn history(&self) -> MutexGuard<'_, History> {
-        self.history.lock().unwrap_or_else(PoisonError::into_inner)
+        self.history.lock()
     }
 
     fn guest(&self) -> MutexGuard<'_, Option<Arc<Guest>>> {
-        self.guest.lock().unwrap_or_else(PoisonError::into_inner)
+        self.guest.lock()
     }
 
     fn is_stopped(&self) -> bool {

@@ -2,7 +2,7 @@
 //! tests supply the time themselves.
 
 use super::*;
-use paxos_model::replica::message::Done;
+use paxos_consensus::replica::message::Done;
 
 const SECOND: Duration = Duration::from_secs(1);
 

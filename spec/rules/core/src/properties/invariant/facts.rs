@@ -10,11 +10,11 @@ use crate::properties::record::RecordOf;
 use crate::properties::refines::{self, Known};
 use crate::properties::specified::Specified;
 use crate::refinement::protocol::{Domain, Protocol, Quorums};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Message, MessageOf};
-use paxos_model::replica::{Role, State};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Message, MessageOf};
+use paxos_consensus::replica::{Role, State};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
@@ -80,17 +80,14 @@ pub(super) type Proposal = (Ballot, Slot, Value);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Facts {
     /// The known part of the abstract state.
-    #[doc(hidden)]
     pub known: Protocol<Value>,
     /// Proposals inferred from a leader's state, an acceptor's vote or a message. They fill gaps in
     /// the checker's recorded history, which may drop the proposals of a value once it is chosen.
     /// For values that are not chosen, the history is complete and this set is not used.
     pub(super) claimed: BTreeSet<Proposal>,
     /// A node, a ballot that it promised, and the slot from which its promise reported no votes.
-    #[doc(hidden)]
     pub silent: Option<(Id, Ballot, Slot)>,
     /// The chosen values.
-    #[doc(hidden)]
     pub chosen: BTreeSet<(Slot, u64)>,
     /// Each set of voters with the first slot in which it is in effect. Empty if the log never
     /// changes the members.
@@ -238,7 +235,6 @@ impl Facts {
     }
 
     /// Adds these facts to `all`.
-    #[doc(hidden)]
     pub fn join(&self, all: &mut Facts) {
         let own = &self.known;
         let known = &mut all.known;

@@ -5,10 +5,10 @@
 use super::schedule::Schedule;
 use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::inputs::{ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
-use paxos_model::replica::{Role, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::inputs::{ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
+use paxos_consensus::replica::{Role, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 
 /// The node to which a step sends requests, and the voter to which it resends proposals.

@@ -1,6 +1,6 @@
 //! The network links that work after faults have ended.
 
-use paxos_model::replica::configuration::Configuration;
+use paxos_consensus::replica::configuration::Configuration;
 use stateright::actor::Id;
 use std::fmt;
 
@@ -42,7 +42,6 @@ impl Links {
     }
 
     /// The same links, with a round trip that is longer than the first election timeout.
-    #[doc(hidden)]
     pub fn slow(self) -> Self {
         Links { is_slow: true, ..self }
     }

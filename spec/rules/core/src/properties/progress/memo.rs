@@ -17,10 +17,10 @@ use crate::properties::audit::AuditOf;
 use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
 use dashmap::DashMap;
-use paxos_model::kv::Kv;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::trace::{self, Input, OutputOf};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::{Replica, State, Timer};
+use paxos_consensus::trace::{self, Input, OutputOf};
 use rustc_hash::FxBuildHasher;
 use smallvec::SmallVec;
 use stateright::actor::{Command, Id};
@@ -95,22 +95,18 @@ impl<M: Specified> Memo<M> {
 
     /// Like [`Self::of`], but the replicas never receive the inputs that `ignores` selects. Tests
     /// use this to reintroduce a fixed bug, and show that the property finds it.
-    #[doc(hidden)]
     pub fn ignoring(replicas: Vec<Replica<AuditOf<M>>>, ignores: Ignores<M>) -> Self {
         Memo { ignores, ..Self::of(replicas) }
     }
 
-    #[doc(hidden)]
     pub fn replicas(&self) -> &[Replica<AuditOf<M>>] {
         &self.replicas
     }
 
-    #[doc(hidden)]
     pub fn state(&self, number: u32) -> &State<AuditOf<M>> {
         self.states.get(number)
     }
 
-    #[doc(hidden)]
     pub fn number_of(&self, state: State<AuditOf<M>>) -> u32 {
         self.states.intern(state)
     }
@@ -155,14 +151,12 @@ impl<M: Specified> Memo<M> {
     }
 
     /// Whether a schedule is known to succeed from this situation with `left` rounds or fewer.
-    #[doc(hidden)]
     pub fn passes(&self, situation: &Situation, left: u64) -> bool {
         self.passed.get(situation).is_some_and(|enough| *enough <= left)
     }
 
     /// Records that a schedule succeeded. `situations` lists each situation that the schedule went
     /// through, with the number of rounds that it had left at that point.
-    #[doc(hidden)]
     pub fn pass(&self, situations: Vec<(Situation, u64)>) {
         for (situation, left) in situations {
             let mut enough = self.passed.entry(situation).or_insert(left);

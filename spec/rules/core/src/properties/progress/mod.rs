@@ -30,7 +30,6 @@
 mod fair_flow;
 mod links;
 mod memo;
-#[doc(hidden)]
 pub mod schedule;
 mod settled;
 mod slow;
@@ -43,8 +42,8 @@ use super::audit::AuditOf;
 use crate::collections::VecMap;
 use crate::display;
 use crate::properties::specified::Specified;
-use paxos_model::coverage;
-use paxos_model::replica::{Role, State};
+use paxos_consensus::coverage;
+use paxos_consensus::replica::{Role, State};
 use schedule::{Schedule, Timeouts};
 use stateright::actor::Id;
 use std::collections::BTreeMap;

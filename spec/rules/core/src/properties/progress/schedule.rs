@@ -22,9 +22,9 @@ use crate::properties::audit::{AuditOf, Tagged};
 use crate::properties::participants::MsgOf;
 use crate::properties::specified::Specified;
 use crate::scopes::cluster::{self, Network};
-use paxos_model::replica::message::{Act, Message, Outcome, Request};
-use paxos_model::replica::{Replica, State, Timer};
-use paxos_model::trace::{Input, OutputOf};
+use paxos_consensus::replica::message::{Act, Message, Outcome, Request};
+use paxos_consensus::replica::{Replica, State, Timer};
+use paxos_consensus::trace::{Input, OutputOf};
 use stateright::actor::{Command, Id};
 use std::collections::BTreeMap;
 
@@ -39,10 +39,8 @@ pub(super) const PROBES: [u64; 2] = [0, 1];
 #[derive(Clone, Debug)]
 pub struct Frozen {
     /// The index of the replica's state in the [`Memo`].
-    #[doc(hidden)]
     pub state: u32,
     /// The timers that are set.
-    #[doc(hidden)]
     pub timers: Vec<Timer>,
 }
 

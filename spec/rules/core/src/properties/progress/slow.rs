@@ -3,10 +3,10 @@
 
 use super::schedule::ELECTION_ROUNDS;
 use crate::collections::VecMap;
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::backoff::ElectionBackoff;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::{Role, State};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::backoff::ElectionBackoff;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::{Role, State};
 use stateright::actor::Id;
 use std::time::Duration;
 

@@ -1,18 +1,18 @@
 //! Finds the actions of the abstract protocol that a step of a replica consists of.
 
 use super::known::{Known, Value, decision, describe_value, is_decided, leader, leads_in, memory_before};
-use crate::properties::founding;
-use crate::properties::judged::Judged;
+use crate::properties::bootstrap;
+use crate::properties::checked_machine::CheckedMachine;
 use crate::properties::seen::Seen;
 use crate::properties::transition::stored_or_empty;
 use crate::refinement::protocol::{Action, Domain};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::message::Message;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::message::Message;
 
 /// Translates the replica's step into actions of the abstract protocol, applies them to the
 /// abstract state `known`, and returns them in order. If the precondition of an action does not
 /// hold, the error names the action and the reason.
-pub(super) fn take_actions<S: Judged>(
+pub(super) fn take_actions<S: CheckedMachine>(
     domain: &Domain,
     known: &mut Known<S>,
     seen: &Seen<'_, S>,
@@ -69,7 +69,7 @@ pub(super) fn take_actions<S: Judged>(
     let is_new = |(slot, ballot): &(&Slot, &Ballot)| {
         known.accepted.get(&(node, **slot)).is_none_or(|(accepted, _)| accepted != *ballot)
     };
-    let votes: Vec<(Slot, Ballot)> = founding::votes(&stored).filter(is_new).map(|(s, b)| (*s, *b)).collect();
+    let votes: Vec<(Slot, Ballot)> = bootstrap::votes(&stored).filter(is_new).map(|(s, b)| (*s, *b)).collect();
     // A vote in a higher ballot is a promise as well.
     if stored.promised > known.promised(node) && !votes.iter().any(|(_, ballot)| *ballot == stored.promised) {
         take(known, Action::Promise { node, ballot: stored.promised })?;

@@ -3,14 +3,14 @@
 use super::super::seen::Seen;
 use crate::collections::collect;
 use crate::display;
-use crate::properties::judged::Judged;
+use crate::properties::checked_machine::CheckedMachine;
 use crate::refinement::protocol::{Protocol, Quorums, majorities};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::leader::Leader;
-use paxos_model::replica::message::Entry;
-use paxos_model::replica::{Role, State};
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::leader::Leader;
+use paxos_consensus::replica::message::Entry;
+use paxos_consensus::replica::{Role, State};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ pub type Value<S> = Option<Entry<<S as StateMachine>::Command>>;
 pub type Known<S> = Protocol<Value<S>>;
 
 /// Describes a value for an error message.
-pub(super) fn describe_value<S: Judged>(value: &Value<S>) -> String {
+pub(super) fn describe_value<S: CheckedMachine>(value: &Value<S>) -> String {
     value.as_ref().map_or_else(|| "a truncated value".into(), |entry| format!("`{}`", display::entry::<S>(entry)))
 }
 

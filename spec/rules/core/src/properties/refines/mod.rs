@@ -37,28 +37,26 @@ mod outcome;
 mod premises;
 mod reads;
 
-use super::judged::Judged;
+use super::checked_machine::CheckedMachine;
 use super::seen::{Extent, Seen};
 use crate::refinement::protocol::Domain;
 use actions::take_actions;
-use paxos_model::replica::configuration::Configuration;
+use paxos_consensus::replica::configuration::Configuration;
 
-#[doc(hidden)]
 pub use known::{Known, Value, quorums_always};
 pub(crate) use outcome::remembers;
-#[doc(hidden)]
 pub use outcome::{has_come_about, is_sent};
 pub(crate) use premises::premises;
 pub(super) use premises::{add_message_facts, add_stored_facts};
 
 /// Describes how a step departs from the abstract protocol, if it does.
-pub fn broken<S: Judged>(configuration: &Configuration, seen: &Seen<'_, S>, extent: Extent) -> Option<String> {
+pub fn broken<S: CheckedMachine>(configuration: &Configuration, seen: &Seen<'_, S>, extent: Extent) -> Option<String> {
     let (domain, known) = premises(configuration, seen, extent);
     broken_from(configuration, &domain, known, seen)
 }
 
 /// Like [`broken`], but starts from `known`, the given part of the abstract state before the step.
-pub(crate) fn broken_from<S: Judged>(
+pub(crate) fn broken_from<S: CheckedMachine>(
     configuration: &Configuration,
     domain: &Domain,
     mut known: Known<S>,
@@ -68,8 +66,7 @@ pub(crate) fn broken_from<S: Judged>(
 }
 
 /// The abstract actions that a step consists of, in order.
-#[doc(hidden)]
-pub fn actions<S: Judged>(
+pub fn actions<S: CheckedMachine>(
     configuration: &Configuration,
     seen: &Seen<'_, S>,
 ) -> Result<Vec<crate::refinement::protocol::Action<Value<S>>>, String> {

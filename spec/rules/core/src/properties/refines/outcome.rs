@@ -5,21 +5,21 @@ use super::known::{Known, Value, describe_value, is_decided, leader, leads_in, m
 use super::premises::reports;
 use super::reads;
 use crate::display;
-use crate::properties::founding::{self, is_vote};
-use crate::properties::judged::Judged;
+use crate::properties::bootstrap::{self, is_vote};
+use crate::properties::checked_machine::CheckedMachine;
 use crate::properties::seen::Seen;
 use crate::properties::transition::stored_or_empty;
 use crate::refinement::protocol::Domain;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Message, MessageOf};
-use paxos_model::replica::{Role, State};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Message, MessageOf};
+use paxos_consensus::replica::{Role, State};
 use stateright::actor::Id;
 
 /// Checks that everything the replica stores, sends and knows after a step is true in `known`, the
 /// abstract state after the step's actions. The error describes the first mismatch.
-pub fn has_come_about<S: Judged>(
+pub fn has_come_about<S: CheckedMachine>(
     configuration: &Configuration,
     domain: &Domain,
     known: &Known<S>,
@@ -40,12 +40,17 @@ pub fn has_come_about<S: Judged>(
 }
 
 /// Checks that the replica's storage equals the abstract storage after its actions.
-fn is_stored<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Durable<S>) -> Result<(), String> {
+fn is_stored<S: CheckedMachine>(
+    domain: &Domain,
+    known: &Known<S>,
+    node: Id,
+    stored: &Durable<S>,
+) -> Result<(), String> {
     if known.promised(node) != stored.promised {
         return Err(format!("stores the promise {}, but promised {}", stored.promised, known.promised(node)));
     }
     let accepted = |slot: &Slot, ballot: &Ballot| (*slot, (*ballot, stored.log.get(slot).cloned()));
-    let accepted = founding::votes(stored).map(|(slot, ballot)| accepted(slot, ballot));
+    let accepted = bootstrap::votes(stored).map(|(slot, ballot)| accepted(slot, ballot));
     let own = known.accepted.iter().filter(|((voter, _), _)| *voter == node);
     let own = own.map(|((_, slot), vote)| (*slot, vote.clone()));
     if !own.eq(accepted) {
@@ -61,7 +66,7 @@ fn is_stored<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Du
 }
 
 /// Checks that a message's claims are true of the abstract state.
-pub fn is_sent<S: Judged>(
+pub fn is_sent<S: CheckedMachine>(
     domain: &Domain,
     known: &Known<S>,
     seen: &Seen<'_, S>,
@@ -137,7 +142,7 @@ pub fn is_sent<S: Judged>(
 /// Checks the ballot of a candidate or leader. The ballot must belong to the node and equal its
 /// stored promise. The node must either have held it before the step, or promise it for the first
 /// time in this step. A leader must not return to phase 1 in the same ballot.
-fn is_begun_once<S: Judged>(
+fn is_begun_once<S: CheckedMachine>(
     node: Id,
     before: Option<&State<S>>,
     stored_before: &Durable<S>,
@@ -162,7 +167,7 @@ fn is_begun_once<S: Judged>(
 /// `known` lists the proposals that are known to have been made. If one belongs to the node's
 /// ballot, the node must be leading. It must also still hold that proposal, unless it knows the
 /// slot to be decided.
-pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result<(), String> {
+pub(crate) fn remembers<S: CheckedMachine>(known: &Known<S>, state: &State<S>) -> Result<(), String> {
     let Some(ballot) = own_ballot(state) else { return Ok(()) };
     let is_remembered = |slot: &Slot, value: &Value<S>| match &state.role {
         Role::Leading(leader) => {
@@ -180,7 +185,12 @@ pub(crate) fn remembers<S: Judged>(known: &Known<S>, state: &State<S>) -> Result
 /// Checks that the node's promise, if sent again, would report nothing new to the abstract state
 /// `known`. While the node can still resend the promise, `known.reports` must say what the promise
 /// reported (a vote or none) for every slot that the node has not stored as decided.
-fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &Durable<S>) -> Result<(), String> {
+fn may_report<S: CheckedMachine>(
+    domain: &Domain,
+    known: &Known<S>,
+    node: Id,
+    stored: &Durable<S>,
+) -> Result<(), String> {
     let mut slots = domain.slots.clone().filter(|slot| reports(stored) && *slot >= stored.decided);
     match slots.find(|slot| !known.reports.contains_key(&(node, stored.promised, *slot))) {
         Some(slot) => Err(format!(
@@ -197,7 +207,7 @@ fn may_report<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, stored: &D
 /// - The promises and votes that it has counted.
 /// - For a leader, its assumption that a quorum reported no vote in the slots that it has not used
 ///   yet.
-fn is_known<S: Judged>(domain: &Domain, known: &Known<S>, node: Id, after: &State<S>) -> Result<(), String> {
+fn is_known<S: CheckedMachine>(domain: &Domain, known: &Known<S>, node: Id, after: &State<S>) -> Result<(), String> {
     let durable = &after.durable;
     let vote = |vote: Option<&(Ballot, Value<S>)>| match vote {
         Some((ballot, value)) => format!("{} at ballot {ballot}", describe_value::<S>(value)),

@@ -3,23 +3,23 @@
 
 use super::known::{Known, is_member, memory_before, quorums_of};
 use crate::messages::row;
-use crate::properties::founding::{self, is_vote};
-use crate::properties::judged::Judged;
+use crate::properties::bootstrap::{self, is_vote};
+use crate::properties::checked_machine::CheckedMachine;
 use crate::properties::participants::Stored;
 use crate::properties::seen::{Extent, Seen};
 use crate::properties::transition::stored_or_empty;
 use crate::refinement::protocol::Domain;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Entry, Message, MessageOf, Operation};
-use paxos_model::replica::{Role, State};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Act, Entry, Message, MessageOf, Operation};
+use paxos_consensus::replica::{Role, State};
 use stateright::actor::Id;
 
 /// Returns what is needed to check that a replica's step is also a step of the abstract protocol:
 /// the slots and quorums to consider, and what is known of the abstract state before the step. That
 /// knowledge comes from the replica's storage, its memory and the delivered message.
-pub(crate) fn premises<S: Judged>(
+pub(crate) fn premises<S: CheckedMachine>(
     configuration: &Configuration,
     seen: &Seen<'_, S>,
     extent: Extent,
@@ -31,7 +31,7 @@ pub(crate) fn premises<S: Judged>(
 }
 
 /// The part of the abstract state that follows from the premises.
-fn abstract_state_before<S: Judged>(
+fn abstract_state_before<S: CheckedMachine>(
     configuration: &Configuration,
     domain: &Domain,
     seen: &Seen<'_, S>,
@@ -76,7 +76,7 @@ fn abstract_state_before<S: Judged>(
 
 /// Whether a message brings decisions that take a replica beyond feature level 0. Its sender is a
 /// member then, even if the replica's file does not list it.
-fn is_past_level_0<S: Judged>(message: &MessageOf<S>, seen: &Seen<'_, S>) -> bool {
+fn is_past_level_0<S: CheckedMachine>(message: &MessageOf<S>, seen: &Seen<'_, S>) -> bool {
     let raises = |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::RaiseLevel(_), .. });
     let shows_level = match message {
         Message::Decided { entries, .. } => entries.iter().flat_map(Entry::operations).any(raises),
@@ -88,17 +88,17 @@ fn is_past_level_0<S: Judged>(message: &MessageOf<S>, seen: &Seen<'_, S>) -> boo
 
 /// Whether a node would still report the same votes as when it promised: since then it has stored
 /// no further slot as decided, and has not voted in the promised ballot.
-pub(super) fn reports<S: Judged>(stored: &Durable<S>) -> bool {
+pub(super) fn reports<S: CheckedMachine>(stored: &Durable<S>) -> bool {
     let promised = stored.promised;
     let voted = stored.accepted.values().any(|ballot| *ballot == promised);
     promised > Ballot::default() && stored.promised_at == stored.decided && !voted
 }
 
 /// Adds to `known` the facts that follow from a node's storage.
-pub(in crate::properties) fn add_stored_facts<S: Judged>(known: &mut Known<S>, node: Id, stored: &Durable<S>) {
+pub(in crate::properties) fn add_stored_facts<S: CheckedMachine>(known: &mut Known<S>, node: Id, stored: &Durable<S>) {
     known.promised.insert(node, stored.promised);
     known.log.insert(node, (known.first..stored.decided).map(|slot| stored.log.get(&slot).cloned()).collect());
-    for (slot, ballot) in founding::votes(stored) {
+    for (slot, ballot) in bootstrap::votes(stored) {
         let value = stored.log.get(slot).cloned();
         known.accepted.insert((node, *slot), (*ballot, value.clone()));
         known.proposals.insert((*ballot, *slot, value.clone()));
@@ -107,7 +107,7 @@ pub(in crate::properties) fn add_stored_facts<S: Judged>(known: &mut Known<S>, n
 }
 
 /// Adds to `known` the facts that a candidate or a leader holds only in memory.
-fn add_memory_facts<S: Judged>(domain: &Domain, known: &mut Known<S>, state: &State<S>) {
+fn add_memory_facts<S: CheckedMachine>(domain: &Domain, known: &mut Known<S>, state: &State<S>) {
     match &state.role {
         Role::Following | Role::Polling { .. } => {}
         Role::Preparing(proposer) => {
@@ -141,7 +141,7 @@ fn add_memory_facts<S: Judged>(domain: &Domain, known: &mut Known<S>, state: &St
 }
 
 /// Adds to `known` the facts that a member's message asserts.
-pub(in crate::properties) fn add_message_facts<S: Judged>(
+pub(in crate::properties) fn add_message_facts<S: CheckedMachine>(
     domain: &Domain,
     known: &mut Known<S>,
     before: Option<&State<S>>,
@@ -200,7 +200,7 @@ pub(in crate::properties) fn add_message_facts<S: Judged>(
 }
 
 /// The quorums and the slots to check: all slots that the step mentions, plus one.
-fn domain<S: Judged>(
+fn domain<S: CheckedMachine>(
     configuration: &Configuration,
     seen: &Seen<'_, S>,
     before: Option<&State<S>>,
@@ -225,7 +225,7 @@ fn domain<S: Judged>(
 }
 
 /// The first slot after all those that a replica's state mentions.
-fn end_of_state<S: Judged>(state: &State<S>) -> Slot {
+fn end_of_state<S: CheckedMachine>(state: &State<S>) -> Slot {
     let log = state.durable.log.get_max().map_or(0, |(slot, _)| slot + 1);
     let role = match &state.role {
         Role::Leading(leader) => leader.next,
@@ -238,7 +238,7 @@ fn end_of_state<S: Judged>(state: &State<S>) -> Slot {
 /// The lowest slot that the step can affect: the minimum of the replica's first undecided slot and
 /// the first slots that the step's messages mention. All earlier slots are decided, and the step
 /// leaves them unchanged.
-fn first_of<S: Judged>(seen: &Seen<'_, S>, before: Option<&State<S>>) -> Slot {
+fn first_of<S: CheckedMachine>(seen: &Seen<'_, S>, before: Option<&State<S>>) -> Slot {
     let stored = |stored: &Option<Stored<S>>| stored.as_ref().map_or(0, |stored| stored.decided);
     let own = stored(seen.stored_before).min(stored(seen.stored_after)).min(seen.after.durable.decided);
     let own = before.map_or(own, |state| own.min(state.durable.decided));

@@ -26,20 +26,20 @@
 
 use super::known::{is_member, leader, memory_before};
 use crate::display;
-use crate::properties::judged::Judged;
+use crate::properties::checked_machine::CheckedMachine;
 use crate::properties::seen::Seen;
 use crate::properties::transition::stored_or_empty;
 use crate::refinement::protocol::Domain;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::client_requests::{ClientRequests, PendingRead, ReadStage};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::leader::Leader;
-use paxos_model::replica::message::{Message, MessageOf, Outcome, ReadId, Request};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::client_requests::{ClientRequests, PendingRead, ReadStage};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::leader::Leader;
+use paxos_consensus::replica::message::{Message, MessageOf, Outcome, ReadId, Request};
 use stateright::actor::Id;
 use std::collections::BTreeMap;
 
 /// Checks a step against the rules in the module documentation. The error describes the violation.
-pub(super) fn check_reads<S: Judged>(
+pub(super) fn check_reads<S: CheckedMachine>(
     configuration: &Configuration,
     domain: &Domain,
     seen: &Seen<'_, S>,
@@ -62,7 +62,7 @@ pub(super) fn check_reads<S: Judged>(
 
 /// For each member, the latest heartbeat round that it has acknowledged to the leader. An
 /// acknowledgement that arrives in this step counts, too.
-fn acknowledged<S: Judged>(
+fn acknowledged<S: CheckedMachine>(
     led: Option<&Leader<S::Command>>,
     delivered: Option<(Id, &MessageOf<S>)>,
 ) -> BTreeMap<Id, u64> {
@@ -77,7 +77,7 @@ fn acknowledged<S: Judged>(
     acknowledged
 }
 
-struct Reads<'a, S: Judged> {
+struct Reads<'a, S: CheckedMachine> {
     domain: &'a Domain,
     seen: &'a Seen<'a, S>,
     /// The leader's state before the step, if the replica was the leader.
@@ -88,7 +88,7 @@ struct Reads<'a, S: Judged> {
     acknowledged: BTreeMap<Id, u64>,
 }
 
-impl<S: Judged> Reads<'_, S> {
+impl<S: CheckedMachine> Reads<'_, S> {
     /// Whether this replica has issued `read` for its own clients' reads.
     fn is_own(&self, read: &ReadId) -> bool {
         let gateway = &self.seen.after.gateway;

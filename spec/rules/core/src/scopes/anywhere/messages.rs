@@ -3,9 +3,9 @@
 use super::states::{Bounds, NODES, operation};
 use crate::properties::audit::Tagged;
 use crate::properties::participants::Msg;
-use paxos_model::kv::Query;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::message::{Arrived, Entry, Message, Operation, ReadId, Request, Vote};
+use paxos_consensus::kv::Query;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::message::{Arrived, Entry, Message, Operation, ReadId, Request, Vote};
 use stateright::actor::Id;
 
 /// The messages that may come from node `src`.

@@ -21,14 +21,12 @@
 //!
 //! `closed.rs` checks that each step ends in an enumerated state or exceeds the bounds.
 
-#[doc(hidden)]
 pub mod closed;
 mod messages;
-#[doc(hidden)]
 pub mod states;
 mod work;
 
-use super::standalone::scope::{Alone, Found};
+use super::standalone::scope::{Found, StandaloneScope};
 use super::{cluster, display};
 use crate::collections::VecMap;
 use crate::properties::audit::Audit;
@@ -43,10 +41,10 @@ use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
 use crate::scopes::standalone::Method;
 use closed::Closed;
 use messages::{CLIENT, messages, requests};
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::{Options, Replica, State, Timer};
-use paxos_model::trace::{self, Input};
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::{Options, Replica, State, Timer};
+use paxos_consensus::trace::{self, Input};
 use stateright::actor::Id;
 use states::{Ballots, Bounds, NODES, locals};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -54,7 +52,7 @@ use std::sync::Arc;
 use work::at_work;
 
 /// The scope with one ballot for each replica.
-pub const SCOPE: Alone = Alone {
+pub const SCOPE: StandaloneScope = StandaloneScope {
     name: "one-step-from-anywhere",
     description: "A replica takes every step from every state of one slot that the proved invariant allows.",
     bounds: "each of 3 replicas; 1 slot, and what a replica may learn of the next; 3 ballots, one for each replica; 2 values",
@@ -65,7 +63,7 @@ pub const SCOPE: Alone = Alone {
 };
 
 /// The scope in which a replica also has work in progress that the invariant does not mention.
-pub const SCOPE_AT_WORK: Alone = Alone {
+pub const SCOPE_AT_WORK: StandaloneScope = StandaloneScope {
     name: "one-step-from-anywhere-at-work",
     description: "As one-step-from-anywhere, while the replica fetches, was outbid, receives a snapshot, heard only some nodes, has an operation to propose, or serves a request.",
     bounds: "as in one-step-from-anywhere, but with two ballots of one replica and one of another; one of these conditions at a time",
@@ -78,7 +76,7 @@ pub const SCOPE_AT_WORK: Alone = Alone {
 /// The scope in which a replica may have voted in two slots. A slot may hold either of two values.
 /// These are different batches whose operations have the same ids, to catch code that compares only
 /// ids. Snapshots are taken.
-pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
+pub const SCOPE_OF_TWO_SLOTS: StandaloneScope = StandaloneScope {
     name: "one-step-from-anywhere-two-slots",
     description: "As one-step-from-anywhere, with votes in two slots, values whose operations have the same names, and snapshots.",
     bounds: "as in one-step-from-anywhere, and also with two ballots of one replica and one of another",
@@ -95,7 +93,7 @@ pub const SCOPE_OF_TWO_SLOTS: Alone = Alone {
 /// The enumerated states use three ballots. This scope varies their rounds and their owners. For
 /// example, all three are in one round, or one replica owns several. If two assignments differ only
 /// in how the replicas are numbered, just one of them is tried.
-pub const SCOPE_OF_OWNERS: Alone = Alone {
+pub const SCOPE_OF_OWNERS: StandaloneScope = StandaloneScope {
     name: "one-step-from-anywhere-owners",
     description: "As one-step-from-anywhere, with all ballots in one round, or several ballots of one replica.",
     bounds: "as in one-step-from-anywhere, but with three ballots in one round, of one replica, or of two replicas in each order",
@@ -116,7 +114,7 @@ pub const SCOPE_OF_OWNERS: Alone = Alone {
 
 /// The scope in which every replica has already decided and truncated two slots. The votes that a
 /// replica reports must begin after those slots.
-pub const SCOPE_TRUNCATED: Alone = Alone {
+pub const SCOPE_TRUNCATED: StandaloneScope = StandaloneScope {
     name: "one-step-from-anywhere-truncated",
     description: "As one-step-from-anywhere, behind two slots that are decided and truncated.",
     bounds: "as in one-step-from-anywhere, two slots later",
@@ -127,7 +125,6 @@ pub const SCOPE_TRUNCATED: Alone = Alone {
 };
 
 /// One ballot for each replica. Two are in the first round, and one in the second.
-#[doc(hidden)]
 pub const OF_ALL: Ballots = [(1, 1), (1, 2), (2, 0)];
 /// Two ballots of one replica, and a higher one of another.
 const OF_TWO: Ballots = [(1, 0), (2, 0), (2, 1)];
@@ -154,12 +151,10 @@ fn at_rest() -> [Variant; 2] {
 
 /// The clauses of the invariant that the state of a single replica can break. The other clauses
 /// depend on the storage of other replicas, or on facts that a replica does not know.
-#[doc(hidden)]
 pub const LOCAL: [&str; 5] = ["OneProposal", "VoteIsProposed", "AcceptedIsVote", "AcceptedIsOpen", "AcceptedIsLatest"];
 
 /// Whether the starting point of the step `seen` is consistent with the invariant. The starting
 /// point consists of the replica's storage, its memory, and the message that arrived.
-#[doc(hidden)]
 pub fn is_allowed(configuration: &Configuration, seen: &Seen<'_>) -> bool {
     let (domain, mut known) = refines::premises(configuration, seen, Extent::Everywhere);
     allows(&domain, &mut known, seen)
@@ -353,11 +348,9 @@ fn describe_input(input: &Input<Msg, Timer>) -> String {
 }
 
 /// An input that carries no message, so that only the state is examined.
-#[doc(hidden)]
 pub const AT_REST: Input<Msg, Timer> = Input::Timeout(Timer::Flush);
 
 /// A step that has not been taken: the state after it is the state before it.
-#[doc(hidden)]
 pub fn resting<'a>(
     node: Id,
     state: &'a State<Audit>,
@@ -370,7 +363,6 @@ pub fn resting<'a>(
 /// Runs one step and checks it. Returns `Ok(false)` if the step is skipped: it changes and sends
 /// nothing, or the invariant rules out its starting state and input. Returns `Ok(true)` if it
 /// passes, and otherwise an error that describes the violation.
-#[doc(hidden)]
 pub fn take(
     replica: &Replica<Audit>,
     closed: &Closed,

@@ -6,10 +6,10 @@ use super::cluster::{Checked, Cluster, DEADLINE, Envelope};
 use super::workload::Workload;
 use crate::engine::Random;
 use crate::properties::audit::Tagged;
-use crate::properties::judge::Judge;
 use crate::properties::participants::{ATTEMPTS, ItemOf, MsgOf, WantOf};
 use crate::properties::sequential::RetOf;
-use paxos_model::replica::message::{Act, Message, OperationId, Request, SessionId};
+use crate::properties::step_checker::StepChecker;
+use paxos_consensus::replica::message::{Act, Message, OperationId, Request, SessionId};
 use stateright::actor::Id;
 
 /// The maximum number of reads and writes in a run. The time that `linearizable` takes grows
@@ -27,7 +27,7 @@ const NEW_WRITE_TAG: u8 = 0;
 /// Returns a write and two reads of new clients, one for each of `nodes`, and tells `checker` of
 /// them.
 pub(super) fn new_requests<M: Workload>(
-    checker: &mut Judge<M>,
+    checker: &mut StepChecker<M>,
     random: &mut Random,
     nodes: [usize; NEW_REQUESTS],
 ) -> Vec<Envelope<M>> {

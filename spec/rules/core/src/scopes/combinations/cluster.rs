@@ -7,18 +7,18 @@ use crate::collections::VecMap;
 use crate::engine::{Random, Settings, System};
 use crate::properties::audit::AuditOf;
 use crate::properties::effect::Effect;
-use crate::properties::judge::{Judge, Rule};
 use crate::properties::participants::{MsgOf, ParticipantOf};
 use crate::properties::progress::Links;
 use crate::properties::step::Seen;
-use crate::scopes::prefix::{Beginning, Broken, Played, Seat};
-use crate::scopes::referee::Referee;
+use crate::properties::step_checker::{Rule, StepChecker};
+use crate::scopes::oracle::Oracle;
+use crate::scopes::prefix::{Broken, Host, InitialState, Played};
 use crate::scopes::{ScopeOf, SystemOf, cluster, explanation};
-use paxos_model::machine::StateMachine;
-use paxos_model::replica::inputs::RuntimeMeasurements;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::{State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::inputs::RuntimeMeasurements;
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::{State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
@@ -34,10 +34,10 @@ pub(super) struct Cluster<M: Workload> {
     pub(super) scope: ScopeOf<M>,
     pub(super) parties: Vec<ParticipantOf<M>>,
     /// Checks each step. Clients and the operator add their requests to it.
-    pub(super) checker: Judge<M>,
+    pub(super) checker: StepChecker<M>,
     /// Checks states. It is reused because it caches facts about nodes and messages.
     system: SystemOf<M>,
-    pub(super) now: Beginning<M>,
+    pub(super) now: InitialState<M>,
     /// The nodes that run.
     pub(super) up: BTreeSet<usize>,
     /// The time, in resend intervals.
@@ -58,7 +58,7 @@ pub(super) struct Cluster<M: Workload> {
 
 impl<M: Workload> Cluster<M> {
     pub(super) fn new(scope: &ScopeOf<M>, random: Random) -> Result<Self, Box<Broken<M>>> {
-        let checker = Judge { names_members: true, reads_locally: true, ..scope.judge() };
+        let checker = StepChecker { names_members: true, reads_locally: true, ..scope.step_checker() };
         let mut cluster = Cluster {
             now: scope.begin(None)?,
             scope: scope.clone(),
@@ -76,13 +76,13 @@ impl<M: Workload> Cluster<M> {
             searched_states: 0,
         };
         for node in 0..NODES {
-            cluster.now.seats[node].timers.clone().into_iter().for_each(|timer| cluster.set(node, timer));
+            cluster.now.hosts[node].timers.clone().into_iter().for_each(|timer| cluster.set(node, timer));
         }
         Ok(cluster)
     }
 
     pub(super) fn state(&self, node: usize) -> &State<AuditOf<M>> {
-        self.now.seats[node].state.replica().expect("every participant is a replica")
+        self.now.hosts[node].state.replica().expect("every participant is a replica")
     }
 
     pub(super) fn note(&mut self, event: String) {
@@ -119,18 +119,18 @@ impl<M: Workload> Cluster<M> {
             return Ok(());
         }
         self.measure(node, &input);
-        let before = self.now.seats[node].clone();
-        let Seat { state, stored, timers } = &mut self.now.seats[node];
+        let before = self.now.hosts[node].clone();
+        let Host { state, stored, timers } = &mut self.now.hosts[node];
         let mut set = Vec::new();
         let on_set = |timer: &Timer| set.push(timer.clone());
         let cluster::Advanced { sends, has_saved: saved, has_changed: changed } =
             cluster::advance(&self.parties[node], node, state, stored, timers, &input, on_set);
         set.into_iter().for_each(|timer| self.set(node, timer));
-        self.due.retain(|(node, timer), _| self.now.seats[*node].timers.contains(timer));
+        self.due.retain(|(node, timer), _| self.now.hosts[*node].timers.contains(timer));
         // Clients find their answers in the record.
         let to_nodes = sends.iter().filter(|(dst, _)| usize::from(*dst) < NODES);
         self.now.network.extend(to_nodes.map(|(dst, message)| (node.into(), *dst, message.clone())));
-        let played = Played { node, input, before, after: self.now.seats[node].clone(), sends, saved };
+        let played = Played { node, input, before, after: self.now.hosts[node].clone(), sends, saved };
         let mut seen = played.seen().expect("every participant is a replica");
         if !changed && !saved {
             // The rules recognise an idle step by equal addresses, and then skip some work.
@@ -144,7 +144,7 @@ impl<M: Workload> Cluster<M> {
 
     fn measure(&mut self, node: usize, input: &Input<MsgOf<M>, Timer>) {
         let (ParticipantOf::Replica { replica, .. }, Some(state)) =
-            (&mut self.parties[node], self.now.seats[node].state.replica())
+            (&mut self.parties[node], self.now.hosts[node].state.replica())
         else {
             return;
         };
@@ -207,10 +207,10 @@ impl<M: Workload> Cluster<M> {
     }
 
     /// The present state, without the steps that led to it. The `late` messages are in flight, too.
-    pub(super) fn present_state(&self, late: &[Envelope<M>]) -> Beginning<M> {
-        let seats = self.now.seats.clone();
+    pub(super) fn present_state(&self, late: &[Envelope<M>]) -> InitialState<M> {
+        let hosts = self.now.hosts.clone();
         let record = self.now.record.clone();
-        Beginning { seats, record, network: [&self.now.network, late].concat(), steps: Vec::new() }
+        InitialState { hosts, record, network: [&self.now.network, late].concat(), steps: Vec::new() }
     }
 
     fn check_state_in(&self, system: SystemOf<M>, late: &[Envelope<M>]) -> Checked {
@@ -220,8 +220,8 @@ impl<M: Workload> Cluster<M> {
     }
 }
 
-fn system<M: Workload>(scope: ScopeOf<M>, checker: &Judge<M>) -> SystemOf<M> {
-    System::new(scope.parties(), Referee::new(scope, checker.clone()), Settings::plain())
+fn system<M: Workload>(scope: ScopeOf<M>, checker: &StepChecker<M>) -> SystemOf<M> {
+    System::new(scope.parties(), Oracle::new(scope, checker.clone()), Settings::plain())
 }
 
 fn verdict(broken: Vec<(&'static str, String)>) -> Checked {

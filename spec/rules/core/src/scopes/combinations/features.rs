@@ -5,9 +5,9 @@ use super::workload::Workload;
 use crate::engine::Random;
 use crate::scopes::ScopeOf;
 use crate::scopes::blocks::base;
-use crate::scopes::prefix::Play;
-use paxos_model::mvcc::NEWEST_LEVEL;
-use paxos_model::replica::Options;
+use crate::scopes::prefix::SetupStep;
+use paxos_consensus::replica::Options;
+use paxos_store::NEWEST_LEVEL;
 use std::fmt;
 
 /// The number of nodes, including non-members. This is the most that `progress` supports.
@@ -64,7 +64,7 @@ impl<M: Workload> Features<M> {
             options: options(random, is_shipped),
             // With fewer sessions than nodes, the sessions of the nodes would evict each other.
             sessions: (random.pick(&[NODES + 1, 4096]), random.pick(&[1, 3, 1024])),
-            prefix: (0..initial_members).map(Play::found).collect(),
+            prefix: (0..initial_members).map(SetupStep::found).collect(),
             ..base(super::COMBINATIONS, "")
         };
         let mut scope = ScopeOf { level: if random.one_in(4) { 1 } else { NEWEST_LEVEL }, ..scope };

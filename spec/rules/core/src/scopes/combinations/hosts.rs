@@ -5,10 +5,10 @@
 use super::{COMBINATIONS, Draw, Walked};
 use crate::engine::Random;
 use crate::scopes::coarse::caught;
-use crate::scopes::identity::{Action, Founding, IdentityScope, Seat, World, story};
+use crate::scopes::identity::{Action, Bootstrap, HostConfig, IdentityScope, World, story};
 use crate::scopes::run::RunOptions;
 use crate::verdict::ScopeRun;
-use paxos_model::mvcc::NEWEST_LEVEL;
+use paxos_store::NEWEST_LEVEL;
 use std::collections::BTreeSet;
 
 const ACTIONS: usize = 80;
@@ -23,14 +23,14 @@ const ACCIDENTS: [usize; 11] = [32, 32, 33, 33, 34, 35, 35, 35, 36, 36, 39];
 pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
     let (hosts, file) = random.pick(&[(2, 2), (3, 1), (3, 2), (3, 3), (3, 3), (4, 3), (5, 5)]);
     // With the shipped horizon, a membership change takes 129 slots.
-    let (seats, disks) = match random.next_below(6) {
-        0 => (Seat::cluster(hosts, file), "the shipped horizon"),
-        1 => (Seat::old_disks(hosts, file), "disks of an earlier release"),
-        _ => (Seat::short_horizon(hosts, file), "a horizon of one slot"),
+    let (host_configs, disks) = match random.next_below(6) {
+        0 => (HostConfig::cluster(hosts, file), "the shipped horizon"),
+        1 => (HostConfig::old_disks(hosts, file), "disks of an earlier release"),
+        _ => (HostConfig::short_horizon(hosts, file), "a horizon of one slot"),
     };
     let actions = draw(random, hosts, file);
     let mut walked = Walked { steps: 0, searched_states: 0, witnessed: BTreeSet::new(), counterexample: None };
-    let mut world = World::new(&seats);
+    let mut world = World::new(&host_configs);
     for action in &actions {
         let mut findings = caught(|| world.apply(action));
         walked.steps += 1;
@@ -43,7 +43,7 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
     if walked.counterexample.is_none() && hosts <= SEARCHED_HOSTS_MAX && random.one_in(8) {
         // Early states are the most useful: later on, an assumption is often broken.
         let script = &actions[..file + 2 + random.next_below(ACTIONS / 2)];
-        let ScopeRun { report, counterexamples } = search(seats, script);
+        let ScopeRun { report, counterexamples } = search(host_configs, script);
         walked.searched_states = report.unique_states as usize;
         walked.counterexample = counterexamples.into_iter().next();
     }
@@ -54,13 +54,13 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
 }
 
 /// Searches every sequence of a few actions after `script`.
-fn search(seats: Vec<Seat>, script: &[Action]) -> ScopeRun {
+fn search(host_configs: Vec<HostConfig>, script: &[Action]) -> ScopeRun {
     let has_started = |host: &usize| script.iter().any(|action| matches!(action, Action::Empty(at, _) if at == host));
-    let hosts = Vec::from_iter((0..seats.len()).filter(has_started));
+    let hosts = Vec::from_iter((0..host_configs.len()).filter(has_started));
     let mut actions = vec![Action::Listen, Action::Chores(hosts.clone())];
     for &host in &hosts {
         let others = Vec::from_iter(hosts.iter().copied().filter(|other| *other != host));
-        actions.extend([Action::Restart(host), Action::Empty(host, Founding::Implicit), Action::Restore(host, host)]);
+        actions.extend([Action::Restart(host), Action::Empty(host, Bootstrap::Implicit), Action::Restore(host, host)]);
         actions.push(Action::Write(host, [&[host], &others[..]].concat()));
         for other in others {
             actions.extend([Action::Replace(host, other), Action::Write(host, vec![host, other])]);
@@ -70,7 +70,7 @@ fn search(seats: Vec<Seat>, script: &[Action]) -> ScopeRun {
         name: COMBINATIONS,
         description: "",
         default: true,
-        seats,
+        host_configs,
         script: script.to_vec(),
         moves: vec![(SEARCH_DEPTH, actions)],
         recovering: Vec::new(),
@@ -80,7 +80,7 @@ fn search(seats: Vec<Seat>, script: &[Action]) -> ScopeRun {
 }
 
 fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
-    let bootstrap_mode = random.pick(&[Founding::Implicit, Founding::Init]);
+    let bootstrap_mode = random.pick(&[Bootstrap::Implicit, Bootstrap::Init]);
     let mut actions: Vec<Action> = (0..file).map(|host| Action::Empty(host, bootstrap_mode)).collect();
     actions.extend([Action::Listen, Action::Write(0, (0..file).collect())]);
     if file < hosts || random.one_in(2) {
@@ -104,24 +104,25 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
         let leaves_out = random.pick(&[2, 4, 100]);
         let others = (0..known).filter(|other| *other != host && !random.one_in(leaves_out));
         let group: Vec<usize> = [host].into_iter().chain(others).collect();
-        let wiped = Action::Empty(other, random.pick(&[Founding::Implicit, Founding::Majority, Founding::RequireInit]));
+        let wiped =
+            Action::Empty(other, random.pick(&[Bootstrap::Implicit, Bootstrap::Majority, Bootstrap::RequireInit]));
         let drawn = if is_unlucky && random.one_in(3) { random.pick(&ACCIDENTS) } else { random.next_below(40) };
         let action = match drawn {
             0..10 if known < hosts => {
                 let all: Vec<usize> = (0..=known).collect();
                 let added = Action::Add(known, all[..known].to_vec());
-                actions.extend([added, Action::Empty(known, Founding::Implicit), Action::Run(all.clone())]);
+                actions.extend([added, Action::Empty(known, Bootstrap::Implicit), Action::Run(all.clone())]);
                 known += 1;
-                actions.extend(vec![Action::Chore(all.clone()); random.pick(&[1, 6])]);
+                actions.extend(vec![Action::BackgroundTask(all.clone()); random.pick(&[1, 6])]);
                 Action::Run(all)
             }
             0..4 if has_breaks => Action::WriteAndBreak(group),
             0..10 => Action::Write(random.pick(&group), group),
-            15 | 16 if has_breaks => Action::ChoreAndBreak(group),
+            15 | 16 if has_breaks => Action::BackgroundTaskAndBreak(group),
             23 if has_breaks => Action::Stop(host),
             24 | 32 if has_damage => Action::Damage(host),
             10..15 => Action::Read(random.pick(&group), group),
-            15..19 => Action::Chore(group),
+            15..19 => Action::BackgroundTask(group),
             19..23 => Action::Chores(group),
             23..26 => Action::Restart(host),
             26 => Action::Meet(group),
@@ -134,7 +135,7 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
                 // As the operator should: the loss is declared at every other node.
                 actions.push(wiped);
                 actions.extend((0..known).filter(|host| *host != other).map(|host| Action::Replace(host, other)));
-                Action::Chore(group)
+                Action::BackgroundTask(group)
             }
             34 if random.one_in(2) => Action::SnapshotMachine(host),
             34 => Action::Image(host),
@@ -144,7 +145,7 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
             37 if random.one_in(2) => Action::Remove(other, group),
             38 => Action::Raise(group),
             39 if random.one_in(3) => {
-                let bootstrap_mode = random.pick(&[Founding::Implicit, Founding::Majority]);
+                let bootstrap_mode = random.pick(&[Bootstrap::Implicit, Bootstrap::Majority]);
                 actions.extend(group.iter().map(|host| Action::Empty(*host, bootstrap_mode)));
                 actions.push(Action::Listen);
                 Action::Write(host, group)

@@ -2,8 +2,8 @@
 
 use super::Draw;
 use crate::engine::Random;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::inputs::{HandoverTarget, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::inputs::{HandoverTarget, ProposalsToResend, RuntimeMeasurements, SendLimits, Window};
 use stateright::actor::Id;
 use std::time::Duration;
 

@@ -12,8 +12,8 @@ use super::workload::Workload;
 use crate::engine::{self, Action, Local, Settings, State, System};
 use crate::properties::inputs;
 use crate::properties::participants::ParticipantOf;
-use crate::scopes::prefix::{Played, Seat};
-use crate::scopes::referee::Referee;
+use crate::scopes::oracle::Oracle;
+use crate::scopes::prefix::{Host, Played};
 use crate::scopes::{SystemOf, Timers, arrives_once, explanation};
 use rustc_hash::FxHashSet;
 use stateright::Model;
@@ -62,7 +62,7 @@ fn system<M: Workload>(cluster: &mut Cluster<M>, late: &[Envelope<M>]) -> System
         once: |_, message| arrives_once(message),
         ..Settings::plain()
     };
-    System::new(cluster.parties.clone(), Referee::new(scope, checker), settings).beginning(beginning.into_engine())
+    System::new(cluster.parties.clone(), Oracle::new(scope, checker), settings).beginning(beginning.into_engine())
 }
 
 /// Searches breadth first. Returns the number of new states, and the path to the first violation.
@@ -94,7 +94,7 @@ fn shortest_violation<M: Workload>(
 
 /// Appends the steps of `path` to those of the run, and returns the properties that it violates.
 fn report<M: Workload>(cluster: &mut Cluster<M>, system: &SystemOf<M>, path: &[Action]) -> Checked {
-    let seat = |local: &Local<ParticipantOf<M>>| Seat {
+    let host = |local: &Local<ParticipantOf<M>>| Host {
         state: local.state.clone(),
         stored: local.stored.clone(),
         timers: local.timers.iter().cloned().collect(),
@@ -108,8 +108,8 @@ fn report<M: Workload>(cluster: &mut Cluster<M>, system: &SystemOf<M>, path: &[A
         }
         cluster.now.steps.push(Played {
             node: step.node,
-            before: seat(&step.before),
-            after: seat(&step.after),
+            before: host(&step.before),
+            after: host(&step.after),
             input: step.input,
             sends: step.sends.into_iter().map(|(dst, message, _)| (dst, message)).collect(),
             saved: step.saved,

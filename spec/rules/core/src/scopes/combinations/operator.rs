@@ -9,14 +9,14 @@ use super::{CHANGED, CHANGED_AS_SHIPPED, CHANGED_AT_NEWEST, CHANGED_TWICE, Draw,
 use crate::engine::Random;
 use crate::properties::audit::{AuditOf, LARGE, Tagged};
 use crate::properties::participants::WantOf;
-use paxos_model::mvcc::NEWEST_LEVEL;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Message, Operation, OperationId};
-use paxos_model::replica::registration::Registration;
-use paxos_model::replica::settings::{Change, Settings};
-use paxos_model::replica::{self, Options};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Message, Operation, OperationId};
+use paxos_consensus::replica::registration::Registration;
+use paxos_consensus::replica::settings::{Change, Settings};
+use paxos_consensus::replica::{self, Options};
+use paxos_store::NEWEST_LEVEL;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 

@@ -15,11 +15,11 @@ use crate::collections::VecSet;
 use crate::engine::Random;
 use crate::properties::participants::{MsgOf, Stored};
 use crate::scopes::prefix::Broken;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::{Role, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::{Role, Timer};
+use paxos_consensus::trace::Input;
 use std::collections::BTreeSet;
 use std::mem::{Discriminant, discriminant, take};
 
@@ -223,7 +223,7 @@ impl<'a, M: Workload> Schedule<'a, M> {
         let has_never_promised = cluster.state(node).durable.promised == Ballot::default();
         if has_never_promised && !cluster.checker.configuration.is_voter(node.into()) {
             let store = Durable::of_new_store(cluster.random.next_below(1 << 30) as u64 * 1024);
-            cluster.now.seats[node].stored = Some(Stored::new(store));
+            cluster.now.hosts[node].stored = Some(Stored::new(store));
             cluster.note(format!("node {node} has a new disk"));
             cluster.witnessed.insert(WIPED);
             return self.start(node);

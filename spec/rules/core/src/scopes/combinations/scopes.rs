@@ -6,17 +6,17 @@ use super::{
 };
 use super::{Walked, walk, walk_with};
 use crate::engine::Random;
-use crate::properties::judge::Rule;
+use crate::properties::step_checker::Rule;
 use crate::scopes::identity::{NEW_STORE_VOTES, SAFETY};
 use crate::scopes::standalone::Method;
-use crate::scopes::standalone::scope::{Alone, Found, time_is_up};
+use crate::scopes::standalone::scope::{Found, StandaloneScope, time_is_up};
 use crate::store::messages::RaisedStore;
 use crate::verdict::Counterexample;
 
 /// The scopes of random runs.
-pub const SCOPES: [Alone; 3] = [ALL_FEATURES, REPLICAS, HOSTS];
+pub const SCOPES: [StandaloneScope; 3] = [ALL_FEATURES, REPLICAS, HOSTS];
 
-const ALL_FEATURES: Alone = Alone {
+const ALL_FEATURES: StandaloneScope = StandaloneScope {
     name: "all-features",
     description: "The store that ships meets faults, changes of members and settings, and any measurements at once.",
     bounds: "up to 8 replicas at the newest feature level; seeded runs, at least 12 and until each feature was seen",
@@ -33,7 +33,7 @@ const ALL_FEATURES: Alone = Alone {
     },
 };
 
-const REPLICAS: Alone = Alone {
+const REPLICAS: StandaloneScope = StandaloneScope {
     name: "random-replicas",
     description: "Each of many short runs draws its own features, faults and measurements, and searches all steps from one of its states.",
     bounds: "up to 8 replicas; at least 100 seeded runs, each with a search of 2 or 3 steps",
@@ -44,7 +44,7 @@ const REPLICAS: Alone = Alone {
     ..ALL_FEATURES
 };
 
-const HOSTS: Alone = Alone {
+const HOSTS: StandaloneScope = StandaloneScope {
     name: "random-hosts",
     description: "Each of many runs draws its own lost, copied and damaged disks, and some search all actions from one of their states.",
     bounds: "up to 5 hosts; at least 240 seeded runs of 80 whole exchanges, some with a search of 2",

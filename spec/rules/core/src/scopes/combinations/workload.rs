@@ -9,8 +9,8 @@ use crate::store::messages::{Question, RaisedStore};
 use crate::store::standalone::requests::{
     call, call_by, delete, first_token, if_exists, put, put_leased, set_user, txn,
 };
-use paxos_model::kv::{self, Kv};
-use paxos_model::mvcc::{self, Caller, KeyRange, Range, Read, Request, TokenChange};
+use paxos_consensus::kv::{self, Kv};
+use paxos_store::{Caller, KeyRange, Range, Read, Request, TokenChange};
 
 pub(super) trait Workload: Specified {
     /// A random client write. `value` is unique to this write.
@@ -37,7 +37,7 @@ impl Workload for Kv {
 }
 
 impl Workload for RaisedStore {
-    fn write(random: &mut Random, value: &str) -> mvcc::Command {
+    fn write(random: &mut Random, value: &str) -> paxos_store::Command {
         let key = random.pick(&["a", "b", "c"]);
         match random.next_below(10) {
             0 | 1 => call(Request::Txn(if_exists(key, vec![delete(key, "")], vec![put(key, value)]))),
@@ -61,7 +61,7 @@ impl Workload for RaisedStore {
 
     /// Every answer shows the revision, so this write has a condition that fails and changes
     /// nothing.
-    fn filler_write(key: &str, value: &str) -> mvcc::Command {
+    fn filler_write(key: &str, value: &str) -> paxos_store::Command {
         call(Request::Txn(if_exists(key, vec![put(key, value)], Vec::new())))
     }
 }

@@ -10,7 +10,7 @@ use std::fmt;
 /// The bootstrap mode: what a node does when it starts with an empty data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum Founding {
+pub enum Bootstrap {
     /// The default: the node takes part once all other initial members have recorded its disk.
     Implicit,
     /// The node has `--bootstrap-with-all=false`, and assumes that this is a first start.
@@ -23,10 +23,10 @@ pub enum Founding {
     Restore,
 }
 
-impl Founding {
+impl Bootstrap {
     /// Whether the node concludes by itself that its cluster is new.
     pub(super) fn is_implicit(self) -> bool {
-        matches!(self, Founding::Implicit | Founding::Majority)
+        matches!(self, Bootstrap::Implicit | Bootstrap::Majority)
     }
 }
 
@@ -35,7 +35,7 @@ impl Founding {
 #[non_exhaustive]
 pub enum Action {
     /// The host starts on an empty disk. Its previous disk, if any, is kept as its image.
-    Empty(usize, Founding),
+    Empty(usize, Bootstrap),
     /// The process crashes.
     Stop(usize),
     /// The host's process crashes if it is running, and starts again from its saved state.
@@ -70,10 +70,10 @@ pub enum Action {
     /// Answers to them are lost.
     Arrive,
     /// One host of the group runs its next background task, such as registering its disk ID.
-    Chore(Vec<usize>),
-    /// Like [`Action::Chore`], but the connections break at the first answer, as in
+    BackgroundTask(Vec<usize>),
+    /// Like [`Action::BackgroundTask`], but the connections break at the first answer, as in
     /// [`Action::WriteAndBreak`].
-    ChoreAndBreak(Vec<usize>),
+    BackgroundTaskAndBreak(Vec<usize>),
     /// The hosts of the group run background tasks until none can make progress.
     Chores(Vec<usize>),
     /// The operator runs `node replace` at the first host, for the node number of the second. The
@@ -101,15 +101,15 @@ impl fmt::Display for Action {
         let hosts = |group: &[usize]| format!("hosts {}", listed(group, usize::to_string));
         let runs = |group: &[usize]| format!("{} run, and the first tries to lead", hosts(group));
         match self {
-            Action::Empty(host, Founding::Implicit) => write!(f, "host {host} starts on an empty disk"),
-            Action::Empty(host, Founding::Majority) => {
+            Action::Empty(host, Bootstrap::Implicit) => write!(f, "host {host} starts on an empty disk"),
+            Action::Empty(host, Bootstrap::Majority) => {
                 write!(f, "host {host} starts on an empty disk, and may bootstrap with a majority")
             }
-            Action::Empty(host, Founding::RequireInit) => {
+            Action::Empty(host, Bootstrap::RequireInit) => {
                 write!(f, "host {host} starts on an empty disk, and must not bootstrap")
             }
-            Action::Empty(host, Founding::Init) => write!(f, "host {host} starts on an empty disk after `node init`"),
-            Action::Empty(host, Founding::Restore) => write!(f, "host {host} starts on a restored snapshot"),
+            Action::Empty(host, Bootstrap::Init) => write!(f, "host {host} starts on an empty disk after `node init`"),
+            Action::Empty(host, Bootstrap::Restore) => write!(f, "host {host} starts on a restored snapshot"),
             Action::Stop(host) => write!(f, "host {host} crashes"),
             Action::Restart(host) => write!(f, "host {host} restarts"),
             Action::Image(host) => write!(f, "the disk of host {host} is copied"),
@@ -126,8 +126,8 @@ impl fmt::Display for Action {
             Action::Read(host, group) => write!(f, "{}; a client reads at host {host}", runs(group)),
             Action::Hold(group) => write!(f, "{}; a client writes there; messages to others are held", runs(group)),
             Action::Arrive => write!(f, "the held messages arrive"),
-            Action::Chore(group) => write!(f, "{}; one runs its next background task", runs(group)),
-            Action::ChoreAndBreak(group) => {
+            Action::BackgroundTask(group) => write!(f, "{}; one runs its next background task", runs(group)),
+            Action::BackgroundTaskAndBreak(group) => {
                 write!(f, "{}; one runs its next background task; the connections break with the answer", runs(group))
             }
             Action::Chores(group) => write!(f, "{}; they run their background tasks", runs(group)),

@@ -7,11 +7,11 @@
 use super::recovery::EVERY_MEMBER_VOTES;
 use super::transport::Transport;
 use super::world::{ActOf, change_of_members};
-use paxos_model::identity::{Step, StoreNumber};
-use paxos_model::replica::configuration::Role as MemberRole;
-use paxos_model::replica::message::Act;
-use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::{Role, Timer};
+use paxos_consensus::identity::{Step, StoreNumber};
+use paxos_consensus::replica::configuration::Role as MemberRole;
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::registration::{Promotion, Registration};
+use paxos_consensus::replica::{Role, Timer};
 use stateright::actor::Id;
 
 /// If the hosts run this many background tasks in a row, they are assumed never to finish.
@@ -32,7 +32,7 @@ impl Transport<'_> {
             .require(EVERY_MEMBER_VOTES, false, || "the hosts never finish their background tasks".into());
     }
 
-    /// See [`super::Action::ChoreAndBreak`].
+    /// See [`super::Action::BackgroundTaskAndBreak`].
     pub(super) fn run_one_task_and_break(&mut self) {
         self.breaks = true;
         // Let a candidate repeat its request for promises first. Otherwise no leader would be there

@@ -5,12 +5,12 @@
 
 use super::IdentityScope;
 use super::action::Action::{self, Call, Chores, Damage, Empty, Listen, Meet, Remove, Restart, Restore, Stop};
-use super::action::Founding::{Implicit, Init};
+use super::action::Bootstrap::{Implicit, Init};
 use super::catalogue::{bootstrapped, hosts_in, joined, read, scope, write};
 use super::recovery::EVERY_MEMBER_VOTES;
 use super::repair_scopes::at_newest_level;
 use super::safety::{NEW_STORE_FENCED, UNDETECTABLE, WRITE_ANSWERED};
-use super::world::{Disk, Seat, World};
+use super::world::{Disk, HostConfig, World};
 
 pub(super) const NO_SECOND_BOOTSTRAP: &str = "no-second-bootstrap";
 const LATE_MEMBER_VOTES: &str = "sometimes an initial member votes although another was removed before it started";
@@ -18,12 +18,12 @@ const LATE_MEMBER_VOTES: &str = "sometimes an initial member votes although anot
 impl World {
     /// Whether `host` started on an empty disk with the default settings, in a list of several.
     pub(super) fn waits_for_all(&self, host: usize) -> bool {
-        self.history(host).bootstrap_mode == Some(Implicit) && self.seat(host).file > 1
+        self.history(host).bootstrap_mode == Some(Implicit) && self.host_config(host).file > 1
     }
 
     /// The hosts of the other initial members in the configuration of `host`, with their disks.
     fn other_initial_disks(&self, host: usize) -> impl Iterator<Item = (usize, &Disk)> {
-        let Seat { addresses, file, node, .. } = self.seat(host);
+        let HostConfig { addresses, file, node, .. } = self.host_config(host);
         let others = addresses[..*file].iter().enumerate().filter(move |(other, _)| other != node);
         others.filter_map(|(_, address)| Some((*address, self.hosts.get(*address)?.disk.as_ref()?)))
     }
@@ -40,7 +40,7 @@ impl World {
         let stayed = self.other_initial_disks(host).filter(|(_, disk)| has_stayed(disk));
         if is_first_voter {
             let hosts = Vec::from_iter(stayed.map(|(other, _)| other));
-            let is_late = self.site(host).removed.keys().any(|node| usize::from(*node) < self.seat(host).file);
+            let is_late = self.site(host).removed.keys().any(|node| usize::from(*node) < self.host_config(host).file);
             if is_late {
                 self.findings.seen.insert(LATE_MEMBER_VOTES);
             } else {
@@ -89,7 +89,7 @@ fn first_start() -> IdentityScope {
     IdentityScope {
         moves: vec![(4, calls.into()), (1, vec![Restart(0), Restart(2)])],
         recovering: hosts_in("012"),
-        ..scope("first-start", description, Seat::cluster(3, 3), &[&all_empty(), &[Listen]])
+        ..scope("first-start", description, HostConfig::cluster(3, 3), &[&all_empty(), &[Listen]])
     }
 }
 
@@ -105,7 +105,7 @@ fn first_start_then_losses() -> IdentityScope {
             (2, vec![write("12"), read("120")]),
         ],
         witnesses: vec![WRITE_ANSWERED],
-        ..scope("first-start-then-losses", description, Seat::cluster(3, 3), &[&all_empty(), &heard])
+        ..scope("first-start-then-losses", description, HostConfig::cluster(3, 3), &[&all_empty(), &heard])
     }
 }
 
@@ -118,7 +118,7 @@ fn empty_majority() -> IdentityScope {
             (4, vec![Listen, Meet(hosts_in("120")), write("12"), read("120"), Restart(1), Restore(1, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, UNDETECTABLE],
-        ..scope("empty-majority", description, Seat::short_horizon(3, 3), &[&at_newest_level("012"), &lost])
+        ..scope("empty-majority", description, HostConfig::short_horizon(3, 3), &[&at_newest_level("012"), &lost])
     }
 }
 
@@ -132,6 +132,6 @@ fn late_initial_member() -> IdentityScope {
             (1, vec![Empty(2, Implicit)]),
         ],
         witnesses: vec![LATE_MEMBER_VOTES, NEW_STORE_FENCED],
-        ..scope("late-initial-member", description, Seat::cluster(4, 3), &script)
+        ..scope("late-initial-member", description, HostConfig::cluster(4, 3), &script)
     }
 }

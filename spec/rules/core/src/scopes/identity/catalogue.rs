@@ -3,16 +3,16 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, Hold, Image, Listen, Meet, Raise, Read, Remove,
-    Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
+    self, Add, Arrive, BackgroundTask, BackgroundTaskAndBreak, Call, Chores, Empty, Hold, Image, Listen, Meet, Raise,
+    Read, Remove, Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
 };
-use super::action::Founding::{self, Implicit, Init, Majority, RequireInit};
+use super::action::Bootstrap::{self, Implicit, Init, Majority, RequireInit};
 use super::replace_scopes::{self, replaced_store_returns};
 use super::safety::{
     COPY_FENCED, FOREIGN_HANDSHAKE, NEW_STORE_FENCED, NEW_STORE_VOTES, REMOVED_FENCED, UNDETECTABLE, WRITE_ANSWERED,
 };
 use super::serving::PAUSED;
-use super::world::Seat;
+use super::world::HostConfig;
 
 /// All scopes of identity.
 pub fn scopes() -> Vec<IdentityScope> {
@@ -76,21 +76,30 @@ pub(super) fn read(group: &str) -> Action {
 pub(super) fn scope(
     name: &'static str,
     description: &'static str,
-    seats: Vec<Seat>,
+    host_configs: Vec<HostConfig>,
     script: &[&[Action]],
 ) -> IdentityScope {
     let (moves, recovering, witnesses) = Default::default();
-    IdentityScope { name, description, default: true, seats, script: script.concat(), moves, recovering, witnesses }
+    IdentityScope {
+        name,
+        description,
+        default: true,
+        host_configs,
+        script: script.concat(),
+        moves,
+        recovering,
+        witnesses,
+    }
 }
 
 /// Adds a host that has the same command line as host 1, but another address.
-pub(super) fn with_second_host_1(mut seats: Vec<Seat>) -> Vec<Seat> {
-    seats.push(seats[1].clone());
-    seats
+pub(super) fn with_second_host_1(mut host_configs: Vec<HostConfig>) -> Vec<HostConfig> {
+    host_configs.push(host_configs[1].clone());
+    host_configs
 }
 
 /// The actions that bootstrap a cluster: the hosts start for the first time, and answer a write.
-pub(super) fn bootstrapped(group: &str, bootstrap_mode: Founding) -> Vec<Action> {
+pub(super) fn bootstrapped(group: &str, bootstrap_mode: Bootstrap) -> Vec<Action> {
     hosts_in(group).into_iter().map(|host| Empty(host, bootstrap_mode)).chain([Listen, write(group)]).collect()
 }
 
@@ -121,7 +130,7 @@ fn lost_after_growth() -> IdentityScope {
             (3, vec![Listen, Call(1, 0), write("0"), read("210"), Restart(0)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, PAUSED],
-        ..scope("lost-after-growth", description, Seat::cluster(3, 1), &script)
+        ..scope("lost-after-growth", description, HostConfig::cluster(3, 1), &script)
     }
 }
 
@@ -134,7 +143,7 @@ fn two_disks_lost() -> IdentityScope {
             (1, vec![Restart(1), Restore(1, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, FOREIGN_HANDSHAKE],
-        ..scope("two-disks-lost", description, Seat::cluster(3, 3), &[&bootstrapped("012", Implicit), &lost])
+        ..scope("two-disks-lost", description, HostConfig::cluster(3, 3), &[&bootstrapped("012", Implicit), &lost])
     }
 }
 
@@ -143,13 +152,25 @@ fn second_cluster_raised() -> IdentityScope {
     let second = [Empty(0, Implicit), Empty(1, Implicit), Empty(2, Implicit), Listen, Raise(hosts_in("012"))];
     IdentityScope {
         moves: vec![
-            (2, vec![Chores(hosts_in("012")), ChoreAndBreak(hosts_in("02")), ChoreAndBreak(hosts_in("20"))]),
+            (
+                2,
+                vec![
+                    Chores(hosts_in("012")),
+                    BackgroundTaskAndBreak(hosts_in("02")),
+                    BackgroundTaskAndBreak(hosts_in("20")),
+                ],
+            ),
             (1, vec![Restore(1, 1)]),
             (3, vec![Call(1, 0), Call(2, 0), write("02"), write("20")]),
         ],
         witnesses: vec![FOREIGN_HANDSHAKE],
         default: false,
-        ..scope("second-cluster-raised", description, Seat::old_disks(3, 3), &[&bootstrapped("012", Init), &second])
+        ..scope(
+            "second-cluster-raised",
+            description,
+            HostConfig::old_disks(3, 3),
+            &[&bootstrapped("012", Init), &second],
+        )
     }
 }
 
@@ -161,7 +182,7 @@ fn replaced_in_a_second_cluster() -> IdentityScope {
     IdentityScope {
         moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(0, 2), Call(2, 0), Call(0, 1), write("21"), write("12")])],
         witnesses: vec![FOREIGN_HANDSHAKE],
-        ..scope("replaced-in-a-second-cluster", description, Seat::old_disks(3, 3), &script)
+        ..scope("replaced-in-a-second-cluster", description, HostConfig::old_disks(3, 3), &script)
     }
 }
 
@@ -175,7 +196,7 @@ fn second_cluster_replaced() -> IdentityScope {
             (3, vec![Call(1, 0), Meet(hosts_in("01")), Chores(hosts_in("10")), write("0")]),
         ],
         witnesses: vec![FOREIGN_HANDSHAKE],
-        ..scope("second-cluster-replaced", description, Seat::old_disks(2, 1), &script)
+        ..scope("second-cluster-replaced", description, HostConfig::old_disks(2, 1), &script)
     }
 }
 
@@ -188,26 +209,26 @@ fn lost_without_witness() -> IdentityScope {
             (3, vec![Listen, Call(0, 1), write("12"), write("21"), read("02"), read("012"), Restore(1, 1)]),
         ],
         witnesses: vec![NEW_STORE_FENCED, UNDETECTABLE],
-        ..scope("lost-without-witness", description, Seat::cluster(3, 3), &[&bootstrapped("01", Init), &script])
+        ..scope("lost-without-witness", description, HostConfig::cluster(3, 3), &[&bootstrapped("01", Init), &script])
     }
 }
 
 fn late_node_at_level_0() -> IdentityScope {
     let description =
         "At level 0, a node that starts late connects to an empty disk before the one that it stands in for.";
-    let mut seats = Seat::cluster(3, 3);
-    seats[0].is_marked = false;
+    let mut host_configs = HostConfig::cluster(3, 3);
+    host_configs[0].is_marked = false;
     let script = [Empty(1, Majority), Empty(2, Majority), Listen];
     IdentityScope {
         moves: vec![(4, vec![write("02"), write("12"), Meet(hosts_in("12")), Restore(1, 1), Call(0, 1)])],
         witnesses: vec![FOREIGN_HANDSHAKE, NEW_STORE_FENCED],
-        ..scope("late-node-at-level-0", description, seats, &[&bootstrapped("01", Majority), &script])
+        ..scope("late-node-at-level-0", description, host_configs, &[&bootstrapped("01", Majority), &script])
     }
 }
 
 fn copies() -> IdentityScope {
     let description = "A cold or hot copy of a disk starts, in the place of the original or beside it.";
-    let seats = with_second_host_1(Seat::cluster(3, 3));
+    let host_configs = with_second_host_1(HostConfig::cluster(3, 3));
     let script = [Chores(hosts_in("012")), Stop(1), Image(1), Restart(1)];
     IdentityScope {
         moves: vec![
@@ -215,7 +236,7 @@ fn copies() -> IdentityScope {
             (3, vec![Image(1), Restart(1), write("01"), write("32"), write("21"), read("0123")]),
         ],
         witnesses: vec![COPY_FENCED, UNDETECTABLE],
-        ..scope("disk-copied", description, seats, &[&bootstrapped("012", Implicit), &script])
+        ..scope("disk-copied", description, host_configs, &[&bootstrapped("012", Implicit), &script])
     }
 }
 
@@ -232,7 +253,7 @@ fn copied_beside_a_new_member() -> IdentityScope {
         ..scope(
             "copied-after-a-join",
             description,
-            with_second_host_1(Seat::cluster(3, 2)),
+            with_second_host_1(HostConfig::cluster(3, 2)),
             &[&bootstrapped("01", Implicit), &copied, &joins],
         )
     }
@@ -240,9 +261,11 @@ fn copied_beside_a_new_member() -> IdentityScope {
 
 fn copies_of_all() -> IdentityScope {
     let description = "Copies of all hosts run at other addresses, and some have the address of a live node.";
-    let mut seats = Seat::cluster(2, 2);
+    let mut host_configs = HostConfig::cluster(2, 2);
     let copies = [(0, [2, 1]), (1, [2, 3]), (1, [0, 4])];
-    seats.extend(copies.map(|(node, addresses)| Seat { addresses: addresses.into(), ..seats[node].clone() }));
+    host_configs.extend(
+        copies.map(|(node, addresses)| HostConfig { addresses: addresses.into(), ..host_configs[node].clone() }),
+    );
     let imaged = [Chores(hosts_in("01")), Stop(0), Stop(1), Image(0), Image(1), Restart(0), Restart(1), write("01")];
     let script: [&[Action]; 3] =
         [&bootstrapped("01", Implicit), &imaged, &[Restore(0, 2), Restore(1, 3), Restore(1, 4)]];
@@ -252,7 +275,7 @@ fn copies_of_all() -> IdentityScope {
             vec![write("23"), write("21"), write("10"), read("0123"), Restore(0, 0), Meet(hosts_in("04"))],
         )],
         witnesses: vec![COPY_FENCED, WRITE_ANSWERED],
-        ..scope("all-disks-copied", description, seats, &script)
+        ..scope("all-disks-copied", description, host_configs, &script)
     }
 }
 
@@ -266,14 +289,16 @@ fn copies_remove_a_node() -> IdentityScope {
             (2, vec![Remove(2, hosts_in("01")), Call(2, 0), Call(2, 1)]),
         ],
         witnesses: vec![COPY_FENCED],
-        ..scope("copies-remove-a-node", description, Seat::short_horizon(3, 3), &[&registered("012"), &images])
+        ..scope("copies-remove-a-node", description, HostConfig::short_horizon(3, 3), &[&registered("012"), &images])
     }
 }
 
 fn cluster_cloned() -> IdentityScope {
     let description = "Hot copies of all hosts get new addresses. Their logs have the old ones, and one has no file.";
-    let mut seats = Seat::short_horizon(3, 2);
-    seats.extend(seats.clone().into_iter().map(|seat| Seat { addresses: vec![3, 4, 5], ..seat }));
+    let mut host_configs = HostConfig::short_horizon(3, 2);
+    host_configs.extend(
+        host_configs.clone().into_iter().map(|host_config| HostConfig { addresses: vec![3, 4, 5], ..host_config }),
+    );
     let cloned = [Image(0), Image(1), Image(2), Restore(0, 3), Restore(1, 4), Restore(2, 5), Call(3, 5), Listen];
     IdentityScope {
         moves: vec![
@@ -282,7 +307,7 @@ fn cluster_cloned() -> IdentityScope {
             (1, vec![read("04"), read("15"), read("345")]),
         ],
         witnesses: vec![WRITE_ANSWERED],
-        ..scope("cluster-cloned", description, seats, &[&registered("01"), &joined("012"), &cloned])
+        ..scope("cluster-cloned", description, host_configs, &[&registered("01"), &joined("012"), &cloned])
     }
 }
 
@@ -295,7 +320,7 @@ fn removed_node_returns() -> IdentityScope {
             (1, vec![Empty(2, Implicit), write("01")]),
         ],
         witnesses: vec![REMOVED_FENCED],
-        ..scope("removed-node-returns", description, Seat::short_horizon(3, 3), &[&registered("012")])
+        ..scope("removed-node-returns", description, HostConfig::short_horizon(3, 3), &[&registered("012")])
     }
 }
 
@@ -308,7 +333,7 @@ fn removed_from_a_pair() -> IdentityScope {
         ..scope(
             "removed-from-a-pair",
             description,
-            Seat::short_horizon(2, 2),
+            HostConfig::short_horizon(2, 2),
             &[&registered("01"), &[Remove(1, hosts_in("01"))]],
         )
     }
@@ -320,33 +345,42 @@ fn removed_nodes_found() -> IdentityScope {
     IdentityScope {
         moves: vec![(4, vec![Listen, write("12"), Call(1, 0), read("012")])],
         witnesses: vec![REMOVED_FENCED, FOREIGN_HANDSHAKE],
-        ..scope("removed-nodes-found", description, Seat::cluster(3, 3), &[&bootstrapped("012", Implicit), &removed])
+        ..scope(
+            "removed-nodes-found",
+            description,
+            HostConfig::cluster(3, 3),
+            &[&bootstrapped("012", Implicit), &removed],
+        )
     }
 }
 
 fn foreign_cluster() -> IdentityScope {
     let description = "Two clusters have the same name, and their files have addresses of each other.";
     let hosts = [(0, 0, [0, 1, 5]), (0, 1, [0, 1, 4]), (1, 0, [2, 3, 4]), (1, 1, [0, 3, 4]), (1, 2, [0, 1, 4])];
-    let of_three = Seat::cluster(3, 3);
-    let seats = hosts.map(|(site, node, to)| Seat { site, addresses: to.into(), ..of_three[node].clone() });
+    let of_three = HostConfig::cluster(3, 3);
+    let host_configs =
+        hosts.map(|(site, node, to)| HostConfig { site, addresses: to.into(), ..of_three[node].clone() });
     let first = [Empty(0, Init), Empty(1, Majority), Listen, write("01"), Empty(3, Majority)];
     let actions =
         vec![write("01"), write("412"), write("234"), Remove(3, hosts_in("24")), Meet(hosts_in("043")), read("14")];
     IdentityScope {
         moves: vec![(3, actions)],
         witnesses: vec![FOREIGN_HANDSHAKE, WRITE_ANSWERED],
-        ..scope("foreign-cluster", description, seats.into(), &[&first, &bootstrapped("24", Majority)])
+        ..scope("foreign-cluster", description, host_configs.into(), &[&first, &bootstrapped("24", Majority)])
     }
 }
 
 fn replaced_before_an_upgrade() -> IdentityScope {
     let description = "An earlier release has replaced a disk at one peer, and the other is notified after an upgrade.";
-    let seats = Seat::old_disks(3, 3).into_iter().map(|seat| Seat { is_release: true, ..seat }).collect();
+    let host_configs = HostConfig::old_disks(3, 3)
+        .into_iter()
+        .map(|host_config| HostConfig { is_release: true, ..host_config })
+        .collect();
     let script = [Empty(1, Implicit), Replace(0, 1), Chores(hosts_in("021")), write("01")];
     IdentityScope {
         moves: vec![(4, vec![Upgrade(0), Upgrade(1), Upgrade(2), Replace(2, 1), Meet(hosts_in("012"))])],
         recovering: hosts_in("012"),
-        ..scope("replaced-before-an-upgrade", description, seats, &[&bootstrapped("012", Implicit), &script])
+        ..scope("replaced-before-an-upgrade", description, host_configs, &[&bootstrapped("012", Implicit), &script])
     }
 }
 
@@ -359,9 +393,9 @@ fn in_any_group() -> IdentityScope {
         [Restart(0), Restart(1), Restart(2), Replace(0, 1), Meet(hosts_in("012")), Empty(1, RequireInit), Arrive];
     IdentityScope {
         default: false,
-        moves: vec![(4, vec![Chore(hosts_in("021"))]), (3, runs.chain(others).collect())],
+        moves: vec![(4, vec![BackgroundTask(hosts_in("021"))]), (3, runs.chain(others).collect())],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("any-group-at-level-1", description, Seat::short_horizon(3, 3), &[&registered("012"), &lost])
+        ..scope("any-group-at-level-1", description, HostConfig::short_horizon(3, 3), &[&registered("012"), &lost])
     }
 }
 

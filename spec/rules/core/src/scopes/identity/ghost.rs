@@ -3,16 +3,16 @@
 //! The history is derived from the operator's actions, the verdicts of handshakes, the messages and
 //! the replicas' logs. The checker asks the identity code only whether a node is fenced.
 
-use super::action::Founding;
+use super::action::Bootstrap;
 use super::reverting::DiskContent;
 use super::safety::{FOREIGN_HANDSHAKE, ONE_CLUSTER_SERVES, UNDETECTABLE};
 use super::world::{Disk, World};
 use crate::collections::VecMap;
 use crate::properties::audit::EntryOf;
-use paxos_model::identity::{Greeting, Holder, Known, Refusal, StoreNumber};
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::identity::{HandshakeMessage, Holder, Known, Refusal, StoreNumber};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,7 +49,7 @@ pub(super) struct DiskHistory {
     /// The number of the store. Stores are numbered in the order of their creation.
     pub(super) store: u64,
     /// The bootstrap mode in which the disk was created, or `None` if its node joined a cluster.
-    pub(super) bootstrap_mode: Option<Founding>,
+    pub(super) bootstrap_mode: Option<Bootstrap>,
     /// How many stores had been created when this disk was put into its host.
     pub(super) mounted_at: u64,
     /// Whether this disk was in its host when another initial member of its cluster took part for
@@ -211,11 +211,11 @@ impl World {
     }
 
     pub(super) fn site(&self, host: usize) -> &Site {
-        &self.ghost.sites[&self.seat(host).site]
+        &self.ghost.sites[&self.host_config(host).site]
     }
 
     pub(super) fn site_mut(&mut self, host: usize) -> &mut Site {
-        self.ghost.sites.get_or_insert_with(self.seat(host).site, Default::default)
+        self.ghost.sites.get_or_insert_with(self.host_config(host).site, Default::default)
     }
 
     /// Records that an assumption is violated in the cluster of `host`, which ends the checks of
@@ -231,28 +231,28 @@ impl World {
     /// assumptions hold there.
     pub(super) fn is_checked(&self, host: usize) -> bool {
         let history = self.history(host);
-        history.lineage == Some(Lineage::Site(self.seat(host).site))
+        history.lineage == Some(Lineage::Site(self.host_config(host).site))
             && !history.is_old_copy
             && !self.site(host).is_given_up
     }
 
-    pub(super) fn note_new_store(&mut self, host: usize, bootstrap_mode: Founding) -> DiskHistory {
+    pub(super) fn note_new_store(&mut self, host: usize, bootstrap_mode: Bootstrap) -> DiskHistory {
         self.ghost.latest_runs.push(None);
         self.note_store(host, bootstrap_mode, self.ghost.latest_runs.len() as u64)
     }
 
     /// Records that `host` gets the store numbered `store`, and returns that store's initial
     /// history.
-    pub(super) fn note_store(&mut self, host: usize, bootstrap_mode: Founding, store: u64) -> DiskHistory {
+    pub(super) fn note_store(&mut self, host: usize, bootstrap_mode: Bootstrap, store: u64) -> DiskHistory {
         let node = self.node(host);
         let site = self.site_mut(host);
         let is_successor = site.stores.insert(node, store).is_some();
         site.has_lost_disk |= is_successor;
         // A node of an early release neither listens for peers nor honours their evidence.
-        let bootstrap_mode = if self.hosts[host].is_release { Founding::Init } else { bootstrap_mode };
+        let bootstrap_mode = if self.hosts[host].is_release { Bootstrap::Init } else { bootstrap_mode };
         DiskHistory {
             store,
-            bootstrap_mode: (self.seat(host).file > 0).then_some(bootstrap_mode),
+            bootstrap_mode: (self.host_config(host).file > 0).then_some(bootstrap_mode),
             mounted_at: store,
             has_seen_bootstrap: false,
             is_successor,
@@ -296,14 +296,14 @@ impl World {
         history.is_old_copy |= history.runs.last() != latest.as_ref();
         history.runs.push(run);
         // After a restart, a restored disk begins its listening again.
-        history.pause = history.pause.min((history.bootstrap_mode != Some(Founding::Restore)).into());
+        history.pause = history.pause.min((history.bootstrap_mode != Some(Bootstrap::Restore)).into());
         if !history.is_old_copy {
             *latest = Some(run);
         }
     }
 
     pub(super) fn note_listened(&mut self, host: usize) {
-        let names_peers = self.seat(host).file > 1;
+        let names_peers = self.host_config(host).file > 1;
         let history = self.history_mut(host);
         history.pause = history.pause.saturating_sub(1);
         history.has_gone_ahead |= history.is_successor && !history.has_evidence && history.pause == 0;
@@ -320,7 +320,7 @@ impl World {
         }
         let history = self.history(host);
         let is_unaware =
-            !history.is_admitted && !history.has_evidence && history.bootstrap_mode != Some(Founding::RequireInit);
+            !history.is_admitted && !history.has_evidence && history.bootstrap_mode != Some(Bootstrap::RequireInit);
         let is_undetected_successor = history.is_successor && (is_unaware || !history.has_voted && decided > 0);
         let looks_whole = at_once && (is_undetected_successor || self.is_undetectably_incomplete_copy(host));
         let is_replaced = at_once && self.site(host).stores[&self.node(host)] != history.store;
@@ -342,9 +342,9 @@ impl World {
 
     /// Records the floor that a forced copy at `host` learns from the `handshake` of `peer`. A peer
     /// that reports less than its disk held excuses nothing.
-    pub(super) fn note_reported_floor(&mut self, host: usize, peer: usize, handshake: &Greeting) {
+    pub(super) fn note_reported_floor(&mut self, host: usize, peer: usize, handshake: &HandshakeMessage) {
         let least_floor = self.history(peer).decided_when_forced.get(&self.node(host)).copied().unwrap_or(0);
-        let report = Some(&handshake.testimony).filter(|evidence| !evidence.is_excluded);
+        let report = Some(&handshake.disk_evidence).filter(|evidence| !evidence.is_excluded);
         let own_store = self.hosts[host].disk().record.store;
         let history = self.history_mut(host);
         if let Some(Known::Pinned { holder: holder @ Holder::Forced(..), floor }) = report.map(|it| it.of_receiver)
@@ -357,7 +357,7 @@ impl World {
 
     /// Records that `host` leads. If its store has taken part in no log yet, it begins a new one.
     pub(super) fn note_leading(&mut self, host: usize) {
-        let site = Lineage::Site(self.seat(host).site);
+        let site = Lineage::Site(self.host_config(host).site);
         let is_given_up = self.site(host).is_given_up;
         let history = self.history_mut(host);
         let is_second = history.is_impostor || history.is_wrongly_admitted && is_given_up;
@@ -403,7 +403,7 @@ impl World {
             && !self.is_fenced(caller)
             && self.has_empty_store(callee);
         let history = self.history_mut(callee);
-        history.has_evidence |= is_witness && history.bootstrap_mode.is_some_and(Founding::is_implicit);
+        history.has_evidence |= is_witness && history.bootstrap_mode.is_some_and(Bootstrap::is_implicit);
     }
 
     /// Updates the history of `host` before it handles the handshake message of `peer`. If `host`
@@ -422,12 +422,12 @@ impl World {
             && !self.has_empty_store(peer)
             && !self.is_fenced(peer);
         // Only an empty store honours the evidence of a peer that may belong to another cluster.
-        let is_heard = self.has_empty_store(host) && own.bootstrap_mode != Some(Founding::Restore);
+        let is_heard = self.has_empty_store(host) && own.bootstrap_mode != Some(Bootstrap::Restore);
         let is_second = matches!(other.lineage, Some(Lineage::Second(_)));
         let hears =
-            is_witness && is_heard && !is_second && own.is_successor && own.bootstrap_mode != Some(Founding::Init);
+            is_witness && is_heard && !is_second && own.is_successor && own.bootstrap_mode != Some(Bootstrap::Init);
         let knows_better = self.knows_other_store(host, peer) && own.store < other.store;
-        let is_foreign = is_second || self.seat(peer).site != self.seat(host).site;
+        let is_foreign = is_second || self.host_config(peer).site != self.host_config(host).site;
         let settings = self.hosts[peer].state().executor.settings.as_ref();
         let has_removed = settings.is_some_and(|all| all.has_had(node) && !all.latest().members.contains_key(&node));
         let is_claimed = if has_removed { other.store < own.store } else { is_witness && is_heard };
@@ -441,7 +441,7 @@ impl World {
         let is_awaited =
             is_declared_lost && (is_release || !self.has_empty_store(peer) || is_forced && !own.has_evidence);
         let is_let_in = is_awaited || self.registered(peer, node) == Some(own.store) && !is_second;
-        let is_admitted = is_let_in && own.is_successor && own.bootstrap_mode != Some(Founding::Init);
+        let is_admitted = is_let_in && own.is_successor && own.bootstrap_mode != Some(Bootstrap::Init);
         let is_wrongly_admitted =
             self.would_admit_wrongly(peer, host) && (is_awaited || self.registered(peer, node) == Some(own.store));
         let is_detected_copy =
@@ -453,6 +453,6 @@ impl World {
         history.has_evidence |= hears;
         history.is_admitted_by_release |= is_release && verdict == Some(Ok(()));
         history.is_contested |=
-            is_contested && history.bootstrap_mode.is_some_and(Founding::is_implicit) || is_outvoted_by_copy;
+            is_contested && history.bootstrap_mode.is_some_and(Bootstrap::is_implicit) || is_outvoted_by_copy;
     }
 }

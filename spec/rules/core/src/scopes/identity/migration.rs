@@ -6,14 +6,14 @@
 use super::background_tasks::SAVE;
 use super::transport::Transport;
 use super::world::{Disk, World};
-use paxos_model::identity::{Greeting, Holder, Identity, Opened, Pin, Refusal, StoreNumber};
+use paxos_consensus::identity::{HandshakeMessage, Holder, Identity, Opened, PeerDiskId, Refusal, StoreNumber};
 use stateright::actor::Id;
 
 impl World {
     pub(super) fn upgrade(&mut self, host: usize) {
         if std::mem::take(&mut self.hosts[host].is_release) {
             self.hosts[host].stop();
-            let joins = self.seat(host).file == 0;
+            let joins = self.host_config(host).file == 0;
             if let Some(Disk { durable, record, history, .. }) = &mut self.hosts[host].disk {
                 // Such a data directory has the peers' disk IDs, but no identity record.
                 let store = std::mem::take(&mut record.store);
@@ -24,7 +24,7 @@ impl World {
     }
 
     /// Returns the verdict of `host` on `peer`: it accepts only the first disk that it has seen.
-    pub(super) fn meet_as_release(&mut self, host: usize, peer: &Greeting) -> Result<(), Refusal> {
+    pub(super) fn meet_as_release(&mut self, host: usize, peer: &HandshakeMessage) -> Result<(), Refusal> {
         match self.change_pin(host, peer.node, peer.store, |pin| pin.holder.store()) {
             None => Err(Refusal::NotAdmittedYet),
             Some(store) => (store == peer.store).ok_or(Refusal::OtherStore),
@@ -32,11 +32,17 @@ impl World {
     }
 
     /// Calls `change` on what `host` has recorded for `peer`, which is `store` at a first contact.
-    fn change_pin<T>(&mut self, host: usize, peer: Id, store: StoreNumber, change: impl FnOnce(&mut Pin) -> T) -> T {
+    fn change_pin<T>(
+        &mut self,
+        host: usize,
+        peer: Id,
+        store: StoreNumber,
+        change: impl FnOnce(&mut PeerDiskId) -> T,
+    ) -> T {
         let node = self.node(host);
         let identity = &mut self.hosts[host].process_mut().identity;
         let mut record = identity.record().clone();
-        let result = change(record.pins.entry(peer).or_insert_with(|| Pin::new(Holder::Met(store))));
+        let result = change(record.peer_disk_ids.entry(peer).or_insert_with(|| PeerDiskId::new(Holder::Met(store))));
         *identity = Identity::start(node, record, None);
         result
     }

@@ -1,4 +1,4 @@
-//! Checks bootstrap, admission of peers and fencing, by running [`paxos_model::identity`] in front
+//! Checks bootstrap, admission of peers and fencing, by running [`paxos_consensus::identity`] in front
 //! of the replica.
 //!
 //! A [`World`] is a few hosts. Each has a disk, and a process with the real replica and the real
@@ -40,9 +40,7 @@ mod recovery;
 mod repair;
 mod repair_scopes;
 mod replace_scopes;
-#[doc(hidden)]
 pub mod replacement;
-#[doc(hidden)]
 pub mod restart;
 mod reverting;
 mod safety;
@@ -50,12 +48,12 @@ mod serving;
 mod transport;
 mod world;
 
-pub use action::{Action, Founding};
+pub use action::{Action, Bootstrap};
 pub use catalogue::{find, scopes};
 pub use observation::{Event, Seen};
 pub use safety::Findings;
 pub(super) use safety::{NEW_STORE_VOTES, SAFETY};
-pub use world::{Seat, World};
+pub use world::{HostConfig, World};
 
 pub(super) use super::coarse::story;
 use super::coarse::{Coarse, CoarseScope};
@@ -65,7 +63,7 @@ use crate::scopes::space::SpaceModel;
 pub type IdentityScope = CoarseScope<World>;
 
 impl Coarse for World {
-    type Seat = Seat;
+    type HostConfig = HostConfig;
     type Action = Action;
     const STEPS: &'static str = "coarse steps";
 
@@ -77,8 +75,8 @@ impl Coarse for World {
             .collect()
     }
 
-    fn new(seats: &[Seat]) -> World {
-        World::new(seats)
+    fn new(host_configs: &[HostConfig]) -> World {
+        World::new(host_configs)
     }
 
     fn apply(&mut self, action: &Action) -> Findings {
@@ -101,7 +99,7 @@ impl Coarse for World {
         format!("{:#?}", self.hosts)
     }
 
-    fn judge_recovery(&self, hosts: &[usize]) -> Findings {
-        World::judge_recovery(self, hosts)
+    fn check_recovery(&self, hosts: &[usize]) -> Findings {
+        World::check_recovery(self, hosts)
     }
 }

@@ -2,9 +2,9 @@
 
 use super::world::World;
 use crate::properties::audit::Audit;
-use paxos_model::identity::{Participation, Record, Refusal};
-use paxos_model::replica::State;
-use paxos_model::replica::durable::Durable;
+use paxos_consensus::identity::{Participation, Record, Refusal};
+use paxos_consensus::replica::State;
+use paxos_consensus::replica::durable::Durable;
 
 /// Something that happens within an action. The numbers of type `usize` are those of hosts.
 #[derive(Clone, Debug, PartialEq, Eq)]

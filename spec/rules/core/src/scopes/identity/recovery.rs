@@ -3,7 +3,7 @@
 use super::action::Action;
 use super::safety::Findings;
 use super::world::World;
-use paxos_model::replica::Role;
+use paxos_consensus::replica::Role;
 
 pub(super) const EVERY_MEMBER_VOTES: &str = "every-member-votes";
 /// How many times the operator inspects the cluster and acts. One time is not enough, because a
@@ -18,7 +18,7 @@ impl World {
     ///
     /// The check can pass only if `hosts` are the members of one cluster, each with its latest
     /// store. Also, a quorum must have kept its stores, unless the cluster is a pair.
-    pub fn judge_recovery(&self, hosts: &[usize]) -> Findings {
+    pub fn check_recovery(&self, hosts: &[usize]) -> Findings {
         let mut world = self.clone();
         let mut found = Findings::default();
         let mut take = |world: &mut World, action: Action| {

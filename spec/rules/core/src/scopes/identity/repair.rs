@@ -2,15 +2,15 @@
 //!
 //! Any report of damage may be a false alarm: the disk is not changed, and a restart uses it again.
 
-use super::action::Founding;
+use super::action::Bootstrap;
 use super::ghost::registered_store;
 use super::transport::Transport;
 use super::world::{Disk, Process, World};
 use crate::collections::VecMap;
-use paxos_model::identity::repair::{Damage, Request};
-use paxos_model::identity::{Greeting, Identity, Record};
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::durable::Durable;
+use paxos_consensus::identity::repair::{Damage, Request};
+use paxos_consensus::identity::{HandshakeMessage, Identity, Record};
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::durable::Durable;
 use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
 
@@ -44,7 +44,7 @@ impl World {
         };
         self.ghost.latest_runs.push(None);
         self.held.retain(|held| held.to != host);
-        let state = Some(self.seats[host].replica.on_start(node, &None, &mut Out::new()));
+        let state = Some(self.host_configs[host].replica.on_start(node, &None, &mut Out::new()));
         let dialing = Default::default();
         let repairs = Repairs { successor: Some(successor), ..Repairs::default() };
         self.hosts[host].process = Some(Process { state, identity, dialing, repairs });
@@ -90,7 +90,7 @@ impl World {
             });
         }
         self.findings.seen.insert(FILES_SET_ASIDE);
-        let mut history = self.note_store(host, Founding::RequireInit, successor);
+        let mut history = self.note_store(host, Bootstrap::RequireInit, successor);
         history.is_admitted = is_out;
         history.has_files_aside = true;
         let at = &mut self.hosts[host];
@@ -103,7 +103,13 @@ impl World {
 
 impl Transport<'_> {
     /// Records the repair request, if any, in the `handshake` with which `peer` answered `host`.
-    pub(super) fn note_request(&mut self, host: usize, peer: usize, handshake: &Greeting, is_at_its_address: bool) {
+    pub(super) fn note_request(
+        &mut self,
+        host: usize,
+        peer: usize,
+        handshake: &HandshakeMessage,
+        is_at_its_address: bool,
+    ) {
         if handshake.successor.is_none() {
             return;
         }

@@ -2,49 +2,51 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, Call, Chore, ChoreAndBreak, Chores, Damage, Image, Meet, RaiseAgain, Remove, Restart, Restore, Stop,
+    self, BackgroundTask, BackgroundTaskAndBreak, Call, Chores, Damage, Image, Meet, RaiseAgain, Remove, Restart,
+    Restore, Stop,
 };
 use super::catalogue::{hosts_in, read, registered, scope, with_second_host_1, write};
 use super::repair::{DAMAGED_FENCED, FILES_SET_ASIDE};
 use super::safety::NEW_STORE_VOTES;
-use super::world::Seat;
+use super::world::HostConfig;
 
 pub(super) fn scopes() -> Vec<IdentityScope> {
     vec![repaired(), interrupted(), false_alarms(), two_of_five(), copy(), not_repaired(), false_alarms_longer()]
 }
 
 pub(super) fn at_newest_level(group: &str) -> Vec<Action> {
-    [
-        registered(group),
-        vec![RaiseAgain(hosts_in(group)); paxos_model::mvcc::NEWEST_LEVEL as usize - 1],
-        vec![write(group)],
-    ]
-    .concat()
+    [registered(group), vec![RaiseAgain(hosts_in(group)); paxos_store::NEWEST_LEVEL as usize - 1], vec![write(group)]]
+        .concat()
 }
 
 fn of_three(name: &'static str, description: &'static str, script: &[Action]) -> IdentityScope {
-    scope(name, description, Seat::short_horizon(3, 3), &[&at_newest_level("012"), script])
+    scope(name, description, HostConfig::short_horizon(3, 3), &[&at_newest_level("012"), script])
 }
 
 fn repaired() -> IdentityScope {
     let description = "A damaged node returns as a voter without an operator, while it and a lagging peer restart.";
     IdentityScope {
         moves: vec![
-            (5, vec![Chore(hosts_in("201"))]),
+            (5, vec![BackgroundTask(hosts_in("201"))]),
             (1, vec![Restart(2), Restart(0), Meet(hosts_in("12")), read("21"), write("20")]),
         ],
         recovering: hosts_in("012"),
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
-        ..scope("repaired", description, Seat::short_horizon(3, 3), &[&registered("012"), &[write("01"), Damage(1)]])
+        ..scope(
+            "repaired",
+            description,
+            HostConfig::short_horizon(3, 3),
+            &[&registered("012"), &[write("01"), Damage(1)]],
+        )
     }
 }
 
 fn interrupted() -> IdentityScope {
     let description = "A damaged node crashes during its repair and asks again, while a peer holds its old request.";
-    let script = [Damage(1), Chore(hosts_in("021")), Chore(hosts_in("021")), Call(2, 1)];
+    let script = [Damage(1), BackgroundTask(hosts_in("021")), BackgroundTask(hosts_in("021")), Call(2, 1)];
     IdentityScope {
         moves: vec![
-            (4, vec![Damage(1), Call(0, 1), Chore(hosts_in("02")), Chores(hosts_in("021"))]),
+            (4, vec![Damage(1), Call(0, 1), BackgroundTask(hosts_in("02")), Chores(hosts_in("021"))]),
             (1, vec![Restart(1)]),
         ],
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
@@ -68,7 +70,7 @@ fn false_alarms_longer() -> IdentityScope {
     let name = "false-alarms-longer";
     let description = "As false-alarms, with an alarm at each step of a repair.";
     let mut scope = IdentityScope { name, description, default: false, ..false_alarms() };
-    scope.moves.push((3, vec![Chore(hosts_in("201")), ChoreAndBreak(hosts_in("201"))]));
+    scope.moves.push((3, vec![BackgroundTask(hosts_in("201")), BackgroundTaskAndBreak(hosts_in("201"))]));
     scope
 }
 
@@ -76,10 +78,10 @@ fn two_of_five() -> IdentityScope {
     let description = "Two of five nodes are damaged, and are repaired one after the other.";
     let script: [&[Action]; 2] = [&at_newest_level("01234"), &[write("012"), Damage(2)]];
     IdentityScope {
-        moves: vec![(4, vec![Chore(hosts_in("34012"))]), (1, vec![Damage(1)])],
+        moves: vec![(4, vec![BackgroundTask(hosts_in("34012"))]), (1, vec![Damage(1)])],
         recovering: hosts_in("34012"),
         witnesses: vec![FILES_SET_ASIDE],
-        ..scope("two-of-five-repaired", description, Seat::short_horizon(5, 5), &script)
+        ..scope("two-of-five-repaired", description, HostConfig::short_horizon(5, 5), &script)
     }
 }
 
@@ -92,7 +94,7 @@ fn copy() -> IdentityScope {
             (1, vec![Chores(hosts_in("0231")), Chores(hosts_in("021"))]),
         ],
         witnesses: vec![DAMAGED_FENCED],
-        ..scope("damaged-copy", description, with_second_host_1(Seat::short_horizon(3, 3)), &script)
+        ..scope("damaged-copy", description, with_second_host_1(HostConfig::short_horizon(3, 3)), &script)
     }
 }
 
@@ -105,6 +107,6 @@ fn not_repaired() -> IdentityScope {
             (1, vec![Chores(hosts_in("021"))]),
         ],
         witnesses: vec![DAMAGED_FENCED],
-        ..scope("not-repaired", description, Seat::short_horizon(3, 3), &script)
+        ..scope("not-repaired", description, HostConfig::short_horizon(3, 3), &script)
     }
 }

@@ -2,13 +2,13 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, Add, Arrive, Call, Chore, ChoreAndBreak, Chores, Empty, Hold, Image, Listen, Meet, Raise, Read, Replace,
-    Restart, Restore, Run, Stop, WriteAndBreak,
+    self, Add, Arrive, BackgroundTask, BackgroundTaskAndBreak, Call, Chores, Empty, Hold, Image, Listen, Meet, Raise,
+    Read, Replace, Restart, Restore, Run, Stop, WriteAndBreak,
 };
-use super::action::Founding::{Implicit, RequireInit};
+use super::action::Bootstrap::{Implicit, RequireInit};
 use super::catalogue::{bootstrapped, hosts_in, joined, read, registered, scope, with_second_host_1, write};
 use super::safety::{NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED, WRITE_ANSWERED};
-use super::world::Seat;
+use super::world::HostConfig;
 
 pub(super) fn scopes() -> Vec<IdentityScope> {
     vec![
@@ -46,14 +46,14 @@ fn declared_lost_in_error() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Replace(0, 1)]),
-            (2, vec![Chore(hosts_in("120")), Chores(hosts_in("120")), Chores(hosts_in("201"))]),
+            (2, vec![BackgroundTask(hosts_in("120")), Chores(hosts_in("120")), Chores(hosts_in("201"))]),
             (1, vec![Restore(1, 3)]),
             (1, vec![Meet(hosts_in("03"))]),
         ],
         ..scope(
             "declared-lost-in-error",
             description,
-            with_second_host_1(Seat::short_horizon(3, 3)),
+            with_second_host_1(HostConfig::short_horizon(3, 3)),
             &[&registered("012"), &script],
         )
     }
@@ -62,25 +62,30 @@ fn declared_lost_in_error() -> IdentityScope {
 fn leader_declared_lost() -> IdentityScope {
     let description =
         "Before the raise, the leader is reported to a node as lost. The leader stays, and must be admitted.";
-    let actions = vec![Chore(hosts_in("120")), Restart(0), Restart(2), write("12"), Raise(hosts_in("12"))];
+    let actions = vec![BackgroundTask(hosts_in("120")), Restart(0), Restart(2), write("12"), Raise(hosts_in("12"))];
     let script: [&[Action]; 2] = [&bootstrapped("012", Implicit), &[write("102"), Replace(0, 1)]];
     IdentityScope {
         moves: vec![(3, actions)],
         recovering: hosts_in("012"),
-        ..scope("leader-declared-lost", description, Seat::old_disks(3, 3), &script)
+        ..scope("leader-declared-lost", description, HostConfig::old_disks(3, 3), &script)
     }
 }
 
 fn replaced_during_demotion() -> IdentityScope {
     let description = "With the shipped horizon, connections break while a lost store's demotion is not complete.";
-    let lost = [Chores(hosts_in("012")), Empty(1, Implicit), Replace(0, 1), Chore(hosts_in("021"))];
+    let lost = [Chores(hosts_in("012")), Empty(1, Implicit), Replace(0, 1), BackgroundTask(hosts_in("021"))];
     IdentityScope {
         moves: vec![
-            (3, vec![ChoreAndBreak(hosts_in("021"))]),
+            (3, vec![BackgroundTaskAndBreak(hosts_in("021"))]),
             (1, vec![Run(hosts_in("021")), Chores(hosts_in("021"))]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-during-demotion", description, Seat::cluster(3, 3), &[&bootstrapped("012", Implicit), &lost])
+        ..scope(
+            "replaced-during-demotion",
+            description,
+            HostConfig::cluster(3, 3),
+            &[&bootstrapped("012", Implicit), &lost],
+        )
     }
 }
 
@@ -89,9 +94,12 @@ fn first_node_replaced() -> IdentityScope {
     let lost = [Empty(0, Implicit), Replace(1, 0)];
     let script: [&[Action]; 4] = [&registered("0"), &joined("01"), &joined("012"), &lost];
     IdentityScope {
-        moves: vec![(3, vec![Chore(hosts_in("120"))]), (2, vec![Call(1, 0), Call(2, 0), Restart(0), write("0")])],
+        moves: vec![
+            (3, vec![BackgroundTask(hosts_in("120"))]),
+            (2, vec![Call(1, 0), Call(2, 0), Restart(0), write("0")]),
+        ],
         recovering: hosts_in("012"),
-        ..scope("first-node-replaced", description, Seat::short_horizon(3, 1), &script)
+        ..scope("first-node-replaced", description, HostConfig::short_horizon(3, 1), &script)
     }
 }
 
@@ -102,12 +110,17 @@ fn replaced_at_level_0() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Raise(hosts_in("021"))]),
-            (2, vec![Chore(hosts_in("021")), Chores(hosts_in("201"))]),
+            (2, vec![BackgroundTask(hosts_in("021")), Chores(hosts_in("201"))]),
             (2, vec![Restart(2), Meet(hosts_in("12")), read("21"), write("12"), write("02"), Arrive]),
         ],
         recovering: hosts_in("012"),
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-at-level-0", description, Seat::old_disks(3, 3), &[&bootstrapped("012", Implicit), &script])
+        ..scope(
+            "replaced-at-level-0",
+            description,
+            HostConfig::old_disks(3, 3),
+            &[&bootstrapped("012", Implicit), &script],
+        )
     }
 }
 
@@ -116,12 +129,12 @@ fn replaced_at_level_1() -> IdentityScope {
     let script = [write("01"), Empty(1, Implicit), Replace(2, 1)];
     IdentityScope {
         moves: vec![
-            (5, vec![Chore(hosts_in("201"))]),
+            (5, vec![BackgroundTask(hosts_in("201"))]),
             (2, vec![Restart(2), Meet(hosts_in("12")), read("21"), Empty(1, RequireInit)]),
         ],
         recovering: hosts_in("012"),
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-at-level-1", description, Seat::short_horizon(3, 3), &[&registered("012"), &script])
+        ..scope("replaced-at-level-1", description, HostConfig::short_horizon(3, 3), &[&registered("012"), &script])
     }
 }
 
@@ -131,27 +144,27 @@ fn replaced_again(name: &'static str, description: &'static str, next: usize) ->
     let script: [&[Action]; 3] = [&registered("012"), &first, &[Empty(next, RequireInit)]];
     IdentityScope {
         moves: vec![
-            (3, vec![Replace(0, next), Chore(hosts_in("012")), Chores(hosts_in("012"))]),
+            (3, vec![Replace(0, next), BackgroundTask(hosts_in("012")), Chores(hosts_in("012"))]),
             (2, vec![Restart(0), Read(next, vec![next, 0]), write("30")]),
         ],
         witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED],
-        ..scope(name, description, with_second_host_1(Seat::short_horizon(3, 3)), &script)
+        ..scope(name, description, with_second_host_1(HostConfig::short_horizon(3, 3)), &script)
     }
 }
 
 pub(super) fn replaced_store_returns() -> IdentityScope {
     let description = "A node has missed a write, the growth to five, and a replacement. Both disks connect to it.";
-    let seats = with_second_host_1(Seat::short_horizon(5, 3));
-    let lost = [Empty(1, Implicit), Replace(0, 1), Chore(hosts_in("0341")), Chore(hosts_in("0341"))];
+    let host_configs = with_second_host_1(HostConfig::short_horizon(5, 3));
+    let lost = [Empty(1, Implicit), Replace(0, 1), BackgroundTask(hosts_in("0341")), BackgroundTask(hosts_in("0341"))];
     let script: [&[Action]; 5] = [&registered("012"), &[write("01")], &joined("013"), &joined("0134"), &lost];
     IdentityScope {
         moves: vec![
-            (1, vec![Chore(hosts_in("0341")), Chores(hosts_in("0341"))]),
+            (1, vec![BackgroundTask(hosts_in("0341")), Chores(hosts_in("0341"))]),
             (2, vec![Call(0, 1), Call(2, 1), read("21"), write("02"), write("52"), Meet(hosts_in("05"))]),
             (1, vec![Restore(1, 5)]),
         ],
         witnesses: vec![NEW_STORE_VOTES, OLD_STORE_FENCED],
-        ..scope("replaced-store-returns", description, seats, &script)
+        ..scope("replaced-store-returns", description, host_configs, &script)
     }
 }
 
@@ -161,11 +174,11 @@ fn replaced_in_a_pair() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Empty(1, Implicit), Empty(1, RequireInit)]),
-            (3, vec![Replace(0, 1), Restart(0), Call(0, 1), write("10"), Chore(hosts_in("01"))]),
+            (3, vec![Replace(0, 1), Restart(0), Call(0, 1), write("10"), BackgroundTask(hosts_in("01"))]),
         ],
         recovering: hosts_in("01"),
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-in-a-pair", description, Seat::short_horizon(2, 2), &[&registered("01"), &script])
+        ..scope("replaced-in-a-pair", description, HostConfig::short_horizon(2, 2), &[&registered("01"), &script])
     }
 }
 
@@ -175,7 +188,12 @@ fn replaced_by_an_empty_store() -> IdentityScope {
     IdentityScope {
         moves: vec![(3, vec![Listen, Call(0, 1), write("10"), write("01")])],
         witnesses: vec![NEW_STORE_FENCED],
-        ..scope("replaced-by-a-blank-store", description, Seat::short_horizon(2, 2), &[&registered("01"), &script])
+        ..scope(
+            "replaced-by-a-blank-store",
+            description,
+            HostConfig::short_horizon(2, 2),
+            &[&registered("01"), &script],
+        )
     }
 }
 
@@ -188,7 +206,7 @@ fn both_of_a_pair_lost() -> IdentityScope {
             (3, vec![Empty(0, RequireInit), Replace(1, 0), read("01"), read("10")]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("both-of-a-pair-lost", description, Seat::short_horizon(2, 2), &[&registered("01"), &script])
+        ..scope("both-of-a-pair-lost", description, HostConfig::short_horizon(2, 2), &[&registered("01"), &script])
     }
 }
 
@@ -206,7 +224,7 @@ fn pair_lost_after_a_copy() -> IdentityScope {
         ..scope(
             "pair-lost-after-a-copy",
             description,
-            Seat::short_horizon(2, 2),
+            HostConfig::short_horizon(2, 2),
             &[&bootstrapped("01", Implicit), &script],
         )
     }
@@ -219,23 +237,23 @@ fn pair_lost_in_turn(name: &'static str, description: &'static str, last: Action
     IdentityScope {
         moves: vec![(2, vec![Restart(1), Call(1, 0), Replace(1, 0), write("10")])],
         recovering: hosts_in("10"),
-        ..scope(name, description, Seat::short_horizon(2, 2), &[&bootstrapped("01", Implicit), &script])
+        ..scope(name, description, HostConfig::short_horizon(2, 2), &[&bootstrapped("01", Implicit), &script])
     }
 }
 
 fn replaced_after_growth() -> IdentityScope {
     let description = "A cluster grows from two nodes to three, and a lost disk is reported to a node that lags.";
-    let script = [Add(2, hosts_in("01")), Empty(2, Implicit), Run(hosts_in("012")), Chore(hosts_in("012"))];
+    let script = [Add(2, hosts_in("01")), Empty(2, Implicit), Run(hosts_in("012")), BackgroundTask(hosts_in("012"))];
     IdentityScope {
         moves: vec![
-            (1, vec![Chore(hosts_in("012")), Chore(hosts_in("102"))]),
+            (1, vec![BackgroundTask(hosts_in("012")), BackgroundTask(hosts_in("102"))]),
             (1, vec![write("12")]),
             (1, vec![Empty(1, Implicit)]),
             (1, vec![Replace(0, 1)]),
             (1, vec![read("01"), write("10"), Chores(hosts_in("021"))]),
         ],
         witnesses: vec![NEW_STORE_VOTES, WRITE_ANSWERED],
-        ..scope("replaced-after-growth", description, Seat::short_horizon(3, 2), &[&registered("01"), &script])
+        ..scope("replaced-after-growth", description, HostConfig::short_horizon(3, 2), &[&registered("01"), &script])
     }
 }
 
@@ -249,6 +267,11 @@ fn replaced_among_five() -> IdentityScope {
             (3, vec![WriteAndBreak(hosts_in("021")), write("43"), write("432"), read("143"), Call(4, 1)]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
-        ..scope("replaced-among-five", description, Seat::short_horizon(5, 5), &[&registered("01234"), &ballots, &lost])
+        ..scope(
+            "replaced-among-five",
+            description,
+            HostConfig::short_horizon(5, 5),
+            &[&registered("01234"), &ballots, &lost],
+        )
     }
 }

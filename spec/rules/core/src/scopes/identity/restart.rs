@@ -3,8 +3,8 @@
 //! The check restarts a copy of the identity, so a scope needs no restart among its steps.
 
 use crate::properties::audit::Audit;
-use paxos_model::identity::{Fence, Identity, Opened, Participation, Record, View};
-use paxos_model::replica::durable::Durable;
+use paxos_consensus::identity::{Fence, Identity, Opened, Participation, Record, View};
+use paxos_consensus::replica::durable::Durable;
 use stateright::actor::Id;
 
 pub(crate) const RESTART_KEEPS: &str = "restart-keeps-identity";

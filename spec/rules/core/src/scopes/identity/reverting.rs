@@ -6,16 +6,17 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, Call, Chore, Chores, Meet, Restart, Restore, RevertMachine, Run, SnapshotMachine, Stop, WriteAndBreak,
+    self, BackgroundTask, Call, Chores, Meet, Restart, Restore, RevertMachine, Run, SnapshotMachine, Stop,
+    WriteAndBreak,
 };
-use super::action::Founding::Implicit;
+use super::action::Bootstrap::Implicit;
 use super::catalogue::{bootstrapped, hosts_in, read, scope, write};
 use super::repair::FILES_SET_ASIDE;
 use super::repair_scopes::at_newest_level;
 use super::safety::{COPY_FENCED, HEALTHY_NOT_FENCED, NEW_STORE_VOTES, UNDETECTABLE, WRITE_ANSWERED};
-use super::world::{Disk, Process, Seat, World};
-use paxos_model::identity::Refusal;
-use paxos_model::replica::ballot::{Ballot, Slot};
+use super::world::{Disk, HostConfig, Process, World};
+use paxos_consensus::identity::Refusal;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
 use std::sync::Arc;
 
 pub(super) const REVERTED_DISK_REFUSED: &str = "reverted-disk-is-refused";
@@ -129,7 +130,7 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
 
 fn of_three(name: &'static str, description: &'static str, script: &[Action]) -> IdentityScope {
     let started: [&[Action]; 3] = [&bootstrapped("012", Implicit), &[Chores(hosts_in("012"))], script];
-    scope(name, description, Seat::cluster(3, 3), &started)
+    scope(name, description, HostConfig::cluster(3, 3), &started)
 }
 
 fn reverted() -> IdentityScope {
@@ -161,11 +162,11 @@ fn reverted_and_repaired() -> IdentityScope {
         moves: vec![
             (1, vec![Restore(1, 1), RevertMachine(1)]),
             (1, vec![Restart(1), Restart(2), Meet(hosts_in("12"))]),
-            (3, vec![Chore(hosts_in("201")), Chores(hosts_in("021"))]),
+            (3, vec![BackgroundTask(hosts_in("201")), Chores(hosts_in("021"))]),
         ],
         recovering: hosts_in("012"),
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
-        ..scope("reverted-and-repaired", description, Seat::short_horizon(3, 3), &script)
+        ..scope("reverted-and-repaired", description, HostConfig::short_horizon(3, 3), &script)
     }
 }
 

@@ -4,7 +4,7 @@
 //! Once an assumption is violated in a cluster, the checker stops checking that cluster's writes
 //! and fences. All other checks continue.
 
-use super::action::Founding;
+use super::action::Bootstrap;
 use super::ghost::{AdmittedPeer, Demotion, DiskHistory, Lineage, registered_store};
 use super::observation::Event;
 use super::repair::DAMAGED_FENCED;
@@ -12,11 +12,11 @@ use super::restart::{RESTART_KEEPS, lost_in_restart};
 use super::serving::{PAUSED, QUORUM_SERVES};
 use super::world::{Disk, World};
 use crate::properties::participants::Msg;
-use paxos_model::kv::Answer;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::message::{Act, Message, Operation};
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::kv::Answer;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::message::{Act, Message, Operation};
+use paxos_consensus::replica::settings::Settings;
 use stateright::actor::Id;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -127,11 +127,11 @@ impl World {
             self.site_mut(host).moved.extend((!is_known_copy).then_some(admitted.store));
             self.give_up(host);
         }
-        if self.history(host).is_old_copy && self.history(peer).is_old_copy && self.seat(peer).file > 1 {
+        if self.history(host).is_old_copy && self.history(peer).is_old_copy && self.host_config(peer).file > 1 {
             self.history_mut(host).has_admitted_copy = true;
         }
         let settings = self.hosts[host].state().executor.settings.as_ref();
-        if settings.map_or(usize::from(node) < self.seat(host).file, |settings| settings.has_had(node)) {
+        if settings.map_or(usize::from(node) < self.host_config(host).file, |settings| settings.has_had(node)) {
             self.history_mut(host).last_admitted.insert(node, admitted);
         }
         self.note_reported_position(host, peer);
@@ -155,7 +155,7 @@ impl World {
         let is_at_level_0 = self.hosts[host].state().executor.settings.is_none();
         let looks_admitted = is_at_level_0 && brings_log && !is_empty && other.is_wrongly_admitted;
         let holds =
-            !brings_log || is_release || other.bootstrap_mode == Some(Founding::Init) || is_empty || looks_admitted;
+            !brings_log || is_release || other.bootstrap_mode == Some(Bootstrap::Init) || is_empty || looks_admitted;
         let has_come_back = site.stores[&self.node(host)] != own.store && site.declared_lost.contains(&self.node(host));
         let takes_copy = at_once && other.is_old_copy;
         let still_leads = brings_log && is_empty && self.is_leading(peer);
@@ -183,7 +183,7 @@ impl World {
     }
 
     fn is_leading(&self, host: usize) -> bool {
-        matches!(self.hosts[host].state().role, paxos_model::replica::Role::Leading(_))
+        matches!(self.hosts[host].state().role, paxos_consensus::replica::Role::Leading(_))
     }
 
     /// Records that `host` is connected to `peer`. A connection that was opened before the log of
@@ -202,15 +202,15 @@ impl World {
     /// such a time can form a cluster by itself.
     fn is_quorum_alone(&self, host: usize) -> bool {
         let state = self.hosts[host].state();
-        let configurations = state.executor.configurations(&self.seats[host].replica.configurations);
+        let configurations = state.executor.configurations(&self.host_configs[host].replica.configurations);
         configurations.over(state.durable.decided..Slot::MAX).any(|members| members.voters().eq([self.node(host)]))
     }
 
     /// Whether the operator has isolated `copy` from `host`: their configuration files share no
     /// address, and the copy can detect that all nodes have moved.
     fn is_isolated_copy(&self, copy: usize, host: usize) -> bool {
-        let is_shared = |address: &usize| self.seat(host).addresses.contains(address);
-        !self.seat(copy).addresses.iter().any(is_shared) && !self.history(copy).is_lone_copy
+        let is_shared = |address: &usize| self.host_config(host).addresses.contains(address);
+        !self.host_config(copy).addresses.iter().any(is_shared) && !self.history(copy).is_lone_copy
     }
 
     /// Checks that `host` does not vote in `slot` while the lost disk that it replaces still counts
@@ -257,9 +257,9 @@ impl World {
         let is_new_member = is_first_voter && (history.bootstrap_mode.is_none() || self.waits_for_all(host));
         if history.is_successor && !history.is_admitted && !history.is_old_copy && !is_new_member {
             let is_excused = match history.bootstrap_mode {
-                Some(Founding::Implicit | Founding::Majority | Founding::Restore) => history.has_gone_ahead,
-                Some(Founding::Init) => true,
-                Some(Founding::RequireInit) | None => false,
+                Some(Bootstrap::Implicit | Bootstrap::Majority | Bootstrap::Restore) => history.has_gone_ahead,
+                Some(Bootstrap::Init) => true,
+                Some(Bootstrap::RequireInit) | None => false,
             };
             self.findings.require(LOST_VOTER_STAYS_OUT, is_excused, || {
                 format!("host {host} promises or votes in the place of a lost store, and was not admitted")
@@ -299,7 +299,7 @@ impl World {
                 self.give_up(to);
             }
             (Some(_), None) if carries_log(message) => {
-                let is_foreign = matches!(lineage, Some(Lineage::Site(site)) if site != self.seat(to).site);
+                let is_foreign = matches!(lineage, Some(Lineage::Site(site)) if site != self.host_config(to).site);
                 let is_copied = sender.is_old_copy;
                 let history = self.history_mut(to);
                 history.lineage = lineage;
@@ -329,7 +329,7 @@ impl World {
         let raises =
             |operation: &Operation<_>| matches!(operation, Operation::InSession { act: Act::RaiseLevel(_), .. });
         let is_founded = own.durable.log.get(&0).is_some_and(|entry| entry.operations().iter().any(raises));
-        let began_at_level_1 = is_founded && self.seat(host).is_marked && self.seat(host).file > 0;
+        let began_at_level_1 = is_founded && self.host_config(host).is_marked && self.host_config(host).file > 0;
         match (&own.executor.settings, &other.settings) {
             (Some(own), Some(other)) => own.cluster_id != other.cluster_id,
             (Some(_), None) => began_at_level_1 && other.applied > 0,
@@ -357,7 +357,7 @@ impl World {
         }
         let is_at_risk = self.are_answered_writes_at_risk(host);
         let state = self.hosts[host].state();
-        let site = self.seats[host].seat.site;
+        let site = self.host_configs[host].host_config.site;
         let site = self.ghost.sites.get_or_insert_with(site, Default::default);
         for (slot, entry) in state.durable.log.range(first..state.durable.decided) {
             match site.log.get(*slot as usize) {
@@ -399,7 +399,7 @@ impl World {
     /// received evidence of the first.
     fn check_answer(&mut self, host: usize) {
         let DiskHistory { lineage, has_evidence, is_replacement, is_wrongly_admitted, pause, .. } = *self.history(host);
-        if matches!(lineage, Some(Lineage::Second(_))) || self.seat(host).in_place_of.is_some() {
+        if matches!(lineage, Some(Lineage::Second(_))) || self.host_config(host).in_place_of.is_some() {
             self.findings.require(
                 ONE_CLUSTER_SERVES,
                 !has_evidence && pause == 0 || is_replacement || is_wrongly_admitted,
@@ -475,7 +475,7 @@ impl World {
         let history = self.history(host);
         let site = self.site(host);
         let is_latest = site.stores[&node] == history.store;
-        let may_be_lost_disk = history.bootstrap_mode != Some(Founding::Init) && self.has_empty_store(host);
+        let may_be_lost_disk = history.bootstrap_mode != Some(Bootstrap::Init) && self.has_empty_store(host);
         let is_overtaken = history.bootstrap_mode.is_none()
             && !history.has_voted
             && site.registered(node).is_some_and(|store| store != history.store);
@@ -485,11 +485,11 @@ impl World {
             Some(COPY_FENCED)
         } else if history.pause > 0 {
             Some(PAUSED)
-        } else if history.bootstrap_mode == Some(Founding::Restore) && self.has_empty_store(host) {
+        } else if history.bootstrap_mode == Some(Bootstrap::Restore) && self.has_empty_store(host) {
             None
         } else if matches!(history.lineage, Some(Lineage::Second(_))) {
             Some(SECOND_CLUSTER_FENCED)
-        } else if self.seat(host).in_place_of.is_some() && history.has_evidence {
+        } else if self.host_config(host).in_place_of.is_some() && history.has_evidence {
             Some(if self.has_empty_store(host) { NEW_STORE_FENCED } else { SECOND_CLUSTER_FENCED })
         } else if site.removed.contains_key(&node) {
             Some(REMOVED_FENCED)

@@ -9,12 +9,12 @@
 //! There are two exceptions. One is the pause of a single-node cluster, for which this file checks
 //! both the shortest and the longest duration. The other is `node recover`, which is not modelled.
 
-use super::action::{Action, Founding};
+use super::action::{Action, Bootstrap};
 use super::observation::Event;
 use super::transport::Transport;
 use super::world::World;
-use paxos_model::identity::Participation;
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::identity::Participation;
+use paxos_consensus::replica::ballot::Slot;
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 
@@ -89,7 +89,7 @@ impl World {
         let nodes = BTreeSet::from_iter(hosts.iter().map(|host| self.node(*host)));
         let is_quorum = |host: &usize| {
             let state = self.hosts[*host].state();
-            let configurations = state.executor.configurations(&self.seats[*host].replica.configurations);
+            let configurations = state.executor.configurations(&self.host_configs[*host].replica.configurations);
             configurations.over(state.durable.decided..Slot::MAX).all(|members| members.is_quorum(&nodes))
         };
         hosts.iter().all(is_quorum)
@@ -104,15 +104,19 @@ impl World {
         let is_denied = other.awaited_successors.contains_key(&meant) || known.is_some_and(|store| store != own.store);
         let is_witness =
             is_denied && !self.has_empty_store(caller) && self.participation(caller) != Participation::Excluded;
-        let members =
-            self.hosts[caller].state().executor.configurations(&self.seats[caller].replica.configurations).latest().1;
+        let members = self.hosts[caller]
+            .state()
+            .executor
+            .configurations(&self.host_configs[caller].replica.configurations)
+            .latest()
+            .1;
         let nodes = peers.iter().chain([&caller]).map(|peer| self.node(*peer)).chain([meant]).collect();
         let is_missed = is_at_address && members.members.contains_key(&meant) && members.is_quorum(&nodes);
         let settings = self.hosts[host].state().executor.settings.as_ref();
-        let is_alone = settings.map_or(self.seat(host).file, |settings| settings.next_number) == 1;
+        let is_alone = settings.map_or(self.host_config(host).file, |settings| settings.next_number) == 1;
         let pauses = match own.bootstrap_mode {
-            Some(Founding::Restore) => self.has_empty_store(host),
-            Some(Founding::Implicit | Founding::Majority) => {
+            Some(Bootstrap::Restore) => self.has_empty_store(host),
+            Some(Bootstrap::Implicit | Bootstrap::Majority) => {
                 is_alone && is_missed && self.is_above_level_0(host) && own.lineage != other.lineage
             }
             _ => false,
@@ -124,7 +128,7 @@ impl World {
 
     /// Whether `host` has voted in a cluster that it knows to be above level 0.
     pub(super) fn is_above_level_0(&self, host: usize) -> bool {
-        let is_bootstrapping = self.seat(host).is_marked && self.hosts[host].state().executor.applied == 0;
+        let is_bootstrapping = self.host_config(host).is_marked && self.hosts[host].state().executor.applied == 0;
         !self.has_empty_store(host) && (self.history(host).knows_cluster || is_bootstrapping)
     }
 }

@@ -1,7 +1,7 @@
 //! Simulates the runtime's transport during one action: the handshakes and messages between the
 //! hosts that can reach each other.
 //!
-//! This file calls [`paxos_model::identity`] as its documentation requires of the runtime, and
+//! This file calls [`paxos_consensus::identity`] as its documentation requires of the runtime, and
 //! makes no decisions itself.
 
 use super::observation::Event;
@@ -11,12 +11,14 @@ use crate::properties::audit::{Audit, Tagged};
 use crate::properties::participants::{Msg, Stored};
 use crate::scopes::cluster::{self, Network, Stepped};
 use crate::scopes::fields;
-use paxos_model::identity::{AwaitedMembers, Contact, Greeting, Participation, Record, Refusal, Standing, StoreNumber};
-use paxos_model::kv::{Command, Put, Query};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
-use paxos_model::replica::{Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::identity::{
+    AwaitedMembers, Contact, HandshakeMessage, Participation, Record, Refusal, Standing, StoreNumber,
+};
+use paxos_consensus::kv::{Command, Put, Query};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::message::{Act, Done, Message, Outcome, OutcomeOf, Request};
+use paxos_consensus::replica::{Role, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::borrow::Cow;
 
@@ -36,7 +38,7 @@ const IDLE_TICKS: usize = 2;
 pub(super) struct DelayedMessage {
     pub(super) to: usize,
     /// The handshake message with which the sender opened the connection.
-    handshake: Greeting,
+    handshake: HandshakeMessage,
     is_at_its_address: bool,
     message: Msg,
 }
@@ -59,7 +61,7 @@ pub(super) struct RecordedStep {
 struct ConnectionEnd {
     host: usize,
     /// The handshake message from the other end.
-    handshake: Greeting,
+    handshake: HandshakeMessage,
     contact: Contact,
 }
 
@@ -170,24 +172,27 @@ impl<'a> Transport<'a> {
 
     /// Whether `message` announces decisions that `host` need not know in order to vote.
     fn can_do_without(&self, host: usize, message: &Msg) -> bool {
-        let horizon = self.world.hosts[host].state().executor.horizon(&self.world.seats[host].replica.options);
+        let horizon = self.world.hosts[host].state().executor.horizon(&self.world.host_configs[host].replica.options);
         matches!(message, Message::Heartbeat { .. }) && horizon > 1
     }
 
     fn is_at_its_address(&self, host: usize, peer: usize) -> bool {
-        self.world.seat(host).addresses.get(self.world.seat(peer).node) == Some(&peer)
+        self.world.host_config(host).addresses.get(self.world.host_config(peer).node) == Some(&peer)
     }
 
     /// If `callee` listens at the address of a member that is down, lets `caller` dial that member
     /// and reach `callee` instead.
     fn dial_wrong_host(&mut self, caller: usize, callee: usize) {
-        let Some(meant) = self.world.seat(callee).in_place_of.filter(|meant| !self.world.is_up(*meant)) else { return };
+        let Some(meant) = self.world.host_config(callee).in_place_of.filter(|meant| !self.world.is_up(*meant)) else {
+            return;
+        };
         if !self.group.contains(&caller) || !self.group.contains(&callee) || !self.is_at_its_address(caller, meant) {
             return;
         }
         let identity = &self.world.hosts[caller].process().identity;
         let contact_at_peer = Contact::new(true, false);
-        let mut handshake = identity.greet(self.world.node(meant), contact_at_peer, &self.world.view(caller));
+        let mut handshake =
+            identity.handshake_message(self.world.node(meant), contact_at_peer, &self.world.view(caller));
         handshake.lacks_quorum = self.lacks_quorum(caller, meant);
         self.note_claim(caller, callee, meant);
         self.world.note_stray_call(caller, callee, meant);
@@ -231,7 +236,7 @@ impl<'a> Transport<'a> {
     fn end(&self, host: usize, peer: usize) -> ConnectionEnd {
         let world = &*self.world;
         let contact_at_peer = Contact::new(self.is_at_its_address(peer, host), false);
-        let mut handshake = world.greet(&world.hosts[peer].process().identity, peer, host, contact_at_peer);
+        let mut handshake = world.handshake_message(&world.hosts[peer].process().identity, peer, host, contact_at_peer);
         handshake.lacks_quorum = self.lacks_quorum(peer, host);
         let rival = world.hosts[host].process().identity.rival_of(&handshake);
         let is_rival =
@@ -264,13 +269,13 @@ impl<'a> Transport<'a> {
         if let Some(record) = repairs.successor.and_then(|now| identity.successor(handshake, now)) {
             repairs.granted = Some(record);
         }
-        fields::note("Handshake", || (handshake.node, handshake.store, handshake.cluster, &handshake.testimony));
+        fields::note("Handshake", || (handshake.node, handshake.store, handshake.cluster, &handshake.disk_evidence));
         fields::note("Record", || identity.record());
         self.world.check_refusal(host, peer, own);
         match own {
             Ok(()) => {
                 self.admitted.insert((host, peer));
-                let advertised = self.world.hosts[peer].process().dialing.told();
+                let advertised = self.world.hosts[peer].process().dialing.abandoned_to_advertise();
                 let node = usize::from(self.world.node(peer)) as u64;
                 let dialing = &mut self.world.hosts[host].process_mut().dialing;
                 if dialing.follow(&advertised) | dialing.met_at(node, &peer.to_string()) {
@@ -357,11 +362,11 @@ impl<'a> Transport<'a> {
         } else {
             Vec::new()
         };
-        let World { seats, hosts, .. } = &mut *self.world;
+        let World { host_configs, hosts, .. } = &mut *self.world;
         let process = hosts[host].process_mut();
         let state = Cow::Owned(process.state.take().expect("no handler runs"));
         let Stepped { state, saved, sends, will_flush } =
-            cluster::step_among(&seats[host].replica, node, &|peer| peers.contains(&peer), state, input);
+            cluster::step_among(&host_configs[host].replica, node, &|peer| peers.contains(&peer), state, input);
         process.state = Some(state.into_owned());
         let noted = noted.map(|(input, state)| (input, state, sends.clone()));
         self.network.flushes.extend(will_flush.then_some(host));

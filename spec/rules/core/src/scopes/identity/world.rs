@@ -1,6 +1,6 @@
 //! The hosts with their disks and processes, and what the operator and the hardware do to them.
 
-use super::action::{Action, Founding};
+use super::action::{Action, Bootstrap};
 use super::ghost::{DiskHistory, GhostState, disk_id, scrambled};
 use super::repair::Repairs;
 use super::safety::Findings;
@@ -8,16 +8,16 @@ use super::transport::{DelayedMessage, RecordedStep, Transport};
 use crate::collections::collect;
 use crate::properties::audit::{Audit, Tagged};
 use crate::scopes::space::salted;
-use paxos_model::identity::{
-    Abandoned, Addresses, Calling, Contact, Greeting, History, Identity, Opened, Origin, Participation, Position,
-    Record, RunEnds, SeenPositions, View, is_pair,
+use paxos_consensus::identity::{
+    Abandoned, Addresses, Contact, Dialer, HandshakeMessage, History, Identity, Opened, Origin, Participation,
+    Position, Record, RunEnds, SeenPositions, View, is_pair,
 };
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Act;
-use paxos_model::replica::registration::{Promotion, Registration};
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Options, Replica, State};
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Act;
+use paxos_consensus::replica::registration::{Promotion, Registration};
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Options, Replica, State};
 use stateright::actor::{Actor, Id, Out};
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ use std::sync::Arc;
 /// host is its address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Seat {
+pub struct HostConfig {
     /// The host's node number.
     pub node: usize,
     /// The number of nodes in its configuration file, or 0 if it joins an existing cluster.
@@ -43,17 +43,16 @@ pub struct Seat {
     /// `migration.rs`.
     pub is_release: bool,
     /// Another host whose address this host takes over while that host is down.
-    #[doc(hidden)]
     pub in_place_of: Option<usize>,
 }
 
-impl Seat {
+impl HostConfig {
     /// The hosts of a cluster of `nodes` nodes. The file lists the first `file`; the others join.
-    pub fn cluster(nodes: usize, file: usize) -> Vec<Seat> {
-        let seat = |node| {
+    pub fn cluster(nodes: usize, file: usize) -> Vec<HostConfig> {
+        let host_config = |node| {
             let file = if node < file { file } else { 0 };
             let addresses = (0..nodes).collect();
-            Seat {
+            HostConfig {
                 node,
                 file,
                 addresses,
@@ -64,17 +63,23 @@ impl Seat {
                 in_place_of: None,
             }
         };
-        (0..nodes).map(seat).collect()
+        (0..nodes).map(host_config).collect()
     }
 
-    /// Like [`Seat::cluster`], with a horizon of one slot, so that membership changes are short.
-    pub fn short_horizon(nodes: usize, file: usize) -> Vec<Seat> {
-        Seat::cluster(nodes, file).into_iter().map(|seat| Seat { horizon: Some(1), ..seat }).collect()
+    /// Like [`HostConfig::cluster`], with a horizon of one slot, so that membership changes are short.
+    pub fn short_horizon(nodes: usize, file: usize) -> Vec<HostConfig> {
+        HostConfig::cluster(nodes, file)
+            .into_iter()
+            .map(|host_config| HostConfig { horizon: Some(1), ..host_config })
+            .collect()
     }
 
-    /// Like [`Seat::cluster`], with stores that an earlier release has created.
-    pub fn old_disks(nodes: usize, file: usize) -> Vec<Seat> {
-        Seat::cluster(nodes, file).into_iter().map(|seat| Seat { is_marked: false, ..seat }).collect()
+    /// Like [`HostConfig::cluster`], with stores that an earlier release has created.
+    pub fn old_disks(nodes: usize, file: usize) -> Vec<HostConfig> {
+        HostConfig::cluster(nodes, file)
+            .into_iter()
+            .map(|host_config| HostConfig { is_marked: false, ..host_config })
+            .collect()
     }
 }
 
@@ -100,7 +105,7 @@ pub(super) struct Process {
     /// `None` only while a handler runs.
     pub(super) state: Option<State<Audit>>,
     pub(super) identity: Identity,
-    pub(super) dialing: Calling,
+    pub(super) dialing: Dialer,
     pub(super) repairs: Repairs,
 }
 
@@ -119,7 +124,7 @@ pub(super) struct Host {
 /// The parts of a host that no action changes.
 #[derive(Clone, Debug)]
 pub(super) struct HostSetup {
-    pub(super) seat: Seat,
+    pub(super) host_config: HostConfig,
     pub(super) replica: Replica<Audit>,
 }
 
@@ -171,7 +176,7 @@ impl Host {
 /// A few hosts, and the checker's ghost state about them.
 #[derive(Clone, Debug)]
 pub struct World {
-    pub(super) seats: Arc<[HostSetup]>,
+    pub(super) host_configs: Arc<[HostSetup]>,
     pub(super) hosts: Vec<Host>,
     pub(super) held: Vec<DelayedMessage>,
     /// The number of writes that clients have sent.
@@ -187,18 +192,24 @@ pub struct World {
 
 impl World {
     /// A world in which no host has a disk yet.
-    pub fn new(seats: &[Seat]) -> World {
+    pub fn new(host_configs: &[HostConfig]) -> World {
         let options = Options { pre_vote: false, window: 1, snapshot_every: 0, ..Options::default() };
-        let replica = |seat: &Seat| {
-            let mut replica = Replica::new(Configuration::of_voters(seat.file), options.clone());
+        let replica = |host_config: &HostConfig| {
+            let mut replica = Replica::new(Configuration::of_voters(host_config.file), options.clone());
             // The levels from 2 on change nothing in this state machine.
-            replica.level = paxos_model::mvcc::NEWEST_LEVEL;
-            replica.bootstrap_horizon = seat.horizon;
+            replica.level = paxos_store::NEWEST_LEVEL;
+            replica.bootstrap_horizon = host_config.horizon;
             replica
         };
         World {
-            seats: seats.iter().map(|seat| HostSetup { seat: seat.clone(), replica: replica(seat) }).collect(),
-            hosts: seats.iter().map(|seat| Host { is_release: seat.is_release, ..Host::default() }).collect(),
+            host_configs: host_configs
+                .iter()
+                .map(|host_config| HostSetup { host_config: host_config.clone(), replica: replica(host_config) })
+                .collect(),
+            hosts: host_configs
+                .iter()
+                .map(|host_config| Host { is_release: host_config.is_release, ..Host::default() })
+                .collect(),
             held: Vec::new(),
             writes: 0,
             ghost: GhostState::default(),
@@ -236,8 +247,8 @@ impl World {
             Action::Read(host, group) => _ = Transport::connected(self, group).read(*host),
             Action::Hold(group) => Transport::hold(self, group),
             Action::Arrive => Transport::new(self, &[]).deliver_delayed(),
-            Action::Chore(group) => _ = Transport::connected(self, group).run_one_task(),
-            Action::ChoreAndBreak(group) => Transport::connected(self, group).run_one_task_and_break(),
+            Action::BackgroundTask(group) => _ = Transport::connected(self, group).run_one_task(),
+            Action::BackgroundTaskAndBreak(group) => Transport::connected(self, group).run_one_task_and_break(),
             Action::Chores(group) => Transport::connected(self, group).run_all_tasks(),
             Action::Replace(host, lost) => self.declare_lost(*host, self.node(*lost)),
             Action::Raise(group) => self.raise(group),
@@ -261,12 +272,12 @@ impl World {
         std::mem::take(&mut self.findings)
     }
 
-    pub(super) fn seat(&self, host: usize) -> &Seat {
-        &self.seats[host].seat
+    pub(super) fn host_config(&self, host: usize) -> &HostConfig {
+        &self.host_configs[host].host_config
     }
 
     pub(super) fn node(&self, host: usize) -> Id {
-        self.seat(host).node.into()
+        self.host_config(host).node.into()
     }
 
     pub(super) fn is_up(&self, host: usize) -> bool {
@@ -274,15 +285,22 @@ impl World {
     }
 
     pub(super) fn view(&self, host: usize) -> View {
-        let mut view = View::of(self.seat(host).file, self.hosts[host].state(), &self.hosts[host].disk().durable);
-        view.is_restored = self.history(host).bootstrap_mode == Some(Founding::Restore);
-        view.bootstraps_with_majority = self.history(host).bootstrap_mode == Some(Founding::Majority);
+        let mut view =
+            View::of(self.host_config(host).file, self.hosts[host].state(), &self.hosts[host].disk().durable);
+        view.is_restored = self.history(host).bootstrap_mode == Some(Bootstrap::Restore);
+        view.bootstraps_with_majority = self.history(host).bootstrap_mode == Some(Bootstrap::Majority);
         view
     }
 
     /// The handshake message that `host` sends to `peer`.
-    pub(super) fn greet(&self, identity: &Identity, host: usize, peer: usize, contact: Contact) -> Greeting {
-        let mut handshake = identity.greet(self.node(peer), contact, &self.view(host));
+    pub(super) fn handshake_message(
+        &self,
+        identity: &Identity,
+        host: usize,
+        peer: usize,
+        contact: Contact,
+    ) -> HandshakeMessage {
+        let mut handshake = identity.handshake_message(self.node(peer), contact, &self.view(host));
         handshake.position.take_if(|_| !self.reports_positions);
         handshake
     }
@@ -292,29 +310,30 @@ impl World {
         if at.is_release { Participation::Full } else { at.process().identity.participation(&self.view(host)) }
     }
 
-    fn start_empty(&mut self, host: usize, bootstrap_mode: Founding) {
-        let seat = self.seat(host).clone();
+    fn start_empty(&mut self, host: usize, bootstrap_mode: Bootstrap) {
+        let host_config = self.host_config(host).clone();
         // A node joins with the ID of its cluster.
-        let cluster = self.ghost.settings(seat.site).map(|settings| settings.cluster_id);
-        if seat.file == 0 && cluster.is_none() {
+        let cluster = self.ghost.settings(host_config.site).map(|settings| settings.cluster_id);
+        if host_config.file == 0 && cluster.is_none() {
             return;
         }
         let is_release = self.hosts[host].is_release;
-        let joins = seat.file == 0;
-        let is_marked = seat.is_marked && !is_release && !joins;
+        let joins = host_config.file == 0;
+        let is_marked = host_config.is_marked && !is_release && !joins;
         let history = self.note_new_store(host, bootstrap_mode);
         let store = disk_id(history.store);
         let created = history.store;
-        let durable = if is_marked { Durable::of_founder(created << 40) } else { Durable::of_new_store(created << 40) };
+        let durable =
+            if is_marked { Durable::of_initial_member(created << 40) } else { Durable::of_new_store(created << 40) };
         // An early release stores only its peers' disk IDs. Any other node begins with a record
         // that belongs to no store.
         let mut record = Record::new(if is_release { store } else { 0 }, Origin::Existing, false, 0);
         record.adopt(store, Opened::of(&durable, joins), created);
         record.cluster = cluster.filter(|_| joins);
         match bootstrap_mode {
-            Founding::Implicit | Founding::Majority | Founding::Restore => {}
-            Founding::RequireInit => record.require_init(History::Blank),
-            Founding::Init => _ = record.init(false),
+            Bootstrap::Implicit | Bootstrap::Majority | Bootstrap::Restore => {}
+            Bootstrap::RequireInit => record.require_init(History::Empty),
+            Bootstrap::Init => _ = record.init(false),
         }
         let (seen_positions, run_ends, addresses, abandoned) = Default::default();
         let disk = Disk { durable: Arc::new(durable), record, seen_positions, run_ends, addresses, abandoned, history };
@@ -353,19 +372,20 @@ impl World {
         self.hosts[host].process_mut().identity.observe(&view);
     }
 
-    fn start_dialing(&mut self, host: usize, state: &State<Audit>) -> Calling {
-        let seat = &self.seats[host].seat;
+    fn start_dialing(&mut self, host: usize, state: &State<Audit>) -> Dialer {
+        let host_config = &self.host_configs[host].host_config;
         let disk = self.hosts[host].disk_mut();
-        let listed = seat.addresses.iter().copied().enumerate().take(seat.file).chain([(seat.node, host)]);
+        let listed =
+            host_config.addresses.iter().copied().enumerate().take(host_config.file).chain([(host_config.node, host)]);
         let file = collect(listed.map(|(node, address)| (node as u64, address.to_string())));
-        let view = View::of(seat.file, state, &disk.durable);
+        let view = View::of(host_config.file, state, &disk.durable);
         let saved = (&mut disk.addresses, &mut disk.abandoned);
-        Calling::start((seat.node as u64, file), saved, (view.history, view.settings.as_deref())).0
+        Dialer::start((host_config.node as u64, file), saved, (view.history, view.settings.as_deref())).0
     }
 
     fn replica_from_disk(&self, host: usize) -> State<Audit> {
         let stored = Some(Arc::clone(&self.hosts[host].disk().durable));
-        self.seats[host].replica.on_start(self.node(host), &stored, &mut Out::new())
+        self.host_configs[host].replica.on_start(self.node(host), &stored, &mut Out::new())
     }
 
     pub(super) fn take_image(&mut self, host: usize) {
@@ -405,7 +425,7 @@ impl World {
         self.hosts[host].stop();
         let state = self.replica_from_disk(host);
         if self.hosts[host].disk().record.is_whole(state.durable.decided) {
-            let at_once = is_pair(&self.seats[host].replica, &state, self.node(host), lost);
+            let at_once = is_pair(&self.host_configs[host].replica, &state, self.node(host), lost);
             self.hosts[host].disk_mut().record.declare_lost(lost, at_once);
             self.note_declared(host, lost, at_once);
         }
@@ -413,13 +433,15 @@ impl World {
     }
 
     fn raise(&mut self, group: &[usize]) {
-        let Some(&host) = group.first().filter(|host| self.is_up(**host) && self.seat(**host).file > 0) else { return };
-        let HostSetup { seat, replica } = &self.seats[host];
+        let Some(&host) = group.first().filter(|host| self.is_up(**host) && self.host_config(**host).file > 0) else {
+            return;
+        };
+        let HostSetup { host_config, replica } = &self.host_configs[host];
         let of_file = Settings::of_file(replica.configurations.at(0), &replica.options);
         let settings = Settings { cluster_id: scrambled(self.hosts[host].disk().history.store), horizon: 1, ..of_file };
         // A node of an early release would not support the level.
-        let site = seat.site;
-        if (0..self.hosts.len()).all(|other| self.seat(other).site != site || !self.hosts[other].is_release) {
+        let site = host_config.site;
+        if (0..self.hosts.len()).all(|other| self.host_config(other).site != site || !self.hosts[other].is_release) {
             Transport::connected(self, group).submit(host, Act::RaiseLevel(settings.into()));
         }
     }

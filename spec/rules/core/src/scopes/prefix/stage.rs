@@ -1,19 +1,19 @@
 //! Runs a setup script: takes the participants' steps, delivers their messages, and checks each
 //! step.
 
-use super::{BEGINNING, Beginning, Broken, Play, Played, Seat};
+use super::{BEGINNING, Broken, Host, InitialState, Played, SetupStep};
 use crate::engine::{NO_PANIC, panic_text};
 use crate::properties::effect::Effect;
-use crate::properties::judge::{Judge, Rule};
 use crate::properties::participants::{ClientOf, MsgOf, ParticipantOf, Stored};
 use crate::properties::record::RecordOf;
 use crate::properties::specified::Specified;
+use crate::properties::step_checker::{Rule, StepChecker};
 use crate::scopes::arrives_once;
 use crate::scopes::cluster::{self, Network};
-use paxos_model::replica::Timer;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::Message;
-use paxos_model::trace::{Input, step};
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::trace::{Input, step};
 use stateright::actor::Id;
 use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -23,10 +23,10 @@ const STEPS_REPORTED: usize = 100;
 
 struct ScriptRunner<'a, M: Specified> {
     parties: &'a [ParticipantOf<M>],
-    checker: &'a Judge<M>,
+    checker: &'a StepChecker<M>,
     /// The only property that the run asks about, if there is one.
     sought: Option<&'a str>,
-    now: Beginning<M>,
+    now: InitialState<M>,
     cut: Vec<usize>,
     /// Messages from other nodes to these nodes are held back.
     unheard: Vec<usize>,
@@ -45,14 +45,14 @@ struct ScriptRunner<'a, M: Specified> {
 #[inline(never)]
 pub fn play<M: Specified>(
     parties: &[ParticipantOf<M>],
-    checker: &Judge<M>,
+    checker: &StepChecker<M>,
     sought: Option<&str>,
-    script: &[Play],
-) -> Result<Beginning<M>, Box<Broken<M>>> {
+    script: &[SetupStep],
+) -> Result<InitialState<M>, Box<Broken<M>>> {
     let mut runner = ScriptRunner::new(parties, checker, sought)?;
     // A step does not record that a disk was lost, so such a run cannot be replayed from its steps
     // alone.
-    let is_repeatable = !script.iter().any(|play| matches!(play, Play::ReplaceDisk(..)));
+    let is_repeatable = !script.iter().any(|play| matches!(play, SetupStep::ReplaceDisk(..)));
     for play in script {
         let shortened = |broken| if is_repeatable { shortened(parties, checker, broken) } else { broken };
         runner.play(play).map_err(shortened)?;
@@ -64,7 +64,11 @@ pub fn play<M: Specified>(
 /// Shortens the steps that lead to a violation: removes one step at a time, as long as the
 /// remaining steps still violate the same property. If `broken` says that the script could not be
 /// carried out, it is returned unchanged.
-fn shortened<M: Specified>(parties: &[ParticipantOf<M>], checker: &Judge<M>, broken: Box<Broken<M>>) -> Box<Broken<M>> {
+fn shortened<M: Specified>(
+    parties: &[ParticipantOf<M>],
+    checker: &StepChecker<M>,
+    broken: Box<Broken<M>>,
+) -> Box<Broken<M>> {
     let Some(property) = broken.properties.first().map(|(name, _)| *name).filter(|name| *name != BEGINNING) else {
         return broken;
     };
@@ -90,11 +94,11 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
     /// Starts every participant, and returns the runner.
     fn new(
         parties: &'a [ParticipantOf<M>],
-        checker: &'a Judge<M>,
+        checker: &'a StepChecker<M>,
         sought: Option<&'a str>,
     ) -> Result<Self, Box<Broken<M>>> {
         let record = RecordOf::new(checker.collapse);
-        let now = Beginning { seats: Vec::new(), record, network: Vec::new(), steps: Vec::new() };
+        let now = InitialState { hosts: Vec::new(), record, network: Vec::new(), steps: Vec::new() };
         let mut runner =
             ScriptRunner { parties, checker, sought, now, cut: Vec::new(), unheard: Vec::new(), late: Vec::new() };
         for index in 0..parties.len() {
@@ -103,26 +107,28 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
         Ok(runner)
     }
 
-    fn play(&mut self, play: &Play) -> Result<(), Box<Broken<M>>> {
+    fn play(&mut self, play: &SetupStep) -> Result<(), Box<Broken<M>>> {
         (self.cut, self.unheard) = match play {
-            Play::FireWithout(_, _, cut) | Play::AdmitWithout(_, cut) => (cut.clone(), Vec::new()),
-            Play::AdmitUnheard(_, unheard) => (Vec::new(), unheard.clone()),
+            SetupStep::FireWithout(_, _, cut) | SetupStep::AdmitWithout(_, cut) => (cut.clone(), Vec::new()),
+            SetupStep::AdmitUnheard(_, unheard) => (Vec::new(), unheard.clone()),
             _ => Default::default(),
         };
         match play {
-            Play::Fire(node, timer) | Play::FireWithout(node, timer, _) | Play::FireWithLateFetch(node, timer, _) => {
-                if !self.now.seats[*node].timers.contains(timer) {
+            SetupStep::Fire(node, timer)
+            | SetupStep::FireWithout(node, timer, _)
+            | SetupStep::FireWithLateFetch(node, timer, _) => {
+                if !self.now.hosts[*node].timers.contains(timer) {
                     return Err(self.cannot(play, &format!("node {node} has not set that timer")));
                 }
                 self.step(*node, Input::Timeout(timer.clone()))?;
-                if let Play::FireWithLateFetch(_, _, to) = play {
+                if let SetupStep::FireWithLateFetch(_, _, to) = play {
                     let is_late = |(src, dst, message): &mut (Id, Id, MsgOf<M>)| {
                         matches!(message, Message::Fetch { .. }) && (*src, *dst) == ((*node).into(), (*to).into())
                     };
                     self.late.extend(self.now.network.extract_if(.., is_late));
                 }
             }
-            Play::Admit(client) | Play::AdmitWithout(client, _) | Play::AdmitUnheard(client, _) => {
+            SetupStep::Admit(client) | SetupStep::AdmitWithout(client, _) | SetupStep::AdmitUnheard(client, _) => {
                 let sent =
                     |(src, _, message): &(Id, Id, MsgOf<M>)| usize::from(*src) == *client && arrives_once(message);
                 let Some(index) = self.now.network.iter().position(sent) else {
@@ -131,17 +137,17 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
                 let (src, dst, msg) = self.now.network.remove(index);
                 self.step(dst.into(), Input::Deliver { src, msg })?;
             }
-            Play::Restart(node) => self.step(*node, Input::Start)?,
-            Play::ReplaceDisk(node, number) => {
+            SetupStep::Restart(node) => self.step(*node, Input::Start)?,
+            SetupStep::ReplaceDisk(node, number) => {
                 let first = play.initial_member().map_or_else(|| Durable::of_new_store(*number), |(_, first)| first);
-                self.now.seats[*node].stored = Some(Stored::new(first));
+                self.now.hosts[*node].stored = Some(Stored::new(first));
                 self.step(*node, Input::Start)?;
             }
         }
         self.settle(play)
     }
 
-    fn cannot(&self, play: &Play, why: &str) -> Box<Broken<M>> {
+    fn cannot(&self, play: &SetupStep, why: &str) -> Box<Broken<M>> {
         let why = format!("the scripted beginning cannot be played: {}: {why}", play.tell());
         Box::new(Broken { properties: vec![(BEGINNING, why)], steps: self.now.steps.clone() })
     }
@@ -150,7 +156,7 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
     /// that they lead to, if any.
     fn replay(
         parties: &'a [ParticipantOf<M>],
-        checker: &'a Judge<M>,
+        checker: &'a StepChecker<M>,
         property: &'a str,
         inputs: Vec<(usize, Input<MsgOf<M>, Timer>)>,
     ) -> Option<Box<Broken<M>>> {
@@ -158,7 +164,7 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
         for (node, input) in inputs {
             let possible = match &input {
                 Input::Start => true,
-                Input::Timeout(timer) => runner.now.seats[node].timers.contains(timer),
+                Input::Timeout(timer) => runner.now.hosts[node].timers.contains(timer),
                 Input::Deliver { src, msg } => {
                     let sent = |(s, d, m): &(Id, Id, MsgOf<M>)| s == src && usize::from(*d) == node && m == msg;
                     let place = runner.now.network.iter().position(sent);
@@ -187,7 +193,7 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
         let mut timers = BTreeSet::new();
         let on_timer = |timer, is_set| _ = if is_set { timers.insert(timer) } else { timers.remove(&timer) };
         let (stored, sends) = cluster::split(started.outputs, on_timer);
-        self.now.seats.push(Seat { state, stored, timers });
+        self.now.hosts.push(Host { state, stored, timers });
         self.now.network.extend(sends.into_iter().map(|(dst, message)| (index.into(), dst, message)));
         Ok(())
     }
@@ -195,7 +201,7 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
     /// Delivers messages until none is left to deliver. Messages from and to cut-off nodes are
     /// lost. Requests from clients and operators are not delivered and stay in flight, as do the
     /// messages that a [`Client::Source`] put into the network at the start.
-    fn settle(&mut self, play: &Play) -> Result<(), Box<Broken<M>>> {
+    fn settle(&mut self, play: &SetupStep) -> Result<(), Box<Broken<M>>> {
         let mut waiting = Vec::new();
         let handle = |(this, _): &mut (&mut Self, _), dst: usize, input| {
             let Input::Deliver { src, msg } = input else { return this.step(dst, input) };
@@ -221,13 +227,13 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
 
     fn feed<'n>(&mut self, network: &'n mut Network<MsgOf<M>>) -> &'n mut Network<MsgOf<M>> {
         network.messages.extend(self.now.network.drain(..).map(|(src, dst, msg)| (src.into(), dst.into(), msg)));
-        network.flushes.extend(self.now.seats.iter().position(|seat| seat.timers.contains(&Timer::Flush)));
+        network.flushes.extend(self.now.hosts.iter().position(|host| host.timers.contains(&Timer::Flush)));
         network
     }
 
     fn step(&mut self, index: usize, input: Input<MsgOf<M>, Timer>) -> Result<(), Box<Broken<M>>> {
-        let before = self.now.seats[index].clone();
-        let Seat { state, stored, timers } = &mut self.now.seats[index];
+        let before = self.now.hosts[index].clone();
+        let Host { state, stored, timers } = &mut self.now.hosts[index];
         let run = || cluster::advance(&self.parties[index], index, state, stored, timers, &input, |_| {});
         let cluster::Advanced { sends, has_saved: saved, .. } = match catch_unwind(AssertUnwindSafe(run)) {
             Ok(done) => done,
@@ -239,7 +245,7 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
             }
         };
         self.now.network.extend(sends.iter().map(|(dst, message)| (index.into(), *dst, message.clone())));
-        let after = self.now.seats[index].clone();
+        let after = self.now.hosts[index].clone();
         let mut broken = Vec::new();
         let played = Played { node: index, input, before, after, sends, saved };
         if let Some(seen) = played.seen() {
@@ -259,10 +265,10 @@ impl<'a, M: Specified> ScriptRunner<'a, M> {
     }
 }
 
-impl<M: Specified> Beginning<M> {
+impl<M: Specified> InitialState<M> {
     /// Names and explains the rules that the last step violated. The explanation of `agreement`
     /// needs all steps.
-    pub(crate) fn explain(&self, checker: &Judge<M>, broken: Vec<(Rule, String)>) -> Vec<(&'static str, String)> {
+    pub(crate) fn explain(&self, checker: &StepChecker<M>, broken: Vec<(Rule, String)>) -> Vec<(&'static str, String)> {
         let values = || checker.disagreement(self.steps.iter().filter_map(Played::effect));
         let explain =
             |(rule, why): (Rule, _)| (rule.name(), (rule == Rule::Agreement).then(values).flatten().unwrap_or(why));

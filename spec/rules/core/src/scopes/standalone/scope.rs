@@ -9,7 +9,7 @@ use crate::verdict::{Counterexample, PropertyReport, ScopeReport, Verdict, colli
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-/// The arguments and extra results of [`Alone::explore`]. They are passed in a thread-local,
+/// The arguments and extra results of [`StandaloneScope::explore`]. They are passed in a thread-local,
 /// because that function's signature is public API and cannot change.
 #[derive(Default)]
 struct Context {
@@ -30,14 +30,12 @@ thread_local! {
 
 /// Whether the deadline has passed, so that the scope must return what it has found so far. The
 /// scope then does not count as exhausted. A scope that never calls this runs to its end.
-#[doc(hidden)]
 pub fn time_is_up() -> bool {
     let is_up = CONTEXT.with_borrow(|context| context.deadline).is_some_and(|deadline| now() >= deadline);
     note_limit(is_up.then_some(OUT_OF_TIME));
     is_up
 }
 
-#[doc(hidden)]
 pub fn note_limit(limit: Option<&'static str>) {
     CONTEXT.with_borrow_mut(|context| context.limit = context.limit.or(limit));
 }
@@ -49,7 +47,6 @@ pub(crate) fn note_event(is_reached: bool) {
 }
 
 /// The options and the deadline of the scope that this thread runs.
-#[doc(hidden)]
 pub fn context() -> (RunOptions, Option<Instant>) {
     CONTEXT.with_borrow(|context| (context.options.clone(), context.deadline))
 }
@@ -60,7 +57,6 @@ pub(crate) fn property() -> Option<&'static str> {
 
 /// Offers the scope's `ui` to the caller. Returns true if the caller wants only the UI, and no
 /// search.
-#[doc(hidden)]
 pub fn is_only_shown(ui: Ui, model: Option<SpaceModel>) -> bool {
     CONTEXT.with_borrow_mut(|context| {
         context.ui = context.wants_ui.then_some((ui, model));
@@ -70,7 +66,7 @@ pub fn is_only_shown(ui: Ui, model: Option<SpaceModel>) -> bool {
 
 /// A standalone scope: one property, and a function that searches for violations.
 #[derive(Clone, Copy, Debug)]
-pub struct Alone {
+pub struct StandaloneScope {
     /// The scope's name.
     pub name: &'static str,
     /// What the scope checks, in one sentence.
@@ -100,7 +96,7 @@ pub struct Found {
     pub broken: Option<(Vec<String>, String)>,
 }
 
-impl Alone {
+impl StandaloneScope {
     /// Visits every state, and reports the result.
     pub fn run(&self) -> (ScopeReport, Option<Counterexample>) {
         self.run_with(&RunOptions::default(), None)
@@ -113,7 +109,6 @@ impl Alone {
 
     /// Stateright's UI for this scope, and its model if that is a `SpaceModel`. A list of cases or
     /// of seeded runs has no UI.
-    #[doc(hidden)]
     pub fn ui(&self) -> Option<(Ui, Option<SpaceModel>)> {
         self.explore_in(Context { wants_ui: true, deadline: Some(now()), ..Context::default() }).1.ui
     }
@@ -123,7 +118,6 @@ impl Alone {
         ((self.explore)(), CONTEXT.take())
     }
 
-    #[doc(hidden)]
     pub fn run_with(&self, options: &RunOptions, time: Option<Duration>) -> (ScopeReport, Option<Counterexample>) {
         let start = now();
         let options = options.for_stateright(self.default);
@@ -147,7 +141,6 @@ impl Alone {
 
 impl Found {
     /// The report of a search that has run to its end or to a violation, without its properties.
-    #[doc(hidden)]
     pub fn report(&self, name: &str, description: &str, bounds: String, seconds: f64) -> ScopeReport {
         ScopeReport {
             name: name.into(),

@@ -1,7 +1,7 @@
 //! The operator's actions, and the faults that can interrupt them.
 
 use super::host::IN_PLACE;
-use paxos_model::storage::planner::Precondition;
+use paxos_storage::planner::Precondition;
 use std::fmt;
 
 /// A command for which the planner makes a plan.

@@ -2,10 +2,10 @@
 //! them.
 
 use super::actions::{Command, Fault};
-use paxos_model::kv::Kv;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::storage::planner::{
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_storage::planner::{
     DataDirectoryState, EtcdFilesState, NewStoreContents, Outcome, Request, Source, Step, SurvivingStore,
 };
 

@@ -1,4 +1,4 @@
-//! Checks [`paxos_model::storage::planner`] against an operator who recovers, forces, swaps and
+//! Checks [`paxos_storage::planner`] against an operator who recovers, forces, swaps and
 //! restores. The operator may do so twice, stop halfway, make mistakes, or leave a flag set.
 //!
 //! The planner is the one that nodes run. The files are abstract: a store is a set of writes. Five
@@ -12,7 +12,7 @@ mod world;
 
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, Next, Space, SpaceModel, salted};
-use crate::scopes::standalone::{Alone, Found, Method, scope::property};
+use crate::scopes::standalone::{Found, Method, StandaloneScope, scope::property};
 use actions::Action;
 use world::{WITNESSES, World};
 
@@ -22,7 +22,7 @@ const NO_WRITE_UNDONE: &str = "no-write-undone";
 const FLAG_SPLITS_NOTHING: &str = "forgotten-flag-splits-nothing";
 const PROCEDURES_SUCCEED: &str = "procedures-succeed";
 
-pub const SCOPES: [Alone; 6] = [
+pub const SCOPES: [StandaloneScope; 6] = [
     scope(
         "storage-operator-refused",
         REFUSAL_CHANGES_NOTHING,
@@ -40,7 +40,7 @@ pub const SCOPES: [Alone; 6] = [
         "A forgotten `--force-new-cluster` makes no second cluster.",
     ),
     scope("storage-operator-succeeds", PROCEDURES_SUCCEED, "Each documented procedure succeeds, the second time too."),
-    Alone {
+    StandaloneScope {
         name: "storage-operator-thrice",
         description: "The guarantees for recoveries, swaps and restores also hold for a third operation.",
         bounds: "no replicas; 1 host in 3 conditions, 3 operations, 1 kill or full disk, 2 writes, any ordinary starts and refusals",
@@ -52,9 +52,9 @@ pub const SCOPES: [Alone; 6] = [
     },
 ];
 
-const fn scope(name: &'static str, property: &'static str, description: &'static str) -> Alone {
+const fn scope(name: &'static str, property: &'static str, description: &'static str) -> StandaloneScope {
     let bounds = "no replicas; 1 host in 4 conditions, 2 operations, 1 kill or full disk, 2 writes, any ordinary starts and refusals";
-    Alone {
+    StandaloneScope {
         name,
         description,
         bounds,

@@ -2,7 +2,7 @@
 
 use super::actions::{Command, Fault};
 use super::host::{Disk, Host};
-use paxos_model::storage::planner::{DataDirectoryPlan, Outcome, Precondition, Refusal, Request, Step, plan};
+use paxos_storage::planner::{DataDirectoryPlan, Outcome, Precondition, Refusal, Request, Step, plan};
 
 /// How a command has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,8 +6,8 @@ use super::host::{Db, Disk, Host, IN_PLACE, Writes};
 use super::run::Ending;
 use super::{DATA_SURVIVES, FLAG_SPLITS_NOTHING, NO_WRITE_UNDONE, PROCEDURES_SUCCEED, REFUSAL_CHANGES_NOTHING};
 use crate::scopes::identity::Findings;
-use paxos_model::identity::{Identity, Origin, Participation, Record, View};
-use paxos_model::storage::planner::{Outcome, Precondition, Step};
+use paxos_consensus::identity::{Identity, Origin, Participation, Record, View};
+use paxos_storage::planner::{Outcome, Precondition, Step};
 
 /// The first data, and two later writes.
 const ALL_WRITES: Writes = 0b111;

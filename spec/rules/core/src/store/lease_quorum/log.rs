@@ -3,15 +3,15 @@
 use super::LeaseQuorumScope;
 use crate::store::standalone::requests::{call_by, first_token, put_leased, set_user};
 use imbl::OrdMap;
-use paxos_model::mvcc::{
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::{Configuration, Role};
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_store::{
     Caller, Command, Expiry, FEATURE_LEVEL_5, Lease, LeaseId, Maintenance, Mvcc, Request, TokenChange, Txn,
 };
-use paxos_model::replica::Options;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::{Configuration, Role};
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
-use paxos_model::replica::settings::Settings;
 use stateright::actor::Id;
 use std::fmt;
 use std::sync::Arc;

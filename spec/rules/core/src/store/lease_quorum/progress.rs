@@ -5,9 +5,9 @@ use super::log::{Change, LEASE, TTL_MS};
 use super::world::{World, renewal_question};
 use crate::ensure;
 use crate::scopes::space::Check;
-use paxos_model::mvcc::FOLLOWER_DELAY_MS;
-use paxos_model::mvcc::lease_quorum::{Tally, Verdict};
-use paxos_model::replica::message::Act;
+use paxos_consensus::replica::message::Act;
+use paxos_store::FOLLOWER_DELAY_MS;
+use paxos_store::lease_quorum::{Tally, Verdict};
 use std::sync::Arc;
 
 /// Lets all nodes catch up, and loses the renewal in flight. Then checks both futures: the holder

@@ -5,9 +5,9 @@ use super::{EXPIRES, EXPIRES_UNMARKED, LeaseQuorumScope, Move, RENEWED, RENEWED_
 use crate::ensure;
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Check, salted};
-use paxos_model::identity::Participation;
-use paxos_model::mvcc::lease_quorum::{LeaseVoter, Question, ReplicaView, Tally, Verdict, VoterAnswer, VoterTick};
-use paxos_model::mvcc::{Expiry, FEATURE_LEVEL_5, LeaseTimers, TICK_MS_MAX};
+use paxos_consensus::identity::Participation;
+use paxos_store::lease_quorum::{LeaseVoter, Question, ReplicaView, Tally, Verdict, VoterAnswer, VoterTick};
+use paxos_store::{Expiry, FEATURE_LEVEL_5, LeaseTimers, TICK_MS_MAX};
 use smallvec::SmallVec;
 use std::fmt;
 use std::sync::Arc;

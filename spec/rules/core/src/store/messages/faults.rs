@@ -8,18 +8,18 @@ use crate::properties::audit::{AuditOf, EntryOf};
 use crate::properties::participants::{ClientOf, ParticipantOf, WantOf};
 use crate::properties::record::ProgressOf;
 use crate::properties::sequential::RetOf;
-use crate::scopes::referee::Referee;
+use crate::scopes::oracle::Oracle;
 use crate::scopes::witness::WitnessRule;
-use paxos_model::mvcc::Reply;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Act, Message, Operation, Outcome};
-use paxos_model::replica::{Role, State};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Act, Message, Operation, Outcome};
+use paxos_consensus::replica::{Role, State};
+use paxos_store::Reply;
 use stateright::actor::Id;
 
 type Machine = AuditOf<RaisedStore>;
-type StateView<'a> = View<'a, ParticipantOf<RaisedStore>, Referee<RaisedStore>>;
-type Rule = WitnessRule<Referee<RaisedStore>, RaisedStore>;
+type StateView<'a> = View<'a, ParticipantOf<RaisedStore>, Oracle<RaisedStore>>;
+type Rule = WitnessRule<Oracle<RaisedStore>, RaisedStore>;
 
 pub(super) const LOSS: Rule = ("sometimes a read shows a command whose proposal its node lost", Depends::All, lost);
 pub(super) const DUPLICATE: Rule = ("sometimes a read follows a command that arrived twice", Depends::All, repeated);

@@ -2,14 +2,14 @@
 //! specification.
 
 use crate::display::{Fields, Words};
-use crate::properties::judged::Judged;
+use crate::properties::checked_machine::CheckedMachine;
 use crate::properties::sequential::{OpOf, RetOf};
 use crate::properties::specified::Specified;
 use crate::store::standalone::requests::{put, txn};
 use crate::store::standalone::{Reference, brief, raised};
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{
     Answer, Caller, Command, Error, Item, ItemKey, KeyRange, Mvcc, Query, Read, Record, Reply, Revision,
 };
 use serde::{Deserialize, Serialize};
@@ -112,15 +112,15 @@ impl Words for RaisedStore {
         Mvcc::place(place)
     }
 
-    fn tell_query(question: &Question) -> String {
+    fn describe_query(question: &Question) -> String {
         brief(question)
     }
 
-    fn tell_reply(reply: &Reply) -> String {
-        Mvcc::tell_reply(reply)
+    fn describe_reply(reply: &Reply) -> String {
+        Mvcc::describe_reply(reply)
     }
 
-    fn tell_answer(answer: &Shown) -> String {
+    fn describe_answer(answer: &Shown) -> String {
         brief(answer)
     }
 
@@ -129,7 +129,7 @@ impl Words for RaisedStore {
     }
 }
 
-impl Judged for RaisedStore {
+impl CheckedMachine for RaisedStore {
     fn text(command: &Command) -> usize {
         Mvcc::text(command)
     }

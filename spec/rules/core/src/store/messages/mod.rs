@@ -16,12 +16,12 @@ use super::standalone::requests::{call, call_by, delete, first_token, get, if_ex
 use crate::properties::audit::Tagged;
 use crate::properties::participants::{ClientOf, ItemOf, WantOf};
 use crate::scopes::blocks::{elect, elect_without, item, options, quiet};
-use crate::scopes::prefix::Play;
+use crate::scopes::prefix::SetupStep;
 use crate::scopes::run::Search;
 use crate::scopes::witness::Witness::{CommandDone, Installed, ReadAnswered, Recovered, RetryAnswered};
 use crate::scopes::{Losses, ScopeOf};
-use paxos_model::mvcc::{Caller, Command, Expiry, KeyRange, Maintenance, Range, Read, Request, TokenChange, Txn};
-use paxos_model::replica::Options;
+use paxos_consensus::replica::Options;
+use paxos_store::{Caller, Command, Expiry, KeyRange, Maintenance, Range, Read, Request, TokenChange, Txn};
 
 type Scope = ScopeOf<RaisedStore>;
 type Item = ItemOf<RaisedStore>;
@@ -133,7 +133,7 @@ impl Feature {
             rounds: 1 + u64::from(self.earlier_question.is_some()),
             // Two sessions, four commands, and one slot to spare.
             slots: 7,
-            prefix: [vec![elect()], vec![Play::Admit(CLIENT); setup.len()]].concat(),
+            prefix: [vec![elect()], vec![SetupStep::Admit(CLIENT); setup.len()]].concat(),
             clients: vec![ClientOf::Script([setup, commands, vec![read]].concat())],
             witnesses: vec![CommandDone, ReadAnswered],
             ..quiet(self.names[index], description)
@@ -170,10 +170,10 @@ impl Feature {
 
     fn snapshot(&self) -> Scope {
         let description = "A follower receives the store in chunks, may restart, and answers a read from it.";
-        let missed = vec![Play::AdmitWithout(CLIENT, vec![2]); self.setup(2, 0).len() + 1];
+        let missed = vec![SetupStep::AdmitWithout(CLIENT, vec![2]); self.setup(2, 0).len() + 1];
         Scope {
             options: Options { snapshot_every: 1, bytes_max: 400, ..options() },
-            prefix: [vec![elect_without(0, &[2])], missed, vec![Play::AdmitUnheard(CLIENT, vec![2])]].concat(),
+            prefix: [vec![elect_without(0, &[2])], missed, vec![SetupStep::AdmitUnheard(CLIENT, vec![2])]].concat(),
             witnesses: vec![Installed, ReadAnswered],
             ..self.at_leader(2, description, 2).with_restart(&[2])
         }
@@ -189,7 +189,7 @@ impl Feature {
     fn loss(&self) -> Scope {
         let description = "A follower has lost all messages about one command of the store, and answers a read.";
         let mut scope = self.at_leader(4, description, 1);
-        scope.prefix.push(Play::AdmitWithout(CLIENT, vec![1]));
+        scope.prefix.push(SetupStep::AdmitWithout(CLIENT, vec![1]));
         Scope { losses: Losses::HeartbeatsToThird, ..scope }
     }
 
@@ -207,7 +207,7 @@ impl Feature {
     fn reordering(&self) -> Scope {
         let description = "A follower gets the messages about two commands of the store in any order, and a read.";
         let mut scope = self.at_leader(6, description, 1);
-        scope.prefix.extend(vec![Play::AdmitUnheard(CLIENT, vec![1]); 2]);
+        scope.prefix.extend(vec![SetupStep::AdmitUnheard(CLIENT, vec![1]); 2]);
         Scope { losses: Losses::HeartbeatsToThird, ..scope }
     }
 }

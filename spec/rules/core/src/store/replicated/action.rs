@@ -39,16 +39,12 @@ pub enum Action {
     /// This many half seconds pass while all hosts are paused.
     Freeze(u8),
     /// This many half seconds pass while no host reaches another, and no election timer fires.
-    #[doc(hidden)]
     UnnoticedOutage(u8),
     /// This many half seconds pass, each with a write, while all hosts refuse read barriers.
-    #[doc(hidden)]
     Busy(u8),
     /// A request arrives at host 2, which delegates it to the leader of the group if it may.
-    #[doc(hidden)]
     Delegate(Ask, Group),
     /// All outcomes of delegations so far arrive at host 2.
-    #[doc(hidden)]
     Outcomes,
 }
 

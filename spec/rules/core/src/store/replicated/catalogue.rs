@@ -18,8 +18,8 @@ use super::checker::{
     SENT_AGAIN, SET_BACK, SNAPSHOT_INSTALLED, WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATCH_WOKEN,
     WRITE_DENIED,
 };
-use super::world::Seat;
-use paxos_model::mvcc::NEWEST_LEVEL;
+use super::world::HostConfig;
+use paxos_store::NEWEST_LEVEL;
 
 /// All scopes of the replicated store.
 pub fn scopes() -> Vec<Level2Scope> {
@@ -75,10 +75,10 @@ fn run(group: Group) -> Action {
 /// A scope in which three hosts bootstrap a cluster at the newest level and open a session. Then
 /// `script` follows.
 fn scope(name: &'static str, description: &'static str, script: &[Action]) -> Level2Scope {
-    let seats = vec![Seat { supports: NEWEST_LEVEL, mark: NEWEST_LEVEL }; 3];
+    let host_configs = vec![HostConfig { supports: NEWEST_LEVEL, mark: NEWEST_LEVEL }; 3];
     let script = [&[ask(Session, "012")], script].concat();
     let (moves, recovering, witnesses) = Default::default();
-    Level2Scope { name, description, default: true, seats, script, moves, recovering, witnesses }
+    Level2Scope { name, description, default: true, host_configs, script, moves, recovering, witnesses }
 }
 
 fn longer(name: &'static str, description: &'static str, mut scope: Level2Scope) -> Level2Scope {
@@ -212,8 +212,8 @@ fn permissions() -> Level2Scope {
 
 /// A cluster at level 1, whose hosts support these levels.
 fn at_level_1(name: &'static str, description: &'static str, supported: &[u32]) -> Level2Scope {
-    let seats = supported.iter().map(|supports| Seat { supports: *supports, mark: 0 }).collect();
-    Level2Scope { seats, ..scope(name, description, &[ask(Raise(1), "012")]) }
+    let host_configs = supported.iter().map(|supports| HostConfig { supports: *supports, mark: 0 }).collect();
+    Level2Scope { host_configs, ..scope(name, description, &[ask(Raise(1), "012")]) }
 }
 
 fn raise_amid_writes() -> Level2Scope {
@@ -246,7 +246,7 @@ fn raise_amid_a_change() -> Level2Scope {
 fn raise_to_level_3() -> Level2Scope {
     let description = "The level is raised to 3 while a host is upgraded, and a lease runs out.";
     let mut scope = leased("raise-to-level-3", description, &[]);
-    scope.seats = [3, 3, 2].map(|supports| Seat { supports, mark: 2 }).to_vec();
+    scope.host_configs = [3, 3, 2].map(|supports| HostConfig { supports, mark: 2 }).to_vec();
     Level2Scope {
         moves: vec![(1, vec![at(1, Raise(3), "")]), (4, vec![Upgrade(2), Restart(1), Pass(2, "012", Paused)])],
         witnesses: vec![RAISED, REPORTED, EXPIRED],
@@ -257,7 +257,7 @@ fn raise_to_level_3() -> Level2Scope {
 fn raise_to_level_4() -> Level2Scope {
     let description = "The level is raised to 4, which skips serial numbers, while a lease is renewed or runs out.";
     Level2Scope {
-        seats: vec![Seat { supports: 4, mark: 3 }; 3],
+        host_configs: vec![HostConfig { supports: 4, mark: 3 }; 3],
         moves: vec![
             (1, vec![at(1, Raise(4), "")]),
             (1, vec![ask(Renew, "01"), Restart(1)]),
@@ -273,7 +273,7 @@ fn raise_to_level_4() -> Level2Scope {
 fn bootstrap(name: &'static str, description: &'static str, marks: [u32; 3], levels: &[usize]) -> Level2Scope {
     let runs = vec![run("012"), run("10"), run("21"), Run("01", Loss::Votes), Run("20", Loss::Votes)];
     Level2Scope {
-        seats: marks.map(|mark| Seat { supports: if mark == 0 { 3 } else { mark }, mark }).to_vec(),
+        host_configs: marks.map(|mark| HostConfig { supports: if mark == 0 { 3 } else { mark }, mark }).to_vec(),
         script: Vec::new(),
         moves: vec![(3, runs), (1, vec![Restart(0), ask(Range, "12")])],
         witnesses: levels.iter().map(|level| BOOTSTRAPPED_AT[*level]).chain([INHERITED]).collect(),

@@ -4,10 +4,10 @@ use super::leases::LEASE;
 use super::serial::{ClientResult, Row, SerialStore, describe_rows, row};
 use super::world::{VOTERS, World};
 use crate::collections::{VecMap, VecSet};
-use paxos_model::mvcc::{Command, KeyRange, Maintenance, Request, Revision};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::message::{Act, Entry, Operation};
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::message::{Act, Entry, Operation};
+use paxos_store::{Command, KeyRange, Maintenance, Request, Revision};
 use stateright::actor::Id;
 use std::sync::Arc;
 
@@ -182,7 +182,8 @@ impl World {
         }
         if slot == 0 && self.checker.first_entries.insert(entry.clone()) {
             let promised = self.checker.promises.iter().filter(|(to, _)| *to == ballot).map(|(_, host)| *host);
-            let marks: Vec<u32> = promised.chain([ballot.node.into()]).map(|host| self.seats[host].mark).collect();
+            let marks: Vec<u32> =
+                promised.chain([ballot.node.into()]).map(|host| self.host_configs[host].mark).collect();
             let level = level_asked(entry);
             let why = || format!("nodes with the marks {marks:?} bootstrap a cluster at level {level}");
             self.findings.require(BOOTSTRAPPED, marks.iter().min() == Some(&level), why);

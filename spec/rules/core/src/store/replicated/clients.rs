@@ -8,15 +8,15 @@ use super::leases::{LEASE, TTL_MS};
 use super::serial::ClientResult;
 use super::world::{CLIENT, World};
 use crate::collections::VecMap;
-use paxos_model::kv;
-use paxos_model::mvcc::{
-    self, Answer, Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, Maintenance, Mvcc, Operation,
-    Permission, Put, Query, Range, Read, Relation, Reply, Returned, Revision, Target, TokenChange, Txn, UserChange,
+use paxos_consensus::kv;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Role;
+use paxos_consensus::replica::message::{Act, Done, Message, OperationId, Outcome, OutcomeOf, Request, SessionId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_store::{
+    Answer, Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, Maintenance, Mvcc, Operation, Permission,
+    Put, Query, Range, Read, Relation, Reply, Returned, Revision, Target, TokenChange, Txn, UserChange,
 };
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Role;
-use paxos_model::replica::message::{Act, Done, Message, OperationId, Outcome, OutcomeOf, Request, SessionId};
-use paxos_model::replica::settings::Settings;
 use std::sync::Arc;
 
 /// The name of the user, and the hash of the user's token.
@@ -115,12 +115,12 @@ fn range() -> Query {
     Query::Read(Arc::new((user(), Read::Range(Range::of(KeyRange::all())))))
 }
 
-fn call(request: mvcc::Request) -> Command {
+fn call(request: paxos_store::Request) -> Command {
     Call::new(user(), request).into()
 }
 
 fn change_user(change: UserChange) -> Command {
-    Call::new(Caller::Token(ADMIN.into()), mvcc::Request::Users { change, takes_certificates: false }).into()
+    Call::new(Caller::Token(ADMIN.into()), paxos_store::Request::Users { change, takes_certificates: false }).into()
 }
 
 fn set_permissions(permissions: Vec<Permission>) -> Command {
@@ -128,19 +128,19 @@ fn set_permissions(permissions: Vec<Permission>) -> Command {
     change_user(UserChange::Set { name: USER.into(), permissions: Some(permissions), token })
 }
 
-fn put(key: &str, value: &str, lease: mvcc::LeaseId) -> Operation {
+fn put(key: &str, value: &str, lease: paxos_store::LeaseId) -> Operation {
     Operation::Put(Put { key: key.into(), value: value.into(), lease, ..Put::default() })
 }
 
 fn txn(operations: Vec<Operation>) -> Command {
-    call(mvcc::Request::Txn(Txn::of(operations)))
+    call(paxos_store::Request::Txn(Txn::of(operations)))
 }
 
 /// See [`Ask::Txn`].
 fn conditional(value: &str) -> Command {
     let a = KeyRange::one("a".into());
     let read = Operation::Range(Range::of(KeyRange::all()).into());
-    call(mvcc::Request::Txn(Txn {
+    call(paxos_store::Request::Txn(Txn {
         compares: vec![Compare { keys: a.clone(), relation: Relation::Greater, target: Target::Version(0) }],
         success: vec![Operation::Delete(Delete { keys: a, previous: false }), read.clone(), put("b", value, 0)],
         failure: vec![read, put("a", value, 0), put("b", value, 0)],
@@ -169,10 +169,10 @@ impl World {
                 let put = kv::Put { key: "a".into(), val: value.as_str().into(), ver: None };
                 Command::Write { puts: vec![put], atomic: true }
             }
-            Ask::Compact => call(mvcc::Request::Compact(self.checker.latest().revision)),
-            Ask::Grant => call(mvcc::Request::Grant { id: LEASE, ttl: TTL_MS as i64 / 1000 }),
-            Ask::Renew => call(mvcc::Request::Renew(vec![LEASE])),
-            Ask::Revoke => call(mvcc::Request::Revoke(LEASE)),
+            Ask::Compact => call(paxos_store::Request::Compact(self.checker.latest().revision)),
+            Ask::Grant => call(paxos_store::Request::Grant { id: LEASE, ttl: TTL_MS as i64 / 1000 }),
+            Ask::Renew => call(paxos_store::Request::Renew(vec![LEASE])),
+            Ask::Revoke => call(paxos_store::Request::Revoke(LEASE)),
             Ask::Enforce => {
                 let [number, name, hash, secret] = [ADMIN; 4].map(Arc::from);
                 Maintenance::FirstToken(FirstToken { node: 0, number, name, hash, secret, enforce: true }).into()
@@ -317,7 +317,7 @@ impl World {
             let is_transaction = matches!(shown, ClientResult::Result { .. })
                 && matches!(
                     &self.clients.command(sequence).command,
-                    Command::Call(call) if matches!(call.request, mvcc::Request::Txn(_))
+                    Command::Call(call) if matches!(call.request, paxos_store::Request::Txn(_))
                 );
             let holds = is_withheld || done.as_ref() == Some(shown);
             self.findings.require_at_event(SERIALIZABLE, is_transaction, holds, why);

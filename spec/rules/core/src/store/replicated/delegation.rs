@@ -6,7 +6,7 @@ use super::checker::{ANSWERED_BEHIND, OUTCOME_IGNORED, RENEWED_TWICE, SERIALIZAB
 use super::serial::ClientResult;
 use super::world::World;
 use crate::collections::VecMap;
-use paxos_model::mvcc::delegation::{ForwardedLeaseRenewals, Ticket, is_safe_to_submit_twice};
+use paxos_store::delegation::{ForwardedLeaseRenewals, Ticket, is_safe_to_submit_twice};
 
 /// The host that delegates.
 pub(super) const ORIGIN: usize = 2;

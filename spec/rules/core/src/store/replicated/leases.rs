@@ -4,7 +4,7 @@ use super::action::{Ask, Group, Loss, Others, hosts};
 use super::checker::{EXPIRED, EXPIRY_VOID, FOLLOWER_EXPIRES, LEASE_ENDS, LEASE_LASTS, REPORTED};
 use super::serial::SerialStore;
 use super::world::{VOTERS, World};
-use paxos_model::mvcc::{LeaseId, LeaseTimerInput, LeaseTimers, Maintenance};
+use paxos_store::{LeaseId, LeaseTimerInput, LeaseTimers, Maintenance};
 
 /// The ID of the lease.
 pub(super) const LEASE: LeaseId = 7;

@@ -33,7 +33,7 @@ mod world;
 
 pub use action::{Action, Ask, Group, Loss, Others};
 pub use catalogue::{find, scopes};
-pub use world::{Seat, World};
+pub use world::{HostConfig, World};
 
 /// A scope of the store of feature level 2.
 pub type Level2Scope = crate::scopes::coarse::CoarseScope<World>;

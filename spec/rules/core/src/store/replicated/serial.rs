@@ -1,9 +1,9 @@
 //! A simple reference store on one machine, for the commands that the scopes send. It shares no
-//! code with [`paxos_model::mvcc`].
+//! code with [`paxos_store`].
 
 use crate::collections::VecMap;
 use crate::display::listed;
-use paxos_model::mvcc::{
+use paxos_store::{
     Bytes, Command, Error, LeaseId, Maintenance, Operation, OperationResponse, Record, Reply, Request, Response,
     Returned, Revision, Txn, UserChange,
 };

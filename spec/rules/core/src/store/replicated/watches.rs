@@ -4,9 +4,9 @@ use super::checker::{WATCH_AHEAD, WATCH_COMPACTED, WATCH_CUT, WATCH_DENIED, WATC
 use super::clients::user;
 use super::serial::{Row, describe_rows, row};
 use super::world::World;
-use paxos_model::mvcc::dispatcher::Poll;
-use paxos_model::mvcc::{Batch, Cursor, Error, KeyRange, Revision};
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_store::dispatcher::Poll;
+use paxos_store::{Batch, Cursor, Error, KeyRange, Revision};
 use std::ops::Range;
 
 /// A client that watches from the first write on.

@@ -10,14 +10,14 @@ use crate::scopes::cluster::{self, InputOf, Network};
 use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::{Event, Findings};
 use crate::scopes::space::{SpaceModel, salted};
-use paxos_model::mvcc::Mvcc;
-use paxos_model::mvcc::dispatcher::Dispatcher;
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::message::{Message, MessageOf};
-use paxos_model::replica::{Options, Replica, Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::message::{Message, MessageOf};
+use paxos_consensus::replica::{Options, Replica, Role, State, Timer};
+use paxos_consensus::trace::Input;
+use paxos_store::Mvcc;
+use paxos_store::dispatcher::Dispatcher;
 use stateright::actor::{Actor, Out};
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ const IDLE_TICKS: usize = 2;
 /// The initial configuration of a host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub struct Seat {
+pub struct HostConfig {
     /// The highest feature level that the host's release supports.
     pub supports: u32,
     /// The feature level in the bootstrap mark of the host's store, or 0 if it has no mark.
@@ -55,7 +55,7 @@ pub(super) struct Host {
 /// A few hosts, their clients, and the checker's ghost state.
 #[derive(Clone, Debug)]
 pub struct World {
-    pub(super) seats: Arc<[Seat]>,
+    pub(super) host_configs: Arc<[HostConfig]>,
     pub(super) replicas: Vec<Arc<Replica<Mvcc>>>,
     pub(super) hosts: Vec<Host>,
     pub(super) clients: Clients,
@@ -71,7 +71,7 @@ pub struct World {
 }
 
 impl Coarse for World {
-    type Seat = Seat;
+    type HostConfig = HostConfig;
     type Action = Action;
     const STEPS: &'static str = "coarse steps (whole exchanges within a group)";
 
@@ -79,7 +79,7 @@ impl Coarse for World {
         PROPERTIES.to_vec()
     }
 
-    fn new(seats: &[Seat]) -> World {
+    fn new(host_configs: &[HostConfig]) -> World {
         // With a window of 1, the first host to apply a slot applies no other in that step.
         let options =
             Options { pre_vote: false, window: 1, batch_max: 1, snapshot_every: 2, tail: 0, ..Options::default() };
@@ -90,13 +90,13 @@ impl Coarse for World {
             replica.lowest_level = 0;
             Arc::new(replica)
         };
-        let host = |(number, seat): (u64, &Seat)| {
-            let saved = Arc::new(match seat.mark {
+        let host = |(number, host_config): (u64, &HostConfig)| {
+            let saved = Arc::new(match host_config.mark {
                 0 => Durable::of_new_store(number << 40),
-                level => Durable::of_founder_at(number << 40, level),
+                level => Durable::of_initial_member_at(number << 40, level),
             });
             Host {
-                supports: seat.supports,
+                supports: host_config.supports,
                 saved,
                 state: None,
                 dispatcher: Dispatcher::default(),
@@ -104,9 +104,9 @@ impl Coarse for World {
             }
         };
         let mut world = World {
-            seats: seats.into(),
-            replicas: (0..seats.len()).map(replica).collect(),
-            hosts: (1..).zip(seats).map(host).collect(),
+            host_configs: host_configs.into(),
+            replicas: (0..host_configs.len()).map(replica).collect(),
+            hosts: (1..).zip(host_configs).map(host).collect(),
             clients: Clients::default(),
             delegated: Delegated::new(),
             watchers: Watcher::both(),
@@ -115,7 +115,7 @@ impl Coarse for World {
             is_busy: false,
             findings: Findings::default(),
         };
-        (0..seats.len()).for_each(|host| world.start(host));
+        (0..host_configs.len()).for_each(|host| world.start(host));
         world
     }
 
@@ -132,7 +132,7 @@ impl Coarse for World {
                 self.read_clock(host);
             }
             Action::Upgrade(host) => {
-                self.hosts[host].supports = self.seats[0].supports;
+                self.hosts[host].supports = self.host_configs[0].supports;
                 self.restart(host);
             }
             Action::Resume(host) => self.resume(host),

@@ -8,9 +8,9 @@ use super::requests::{call, put, txn};
 use super::{Check, Commands, Found, Step, raised};
 use crate::collections::VecSet;
 use crate::scopes::standalone::scope::note_event;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::lock::{self, LockStatus};
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_store::lock::{self, LockStatus};
+use paxos_store::{
     Bytes, Caller, KeyRange, LeaseId, Maintenance, Mvcc, Read, Record, Reply, Request, Response, Revision, Txn,
     TxnResponse,
 };

@@ -3,9 +3,9 @@
 
 use super::requests::{call, legacy_write, put, txn};
 use super::{Check, Commands, Found, snapshot};
-use paxos_model::kv::{self, FLOOR_MAX, Kv, VERSION_MAX};
-use paxos_model::machine::{StateMachine, Value};
-use paxos_model::mvcc::{Answer, Caller, Command, Error, KeyRange, Maintenance, Mvcc, Query, Read, Reply, Request};
+use paxos_consensus::kv::{self, FLOOR_MAX, Kv, VERSION_MAX};
+use paxos_consensus::machine::{StateMachine, Value};
+use paxos_store::{Answer, Caller, Command, Error, KeyRange, Maintenance, Mvcc, Query, Read, Reply, Request};
 
 /// The current store and the legacy store, which both get the same commands.
 #[derive(Clone, Debug, Default, Hash)]

@@ -6,7 +6,6 @@
 //! feature level 2 with the legacy store. `paxos-rules` lists them all, and adds the short ones.
 
 /// Returns early with the formatted explanation as an error, unless the condition holds.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! ensure {
     ($holds:expr, $($why:tt)+) => {
@@ -18,7 +17,6 @@ macro_rules! ensure {
 }
 
 /// Returns early with an explanation, unless the machine's value equals the expected one.
-#[doc(hidden)]
 #[macro_export]
 macro_rules! same {
     ($found:expr, $wanted:expr, $($what:tt)+) => {
@@ -50,9 +48,9 @@ pub use crate::scopes::sequences::Step;
 pub use crate::scopes::space::Check;
 pub use crate::scopes::standalone::scope::Found;
 use crate::scopes::standalone::scope::time_is_up;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::migration::FEATURE_LEVEL_2;
-use paxos_model::mvcc::{Command, Mvcc, NEWEST_LEVEL};
+use paxos_consensus::machine::StateMachine;
+use paxos_store::migration::FEATURE_LEVEL_2;
+use paxos_store::{Command, Mvcc, NEWEST_LEVEL};
 use serde::Serialize;
 use serde_json::Value;
 use std::fmt::Arguments;

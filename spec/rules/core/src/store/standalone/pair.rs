@@ -3,10 +3,10 @@
 use super::reference::{Reference, adds_data, has, level_of, sizes, weight};
 use super::{Check, brief, snapshot};
 use crate::scopes::fields;
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
-    self, Answer, Caller, Command, Cursor, Error, Item, ItemKey, KeyRange, Listing, Maintenance, Mvcc, Operation,
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{
+    Answer, Caller, Command, Cursor, Error, Item, ItemKey, KeyRange, Listing, Maintenance, Mvcc, Operation,
     OperationResponse, Query, Range, RangeResponse, Read, Record, Reply, Request, Required, Response, Returned,
     Revision, TableItem, Txn, TxnResponse, Waiting,
 };
@@ -61,7 +61,7 @@ fn without_marking(command: &Command) -> Command {
     match command {
         Command::Call(call) => match &call.request {
             Request::RenewAndMark(ids) => {
-                mvcc::Call { request: Request::Renew(ids.clone()), ..mvcc::Call::clone(call) }.into()
+                paxos_store::Call { request: Request::Renew(ids.clone()), ..paxos_store::Call::clone(call) }.into()
             }
             _ => command.clone(),
         },
@@ -114,17 +114,17 @@ impl Pair {
     /// Raises `base` to the newest level. [`Pair::apply`] also checks that level 3 gives the same
     /// replies.
     pub fn raised(base: &Kv) -> Result<Pair, String> {
-        Pair::raised_to(mvcc::NEWEST_LEVEL, base)
+        Pair::raised_to(paxos_store::NEWEST_LEVEL, base)
     }
 
     pub fn raised_to(level: u32, base: &Kv) -> Result<Pair, String> {
         let before = Mvcc::from(base.clone());
         let mut machine = before.clone();
         let mut reference = Reference::raised(base);
-        (mvcc::migration::FEATURE_LEVEL_2..=level).for_each(|level| machine.raise_level(level));
+        (paxos_store::migration::FEATURE_LEVEL_2..=level).for_each(|level| machine.raise_level(level));
         reference.level = level;
         if level < 3 {
-            reference.history_bytes_max = mvcc::limits::HISTORY_BYTES;
+            reference.history_bytes_max = paxos_store::limits::HISTORY_BYTES;
         }
         reference.adopt(&machine, true)?;
         snapshot::check(&before, &machine)?;
@@ -135,7 +135,7 @@ impl Pair {
         same!([machine.level(), Mvcc::highest_level()], [level, 5], "the level, and the highest one");
         same!(Mvcc::lowest_level(), 5, "the lowest level that serves");
         let mut raised_twice = machine.clone();
-        raised_twice.raise_level(mvcc::migration::FEATURE_LEVEL_2);
+        raised_twice.raise_level(paxos_store::migration::FEATURE_LEVEL_2);
         ensure!(raised_twice == machine, "a second raise changes the machine");
         raised_twice.set_cluster_id(u64::MAX);
         same!(
@@ -143,8 +143,8 @@ impl Pair {
             if level == 4 { (1 << 46) - 1 } else { 0 },
             "the serial number after the seed"
         );
-        let mut at_level_3 = (level > mvcc::migration::FEATURE_LEVEL_3).then_some(before);
-        at_level_3.iter_mut().for_each(|older| older.raise_level(mvcc::migration::FEATURE_LEVEL_3));
+        let mut at_level_3 = (level > paxos_store::migration::FEATURE_LEVEL_3).then_some(before);
+        at_level_3.iter_mut().for_each(|older| older.raise_level(paxos_store::migration::FEATURE_LEVEL_3));
         Ok(Pair { machine, reference, at_level_3: Shadow(at_level_3) })
     }
 
@@ -165,7 +165,7 @@ impl Pair {
                 raised.raise_level(self.machine.level());
                 ensure!(raised == self.machine, "a raise from level 3 would now give another state");
                 let mut seeded = older.clone();
-                for level in 4..=mvcc::NEWEST_LEVEL {
+                for level in 4..=paxos_store::NEWEST_LEVEL {
                     seeded.raise_level(level);
                     seeded.set_cluster_id(5);
                 }

@@ -6,9 +6,9 @@ use super::requests::{call, credentials, end_of_restore, put, txn};
 use super::search::populate;
 use super::{Check, Found, Pair, Questions, Step, snapshot, time_is_up};
 use crate::collections::VecSet;
-use paxos_model::kv::{self, Kv};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{Call, Command, KeyRange, Maintenance, Reply, Request, Restore};
+use paxos_consensus::kv::{self, Kv};
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{Call, Command, KeyRange, Maintenance, Reply, Request, Restore};
 
 const STEPS: usize = 300;
 /// In a wide run, the machine is reloaded from its snapshot after this many commands.

@@ -1,7 +1,7 @@
 //! Shorthands for building requests.
 
-use paxos_model::kv;
-use paxos_model::mvcc::{
+use paxos_consensus::kv;
+use paxos_store::{
     Call, Caller, Command, Compare, Delete, FirstToken, KeyRange, LeaseId, Maintenance, Mvcc, Operation, PasswordHash,
     Put, Range, Relation, Request, Revision, Target, TokenChange, Txn, UserChange, Write,
 };
@@ -90,11 +90,7 @@ pub fn legacy_write(puts: &[(&str, &str, Option<u64>)], atomic: bool) -> Command
 /// The last part of a restore. A store that was empty when the restore began serves no client until
 /// this part.
 pub fn end_of_restore() -> Command {
-    call(Request::Restore(paxos_model::mvcc::Restore::Users {
-        accounts: Vec::new(),
-        enforced: false,
-        secret: "".into(),
-    }))
+    call(Request::Restore(paxos_store::Restore::Users { accounts: Vec::new(), enforced: false, secret: "".into() }))
 }
 
 /// Every password hash begins with this text, so that a check can tell whether a trace shows one.

@@ -10,9 +10,9 @@ use super::requests::{call, call_by, credentials, delete, first_token, put, put_
 use super::{Case, Check, Found, Pair, Questions, Step, roles, run_cases, snapshot};
 use crate::scopes::identity::Findings;
 use crate::scopes::space::{Next, Space, SpaceModel, Start, salted};
-use paxos_model::kv::Kv;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use paxos_consensus::kv::Kv;
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{
     Call, Caller, Command, IdempotencyKey, Mvcc, NEWEST_LEVEL, Request, TokenChange, Txn, WithLease, Write,
 };
 use std::sync::OnceLock;

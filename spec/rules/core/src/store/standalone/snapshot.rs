@@ -4,8 +4,8 @@ use super::{Check, brief};
 use crate::collections::{VecMap, VecSet};
 use crate::scopes::fields;
 use crate::scopes::space::salted;
-use paxos_model::machine::{StateMachine, Value};
-use paxos_model::mvcc::{Caller, Item, ItemKey, KeyRange, Maintenance, Mvcc, Record};
+use paxos_consensus::machine::{StateMachine, Value};
+use paxos_store::{Caller, Item, ItemKey, KeyRange, Maintenance, Mvcc, Record};
 use rustc_hash::FxHashSet;
 use std::cell::RefCell;
 

@@ -5,11 +5,11 @@
 use super::reference::has;
 use super::requests::{call_by, first_token, keys, put, set_user};
 use super::{Check, Commands, Found, Step, raised};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::dispatcher::{Dispatcher, Poll, State, common_progress_revision};
-use paxos_model::mvcc::{Batch, Caller, Cursor, Error, KeyRange, Request, Revision, TokenChange, Txn};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::executor::Executor;
+use paxos_store::dispatcher::{Dispatcher, Poll, State, common_progress_revision};
+use paxos_store::{Batch, Caller, Cursor, Error, KeyRange, Request, Revision, TokenChange, Txn};
 use std::ops::RangeInclusive;
 
 /// The key that each revision writes.

@@ -3,7 +3,7 @@
 use super::super::{Case, SINCE};
 use super::{Call, Called, slot_of};
 use crate::scopes::law::Law;
-use paxos_model::identity::{History, Holder, Pin, Standing};
+use paxos_consensus::identity::{History, Holder, PeerDiskId, Standing};
 use stateright::actor::Id;
 
 pub(super) const LAWS: &[Law<Called>] = &[
@@ -13,7 +13,7 @@ pub(super) const LAWS: &[Law<Called>] = &[
         (it.call == Call::Meet && it.verdict?.is_ok()).then(|| it.may_connect() && is_recorded)
     }),
     ("such a peer is refused exactly if it has another disk or a copy", |it| {
-        let has_disk = |pin: &Pin| {
+        let has_disk = |pin: &PeerDiskId| {
             pin.holder.store() == Some(it.case.peer.store) && !it.is_peer_a_copy() && !it.case.contact.rival_answers
         };
         (it.call == Call::Meet && it.may_connect() && !it.replaces_holder())
@@ -43,7 +43,7 @@ pub(super) const LAWS: &[Law<Called>] = &[
     }),
     ("a disk with a log from elsewhere does not take the place of a lost one", |it| {
         let pin = it.pin_before().filter(|pin| it.call == Call::Meet && pin.holder.store().is_none())?;
-        let evidence = Some(&it.case.evidence).filter(|evidence| evidence.history != History::Blank)?;
+        let evidence = Some(&it.case.evidence).filter(|evidence| evidence.history != History::Empty)?;
         let cluster = it.after.record().cluster;
         let is_vouched = match cluster {
             Some(_) => cluster == it.case.peer.cluster,
@@ -61,11 +61,11 @@ pub(super) const LAWS: &[Law<Called>] = &[
     }),
     ("nothing changes what is recorded for a third node", |it| {
         let third = Id::from(2);
-        Some(it.after.record().pins.get(&third) == it.case.record.pins.get(&third))
+        Some(it.after.record().peer_disk_ids.get(&third) == it.case.record.peer_disk_ids.get(&third))
     }),
     ("a connection that is not admitted records no disk", |it| {
         matches!(it.call, Call::Overhear | Call::Misdirected { .. } | Call::Verdict(_))
-            .then(|| it.after.record().pins == it.case.record.pins)
+            .then(|| it.after.record().peer_disk_ids == it.case.record.peer_disk_ids)
     }),
     ("an open connection is kept exactly if it would be accepted again, and replaces no disk", |it| {
         (it.call == Call::Recheck).then(|| {

@@ -3,7 +3,7 @@
 use super::super::{Case, OWN, SINCE};
 use super::{Call, Called, slot_of};
 use crate::scopes::law::Law;
-use paxos_model::identity::{Fence, History, Holder, Identity, Known, Origin, Participation, Refusal, Standing};
+use paxos_consensus::identity::{Fence, History, Holder, Identity, Known, Origin, Participation, Refusal, Standing};
 
 pub(super) const LAWS: &[Law<Called>] = &[
     ("a handshake stops a node only if a witness disputes its disk", |it| {
@@ -134,7 +134,7 @@ pub(super) const LAWS: &[Law<Called>] = &[
     }),
     ("a node that is stopped takes no part, says so, and registers nothing", |it| {
         let view = &it.case.view;
-        let says_so = it.after.greet(1.into(), it.case.contact, view).testimony.is_excluded;
+        let says_so = it.after.handshake_message(1.into(), it.case.contact, view).disk_evidence.is_excluded;
         let is_out = it.after.participation(view) == Participation::Excluded;
         let is_idle = !it.after.may_register(view) && !it.after.owes_vote(view);
         Some(if it.is_stopped() { says_so && is_out && is_idle } else { !says_so && !is_out })
@@ -142,7 +142,7 @@ pub(super) const LAWS: &[Law<Called>] = &[
     ("any other node listens if it may be a lost disk, and else respects its floor", |it| {
         let record = it.after.record();
         let wanted = match record.floor {
-            _ if record.origin == Origin::Implicit && it.case.view.history == History::Blank => {
+            _ if record.origin == Origin::Implicit && it.case.view.history == History::Empty => {
                 Participation::Listening
             }
             0 => Participation::Full,

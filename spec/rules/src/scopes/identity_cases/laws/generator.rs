@@ -4,9 +4,9 @@ use super::super::{Case, OTHER, OWN, PEER, SINCE, runs};
 use super::{Call, Called};
 use crate::scopes::probe::configuration;
 use crate::store::standalone::generator::Choices;
-use paxos_model::identity::{Contact, Fence, History, Holder, Known, Origin, Pin, Refusal, StoreNumber};
-use paxos_model::replica::Options;
-use paxos_model::replica::settings::Settings;
+use paxos_consensus::identity::{Contact, Fence, History, Holder, Known, Origin, PeerDiskId, Refusal, StoreNumber};
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::settings::Settings;
 
 const SLOTS: [u64; 3] = [SINCE - 1, SINCE, SINCE + 1];
 /// Floors around the 30 slots that a healthy node has stored.
@@ -31,7 +31,7 @@ pub(super) fn called(seed: u64, clusters: &[Case]) -> Called {
     draw_record(choose, &mut case);
     draw_peer(choose, &mut case);
     let [known, reported] = [(); 2].map(|()| choose.mostly(RUNS[1], &RUNS));
-    case.record.pins.values_mut().for_each(|pin| pin.runs = runs(known.iter().copied()));
+    case.record.peer_disk_ids.values_mut().for_each(|pin| pin.runs = runs(known.iter().copied()));
     case.evidence.runs = runs(reported.iter().copied());
     let lacks_last_run = known.last().is_some_and(|last| !reported.contains(last));
     let flag = choose.any(&[false, true]);
@@ -50,7 +50,7 @@ pub(super) fn called(seed: u64, clusters: &[Case]) -> Called {
 }
 
 fn history(choose: &mut Choices) -> History {
-    choose.mostly(History::InCluster, &[History::Blank, History::Blank, History::Voted, History::AtLevel0])
+    choose.mostly(History::InCluster, &[History::Empty, History::Empty, History::Voted, History::AtLevel0])
 }
 
 fn holder(choose: &mut Choices, disks: &[StoreNumber]) -> Holder {
@@ -72,7 +72,7 @@ fn draw_view(choose: &mut Choices, case: &mut Case) {
         }
     }
     let view = &mut case.view;
-    view.history = if choose.sometimes() { History::Blank } else { history(choose) };
+    view.history = if choose.sometimes() { History::Empty } else { history(choose) };
     if view.history != History::InCluster {
         view.settings = None;
         view.file = choose.mostly(view.file, &[0, 1]);
@@ -104,16 +104,16 @@ fn draw_record(choose: &mut Choices, case: &mut Case) {
         3 => choose.any(&[Fence::Succeeded { witness }, Fence::Damaged { successor: OTHER }]),
         _ => other_store,
     });
-    let mut pin = Pin::new(holder(choose, &[PEER, PEER, OTHER]));
+    let mut pin = PeerDiskId::new(holder(choose, &[PEER, PEER, OTHER]));
     pin.floor = choose.mostly(0, &FLOORS);
     if !matches!(pin.holder, Holder::Met(_) | Holder::Registered(..)) && !choose.sometimes() {
         let disk = choose.mostly(OTHER, &[PEER]);
         let slot = choose.any(&SLOTS);
         pin.lost = Some(choose.any(&[Holder::Met(disk), Holder::Registered(disk, slot)]));
     }
-    record.pins.clear();
-    record.pins.extend(choose.mostly(true, &[false, true]).then_some((1.into(), pin)));
-    record.pins.insert(2.into(), Pin::new(Holder::Met(OTHER + 1)));
+    record.peer_disk_ids.clear();
+    record.peer_disk_ids.extend(choose.mostly(true, &[false, true]).then_some((1.into(), pin)));
+    record.peer_disk_ids.insert(2.into(), PeerDiskId::new(Holder::Met(OTHER + 1)));
 }
 
 fn draw_peer(choose: &mut Choices, case: &mut Case) {

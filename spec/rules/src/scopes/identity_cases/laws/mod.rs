@@ -1,4 +1,4 @@
-//! Checks the rules of [`paxos_model::identity`] as laws, on seeded records, views and handshakes.
+//! Checks the rules of [`paxos_consensus::identity`] as laws, on seeded records, views and handshakes.
 //!
 //! The tables of cases change one condition at a time. Here all fields are drawn together, and each
 //! function that a node calls is judged by what it does to the node's record. The laws use their
@@ -11,11 +11,13 @@ mod generator;
 use super::{Case, OWN};
 use crate::scopes::law::check_laws;
 use crate::scopes::probe::Tally;
-use crate::scopes::standalone::{Alone, Method};
-use paxos_model::identity::{Fence, History, Holder, Identity, Known, Origin, Pin, Record, Refusal, Standing};
+use crate::scopes::standalone::{Method, StandaloneScope};
+use paxos_consensus::identity::{
+    Fence, History, Holder, Identity, Known, Origin, PeerDiskId, Record, Refusal, Standing,
+};
 use stateright::actor::Id;
 
-pub(in crate::scopes) const SCOPE: Alone = Alone {
+pub(in crate::scopes) const SCOPE: StandaloneScope = StandaloneScope {
     name: "identity-laws",
     description: "Whatever a node has recorded and hears, it fences itself and admits peers exactly when it must.",
     bounds: "no replicas; not every call, but 100,000 seeded ones, with 1 to 3 members",
@@ -99,12 +101,12 @@ impl Called {
         ]
     }
 
-    fn pin_before(&self) -> Option<&Pin> {
-        self.case.record.pins.get(&self.case.peer.node)
+    fn pin_before(&self) -> Option<&PeerDiskId> {
+        self.case.record.peer_disk_ids.get(&self.case.peer.node)
     }
 
-    fn pin_after(&self) -> Option<&Pin> {
-        self.after.record().pins.get(&self.case.peer.node)
+    fn pin_after(&self) -> Option<&PeerDiskId> {
+        self.after.record().peer_disk_ids.get(&self.case.peer.node)
     }
 
     fn fence_after(&self) -> Option<Fence> {
@@ -116,7 +118,7 @@ impl Called {
     }
 
     fn is_empty(&self) -> bool {
-        self.case.view.history == History::Blank
+        self.case.view.history == History::Empty
     }
 
     fn may_have_lost_disk(&self) -> bool {
@@ -164,7 +166,7 @@ impl Called {
     }
 
     fn is_peer_a_witness(&self) -> bool {
-        !self.case.evidence.is_excluded && self.case.evidence.history != History::Blank
+        !self.case.evidence.is_excluded && self.case.evidence.history != History::Empty
     }
 
     /// Whether a witness refuses this disk, on a connection that node 0 must take seriously.

@@ -3,19 +3,19 @@
 
 use super::{Broken, Cases, KvNode, report, stored, value, value_bytes, write};
 use crate::scopes::sequences::lists;
-use paxos_model::kv::Kv;
-use paxos_model::replica::Timer;
-use paxos_model::replica::ballot::Ballot;
-use paxos_model::replica::catching_up::has_unstored_snapshot_data;
-use paxos_model::replica::durable::Durable;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::inputs::{RuntimeMeasurements, SendLimits};
-use paxos_model::replica::message::{Entry, Message, ReadId, SessionId};
-use paxos_model::replica::retained::RetainedState;
-use paxos_model::replica::room::SpaceReports;
-use paxos_model::replica::snapshot::Arriving;
-use paxos_model::replica::snapshot_items::SnapshotKey;
-use paxos_model::trace::{Input, step};
+use paxos_consensus::kv::Kv;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::ballot::Ballot;
+use paxos_consensus::replica::catching_up::has_unstored_snapshot_data;
+use paxos_consensus::replica::durable::Durable;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::free_space::SpaceReports;
+use paxos_consensus::replica::inputs::{RuntimeMeasurements, SendLimits};
+use paxos_consensus::replica::message::{Entry, Message, ReadId, SessionId};
+use paxos_consensus::replica::retained::RetainedState;
+use paxos_consensus::replica::snapshot::Arriving;
+use paxos_consensus::replica::snapshot_items::SnapshotKey;
+use paxos_consensus::trace::{Input, step};
 use stateright::actor::{Command, Id};
 use std::time::Duration;
 

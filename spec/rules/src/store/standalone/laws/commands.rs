@@ -3,8 +3,8 @@
 use super::Applied;
 use crate::scopes::law::Law;
 use crate::store::standalone::reference::has;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{
     AlarmKind, Bytes, Caller, Command, Error, KeyRange, LeaseId, Maintenance, Mvcc, Operation, OperationResponse, Read,
     Record, Request, RequestLimits, Required, Response, Target, Txn, TxnResponse,
 };

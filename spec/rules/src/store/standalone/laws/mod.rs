@@ -14,9 +14,9 @@ use super::search::{USERS, populate};
 use super::{Found, Step, brief};
 use crate::scopes::law::check_laws;
 use crate::scopes::probe::Tally;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::migration::FEATURE_LEVEL_2;
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_store::migration::FEATURE_LEVEL_2;
+use paxos_store::{
     Bytes, Call, Command, Error, KeyRange, Mvcc, NEWEST_LEVEL, Record, Reply, Request, Response, Restore,
 };
 use std::rc::Rc;

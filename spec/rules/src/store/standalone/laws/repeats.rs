@@ -3,8 +3,8 @@
 use super::{Applied, State};
 use crate::scopes::law::Law;
 use crate::store::standalone::generator::all_commands;
-use paxos_model::mvcc::delegation::is_safe_to_submit_twice;
-use paxos_model::mvcc::{Call, Command, IdempotencyKey, ItemKey, Maintenance, Mvcc, Reply, Response};
+use paxos_store::delegation::is_safe_to_submit_twice;
+use paxos_store::{Call, Command, IdempotencyKey, ItemKey, Maintenance, Mvcc, Reply, Response};
 use std::rc::Rc;
 
 pub(super) const LAWS: &[Law<Repeat>] = &[

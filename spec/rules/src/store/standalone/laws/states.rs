@@ -7,8 +7,8 @@ use crate::store::standalone::brief;
 use crate::store::standalone::generator::all_reads;
 use crate::store::standalone::reference::has;
 use crate::store::standalone::requests::keys;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{
     Caller, Maintenance, MemoryFootprint, Mvcc, Range, RangeResponse, Read, Response, Returned, Revision,
     extra_memory_to_delete_key,
 };

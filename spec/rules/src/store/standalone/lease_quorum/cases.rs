@@ -5,23 +5,23 @@ use crate::scopes::probe::{applied, change_members};
 use crate::store::standalone::generator::all_commands;
 use crate::store::standalone::requests::{call, call_by, first_token, put_leased, set_user, write};
 use crate::store::standalone::{Case, Check, brief, raised};
-use paxos_model::identity::Participation;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::delegation::ForwardedLeaseRenewals;
-use paxos_model::mvcc::lease_quorum::{
+use paxos_consensus::identity::Participation;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::Options;
+use paxos_consensus::replica::configuration::Configuration;
+use paxos_consensus::replica::executor::Executor;
+use paxos_consensus::replica::message::{Act, Entry, Operation, OperationId, SessionId};
+use paxos_consensus::replica::settings::Settings;
+use paxos_rules_core::{ensure, same};
+use paxos_store::delegation::ForwardedLeaseRenewals;
+use paxos_store::lease_quorum::{
     LeaseVoter, Membership, Question, ReplicaView, Tally, Verdict, VoterAnswer, VoterTick,
 };
-use paxos_model::mvcc::limits::LEASE_BATCH_MAX;
-use paxos_model::mvcc::{
+use paxos_store::limits::LEASE_BATCH_MAX;
+use paxos_store::{
     Caller, Command, Expiry, Lease, LeaseId, Maintenance, MemoryFootprint, Mvcc, Reply, Request, Response, Restore,
     TokenChange, Txn, WithLease, Write,
 };
-use paxos_model::replica::Options;
-use paxos_model::replica::configuration::Configuration;
-use paxos_model::replica::executor::Executor;
-use paxos_model::replica::message::{Act, Entry, Operation, OperationId, SessionId};
-use paxos_model::replica::settings::Settings;
-use paxos_rules_core::{ensure, same};
 
 pub(super) const CASES: [Case; 15] = [
     ("a lease of 60 seconds is marked, and a longer one is not", marks),

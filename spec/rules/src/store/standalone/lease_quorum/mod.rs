@@ -4,8 +4,8 @@ mod cases;
 
 use super::catalogue::{checking, larger, scope};
 use super::{Found, run_cases};
-use crate::scopes::standalone::Alone;
 use crate::scopes::standalone::Method::{Cases, SingleSteps};
+use crate::scopes::standalone::StandaloneScope;
 use paxos_rules_core::store::lease_quorum::Change::{
     ForeignKey, Grant, Members, Raise, RemovedPermission, Renewal, Revocation,
 };
@@ -23,11 +23,16 @@ const MOVED: LeaseQuorumScope =
     LeaseQuorumScope { memberships: &[&[0], &[1], &[0]], witnesses: &[EXPIRES, RENEWED_BY_NEW_MEMBERS], ..THREE };
 const RENEWALS: (Move, u8) = (Renew, UNLIMITED);
 
-const fn lasts(name: &'static str, description: &'static str, bounds: &'static str, explore: fn() -> Found) -> Alone {
+const fn lasts(
+    name: &'static str,
+    description: &'static str,
+    bounds: &'static str,
+    explore: fn() -> Found,
+) -> StandaloneScope {
     checking("lease-lasts-its-ttl", scope(SingleSteps, name, description, bounds, explore))
 }
 
-pub(crate) static SCOPES: &[Alone] = &[
+pub(crate) static SCOPES: &[StandaloneScope] = &[
     lasts(
         "memory-renewals",
         "Three voters renew a lease in memory and consent to its expiry, while it is revoked.",

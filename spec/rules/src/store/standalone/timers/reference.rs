@@ -3,11 +3,11 @@
 
 use crate::collections::VecMap;
 use crate::store::standalone::Check;
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::migration::FEATURE_LEVEL_3;
-use paxos_model::mvcc::{Command, Expiry, Lease, LeaseAge, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
-use paxos_model::replica::executor::Executor;
+use paxos_consensus::machine::StateMachine;
+use paxos_consensus::replica::executor::Executor;
 use paxos_rules_core::{ensure, same};
+use paxos_store::migration::FEATURE_LEVEL_3;
+use paxos_store::{Command, Expiry, Lease, LeaseAge, LeaseId, LeaseTimerInput, LeaseTimers, Maintenance, Mvcc};
 
 /// A report of lease ages in the log.
 #[derive(Clone, Default)]

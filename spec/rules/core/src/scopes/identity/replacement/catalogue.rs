@@ -8,11 +8,11 @@ use super::refinement::{
     SUCCESSOR_COUNTS, SUCCESSOR_HEARS_OLD_BALLOT, SUCCESSOR_LEADS,
 };
 use super::step::Step::{self, Coarse, Deliver, Fire, Raise, Read, Write};
-use crate::scopes::identity::Action::{self, Chore, Chores, Empty, Listen, Replace, Restart, Run};
-use crate::scopes::identity::Founding::{Implicit, RequireInit};
-use crate::scopes::identity::Seat;
+use crate::scopes::identity::Action::{self, BackgroundTask, Chores, Empty, Listen, Replace, Restart, Run};
+use crate::scopes::identity::Bootstrap::{Implicit, RequireInit};
+use crate::scopes::identity::HostConfig;
 use crate::scopes::identity::catalogue::{hosts_in, with_second_host_1};
-use paxos_model::replica::Timer::{Election, Flush};
+use paxos_consensus::replica::Timer::{Election, Flush};
 
 /// All scopes of replacement.
 pub fn scopes() -> Vec<ReplacementScope> {
@@ -36,10 +36,10 @@ pub fn scopes() -> Vec<ReplacementScope> {
 }
 
 fn scope(name: &'static str, description: &'static str, nodes: usize, script: &[&[Step]]) -> ReplacementScope {
-    let seats = with_second_host_1(Seat::old_disks(nodes, nodes));
+    let host_configs = with_second_host_1(HostConfig::old_disks(nodes, nodes));
     let script = script.concat();
     let (moves, recovering, witnesses) = Default::default();
-    ReplacementScope { name, description, default: true, seats, script, moves, recovering, witnesses }
+    ReplacementScope { name, description, default: true, host_configs, script, moves, recovering, witnesses }
 }
 
 fn coarse<const N: usize>(actions: [Action; N]) -> [Step; N] {
@@ -69,13 +69,15 @@ fn declared(host: usize) -> [Step; 2] {
 
 fn during_demotion() -> ReplacementScope {
     let description = "A lost store is demoted, and its successor, which keeps dialing, is registered.";
-    let script: [&[Step]; 4] = [&raised("012", 2, 0), &declared(3), &coarse([Chore(hosts_in("023"))]), &open("023", 6)];
+    let script: [&[Step]; 4] =
+        [&raised("012", 2, 0), &declared(3), &coarse([BackgroundTask(hosts_in("023"))]), &open("023", 6)];
     ReplacementScope { witnesses: vec![BELOW_FLOOR], ..scope("replacement-demotion", description, 3, &script) }
 }
 
 fn catching_up() -> ReplacementScope {
     let description = "The successor has been registered. It is admitted, and catches up.";
-    let registered = coarse([Chore(hosts_in("023")), Chore(hosts_in("023")), Chore(hosts_in("023"))]);
+    let registered =
+        coarse([BackgroundTask(hosts_in("023")), BackgroundTask(hosts_in("023")), BackgroundTask(hosts_in("023"))]);
     let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &registered, &open("023", 1)];
     let scope = scope("replacement-catching-up", description, 3, &script);
     ReplacementScope { default: false, witnesses: vec![BELOW_FLOOR], ..scope }
@@ -84,10 +86,10 @@ fn catching_up() -> ReplacementScope {
 fn during_promotion() -> ReplacementScope {
     let description = "The successor has caught up, and is promoted.";
     let admitted = coarse([
-        Chore(hosts_in("023")),
-        Chore(hosts_in("023")),
-        Chore(hosts_in("023")),
-        Chore(hosts_in("023")),
+        BackgroundTask(hosts_in("023")),
+        BackgroundTask(hosts_in("023")),
+        BackgroundTask(hosts_in("023")),
+        BackgroundTask(hosts_in("023")),
         Run(hosts_in("023")),
     ]);
     let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &admitted, &open("023", 2)];
@@ -124,7 +126,8 @@ fn late_promise(name: &'static str, description: &'static str, snapshot_every: u
 /// A scope in which host 4 leads and is then cut off. The third background task registers the
 /// successor, and the fourth lets it catch up.
 fn old_leader(name: &'static str, description: &'static str, tasks: usize) -> ReplacementScope {
-    let admitted = [vec![Coarse(Chore(hosts_in("0235"))); tasks], vec![Coarse(Run(hosts_in("0235")))]].concat();
+    let admitted =
+        [vec![Coarse(BackgroundTask(hosts_in("0235"))); tasks], vec![Coarse(Run(hosts_in("0235")))]].concat();
     let script: [&[Step]; 5] =
         [&raised("01234", 1, 0), &coarse([write("40123")]), &declared(5), &admitted, &open("45", 1)];
     ReplacementScope {
@@ -147,7 +150,8 @@ fn lost_store_runs() -> ReplacementScope {
 
 fn lost_store_votes() -> ReplacementScope {
     let description = "A store that was declared lost in error votes for its own demotion.";
-    let asked = [Coarse(Chore(hosts_in("203"))), Step::BackgroundTask(0), Fire(0, Flush), Deliver(0, 2, "Forward")];
+    let asked =
+        [Coarse(BackgroundTask(hosts_in("203"))), Step::BackgroundTask(0), Fire(0, Flush), Deliver(0, 2, "Forward")];
     let script: [&[Step]; 4] = [&raised("012", 1, 0), &declared(3), &asked, &open("12", 1)];
     ReplacementScope { witnesses: vec![LOST_STORE_COUNTS], ..scope("replacement-in-error", description, 3, &script) }
 }

@@ -11,17 +11,17 @@ use crate::scopes::coarse::{Coarse, CoarseScope};
 use crate::scopes::identity::background_tasks::SAVE;
 use crate::scopes::identity::transport::{CLIENT, Transport};
 use crate::scopes::identity::world::{ActOf, HostSetup, change_of_members};
-use crate::scopes::identity::{Action, Event, Findings, Seat, World};
+use crate::scopes::identity::{Action, Event, Findings, HostConfig, World};
 use crate::scopes::space::{SpaceModel, salted};
-use paxos_model::identity::{self, Contact, Identity, Refusal};
-use paxos_model::kv::{Command, Put, Query};
-use paxos_model::replica::ballot::Slot;
-use paxos_model::replica::configuration::Role as MemberRole;
-use paxos_model::replica::message::{Act, Message, Request};
-use paxos_model::replica::registration::Promotion;
-use paxos_model::replica::settings::Settings;
-use paxos_model::replica::{Role, State, Timer};
-use paxos_model::trace::Input;
+use paxos_consensus::identity::{self, Contact, Identity, Refusal};
+use paxos_consensus::kv::{Command, Put, Query};
+use paxos_consensus::replica::ballot::Slot;
+use paxos_consensus::replica::configuration::Role as MemberRole;
+use paxos_consensus::replica::message::{Act, Message, Request};
+use paxos_consensus::replica::registration::Promotion;
+use paxos_consensus::replica::settings::Settings;
+use paxos_consensus::replica::{Role, State, Timer};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ struct HandshakeResult {
 }
 
 impl Coarse for Cluster {
-    type Seat = Seat;
+    type HostConfig = HostConfig;
     type Action = Step;
     const STEPS: &'static str = "faults and requests";
 
@@ -66,19 +66,19 @@ impl Coarse for Cluster {
         PROPERTIES.into()
     }
 
-    fn new(seats: &[Seat]) -> Cluster {
-        let mut world = World::new(seats);
+    fn new(host_configs: &[HostConfig]) -> Cluster {
+        let mut world = World::new(host_configs);
         world.handled = Some(Vec::new());
         // No disk goes back here, and each report would be a further state.
         world.reports_positions = false;
-        for HostSetup { replica, .. } in Arc::make_mut(&mut world.seats) {
+        for HostSetup { replica, .. } in Arc::make_mut(&mut world.host_configs) {
             // A snapshot truncates the whole log, and transfers count few ticks.
             replica.options.tail = 0;
             replica.options.patience = 1;
             replica.options.source_patience = 1;
         }
         let (network, ledger, active) = Default::default();
-        Cluster { world, network, ledger, active, end: 0, digests: vec![0; seats.len()] }
+        Cluster { world, network, ledger, active, end: 0, digests: vec![0; host_configs.len()] }
     }
 
     /// A step that is impossible changes nothing.
@@ -201,10 +201,10 @@ impl Cluster {
                 findings.events = self.world.apply(action).events;
             }
             Step::Raise { horizon, snapshot_every } => {
-                let HostSetup { seat, replica } = &self.world.seats[0];
+                let HostSetup { host_config, replica } = &self.world.host_configs[0];
                 let of_file = Settings::of_file(replica.configurations.at(0), &replica.options);
                 let settings = Settings { cluster_id: 1, horizon, snapshot_every, ..of_file };
-                let group = Vec::from_iter(0..seat.file);
+                let group = Vec::from_iter(0..host_config.file);
                 Transport::connected(&mut self.world, &group).submit(0, Act::RaiseLevel(settings.into()));
             }
             Step::Open { ref hosts, slots } => {
@@ -276,8 +276,8 @@ impl Cluster {
         let callee_view = self.world.view(callee);
         let contact = Contact::new(true, false);
         let callee_verdict =
-            at_callee.meet(&self.world.greet(&at_caller, caller, callee, contact), contact, &callee_view);
-        let answer = self.world.greet(&at_callee, callee, caller, contact);
+            at_callee.meet(&self.world.handshake_message(&at_caller, caller, callee, contact), contact, &callee_view);
+        let answer = self.world.handshake_message(&at_callee, callee, caller, contact);
         let caller_verdict = at_caller.answered((&answer, callee_verdict), contact, &caller_view);
         HandshakeResult { identities: [at_caller, at_callee], verdicts: [caller_verdict, callee_verdict] }
     }
@@ -293,7 +293,8 @@ impl Cluster {
         let admits = |host: usize, peer: usize| {
             let mut identity = self.identity(host).clone();
             let contact = Contact::new(true, false);
-            let handshake = self.identity(peer).greet(self.world.node(host), contact, &self.world.view(peer));
+            let handshake =
+                self.identity(peer).handshake_message(self.world.node(host), contact, &self.world.view(peer));
             identity.admit(&handshake, contact, &self.world.view(host)).is_ok()
         };
         let keeps_connection =
@@ -330,7 +331,7 @@ impl Cluster {
     fn effect(&self, step: &Step) -> StepEffect {
         let host = step.host();
         let before = self.state(step.host());
-        let replica = &self.world.seats[host].replica;
+        let replica = &self.world.host_configs[host].replica;
         let node = self.world.node(host);
         let takes = self.world.participation(host);
         let (cause, input) = match (step, self.message(step)) {

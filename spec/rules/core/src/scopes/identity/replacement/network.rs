@@ -8,8 +8,8 @@ use crate::messages::{BallotRelation, row};
 use crate::properties::audit::Audit;
 use crate::properties::participants::Msg;
 use crate::scopes::space::salted;
-use paxos_model::replica::message::Message;
-use paxos_model::replica::{Role, State};
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::{Role, State};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 

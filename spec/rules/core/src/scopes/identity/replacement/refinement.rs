@@ -18,10 +18,10 @@ use crate::properties::{ballots, refines};
 use crate::scopes::identity::ghost::registered_store;
 use crate::scopes::identity::transport::RecordedStep;
 use crate::scopes::identity::{Findings, World};
-use paxos_model::replica::ballot::{Ballot, Slot};
-use paxos_model::replica::message::Message;
-use paxos_model::replica::{Role, State};
-use paxos_model::trace::Input;
+use paxos_consensus::replica::ballot::{Ballot, Slot};
+use paxos_consensus::replica::message::Message;
+use paxos_consensus::replica::{Role, State};
+use paxos_consensus::trace::Input;
 use stateright::actor::Id;
 use std::sync::Arc;
 
@@ -64,7 +64,8 @@ impl PromiseLedger {
     pub(super) fn check_step(&mut self, world: &World, step: &RecordedStep, findings: &mut Findings) {
         let RecordedStep { host, input, before, stored_before, after, stored_after, sends, .. } = step;
         let seen = Seen { node: world.node(*host), input, before, stored_before, after, stored_after, sends };
-        let broken = refines::broken(world.seats[*host].replica.configurations.at(0), &seen, Extent::AtWhatChanges);
+        let broken =
+            refines::broken(world.host_configs[*host].replica.configurations.at(0), &seen, Extent::AtWhatChanges);
         let is_protocol_step = after.durable.promised != before.durable.promised
             || after.durable.accepted != before.durable.accepted
             || after.durable.decided > before.durable.decided;

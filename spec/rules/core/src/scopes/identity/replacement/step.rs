@@ -3,8 +3,8 @@
 use crate::display::listed;
 use crate::properties::participants::Msg;
 use crate::scopes::identity::Action;
-use paxos_model::replica::Timer;
-use paxos_model::replica::ballot::Slot;
+use paxos_consensus::replica::Timer;
+use paxos_consensus::replica::ballot::Slot;
 use std::fmt;
 use std::sync::Arc;
 

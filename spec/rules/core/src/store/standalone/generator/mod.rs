@@ -10,11 +10,11 @@ pub use choices::Choices;
 use super::requests::{credentials, legacy_write, password};
 use crate::properties::effect::digest;
 use choices::variants;
-use paxos_model::kv::{Entry, FLOOR_MAX, VERSION_MAX};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{JUMP_MAX, TTL_MAX};
+use paxos_consensus::kv::{Entry, FLOOR_MAX, VERSION_MAX};
+use paxos_consensus::machine::StateMachine;
+use paxos_store::limits::{JUMP_MAX, TTL_MAX};
 #[allow(clippy::wildcard_imports, reason = "it makes a value of nearly every type")]
-use paxos_model::mvcc::*;
+use paxos_store::*;
 use std::sync::Arc;
 
 /// The variants of requests, of maintenance, and of the other commands.

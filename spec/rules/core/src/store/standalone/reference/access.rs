@@ -3,7 +3,7 @@
 use super::super::Check;
 use super::super::requests::{HASH, keys};
 use super::Reference;
-use paxos_model::mvcc::{Caller, ClosedAccess, ClosedFacts, Mvcc, Required, Users};
+use paxos_store::{Caller, ClosedAccess, ClosedFacts, Mvcc, Required, Users};
 
 impl Reference {
     /// Compares the permissions of each user, and of each login that a node could ever have signed.

@@ -1,8 +1,8 @@
 //! The reference model of ranges and transactions, with etcd's semantics.
 
 use super::{Reference, refuse_if, unknown};
-use paxos_model::mvcc::limits::{DEPTH_MAX, KEY_BYTES_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX};
-use paxos_model::mvcc::{
+use paxos_store::limits::{DEPTH_MAX, KEY_BYTES_MAX, OPERATIONS_IN_ALL_MAX, OPERATIONS_MAX};
+use paxos_store::{
     Bytes, Compare, Error, KeyRange, Operation, OperationResponse, Range, RangeResponse, Record, Relation, Revision,
     SortOrder, SortTarget, Target, Txn, TxnResponse,
 };

@@ -19,10 +19,10 @@ pub use keys::has;
 
 use super::Check;
 use crate::collections::{VecMap, VecSet};
-use paxos_model::kv::{FLOOR_MAX, Kv, StoreKey, VERSION_MAX};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN};
-use paxos_model::mvcc::{
+use paxos_consensus::kv::{FLOOR_MAX, Kv, StoreKey, VERSION_MAX};
+use paxos_consensus::machine::StateMachine;
+use paxos_store::limits::{LEASE_BATCH_MAX, REMEMBERED_BYTES_MAX, REQUEST_BYTES_MAX, TTL_MAX, TTL_MIN};
+use paxos_store::{
     Alarm, AlarmKind, Bytes, Call, Caller, Command, DeclaredNodeLimits, Error, IdempotencyKey, KeyRange, Lease,
     LeaseId, Maintenance, MemberLabelKind, Mvcc, Operation, Read, Record, Reply, Request, RequestLimits, Response,
     Restore, Returned, Revision, TxnResponse, Versions, WithLease, Write,
@@ -107,7 +107,7 @@ impl Reference {
     /// The store just after the level of `base` was raised.
     pub(crate) fn raised(base: &Kv) -> Reference {
         let mut store = Reference {
-            level: paxos_model::mvcc::NEWEST_LEVEL,
+            level: paxos_store::NEWEST_LEVEL,
             compacted: -1,
             compacted_by_client: -1,
             history_bytes_max: u64::MAX,

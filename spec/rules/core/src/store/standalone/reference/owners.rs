@@ -2,8 +2,8 @@
 
 use super::super::Check;
 use super::{Reference, keys, refuse_if};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::{
+use paxos_consensus::machine::StateMachine;
+use paxos_store::{
     Bytes, Caller, Error, Item, ItemKey, KeyRange, LeaseId, Mvcc, Operation, Request, Required, Response, Restore,
     TableItem, WithLease, Write,
 };

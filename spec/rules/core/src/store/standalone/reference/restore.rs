@@ -2,9 +2,9 @@
 
 use super::{Reference, keys, refuse_if, unknown, users};
 use crate::collections::VecMap;
-use paxos_model::kv::{FLOOR_MAX, VERSION_MAX};
-use paxos_model::mvcc::limits::{JUMP_MAX, LEASE_BATCH_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
-use paxos_model::mvcc::{Bytes, Call, Caller, Error, Record, Request, Response, Restore};
+use paxos_consensus::kv::{FLOOR_MAX, VERSION_MAX};
+use paxos_store::limits::{JUMP_MAX, LEASE_BATCH_MAX, RESTORE_BATCH_MAX, TTL_MAX, USERS_MAX};
+use paxos_store::{Bytes, Call, Caller, Error, Record, Request, Response, Restore};
 use std::sync::Arc;
 
 /// How many revisions the lost cluster may have made after its backup.

@@ -4,7 +4,7 @@ use super::super::Check;
 use super::users::Table;
 use super::{has, refuse_if};
 use crate::collections::VecMap;
-use paxos_model::mvcc::{
+use paxos_store::{
     Account, Bytes, Error, Grant, KeyAccessKind, KeyRange, Role, RoleChange, RoleError, Roles, UserRolesAndPassword,
 };
 use std::sync::Arc;

@@ -3,7 +3,7 @@
 //! times.
 
 use super::{keys, unknown};
-use paxos_model::mvcc::{
+use paxos_store::{
     Account, Grant, KeyRange, Operation, OperationResponse, PasswordHash, Permission, Record, Request, Response,
     Restore, RoleChange, Roles, Target, TokenChange, Txn, TxnResponse, UserChange, Versions,
 };

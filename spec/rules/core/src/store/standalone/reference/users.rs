@@ -3,8 +3,8 @@
 use super::super::Check;
 use super::{Reference, keys, refuse_if, unknown};
 use crate::collections::{VecMap, VecSet};
-use paxos_model::mvcc::limits::PERMISSIONS_MAX;
-use paxos_model::mvcc::{
+use paxos_store::limits::PERMISSIONS_MAX;
+use paxos_store::{
     Account, Caller, Error, FirstToken, KeyAccessKind, KeyRange, Operation, Permission, Read, Request, Required,
     Response, Restore, TokenChange, Txn, UserChange, UserRolesAndPassword, Users, WithLease,
 };

@@ -4,10 +4,10 @@ use super::super::requests::{call, delete, end_of_restore, keys, password, put, 
 use super::super::{Case, Check, raised, snapshot};
 use super::{by_root, grant};
 use crate::scopes::fields;
-use paxos_model::kv::{Kv, StoreKey, Versioned};
-use paxos_model::machine::StateMachine;
-use paxos_model::mvcc::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
-use paxos_model::mvcc::{
+use paxos_consensus::kv::{Kv, StoreKey, Versioned};
+use paxos_consensus::machine::StateMachine;
+use paxos_store::limits::{KEY_BYTES_MAX, USERS_BYTES_MAX};
+use paxos_store::{
     Account, Call, Caller, Command, Error, EtcdDirectory, EtcdWal, KeyAccessKind, LoginLifetime, Mvcc, PasswordHash,
     Record, Reply, Request, Restore, RoleChange, RoleError, Roles,
 };
@@ -70,7 +70,7 @@ fn limits() -> Check {
     let accounts =
         names.iter().map(|name| Account { name: name.clone(), permissions: vec![], tokens: vec![] }).collect();
     let holders =
-        names.into_iter().map(|name| paxos_model::mvcc::UserRolesAndPassword { name, ..Default::default() }).collect();
+        names.into_iter().map(|name| paxos_store::UserRolesAndPassword { name, ..Default::default() }).collect();
     let many =
         Restore::Roles { accounts, enforced: false, secret: "".into(), roles: Roles { roles: vec![], holders }.into() };
     let mut machine = raised();

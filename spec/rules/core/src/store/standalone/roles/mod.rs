@@ -7,7 +7,7 @@ use super::search::{Distances, Search};
 use super::{Found, Questions};
 use KeyAccessKind::{Read, ReadWrite, Write};
 use RoleChange::{AddRole, AddUser, Enforce, RemoveRole, RemoveUser, Revoke, SetPassword, TakeRole};
-use paxos_model::mvcc::{self, Call, Caller, Command, Grant, KeyAccessKind, Request, Restore, RoleChange};
+use paxos_store::{Call, Caller, Command, Grant, KeyAccessKind, Request, Restore, RoleChange};
 
 fn grant(role: &str, access: KeyAccessKind, key: &str, end: &str) -> RoleChange {
     RoleChange::Grant(role.into(), Grant { keys: keys(key, end), access })
@@ -51,7 +51,7 @@ fn enforced() -> Vec<Command> {
 }
 
 fn questions() -> Questions {
-    let reads = vec![mvcc::Read::Leases, mvcc::Read::Lease { id: 1, keys: true }];
+    let reads = vec![paxos_store::Read::Leases, paxos_store::Read::Lease { id: 1, keys: true }];
     Questions { callers: vec![Caller::Certificate("u".into())], ranges: vec![], reads }
 }
 
