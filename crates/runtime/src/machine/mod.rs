@@ -124,6 +124,7 @@ pub trait Hosted: StateMachine {
 
     /// Has no effect, because no node calls it. A machine need not define it.
     #[deprecated = "no node calls it"]
+    #[expect(clippy::unimplemented, reason = "it is never called")]
     fn probe() -> Self::Query {
         unimplemented!("the machine does not define `Hosted::probe`")
     }

@@ -71,6 +71,7 @@ impl<M: Hosted> FakeLoop<M> {
 
 /// Starts a node loop on `store`, without a transport or background tasks. Join the returned thread
 /// to learn how the loop ended.
+#[expect(clippy::type_complexity, reason = "a handle and a thread")]
 pub fn start_loop<M: Hosted>(
     settings: Settings,
     mut store: impl Store<M>,

@@ -80,7 +80,7 @@ impl Store for LmdbStore {
 
     fn commit(&mut self, value: &Stored) -> Result<(), SaveError> {
         self.commit_with_space_class(SpaceClass::Values, value, super::journal::SECTOR_COUNT)
-            .map_err(|fault| SaveError::from_fault(Path::new("store"), fault).into())
+            .map_err(|fault| SaveError::from_fault(Path::new("store"), fault))
     }
 
     fn usage(&self) -> Usage {
