@@ -4,8 +4,6 @@
 //! `clap` prints the help and exits with status 0 at the first argument that begins with `-h`. A
 //! script that stores the password `-hunter2` would then assume that the write succeeded.
 
-mod manual;
-
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, Parser};
@@ -19,7 +17,7 @@ const HELP_OPTIONS: [&str; 4] = ["-h", "-V", "--help", "--version"];
 /// Parses the command line like [`Parser::parse`]. Exits with status 2 if an argument is ambiguous,
 /// because it could be either a help option or data, such as the password `-hunter2`.
 pub fn parse<Cli: Parser>() -> Cli {
-    manual::write_if_asked::<Cli>();
+    command_manual::write_if_asked::<Cli>();
     let arguments: Vec<OsString> = std::env::args_os().collect();
     let matches = with_tilde_expansion(Cli::command()).try_get_matches_from(&arguments);
     matches.and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {

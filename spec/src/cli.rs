@@ -21,7 +21,6 @@ mod combinations;
 pub(crate) mod console;
 mod events;
 mod explore;
-mod manual;
 pub(crate) mod nearest;
 mod original;
 mod own;
@@ -49,7 +48,7 @@ pub static SCOPES: &(dyn Catalogue + Sync) = &crate::scopes::run::Scopes;
 /// CI can then test the README's command and verify the record in a single search.
 /// `CHECK_RECORD=renew` does the same, but writes the record if the sources have changed.
 pub fn main(catalogue: &dyn Catalogue) -> ExitCode {
-    manual::write_if_asked::<Arguments>();
+    command_manual::write_if_asked::<Arguments>();
     let mut out = std::io::stdout();
     let mut err = std::io::stderr();
     let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));

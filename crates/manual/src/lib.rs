@@ -1,6 +1,7 @@
 //! `BINARY --write-manual DIRECTORY` writes man pages and shell completions from the definition of
-//! the command line. The directory gets the layout of `/usr/share`. `check` compiles this file too,
-//! through the link `spec/src/cli/manual.rs`.
+//! the command line. The directory gets the layout of `/usr/share`.
+//!
+//! This is a crate because both the server and `check` use it, and neither depends on the other.
 
 use clap::{Command, CommandFactory};
 use clap_complete::Shell;
@@ -9,7 +10,7 @@ use std::{env, fs, io, process};
 
 /// If `--write-manual DIRECTORY` is the only argument, writes the man pages and shell completions
 /// there, and exits. The files use the name under which the binary was invoked.
-pub(super) fn write_if_asked<Cli: CommandFactory>() {
+pub fn write_if_asked<Cli: CommandFactory>() {
     let arguments: Vec<_> = env::args_os().collect();
     let [binary, option, directory] = &arguments[..] else { return };
     if option == "--write-manual" {

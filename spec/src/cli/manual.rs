@@ -1,1 +1,0 @@
-../../../src/arguments/manual.rs
