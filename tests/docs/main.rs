@@ -289,6 +289,7 @@ fn every_option_that_a_page_names_belongs_to_some_program() {
     let places = [
         "src/bin",
         "src/daemon",
+        "crates/manual",
         "spec/src",
         "spec/rules",
         "spec/mutation",

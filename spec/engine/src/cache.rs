@@ -47,7 +47,7 @@ pub(crate) struct CachedPredicates {
     pub(crate) true_predicates: u64,
 }
 
-/// One thread's cache of lookups in a `Interner`, the shared tables that assign numbers to states,
+/// One thread's cache of lookups in an `Interner`, the shared tables that assign numbers to states,
 /// inputs and steps. The cache is cleared when the thread starts to use another `Interner`.
 #[derive(Default)]
 pub(crate) struct ThreadLookupCache {

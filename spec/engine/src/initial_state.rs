@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use stateright::actor::{Actor, Id};
 use std::sync::Arc;
 
-/// A node in a [`InitialState`]: its actor's state, its storage, and the timers that are set.
+/// A node in an [`InitialState`]: its actor's state, its storage, and the timers that are set.
 pub type InitialNode<A> = (<A as Actor>::State, Option<<A as Actor>::Storage>, Vec<<A as Actor>::Timer>);
 
 /// An initial state that the caller supplies: see [`System::beginning`].

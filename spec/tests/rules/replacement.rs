@@ -57,7 +57,7 @@ fn promises_to_the_lost_store_that_reach_its_successor_break_agreement() {
     let all = Vec::from_iter(0..5);
     run.take(all.iter().map(|host| Step::Coarse(Action::Empty(*host, Bootstrap::Implicit))));
     run.take([Action::Listen, Action::Run(all.clone())].map(Step::Coarse));
-    run.take([Step::Raise { horizon: 1, snapshot_every: 0 }, Step::Coarse(Action::Chores(all))]);
+    run.take([Step::Raise { horizon: 1, snapshot_every: 0 }, Step::Coarse(Action::AllBackgroundTasks(all))]);
 
     // The store that will be lost leads. Only one node votes for its proposal. Copies of three
     // promises stay in the network.

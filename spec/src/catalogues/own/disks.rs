@@ -138,7 +138,7 @@ pub(super) fn wiped_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Resul
     let read = |group: &[usize]| Action::Read(group[0], group.to_vec());
 
     let mut script: Vec<Action> = all.iter().map(|host| Action::Empty(*host, Bootstrap::Implicit)).collect();
-    script.extend([Action::Listen, write(&all), Action::Chores(all.clone())]);
+    script.extend([Action::Listen, write(&all), Action::AllBackgroundTasks(all.clone())]);
     script.extend([write(&[&voted[..], &[node]].concat()), Action::Empty(node, Bootstrap::Implicit)]);
     let mut host_configs = HostConfig::short_horizon(hosts, hosts);
     let mut requests = vec![write(&forgetful), read(&forgetful), write(&wiped_first), read(&others)];
@@ -154,7 +154,8 @@ pub(super) fn wiped_voter(bounds: &Bounds, node: usize, rejoin: Rejoin) -> Resul
             script.extend([Action::Add(hosts, others.clone()), Action::Empty(hosts, Bootstrap::Implicit)]);
             script.push(Action::Run(group.clone()));
             requests.push(read(&[&[hosts], &missed[..]].concat()));
-            let moves = vec![(1, vec![Action::Chores(group.clone())]), (1, vec![Action::Remove(node, group)])];
+            let moves =
+                vec![(1, vec![Action::AllBackgroundTasks(group.clone())]), (1, vec![Action::Remove(node, group)])];
             ("removed-node-returns", "while a new number takes its place", moves)
         }
         _ => {

@@ -47,7 +47,7 @@ pub(super) fn headline(action: &Action) -> (usize, String) {
         Action::Hold(group) => in_group(group, "a write, other messages held"),
         Action::BackgroundTask(group) => in_group(group, "one background task"),
         Action::BackgroundTaskAndBreak(group) => in_group(group, "one background task, then a partition"),
-        Action::Chores(group) => in_group(group, "all background tasks"),
+        Action::AllBackgroundTasks(group) => in_group(group, "all background tasks"),
         Action::Replace(host, lost) => (*host, format!("`node replace` for host {lost}")),
         Action::Damage(host) => (*host, "reports its store as damaged".into()),
         Action::Raise(group) | Action::RaiseAgain(group) => in_group(group, "raises the feature level"),
@@ -181,7 +181,7 @@ fn lesson(taken: &TakenStep<World>, after: &World) -> String {
         Action::BackgroundTask(group) | Action::BackgroundTaskAndBreak(group) => {
             format!("{} take the next step in registering, admitting or promoting a store", hosts(group))
         }
-        Action::Chores(group) => {
+        Action::AllBackgroundTasks(group) => {
             format!("the stores of {} are registered and admitted as far as is safe", hosts(group))
         }
         Action::Replace(host, lost) => {

@@ -183,7 +183,7 @@ impl<W: Coarse> Space for CoarseSpace<W> {
     }
 }
 
-/// Runs the search of an [`StandaloneScope`](super::standalone::Alone) whose world needs no host
+/// Runs the search of a [`StandaloneScope`](super::standalone::StandaloneScope) whose world needs no host
 /// configuration.
 pub(crate) fn explore<W: Coarse + Send + Sync>(
     script: Vec<W::Action>,

@@ -57,7 +57,7 @@ pub(super) fn walk(random: &mut Random, name: &str) -> Walked {
 fn search(host_configs: Vec<HostConfig>, script: &[Action]) -> ScopeRun {
     let has_started = |host: &usize| script.iter().any(|action| matches!(action, Action::Empty(at, _) if at == host));
     let hosts = Vec::from_iter((0..host_configs.len()).filter(has_started));
-    let mut actions = vec![Action::Listen, Action::Chores(hosts.clone())];
+    let mut actions = vec![Action::Listen, Action::AllBackgroundTasks(hosts.clone())];
     for &host in &hosts {
         let others = Vec::from_iter(hosts.iter().copied().filter(|other| *other != host));
         actions.extend([Action::Restart(host), Action::Empty(host, Bootstrap::Implicit), Action::Restore(host, host)]);
@@ -84,14 +84,14 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
     let mut actions: Vec<Action> = (0..file).map(|host| Action::Empty(host, bootstrap_mode)).collect();
     actions.extend([Action::Listen, Action::Write(0, (0..file).collect())]);
     if file < hosts || random.one_in(2) {
-        actions.extend([Action::Raise((0..file).collect()), Action::Chores((0..file).collect())]);
+        actions.extend([Action::Raise((0..file).collect()), Action::AllBackgroundTasks((0..file).collect())]);
     }
     // Damaged disks are repaired only at the higher levels.
     let has_damage = random.one_in(3);
     if has_damage {
         actions.push(Action::Raise((0..file).collect()));
         actions.extend((1..NEWEST_LEVEL).map(|_| Action::RaiseAgain((0..file).collect())));
-        actions.push(Action::Chores((0..file).collect()));
+        actions.push(Action::AllBackgroundTasks((0..file).collect()));
     }
     let has_breaks = random.one_in(2);
     // The number of hosts that have been started so far.
@@ -123,7 +123,7 @@ fn draw(random: &mut Random, hosts: usize, file: usize) -> Vec<Action> {
             24 | 32 if has_damage => Action::Damage(host),
             10..15 => Action::Read(random.pick(&group), group),
             15..19 => Action::BackgroundTask(group),
-            19..23 => Action::Chores(group),
+            19..23 => Action::AllBackgroundTasks(group),
             23..26 => Action::Restart(host),
             26 => Action::Meet(group),
             27 | 28 if host != other => Action::Call(host, other),

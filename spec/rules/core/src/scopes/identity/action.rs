@@ -75,7 +75,7 @@ pub enum Action {
     /// [`Action::WriteAndBreak`].
     BackgroundTaskAndBreak(Vec<usize>),
     /// The hosts of the group run background tasks until none can make progress.
-    Chores(Vec<usize>),
+    AllBackgroundTasks(Vec<usize>),
     /// The operator runs `node replace` at the first host, for the node number of the second. The
     /// first host restarts.
     Replace(usize, usize),
@@ -130,7 +130,7 @@ impl fmt::Display for Action {
             Action::BackgroundTaskAndBreak(group) => {
                 write!(f, "{}; one runs its next background task; the connections break with the answer", runs(group))
             }
-            Action::Chores(group) => write!(f, "{}; they run their background tasks", runs(group)),
+            Action::AllBackgroundTasks(group) => write!(f, "{}; they run their background tasks", runs(group)),
             Action::Replace(host, lost) => write!(f, "`node replace` at host {host} for host {lost}"),
             Action::Raise(group) => write!(f, "{} raise the feature level", hosts(group)),
             Action::RaiseAgain(group) => write!(f, "{} raise the feature level again", hosts(group)),

@@ -4,7 +4,9 @@
 //! another initial member still has its disk. That member need not run, and need not have voted.
 
 use super::IdentityScope;
-use super::action::Action::{self, Call, Chores, Damage, Empty, Listen, Meet, Remove, Restart, Restore, Stop};
+use super::action::Action::{
+    self, AllBackgroundTasks, Call, Damage, Empty, Listen, Meet, Remove, Restart, Restore, Stop,
+};
 use super::action::Bootstrap::{Implicit, Init};
 use super::catalogue::{bootstrapped, hosts_in, joined, read, scope, write};
 use super::recovery::EVERY_MEMBER_VOTES;
@@ -125,7 +127,8 @@ fn empty_majority() -> IdentityScope {
 fn late_initial_member() -> IdentityScope {
     let description = "An initial member first starts after another was replaced, and then loses its disk.";
     let changed = [Remove(1, hosts_in("031")), Stop(1), Empty(2, Implicit), Listen];
-    let script: [&[Action]; 4] = [&bootstrapped("01", Init), &[Chores(hosts_in("01"))], &joined("013"), &changed];
+    let script: [&[Action]; 4] =
+        [&bootstrapped("01", Init), &[AllBackgroundTasks(hosts_in("01"))], &joined("013"), &changed];
     IdentityScope {
         moves: vec![
             (4, vec![Meet(hosts_in("20")), Meet(hosts_in("203")), write("32"), read("20"), Listen]),

@@ -3,8 +3,8 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, Add, Arrive, BackgroundTask, BackgroundTaskAndBreak, Call, Chores, Empty, Hold, Image, Listen, Meet, Raise,
-    Read, Remove, Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
+    self, Add, AllBackgroundTasks, Arrive, BackgroundTask, BackgroundTaskAndBreak, Call, Empty, Hold, Image, Listen,
+    Meet, Raise, Read, Remove, Replace, Restart, Restore, Run, Stop, Upgrade, Write, WriteAndBreak,
 };
 use super::action::Bootstrap::{self, Implicit, Init, Majority, RequireInit};
 use super::replace_scopes::{self, replaced_store_returns};
@@ -105,25 +105,26 @@ pub(super) fn bootstrapped(group: &str, bootstrap_mode: Bootstrap) -> Vec<Action
 
 /// The actions that bootstrap a cluster, and register the disk IDs.
 pub(super) fn registered(group: &str) -> Vec<Action> {
-    [bootstrapped(group, Implicit), vec![Chores(hosts_in(group)), write(group)]].concat()
+    [bootstrapped(group, Implicit), vec![AllBackgroundTasks(hosts_in(group)), write(group)]].concat()
 }
 
 /// Like [`registered`] for old disks, whose cluster begins at feature level 0 and is raised.
 fn raised(group: &str) -> Vec<Action> {
-    [bootstrapped(group, Implicit), vec![Raise(hosts_in(group)), Chores(hosts_in(group)), write(group)]].concat()
+    [bootstrapped(group, Implicit), vec![Raise(hosts_in(group)), AllBackgroundTasks(hosts_in(group)), write(group)]]
+        .concat()
 }
 
 /// The actions by which the last host of `group` joins the others and becomes a voter.
 pub(super) fn joined(group: &str) -> Vec<Action> {
     let mut before = hosts_in(group);
     let host = before.pop().expect("a group has a host");
-    vec![Add(host, before), Empty(host, Implicit), Run(hosts_in(group)), Chores(hosts_in(group))]
+    vec![Add(host, before), Empty(host, Implicit), Run(hosts_in(group)), AllBackgroundTasks(hosts_in(group))]
 }
 
 fn lost_after_growth() -> IdentityScope {
     let description = "A cluster has grown from one node to three, and the first node or another loses its disk.";
     let script: [&[Action]; 4] =
-        [&bootstrapped("0", Implicit), &[Chores(hosts_in("0"))], &joined("01"), &joined("012")];
+        [&bootstrapped("0", Implicit), &[AllBackgroundTasks(hosts_in("0"))], &joined("01"), &joined("012")];
     IdentityScope {
         moves: vec![
             (1, vec![Empty(0, Implicit), Empty(0, RequireInit), Empty(1, Implicit)]),
@@ -136,7 +137,7 @@ fn lost_after_growth() -> IdentityScope {
 
 fn two_disks_lost() -> IdentityScope {
     let description = "Two of three members come back empty, and may bootstrap with a majority.";
-    let lost = [Chores(hosts_in("012")), Empty(1, Majority), Empty(2, Majority)];
+    let lost = [AllBackgroundTasks(hosts_in("012")), Empty(1, Majority), Empty(2, Majority)];
     IdentityScope {
         moves: vec![
             (4, vec![Listen, Call(0, 1), Call(1, 0), Call(2, 1), write("12"), read("012")]),
@@ -155,7 +156,7 @@ fn second_cluster_raised() -> IdentityScope {
             (
                 2,
                 vec![
-                    Chores(hosts_in("012")),
+                    AllBackgroundTasks(hosts_in("012")),
                     BackgroundTaskAndBreak(hosts_in("02")),
                     BackgroundTaskAndBreak(hosts_in("20")),
                 ],
@@ -177,7 +178,7 @@ fn second_cluster_raised() -> IdentityScope {
 fn replaced_in_a_second_cluster() -> IdentityScope {
     let description = "A second cluster replaces a node, and a disk of the first, which is at level 0, returns.";
     let second = [Empty(0, Implicit), Empty(1, Implicit), Empty(2, Implicit), Listen, Raise(hosts_in("201"))];
-    let replaced = [Empty(2, RequireInit), Replace(0, 2), Chores(hosts_in("102"))];
+    let replaced = [Empty(2, RequireInit), Replace(0, 2), AllBackgroundTasks(hosts_in("102"))];
     let script = [&bootstrapped("012", Implicit)[..], &second, &replaced];
     IdentityScope {
         moves: vec![(1, vec![Restore(0, 0)]), (3, vec![Call(0, 2), Call(2, 0), Call(0, 1), write("21"), write("12")])],
@@ -193,7 +194,7 @@ fn second_cluster_replaced() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Restore(0, 0)]),
-            (3, vec![Call(1, 0), Meet(hosts_in("01")), Chores(hosts_in("10")), write("0")]),
+            (3, vec![Call(1, 0), Meet(hosts_in("01")), AllBackgroundTasks(hosts_in("10")), write("0")]),
         ],
         witnesses: vec![FOREIGN_HANDSHAKE],
         ..scope("second-cluster-replaced", description, HostConfig::old_disks(2, 1), &script)
@@ -229,7 +230,7 @@ fn late_node_at_level_0() -> IdentityScope {
 fn copies() -> IdentityScope {
     let description = "A cold or hot copy of a disk starts, in the place of the original or beside it.";
     let host_configs = with_second_host_1(HostConfig::cluster(3, 3));
-    let script = [Chores(hosts_in("012")), Stop(1), Image(1), Restart(1)];
+    let script = [AllBackgroundTasks(hosts_in("012")), Stop(1), Image(1), Restart(1)];
     IdentityScope {
         moves: vec![
             (1, vec![Restore(1, 1), Restore(1, 3)]),
@@ -242,12 +243,13 @@ fn copies() -> IdentityScope {
 
 fn copied_beside_a_new_member() -> IdentityScope {
     let description = "An old copy of a disk reaches a member whose only handshake came before it knew any member.";
-    let copied = [Chores(hosts_in("01")), Add(2, hosts_in("01")), write("01"), Stop(1), Image(1), Restart(1)];
+    let copied =
+        [AllBackgroundTasks(hosts_in("01")), Add(2, hosts_in("01")), write("01"), Stop(1), Image(1), Restart(1)];
     let joins = [Empty(2, Implicit), Run(hosts_in("012"))];
     IdentityScope {
         moves: vec![
             (1, vec![Restore(1, 3)]),
-            (2, vec![Restart(2), Call(3, 2), write("32"), write("03"), Chores(hosts_in("012"))]),
+            (2, vec![Restart(2), Call(3, 2), write("32"), write("03"), AllBackgroundTasks(hosts_in("012"))]),
         ],
         witnesses: vec![COPY_FENCED],
         ..scope(
@@ -266,7 +268,8 @@ fn copies_of_all() -> IdentityScope {
     host_configs.extend(
         copies.map(|(node, addresses)| HostConfig { addresses: addresses.into(), ..host_configs[node].clone() }),
     );
-    let imaged = [Chores(hosts_in("01")), Stop(0), Stop(1), Image(0), Image(1), Restart(0), Restart(1), write("01")];
+    let imaged =
+        [AllBackgroundTasks(hosts_in("01")), Stop(0), Stop(1), Image(0), Image(1), Restart(0), Restart(1), write("01")];
     let script: [&[Action]; 3] =
         [&bootstrapped("01", Implicit), &imaged, &[Restore(0, 2), Restore(1, 3), Restore(1, 4)]];
     IdentityScope {
@@ -376,7 +379,7 @@ fn replaced_before_an_upgrade() -> IdentityScope {
         .into_iter()
         .map(|host_config| HostConfig { is_release: true, ..host_config })
         .collect();
-    let script = [Empty(1, Implicit), Replace(0, 1), Chores(hosts_in("021")), write("01")];
+    let script = [Empty(1, Implicit), Replace(0, 1), AllBackgroundTasks(hosts_in("021")), write("01")];
     IdentityScope {
         moves: vec![(4, vec![Upgrade(0), Upgrade(1), Upgrade(2), Replace(2, 1), Meet(hosts_in("012"))])],
         recovering: hosts_in("012"),

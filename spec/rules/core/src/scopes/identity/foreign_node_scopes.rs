@@ -1,7 +1,9 @@
 //! Scopes in which foreign, old, empty and restored nodes start beside a cluster that serves.
 
 use super::IdentityScope;
-use super::action::Action::{self, Call, Chores, Empty, Image, Listen, Meet, Raise, Remove, Restart, Restore, Stop};
+use super::action::Action::{
+    self, AllBackgroundTasks, Call, Empty, Image, Listen, Meet, Raise, Remove, Restart, Restore, Stop,
+};
 use super::action::Bootstrap::{self, Implicit, Init};
 use super::catalogue::{bootstrapped, hosts_in, joined, read, scope, write};
 use super::safety::{FOREIGN_HANDSHAKE, NEW_STORE_FENCED, WRITE_ANSWERED};
@@ -44,7 +46,7 @@ fn strangers_at_level_0() -> IdentityScope {
     }));
     IdentityScope {
         moves: vec![
-            (2, vec![Raise(hosts_in("345")), Chores(hosts_in("345")), Remove(3, hosts_in("435")), Stop(2)]),
+            (2, vec![Raise(hosts_in("345")), AllBackgroundTasks(hosts_in("345")), Remove(3, hosts_in("435")), Stop(2)]),
             (2, vec![Meet(hosts_in("012345")), Call(5, 0), Call(4, 0), write("345")]),
         ],
         witnesses: vec![FOREIGN_HANDSHAKE],
@@ -62,7 +64,8 @@ fn wiped_and_alone() -> IdentityScope {
     let description = "A member that joined is wiped, and starts at its address as node 0 of a cluster of one.";
     let mut host_configs = HostConfig::cluster(3, 1);
     host_configs.push(HostConfig { addresses: vec![3], site: 1, in_place_of: Some(2), ..host_configs[0].clone() });
-    let grown: [&[Action]; 4] = [&bootstrapped("0", Implicit), &[Chores(hosts_in("0"))], &joined("01"), &joined("012")];
+    let grown: [&[Action]; 4] =
+        [&bootstrapped("0", Implicit), &[AllBackgroundTasks(hosts_in("0"))], &joined("01"), &joined("012")];
     IdentityScope {
         moves: vec![
             (1, vec![Empty(3, Implicit), Empty(3, Init)]),

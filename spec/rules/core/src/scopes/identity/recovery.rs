@@ -65,7 +65,7 @@ impl World {
             if world.hosts[group[0]].state().executor.settings.is_none() {
                 take(&mut world, Action::Raise(group.clone()));
             }
-            for action in [Action::Chores, Action::Run] {
+            for action in [Action::AllBackgroundTasks, Action::Run] {
                 take(&mut world, action(group.clone()));
             }
             // The background tasks must finish without a client's write, so the write goes to a

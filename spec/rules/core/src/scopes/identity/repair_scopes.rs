@@ -2,8 +2,8 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, BackgroundTask, BackgroundTaskAndBreak, Call, Chores, Damage, Image, Meet, RaiseAgain, Remove, Restart,
-    Restore, Stop,
+    self, AllBackgroundTasks, BackgroundTask, BackgroundTaskAndBreak, Call, Damage, Image, Meet, RaiseAgain, Remove,
+    Restart, Restore, Stop,
 };
 use super::catalogue::{hosts_in, read, registered, scope, with_second_host_1, write};
 use super::repair::{DAMAGED_FENCED, FILES_SET_ASIDE};
@@ -46,7 +46,7 @@ fn interrupted() -> IdentityScope {
     let script = [Damage(1), BackgroundTask(hosts_in("021")), BackgroundTask(hosts_in("021")), Call(2, 1)];
     IdentityScope {
         moves: vec![
-            (4, vec![Damage(1), Call(0, 1), BackgroundTask(hosts_in("02")), Chores(hosts_in("021"))]),
+            (4, vec![Damage(1), Call(0, 1), BackgroundTask(hosts_in("02")), AllBackgroundTasks(hosts_in("021"))]),
             (1, vec![Restart(1)]),
         ],
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],
@@ -59,7 +59,7 @@ fn false_alarms() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (4, vec![Damage(0), Damage(2), Restart(0), Restart(2)]),
-            (1, vec![Chores(hosts_in("201")), read("201")]),
+            (1, vec![AllBackgroundTasks(hosts_in("201")), read("201")]),
         ],
         witnesses: vec![DAMAGED_FENCED, FILES_SET_ASIDE],
         ..of_three("false-alarms", description, &[write("01"), Damage(1)])
@@ -91,7 +91,7 @@ fn copy() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (3, vec![Meet(hosts_in("023")), Restart(1), Meet(hosts_in("021")), Damage(1), Damage(3)]),
-            (1, vec![Chores(hosts_in("0231")), Chores(hosts_in("021"))]),
+            (1, vec![AllBackgroundTasks(hosts_in("0231")), AllBackgroundTasks(hosts_in("021"))]),
         ],
         witnesses: vec![DAMAGED_FENCED],
         ..scope("damaged-copy", description, with_second_host_1(HostConfig::short_horizon(3, 3)), &script)
@@ -104,7 +104,7 @@ fn not_repaired() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (3, vec![Remove(1, hosts_in("02")), Remove(2, hosts_in("012")), Damage(1)]),
-            (1, vec![Chores(hosts_in("021"))]),
+            (1, vec![AllBackgroundTasks(hosts_in("021"))]),
         ],
         witnesses: vec![DAMAGED_FENCED],
         ..scope("not-repaired", description, HostConfig::short_horizon(3, 3), &script)

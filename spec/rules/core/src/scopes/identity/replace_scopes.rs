@@ -2,8 +2,8 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, Add, Arrive, BackgroundTask, BackgroundTaskAndBreak, Call, Chores, Empty, Hold, Image, Listen, Meet, Raise,
-    Read, Replace, Restart, Restore, Run, Stop, WriteAndBreak,
+    self, Add, AllBackgroundTasks, Arrive, BackgroundTask, BackgroundTaskAndBreak, Call, Empty, Hold, Image, Listen,
+    Meet, Raise, Read, Replace, Restart, Restore, Run, Stop, WriteAndBreak,
 };
 use super::action::Bootstrap::{Implicit, RequireInit};
 use super::catalogue::{bootstrapped, hosts_in, joined, read, registered, scope, with_second_host_1, write};
@@ -28,7 +28,7 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
         pair_lost_in_turn(
             "pair-lost-after-a-vote",
             "One of two nodes is replaced, and then the other.",
-            Chores(hosts_in("01")),
+            AllBackgroundTasks(hosts_in("01")),
         ),
         pair_lost_in_turn(
             "pair-lost-before-a-vote",
@@ -46,7 +46,14 @@ fn declared_lost_in_error() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Replace(0, 1)]),
-            (2, vec![BackgroundTask(hosts_in("120")), Chores(hosts_in("120")), Chores(hosts_in("201"))]),
+            (
+                2,
+                vec![
+                    BackgroundTask(hosts_in("120")),
+                    AllBackgroundTasks(hosts_in("120")),
+                    AllBackgroundTasks(hosts_in("201")),
+                ],
+            ),
             (1, vec![Restore(1, 3)]),
             (1, vec![Meet(hosts_in("03"))]),
         ],
@@ -73,11 +80,12 @@ fn leader_declared_lost() -> IdentityScope {
 
 fn replaced_during_demotion() -> IdentityScope {
     let description = "With the shipped horizon, connections break while a lost store's demotion is not complete.";
-    let lost = [Chores(hosts_in("012")), Empty(1, Implicit), Replace(0, 1), BackgroundTask(hosts_in("021"))];
+    let lost =
+        [AllBackgroundTasks(hosts_in("012")), Empty(1, Implicit), Replace(0, 1), BackgroundTask(hosts_in("021"))];
     IdentityScope {
         moves: vec![
             (3, vec![BackgroundTaskAndBreak(hosts_in("021"))]),
-            (1, vec![Run(hosts_in("021")), Chores(hosts_in("021"))]),
+            (1, vec![Run(hosts_in("021")), AllBackgroundTasks(hosts_in("021"))]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
         ..scope(
@@ -110,7 +118,7 @@ fn replaced_at_level_0() -> IdentityScope {
     IdentityScope {
         moves: vec![
             (1, vec![Raise(hosts_in("021"))]),
-            (2, vec![BackgroundTask(hosts_in("021")), Chores(hosts_in("201"))]),
+            (2, vec![BackgroundTask(hosts_in("021")), AllBackgroundTasks(hosts_in("201"))]),
             (2, vec![Restart(2), Meet(hosts_in("12")), read("21"), write("12"), write("02"), Arrive]),
         ],
         recovering: hosts_in("012"),
@@ -140,11 +148,11 @@ fn replaced_at_level_1() -> IdentityScope {
 
 /// Host 1 was replaced, and its first disk waits at host 3. Then host `next` loses its disk.
 fn replaced_again(name: &'static str, description: &'static str, next: usize) -> IdentityScope {
-    let first = [Empty(1, Implicit), Restore(1, 3), Replace(0, 1), Chores(hosts_in("021")), write("12")];
+    let first = [Empty(1, Implicit), Restore(1, 3), Replace(0, 1), AllBackgroundTasks(hosts_in("021")), write("12")];
     let script: [&[Action]; 3] = [&registered("012"), &first, &[Empty(next, RequireInit)]];
     IdentityScope {
         moves: vec![
-            (3, vec![Replace(0, next), BackgroundTask(hosts_in("012")), Chores(hosts_in("012"))]),
+            (3, vec![Replace(0, next), BackgroundTask(hosts_in("012")), AllBackgroundTasks(hosts_in("012"))]),
             (2, vec![Restart(0), Read(next, vec![next, 0]), write("30")]),
         ],
         witnesses: vec![NEW_STORE_FENCED, NEW_STORE_VOTES, OLD_STORE_FENCED],
@@ -159,7 +167,7 @@ pub(super) fn replaced_store_returns() -> IdentityScope {
     let script: [&[Action]; 5] = [&registered("012"), &[write("01")], &joined("013"), &joined("0134"), &lost];
     IdentityScope {
         moves: vec![
-            (1, vec![BackgroundTask(hosts_in("0341")), Chores(hosts_in("0341"))]),
+            (1, vec![BackgroundTask(hosts_in("0341")), AllBackgroundTasks(hosts_in("0341"))]),
             (2, vec![Call(0, 1), Call(2, 1), read("21"), write("02"), write("52"), Meet(hosts_in("05"))]),
             (1, vec![Restore(1, 5)]),
         ],
@@ -202,7 +210,7 @@ fn both_of_a_pair_lost() -> IdentityScope {
     let script = [Empty(1, RequireInit), Replace(0, 1)];
     IdentityScope {
         moves: vec![
-            (1, vec![Call(0, 1), Chores(hosts_in("01"))]),
+            (1, vec![Call(0, 1), AllBackgroundTasks(hosts_in("01"))]),
             (3, vec![Empty(0, RequireInit), Replace(1, 0), read("01"), read("10")]),
         ],
         witnesses: vec![NEW_STORE_VOTES],
@@ -250,7 +258,7 @@ fn replaced_after_growth() -> IdentityScope {
             (1, vec![write("12")]),
             (1, vec![Empty(1, Implicit)]),
             (1, vec![Replace(0, 1)]),
-            (1, vec![read("01"), write("10"), Chores(hosts_in("021"))]),
+            (1, vec![read("01"), write("10"), AllBackgroundTasks(hosts_in("021"))]),
         ],
         witnesses: vec![NEW_STORE_VOTES, WRITE_ANSWERED],
         ..scope("replaced-after-growth", description, HostConfig::short_horizon(3, 2), &[&registered("01"), &script])
@@ -263,7 +271,7 @@ fn replaced_among_five() -> IdentityScope {
     let lost = [Run(hosts_in("41")), Empty(1, Implicit), Replace(0, 1)];
     IdentityScope {
         moves: vec![
-            (1, vec![Chores(hosts_in("0231"))]),
+            (1, vec![AllBackgroundTasks(hosts_in("0231"))]),
             (3, vec![WriteAndBreak(hosts_in("021")), write("43"), write("432"), read("143"), Call(4, 1)]),
         ],
         witnesses: vec![NEW_STORE_VOTES],

@@ -6,7 +6,7 @@
 
 use super::IdentityScope;
 use super::action::Action::{
-    self, BackgroundTask, Call, Chores, Meet, Restart, Restore, RevertMachine, Run, SnapshotMachine, Stop,
+    self, AllBackgroundTasks, BackgroundTask, Call, Meet, Restart, Restore, RevertMachine, Run, SnapshotMachine, Stop,
     WriteAndBreak,
 };
 use super::action::Bootstrap::Implicit;
@@ -129,7 +129,7 @@ pub(super) fn scopes() -> Vec<IdentityScope> {
 }
 
 fn of_three(name: &'static str, description: &'static str, script: &[Action]) -> IdentityScope {
-    let started: [&[Action]; 3] = [&bootstrapped("012", Implicit), &[Chores(hosts_in("012"))], script];
+    let started: [&[Action]; 3] = [&bootstrapped("012", Implicit), &[AllBackgroundTasks(hosts_in("012"))], script];
     scope(name, description, HostConfig::cluster(3, 3), &started)
 }
 
@@ -162,7 +162,7 @@ fn reverted_and_repaired() -> IdentityScope {
         moves: vec![
             (1, vec![Restore(1, 1), RevertMachine(1)]),
             (1, vec![Restart(1), Restart(2), Meet(hosts_in("12"))]),
-            (3, vec![BackgroundTask(hosts_in("201")), Chores(hosts_in("021"))]),
+            (3, vec![BackgroundTask(hosts_in("201")), AllBackgroundTasks(hosts_in("021"))]),
         ],
         recovering: hosts_in("012"),
         witnesses: vec![FILES_SET_ASIDE, NEW_STORE_VOTES],

@@ -198,6 +198,8 @@ impl World {
             let mut replica = Replica::new(Configuration::of_voters(host_config.file), options.clone());
             // The levels from 2 on change nothing in this state machine.
             replica.level = paxos_store::NEWEST_LEVEL;
+            // As on a node, a quorum raises an old cluster without the other members.
+            replica.lowest_level = 1;
             replica.bootstrap_horizon = host_config.horizon;
             replica
         };
@@ -249,7 +251,7 @@ impl World {
             Action::Arrive => Transport::new(self, &[]).deliver_delayed(),
             Action::BackgroundTask(group) => _ = Transport::connected(self, group).run_one_task(),
             Action::BackgroundTaskAndBreak(group) => Transport::connected(self, group).run_one_task_and_break(),
-            Action::Chores(group) => Transport::connected(self, group).run_all_tasks(),
+            Action::AllBackgroundTasks(group) => Transport::connected(self, group).run_all_tasks(),
             Action::Replace(host, lost) => self.declare_lost(*host, self.node(*lost)),
             Action::Raise(group) => self.raise(group),
             Action::RaiseAgain(group) => {
