@@ -12,7 +12,8 @@ const NODES: [&str; 3] = ["src", "crates/runtime/src", "crates/embed/src"];
 const SCOPES: [&str; 2] = ["spec/rules/src", "spec/rules/core/src"];
 
 /// The parts of the model that no default scope runs: see `spec/mutation/survivors.txt`.
-const ONLY_TESTED: [&str; 2] = ["model/consensus/src/encoding/", "model/consensus/src/trace/"];
+const ONLY_TESTED: [&str; 3] =
+    ["model/consensus/src/encoding/", "model/consensus/src/lib.rs", "model/consensus/src/trace/"];
 
 /// The functions that scopes reach only through another function, which passes its inputs on.
 const CALLED_THROUGH: &[(&str, &str)] = &[

@@ -206,7 +206,9 @@ fn every_name_in_backquotes_exists() {
         "agreement client consensus digest embed harness rules rules-core runtime simulation spec storage store tests";
     let packages = set(crates.split(' ').map(|name| format!("paxos-{name}")).chain(["mutant-patch".into()]));
     let programs = set(["docker-compose", "paxos-check", "paxos-etcd", "paxos-kv", "paxos-logcat", "paxos-node"]);
-    let values = set(["abandoned-recovery", "allowed-cn", "github-pages", "new-number", "no-op", "too-late"]);
+    // `paxos-model` is a package whose removal the changelog records.
+    let values =
+        set(["abandoned-recovery", "allowed-cn", "github-pages", "new-number", "no-op", "paxos-model", "too-late"]);
     let of_chart = set(["paxos-0", "paxos-1", "paxos-backups", "paxos-bootstrap", "paxos-peer-tls", "paxos-root"]);
     let known =
         [scope_names(), mutant_names(), properties(), packages, programs, values, of_chart, set(replay::names())];
@@ -328,8 +330,7 @@ fn every_command_in_the_documentation_exists() {
                 ["cargo", "test", rest @ ..] => {
                     let named = rest.iter().skip_while(|word| **word != "--test").nth(1);
                     let is = |path: String| root().join(format!("{path}.rs")).exists() || root().join(path).is_dir();
-                    let declared =
-                        read("spec/Cargo.toml") + &read("tests/Cargo.toml") + &read("tests/released/Cargo.toml");
+                    let declared = read("spec/Cargo.toml") + &read("tests/Cargo.toml");
                     let exists = |name: &&str| {
                         is(format!("tests/{name}")) || declared.contains(&format!("[[test]]\nname = \"{name}\"\n"))
                     };

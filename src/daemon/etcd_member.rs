@@ -26,8 +26,8 @@ async fn create_etcd_placeholder_files(data: &Path) {
 }
 
 /// Notifies the service manager once the member serves clients, or waits for a minority of the
-/// initial members. Once the member has applied the level at which it serves, also creates stand-ins for
-/// `member/snap/db` and `member/wal`, which etcd's tools look for. Never returns.
+/// initial members. Once the member has applied the level at which it serves, also creates
+/// stand-ins for `member/snap/db` and `member/wal`, which etcd's tools look for. Never returns.
 async fn announce_readiness(
     mut phase: watch::Receiver<LifecyclePhase>,
     mut status: watch::Receiver<Status>,

@@ -388,8 +388,8 @@ pub(super) fn open_trace_files(
     flags.trace.as_ref().map(create).transpose()
 }
 
-/// Starts a node on a store that is already open. The parameter `peer_disk_ids` holds the disk ID that the
-/// node has recorded for each peer.
+/// Starts a node on a store that is already open. The parameter `peer_disk_ids` holds the disk ID
+/// that the node has recorded for each peer.
 pub(super) fn start_server(
     config: &Options,
     local_node: LocalNodeId,

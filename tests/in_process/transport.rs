@@ -249,8 +249,8 @@ fn a_handshake_with_a_wrong_disk_id_does_not_disturb_the_real_peer() {
     }
     peer.write_all(&framed(seal, &prepare(1, 1))).unwrap();
     listener.promises(ballot(1, 1));
-    // The checksum of each frame is seeded with the `HandshakeHeader` that opened its connection. So a frame
-    // made for the connection of peer 1 is refused on that of peer 2.
+    // The checksum of each frame is seeded with the `HandshakeHeader` that opened its connection.
+    // So a frame made for the connection of peer 1 is refused on that of peer 2.
     let (mut other, _) = listener.peer(2);
     assert_dropped("frame", || other.write_all(&framed(seal, &prepare(2, 1))).unwrap());
     assert!(is_closed(&mut other));

@@ -37,7 +37,7 @@ const DIFFERENT_CODE: [(&str, &str); 19] = [
     ("{ a }", "( a )"),
     ("m!(a,)", "m!(a)"),
     ("macro_rules! m { ($($a:tt,)*) => { f($($a,)*) } }", "macro_rules! m { ($($a:tt,)*) => { f($($a)*) } }"),
-    ("struct A;", "struct A;"),
+    ("#[doc(hidden)] struct A;", "struct A;"),
     ("#[cfg(test)] struct A;", "struct A;"),
 ];
 

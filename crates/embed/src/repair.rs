@@ -39,8 +39,9 @@ impl<M: Hosted> StartingNode<M> {
         }
     }
 
-    /// If the peers find that this node's disk has gone back, asks them for a repair. If they agree,
-    /// stops the node and returns true. The next start then sets the old files in `data` aside.
+    /// If the peers find that this node's disk has gone back, asks them for a repair. If they
+    /// agree, stops the node and returns true. The next start then sets the old files in `data`
+    /// aside.
     pub(crate) async fn repair_if_reverted(&mut self, data: &Path) -> Result<bool, StartError> {
         let Some(Running { peer_disk_ids, node, .. }) = &self.0 else { return Ok(false) };
         if !reverted_disk::is_found_at_start(peer_disk_ids).await {

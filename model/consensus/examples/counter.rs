@@ -1,8 +1,8 @@
 //! How to replicate a state machine of your own: named counters on three replicas in one process.
 //!
-//! Run the example with `cargo run -p paxos-consensus --example counter`; it ends by itself. It uses no
-//! clock, no sockets and no disk. [`Cluster`] shows, in less than a hundred lines, everything that
-//! a runtime has to do.
+//! Run the example with `cargo run -p paxos-consensus --example counter`; it ends by itself. It
+//! uses no clock, no sockets and no disk. [`Cluster`] shows, in less than a hundred lines,
+//! everything that a runtime has to do.
 
 use paxos_consensus::machine::StateMachine;
 use paxos_consensus::replica::configuration::Configuration;

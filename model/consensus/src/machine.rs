@@ -106,7 +106,8 @@ pub trait StateMachine: Clone + Debug + Default + Eq + Hash + Send + Sync + 'sta
     }
 
     /// The lowest feature level at which nodes of this machine serve. A node admits no peer that
-    /// lacks this level, so a quorum raises an older cluster to it without asking the other members.
+    /// lacks this level, so a quorum raises an older cluster to it without asking the other
+    /// members.
     fn lowest_level() -> u32 {
         crate::replica::settings::LEVEL
     }

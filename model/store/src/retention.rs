@@ -3,8 +3,8 @@
 //! The store has no clock. Each node therefore samples the revision over time, and proposes a
 //! [`Maintenance::Trim`]. The oldest revisions are dropped first, for one of two reasons:
 //!
-//! - **Age.** They are older than five minutes, and at least [`OLD_HISTORY_BYTES`] of history remain
-//!   without them.
+//! - **Age.** They are older than five minutes, and at least [`OLD_HISTORY_BYTES`] of history
+//!   remain without them.
 //! - **Size.** The history exceeds its configured limit or, if there is none, its share of the
 //!   memory quota. Watchers first get a second to read the revisions, or less if the node is short
 //!   of memory.

@@ -16,8 +16,8 @@
 //! at exactly one place.
 //!
 //! The mutants of this workspace do not depend on these rules, because they are find-and-replace
-//! edits in TOML files (`table.rs`). [`MutantWorkspace`] is the build directory in which `check mutants`
-//! and `must_fail` compile the changed sources.
+//! edits in TOML files (`table.rs`). [`MutantWorkspace`] is the build directory in which `check
+//! mutants` and `must_fail` compile the changed sources.
 
 #![forbid(unsafe_code)]
 

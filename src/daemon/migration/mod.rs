@@ -9,9 +9,9 @@ use paxos_runtime::storage::disk::peek_of;
 use paxos_store::{Mvcc, Users};
 use std::path::Path;
 
-/// Fails if a release up to 0.6 has served clients without credentials from `data`. Call this before
-/// a closed node opens the directory. A rolling upgrade then stops at its first node, which can
-/// still go back, and not after the last one has locked its clients out.
+/// Fails if a release up to 0.6 has served clients without credentials from `data`. Call this
+/// before a closed node opens the directory. A rolling upgrade then stops at its first node, which
+/// can still go back, and not after the last one has locked its clients out.
 pub(super) fn refuse_to_lock_out_clients(data: &Path) -> Result<(), String> {
     let has_run_before = LastStartOptions::read(data, None).is_ok_and(|started| started.insecure.is_some());
     if has_run_before || first_token::is_enforcement_pending(data) {

@@ -2,8 +2,8 @@
 //! that a client which retries across an upgrade does not write twice.
 //!
 //! [`super::deduplication`] describes the tables that hold them. A key was hashed together with its
-//! *owner*, the calling user. While there are no users, a key has no owner. So the hash changed when
-//! the first user was created and when all users were removed, and a lookup tries both hashes.
+//! *owner*, the calling user. While there are no users, a key has no owner. So the hash changed
+//! when the first user was created and when all users were removed, and a lookup tries both hashes.
 
 use super::deduplication::{DEDUPLICATION_TABLE_COUNT, DeduplicationTable, IdempotencyRecord};
 use super::replies::reply_to_old_write;

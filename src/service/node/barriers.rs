@@ -3,9 +3,8 @@
 //! A *read barrier* waits until this node has applied everything that a read must see.
 //! [`paxos_store::ReadBarrierQueue`] decides which reads may share one.
 
-use super::local::AppliedState;
 use super::local::Node;
-use super::reads::{BarrierToSubmit, ReadQueue, WaitingRead};
+use super::reads::{AppliedState, BarrierToSubmit, ReadQueue, WaitingRead};
 use super::submit::{DEADLINE_GRACE_PERIOD, TIMED_OUT_MESSAGE};
 use crate::service::request::{Context, Error};
 use parking_lot::MutexGuard;

@@ -3,7 +3,8 @@
 //! A node is below that level until it has applied the first entry of a new cluster, and while a
 //! quorum raises an old cluster. Both are short, so a request waits instead of being refused.
 
-use super::local::{AppliedState, Node};
+use super::local::Node;
+use super::reads::AppliedState;
 use crate::service::request::{Error, UnavailableReason};
 use paxos_runtime::node::Consistency;
 use paxos_store::LEVEL_MIN;

@@ -2,11 +2,10 @@
 //! that its event loop publishes.
 
 use super::admission::AdmissionControl;
-use super::reads::ReadQueue;
+use super::reads::{AppliedState, ReadQueue};
 use parking_lot::Mutex;
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::durable::Durable;
-use paxos_consensus::replica::executor::Executor;
 use paxos_consensus::replica::settings::Settings;
 use paxos_runtime::StoredOf;
 use paxos_runtime::cluster::removal::is_credible;
@@ -29,9 +28,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot, watch};
-
-/// A view of the applied state. It shares memory with the node's own state, so it is cheap to get.
-pub(crate) type AppliedState = Arc<Executor<Mvcc>>;
 
 /// The part of a node's status that stays the same while it runs.
 #[derive(Clone, Debug)]

@@ -13,5 +13,6 @@ mod submit;
 
 pub(crate) use admission::queue_deadline;
 pub use local::About;
-pub(crate) use local::{AppliedState, Node, NodeEnvironment};
+pub(crate) use local::{Node, NodeEnvironment};
+pub(crate) use reads::AppliedState;
 pub(crate) use submit::INTERNAL_OPERATION_TIMEOUT;

@@ -2,12 +2,17 @@
 //! that a read has to see. One barrier serves many reads. A node has one queue for each consistency
 //! level.
 
-use super::local::AppliedState;
 use crate::service::request::Error;
+use paxos_consensus::replica::executor::Executor;
+use paxos_store::Mvcc;
 use paxos_store::{BegunBarrier, ReadBarrierQueue};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
+
+/// A view of the applied state. It shares memory with the node's own state, so it is cheap to get.
+pub(crate) type AppliedState = Arc<Executor<Mvcc>>;
 
 /// A client's read that waits for a read barrier to confirm that this node's state is recent
 /// enough.

@@ -4,8 +4,8 @@
 //! This module checks no permissions. The operations that use it must authorize their callers.
 
 use super::admission::{WritePermit, queue_deadline};
-use super::local::AppliedState;
 use super::local::Node;
+use super::reads::AppliedState;
 use crate::service::request::{Context, Error, UnavailableReason};
 use futures_util::stream::{BoxStream, unfold};
 use futures_util::{FutureExt, StreamExt};

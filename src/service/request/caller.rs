@@ -125,9 +125,9 @@ impl Caller {
         }
     }
 
-    /// Converts the credentials to the [`paxos_store::Caller`] whose permissions the state machine checks.
-    /// A certificate is checked again on each call, since it may expire or be revoked while the
-    /// request waits.
+    /// Converts the credentials to the [`paxos_store::Caller`] whose permissions the state machine
+    /// checks. A certificate is checked again on each call, since it may expire or be revoked while
+    /// the request waits.
     pub(crate) fn to_store_caller(&self) -> paxos_store::Caller {
         if let Some(login) = self.login.get() {
             return login.clone();

@@ -93,8 +93,8 @@ impl Store {
         let command =
             Command::from(Call { caller: context.caller.to_store_caller(), attempt, idempotency_key, request });
         let mut reply = self.node.replicate_command(context, command.clone()).await?;
-        // The reply `Outdated` means that an earlier release's command with the same sequence number
-        // reached the log first. So submit `command` again. If this retry is refused, report
+        // The reply `Outdated` means that an earlier release's command with the same sequence
+        // number reached the log first. So submit `command` again. If this retry is refused, report
         // the outcome as unknown, because the first submission of `command` may still be applied.
         while reply == Reply::Outdated {
             reply = self.node.replicate_command(context, command.clone()).await.map_err(Error::into_unknown_outcome)?;

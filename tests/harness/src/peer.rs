@@ -7,6 +7,7 @@ use paxos_runtime::transport::peer_disk_ids::PeerDiskIds;
 /// Returns the handshake of a node that introduces itself by `hello`, and knows no other disk.
 pub fn handshake(hello: &HandshakeHeader) -> Vec<u8> {
     let peer_disk_ids = PeerDiskIds::load_from_directory(None, hello.nodes, false, false).expect("no file is read");
+    peer_disk_ids.versions.set_supported_feature_level(paxos_store::NEWEST_LEVEL);
     AddressBook { me: hello.clone(), addresses: Default::default() }.encoded_handshake(hello.to, &peer_disk_ids)
 }
 

@@ -140,18 +140,16 @@ fn without_enough_time_or_a_quorum_admin_requests_are_refused_and_probes_get_no_
     until("readiness", || (probe.ask("GET", "/readyz", "").body == json!({"ready": true})).then_some(()));
 
     // The auth cache is still fresh, as in a node that was suspended. If the node proposed any of
-    // these requests, the status would be 504.
+    // these requests, the status would be 504. Requests that the state machine authorizes may be
+    // proposed, and are not listed.
     (1..3).for_each(|node| cluster.hang(node));
     for (method, path, body) in [
         ("POST", "/session", ""),
         ("DELETE", &format!("/session/{}", session["session"].as_str().expect("a session")), ""),
-        ("POST", "/restore", r#"{"floor": 1}"#),
-        ("POST", "/restore", r#"{"entries": [{"key": "k", "val": "v", "ver": 1}]}"#),
         ("POST", "/upgrade", ""),
         ("POST", "/leader", ""),
         ("PUT", "/config", r#"{"window": 16}"#),
         ("DELETE", "/members/2", ""),
-        ("DELETE", "/users", ""),
     ] {
         let refused = admin.ask(method, &format!("{path}?timeout_ms=50"), body);
         assert!([408, 503].contains(&refused.status), "{method} {path}: {refused:?}");

@@ -47,8 +47,8 @@ impl AttackedCluster {
         (attacked, leader)
     }
 
-    /// Starts nodes 0 and 1, so that the test can play node 2. A peer that runs cannot be played
-    /// from its disk ID alone. Returns the cluster, its leader, and the handshake of node 2 to it.
+    /// Starts nodes 0 and 1, so that the test can play node 2. Returns the cluster, its leader, and
+    /// the handshake of node 2 to it.
     pub(crate) fn start_with_played_peer(fields: &[(&str, Value)]) -> (AttackedCluster, usize, HandshakeHeader) {
         let attacked = AttackedCluster::new(&[0, 1], fields);
         attacked.assert_serves("begin");

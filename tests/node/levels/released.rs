@@ -165,8 +165,8 @@ fn a_cluster_at_level_5_keeps_everything_that_level_4_keeps() {
     assert_data_directories_open("cef91487", 14_250);
 }
 
-/// Compares the answer of `node` to `GET /config` with the recorded one. The raise adds the settings
-/// that old levels lack, and replaces the old default of `history_mib`.
+/// Compares the answer of `node` to `GET /config` with the recorded one. The raise adds the
+/// settings that old levels lack, and replaces the old default of `history_mib`.
 pub(super) fn assert_config_is_kept(config: &Value, recorded: &Value, node: usize) {
     assert_eq!((&config["level"], &config["members"]), (&json!(5), &recorded["members"]), "at node {node}");
     for (name, value) in recorded["settings"].as_object().expect("settings") {

@@ -1,8 +1,9 @@
 //! The feature level: a cluster-wide number that enables the features of newer releases. Until it
 //! is raised, any node can still be downgraded to the previous release.
 //!
-//! A new cluster starts at the newest level, by the rule in [`paxos_consensus::replica::bootstrap`].
-//! This module only marks a newly created store as that of an initial member.
+//! A new cluster starts at the newest level, by the rule in
+//! [`paxos_consensus::replica::bootstrap`]. This module only marks a newly created store as that of
+//! an initial member.
 //!
 //! A cluster below its machine's lowest level is raised to it by any node that reaches a quorum.
 //!

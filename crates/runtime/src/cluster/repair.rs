@@ -150,8 +150,8 @@ pub(super) async fn wait_for_grant(granted: &mut watch::Receiver<Option<Record>>
     }
 }
 
-/// Like [`Repair::save_new_identity`], for a node that has asked for its repair with its store open,
-/// and has now stopped.
+/// Like [`Repair::save_new_identity`], for a node that has asked for its repair with its store
+/// open, and has now stopped.
 pub fn save_successor(data: &Path, record: Record) -> Result<(), String> {
     let _lock = lock(data).map_err(|error| error.to_string())?;
     let content = IdentityFiles::new(data).read_identity_file()?.unwrap_or_default();

@@ -23,8 +23,8 @@ use paxos_consensus::replica::registration::TEXT_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// The part of a handshake that [`paxos_consensus::identity`] needs to check that both nodes have the
-/// right data directories.
+/// The part of a handshake that [`paxos_consensus::identity`] needs to check that both nodes have
+/// the right data directories.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct HandshakeIdentity {
     /// What the sender knows about its own disk and about the receiver's disk.
@@ -97,8 +97,8 @@ pub(crate) struct DiskPositions {
     pub(crate) run_ends: RunEnds,
     /// See [`HandshakeMessage::seen_position`].
     pub(crate) seen_position: Option<Position>,
-    /// [`HandshakeMessage::members`], each with its address, or with an empty string if that is unknown or
-    /// does not fit.
+    /// [`HandshakeMessage::members`], each with its address, or with an empty string if that is
+    /// unknown or does not fit.
     pub(crate) members: BTreeMap<u64, String>,
 }
 
@@ -123,8 +123,9 @@ impl Handshake {
 
     /// Appends the handshake to `bytes`.
     pub(crate) fn encode_into(&self, bytes: Vec<u8>) -> Vec<u8> {
-        // Peers refuse a handshake that is too long, so drop addresses and then hosts until it fits.
-        // Drop the lowest node numbers first: peers are least likely to know the newest members.
+        // Peers refuse a handshake that is too long, so drop addresses and then hosts until it
+        // fits. Drop the lowest node numbers first: peers are least likely to know the newest
+        // members.
         let mut handshake = self.clone();
         loop {
             let whole = append_serialized(bytes.clone(), &(&handshake, &handshake.positions));

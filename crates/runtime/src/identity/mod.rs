@@ -1,7 +1,7 @@
 //! Checks that a node and its peers have the right data directories and belong to the same cluster.
 //!
-//! The rules are in [`paxos_consensus::identity`]. This module stores the evidence, applies the rules
-//! at each handshake, and explains their verdicts.
+//! The rules are in [`paxos_consensus::identity`]. This module stores the evidence, applies the
+//! rules at each handshake, and explains their verdicts.
 
 pub(crate) mod address_book;
 pub(crate) mod arrivals;

@@ -408,7 +408,8 @@ impl PeerDiskIds {
         result
     }
 
-    /// Like [`PeerDiskIds::apply_identity_rule_with_node_count`], for a node whose replica is running.
+    /// Like [`PeerDiskIds::apply_identity_rule_with_node_count`], for a node whose replica is
+    /// running.
     pub(crate) fn apply_identity_rule<T>(&self, rule: impl FnOnce(&mut Identity, &View) -> T) -> T {
         self.apply_identity_rule_with_node_count(0, rule)
     }
@@ -483,8 +484,8 @@ impl PeerDiskIds {
         self.edit_and_save_files(|_| ())
     }
 
-    /// Like [`PeerDiskIds::save_identity_if_changed`], but first applies `change` to the content that is
-    /// written.
+    /// Like [`PeerDiskIds::save_identity_if_changed`], but first applies `change` to the content
+    /// that is written.
     pub(crate) fn edit_and_save_files(&self, change: impl FnOnce(&mut IdentityContent)) -> io::Result<()> {
         let mut files = self.files.as_ref().map(|files| files.lock());
         let (saved, mut content) = {

@@ -2,8 +2,8 @@
 //!
 //! Two nodes exchange handshakes before they exchange messages. This module checks the cluster
 //! name, the node numbers and the versions in a handshake, and leaves disk IDs to
-//! [`paxos_consensus::identity`]. While neither node has the members from the log, their configuration
-//! files must also list the same number of nodes.
+//! [`paxos_consensus::identity`]. While neither node has the members from the log, their
+//! configuration files must also list the same number of nodes.
 
 use super::explanation;
 use super::other_clusters::ClusterSummary;
@@ -81,8 +81,8 @@ impl AddressBook {
                     identity.lacks_quorum(node_id_from_number(peer), connected, view),
                 )
             });
-        // An empty peer takes part once all members have recorded its disk. So a record that a crash
-        // could lose must not be reported.
+        // An empty peer takes part once all members have recorded its disk. So a record that a
+        // crash could lose must not be reported.
         if matches!(greeting.disk_evidence.of_receiver, Known::Pinned { holder: Holder::Met(_), .. })
             && peer_disk_ids.lock().has_unsaved_changes_for_peer(node_id_from_number(peer))
         {
@@ -127,8 +127,8 @@ impl AddressBook {
         }
     }
 
-    /// Checks everything in a `HandshakeHeader` except its disk ID. `knows_cluster` says whether the peer has
-    /// a cluster ID.
+    /// Checks everything in a `HandshakeHeader` except its disk ID. `knows_cluster` says whether
+    /// the peer has a cluster ID.
     pub(crate) fn check_hello_except_disk_id(
         &self,
         hello: &HandshakeHeader,
@@ -248,8 +248,8 @@ impl AddressBook {
         }
     }
 
-    /// Checks the `HandshakeHeader` of a datagram, and returns the peer's node number. The result is that of
-    /// the peer's last handshake over TCP.
+    /// Checks the `HandshakeHeader` of a datagram, and returns the peer's node number. The result
+    /// is that of the peer's last handshake over TCP.
     pub fn check(&self, hello: &HandshakeHeader, peer_disk_ids: &PeerDiskIds) -> Result<Id, Rejection> {
         let last_handshake = peer_disk_ids.lock().handshakes.get(&hello.from).and_then(|(greeting, verdict)| {
             (greeting.store == hello.store.0).then_some((greeting.cluster.is_some(), *verdict))

@@ -343,7 +343,8 @@ impl Gauge {
     }
 }
 
-/// The gauge of nodes that were given none. They all share it, and nothing updates its measurements.
+/// The gauge of nodes that were given none. They all share it, and nothing updates its
+/// measurements.
 impl Default for Gauge {
     fn default() -> Gauge {
         static SHARED: std::sync::OnceLock<Gauge> = std::sync::OnceLock::new();

@@ -89,7 +89,8 @@ impl DefaultTimeout {
         if is_set_by_operator { DefaultTimeout::Fixed(configured) } else { DefaultTimeout::AtLeast(configured) }
     }
 
-    /// Returns the timeout of etcd's API. Unless the operator has set one, it is computed as in etcd.
+    /// Returns the timeout of etcd's API. Unless the operator has set one, it is computed as in
+    /// etcd.
     pub fn for_etcd_api(config: &Options) -> DefaultTimeout {
         if config.request_timeout_ms != DEFAULT_REQUEST_TIMEOUT_MS {
             return DefaultTimeout::from_options(config);

@@ -101,7 +101,8 @@ impl<M: Hosted> Network<M> {
             for dst in to {
                 let by_udp = self.kind == Kind::Udp && self.tcp.links.should_send_as_datagram(dst, fits);
                 let connected_address = by_udp.then(|| self.tcp.connected_address(dst)).flatten();
-                // Datagrams are sent only after a handshake, in which the peer can refuse this node.
+                // Datagrams are sent only after a handshake, in which the peer can refuse this
+                // node.
                 if connected_address.is_some() {
                     self.udp.set_connected_address(dst, connected_address);
                     self.udp.push(dst, [&encoded].into_iter());

@@ -3,8 +3,8 @@
 //! Each node connects to each of its peers, and sends on the connections that it made. It receives
 //! on those that its peers made. Only messages about leases go the other way (`peers/reverse.rs`).
 //!
-//! A connection begins with a handshake ([`HandshakeHeader`]). The peer answers with its own, or with the
-//! reason why it rejects the node. After that come frames, each with one message.
+//! A connection begins with a handshake ([`HandshakeHeader`]). The peer answers with its own, or
+//! with the reason why it rejects the node. After that come frames, each with one message.
 
 use super::drop_reason::DropReason;
 use super::joining;

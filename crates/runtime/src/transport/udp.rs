@@ -1,5 +1,5 @@
-//! Sends and receives messages between peers over UDP. Each datagram holds a [`HandshakeHeader`], which
-//! identifies the sender and the recipient, followed by one message.
+//! Sends and receives messages between peers over UDP. Each datagram holds a [`HandshakeHeader`],
+//! which identifies the sender and the recipient, followed by one message.
 
 use super::drop_reason::DropReason;
 use super::peers::peer_queue::{PeerQueueReceiver, PeerQueues};
@@ -36,8 +36,8 @@ const DNS_LOOKUP_INTERVAL: Duration = Duration::from_secs(1);
 const DNS_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after receiving a datagram has failed.
 const RECEIVE_RETRY_DELAY: Duration = Duration::from_millis(20);
-/// The largest `HandshakeHeader` in a datagram, in bytes. The cluster's name takes up to 64 bytes, and the
-/// numeric fields take up to 56.
+/// The largest `HandshakeHeader` in a datagram, in bytes. The cluster's name takes up to 64 bytes,
+/// and the numeric fields take up to 56.
 const HANDSHAKE_BYTES_MAX: usize = 128;
 /// The largest message that is sent in a datagram, in bytes.
 pub const DATAGRAM_BODY_BYTES_MAX: usize = SENT_DATAGRAM_BYTES_MAX - HEADER - HANDSHAKE_BYTES_MAX;

@@ -7,8 +7,8 @@ use std::fmt;
 pub(crate) const UPGRADE_STOPPED_ADVICE: &str =
     "To upgrade from a release before 0.6, stop all nodes, install this version on each, and start them again";
 
-/// Why a handshake was rejected. The *sender* is the node that sent the `HandshakeHeader`, and the *receiver*
-/// is the node that rejects it.
+/// Why a handshake was rejected. The *sender* is the node that sent the `HandshakeHeader`, and the
+/// *receiver* is the node that rejects it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rejection {
     /// The sender speaks another version of the protocol, which is given here.

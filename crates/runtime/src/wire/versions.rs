@@ -1,8 +1,8 @@
 //! The versions that peers advertise in their handshakes, and the checks on them.
 //!
-//! A handshake gives the range of protocol versions that its sender speaks, and the highest *feature
-//! level* that it supports. A peer is refused if the two nodes have no version in common, or if it
-//! does not support the cluster's level.
+//! A handshake gives the range of protocol versions that its sender speaks, and the highest
+//! *feature level* that it supports. A peer is refused if the two nodes have no version in common,
+//! or if it does not support the cluster's level.
 
 use super::rejection::Rejection;
 use crate::MessageOf;
@@ -89,7 +89,7 @@ impl PeerVersions {
     }
 
     /// Records the highest feature `level` of this node's state machine, before the node starts.
-    pub(crate) fn set_supported_feature_level(&self, level: u32) {
+    pub fn set_supported_feature_level(&self, level: u32) {
         self.supported.get_or_init(|| level);
     }
 

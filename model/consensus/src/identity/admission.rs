@@ -1,7 +1,8 @@
 //! Decides which peers a node accepts.
 //!
 //! A node records a member's disk ID at first contact, or when the log registers the disk. That
-//! record is a [`PeerDiskId`]. Only a later registration or the operator changes it: see `replacement.rs`.
+//! record is a [`PeerDiskId`]. Only a later registration or the operator changes it: see
+//! `replacement.rs`.
 
 use super::{Contact, Evidence, Fence, HandshakeMessage, History, Identity, Known, Runs, Standing, StoreNumber, View};
 use crate::replica::ballot::Slot;

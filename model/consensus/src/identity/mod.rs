@@ -29,8 +29,9 @@
 //! # An example
 //!
 //! 1. Nodes 0, 1 and 2 start with empty disks. They bootstrap a cluster once each has saved the
-//!    disk IDs of all others (`bootstrap.rs`), a [`PeerDiskId`] for each peer. Each refuses any other disk
-//!    under those numbers (`admission.rs`). The log also *registers* each member's disk ID.
+//!    disk IDs of all others (`bootstrap.rs`), a [`PeerDiskId`] for each peer. Each refuses any
+//!    other disk under those numbers (`admission.rs`). The log also *registers* each member's disk
+//!    ID.
 //! 2. Node 2 loses its disk, and restarts with a new disk ID. That looks like a first start
 //!    (`opening.rs`), so the node waits for all other initial members. It also listens for a while
 //!    for members that have joined later (`participation.rs`).
@@ -64,8 +65,8 @@
 //!    [`Identity::admit`] again for each open connection.
 //! 4. It passes the replica only the inputs that [`Identity::participation`] allows.
 //! 5. It syncs a changed [`Record`] before it sends a handshake. It refuses a peer until that
-//!    peer's disk ID, [`PeerDiskId::floor`] and [`Record::floor`] are synced. It waits at most 250 ms for
-//!    the sync of a peer's recent starts ([`Runs`]), so that a full or hanging disk does not
+//!    peer's disk ID, [`PeerDiskId::floor`] and [`Record::floor`] are synced. It waits at most 250
+//!    ms for the sync of a peer's recent starts ([`Runs`]), so that a full or hanging disk does not
 //!    isolate the node.
 //! 6. It reports the node's synced [`Position`] on each connection from time to time, passes such
 //!    reports to [`Identity::record_position`], and saves [`Identity::seen_positions`] lazily.

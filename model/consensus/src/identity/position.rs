@@ -6,8 +6,9 @@
 //!
 //! Reports can overtake each other. So two positions are compared only if their order is certain:
 //!
-//! - A peer compares the reports from an *earlier start* of the node with the position at which that
-//!   start ended. So a disk that has gone back is detected even after it has caught up elsewhere.
+//! - A peer compares the reports from an *earlier start* of the node with the position at which
+//!   that start ended. So a disk that has gone back is detected even after it has caught up
+//!   elsewhere.
 //! - The node compares its *present* position with the report that a peer returns in its handshake.
 //!   This detects a virtual machine that was reverted with its memory, and so did not restart.
 
@@ -54,8 +55,8 @@ pub struct SeenPosition {
 /// The furthest position that each peer has reported.
 pub type SeenPositions = BTreeMap<Id, SeenPosition>;
 
-/// For each earlier start of a node, by its random number, the position at which a later start found
-/// the disk. An intact disk has reported nothing beyond that in the earlier start.
+/// For each earlier start of a node, by its random number, the position at which a later start
+/// found the disk. An intact disk has reported nothing beyond that in the earlier start.
 pub type RunEnds = BTreeMap<u64, Position>;
 
 impl Identity {

@@ -163,8 +163,8 @@ impl Identity {
 fn check_obstacles(node: Id, record: &Record, has_other_fault: bool, damage: Damage) -> Result<(), RepairObstacle> {
     let obstacles = [
         (!damage.may_repair, RepairObstacle::TurnedOff),
-        // `peer_disk_ids` holds the disk IDs of peers only. If it has an entry for this node's own number,
-        // the data directory belongs to another node.
+        // `peer_disk_ids` holds the disk IDs of peers only. If it has an entry for this node's own
+        // number, the data directory belongs to another node.
         (has_other_fault || record.peer_disk_ids.contains_key(&node), RepairObstacle::Fenced),
         (damage.has_files_aside, RepairObstacle::FilesAside),
         (!record.is_repairable, RepairObstacle::Unsupported),

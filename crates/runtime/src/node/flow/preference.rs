@@ -18,7 +18,8 @@ fn recent_probe(peer: Id, conditions: &LinkAndDiskConditions) -> Option<Probe> {
     link.last_received_probe().copied().filter(|_| is_recent)
 }
 
-/// Returns what is known about the log of `peer`, or `None` if it has never connected, or reports none.
+/// Returns what is known about the log of `peer`, or `None` if it has never connected, or reports
+/// none.
 fn peer_log(peer: Id, conditions: &LinkAndDiskConditions) -> Option<PeerLog> {
     let report = match recent_probe(peer, conditions) {
         // A leader grants no pre-vote. If one has come from this peer, it has overtaken the probe

@@ -2,8 +2,8 @@
 //!
 //! A probe travels in the same TCP stream as the replica's messages. So when the peer echoes a
 //! probe's timestamp, all earlier messages have left every queue on the path, including those of a
-//! proxy. A probe is not an output of the replica, and does not wait for a disk sync. Its measurements
-//! affect only timing, never correctness.
+//! proxy. A probe is not an output of the replica, and does not wait for a disk sync. Its
+//! measurements affect only timing, never correctness.
 
 use paxos_consensus::identity::Position;
 use paxos_consensus::replica::ballot::Ballot;

@@ -18,8 +18,8 @@
 //!
 //! The history of old revisions and the log are *reclaimable*: the node frees them by itself. So
 //! they never cause a write to be refused. They only delay writes, by lowering the node's
-//! [credit](paxos_consensus::replica::room): the bytes of log entries that it promises the leader to
-//! accept. The exception is the log of an embedded node, because such a node retries a refused
+//! [credit](paxos_consensus::replica::free_space): the bytes of log entries that it promises the leader
+//! to accept. The exception is the log of an embedded node, because such a node retries a refused
 //! write by itself.
 //!
 //! A disk's *capacity* is the size of the data file plus the free space. It is measured before each

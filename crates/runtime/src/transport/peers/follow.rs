@@ -144,8 +144,9 @@ fn end_wait_for_incoming_peer(peer_disk_ids: &PeerDiskIds) {
 }
 
 /// Keeps this node's identity record up to date: periodically updates the record from the replica's
-/// state, and saves it and the peers' positions. Also drives the identity's two timers, [`STARTUP_WAIT_FOR_PEERS`]
-/// and [`OTHER_CLUSTER_SILENCE_BEFORE_RESUME`]. Runs until the task is aborted.
+/// state, and saves it and the peers' positions. Also drives the identity's two timers,
+/// [`STARTUP_WAIT_FOR_PEERS`] and [`OTHER_CLUSTER_SILENCE_BEFORE_RESUME`]. Runs until the task is
+/// aborted.
 pub(crate) async fn keep_identity_record_updated(peer_disk_ids: Arc<PeerDiskIds>) {
     peer_disk_ids.roster.wait_until_log_applied().await;
     // Count intervals instead of reading the clock, so that time in which the process is suspended

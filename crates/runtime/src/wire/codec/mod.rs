@@ -23,9 +23,9 @@ use serde::{Deserialize, Serialize};
 /// converting a `Vec` to an `Arc` would copy the message.
 pub(crate) type EncodedMessage = bytes::Bytes;
 
-/// The protocol version that a node states in its handshake (`HandshakeHeader`). It stays fixed, because
-/// nodes of the first release refuse any other. [`super::versions`] explains how nodes agree on a
-/// later version.
+/// The protocol version that a node states in its handshake (`HandshakeHeader`). It stays fixed,
+/// because nodes of the first release refuse any other. [`super::versions`] explains how nodes
+/// agree on a later version.
 pub const PROTOCOL: u16 = 3;
 /// The maximum size of a message between nodes, in bytes. The largest message is a promise, which
 /// reports the acceptor's votes. This size allows for a full batch in every slot in which an
@@ -117,15 +117,15 @@ pub fn decode_envelope<M: Hosted>(bytes: &[u8]) -> Option<Envelope<M>> {
     (rest.is_empty() && client_limits::is_allowed_from_peer::<M>(&message)).then_some((message, report))
 }
 
-/// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's `HandshakeHeader`,
-/// which identifies its node, store, cluster and protocol version. A frame that was written for a
-/// connection with a different `HandshakeHeader` therefore fails its checksum.
+/// A seed for the checksums of all frames on a connection: the CRC-32 of the sender's
+/// `HandshakeHeader`, which identifies its node, store, cluster and protocol version. A frame that
+/// was written for a connection with a different `HandshakeHeader` therefore fails its checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seal(u32);
 
 impl Seal {
-    /// The checksum seed for handshake frames, which are sent before any `HandshakeHeader` is known.
-    /// Datagrams also use it, because each datagram contains its own `HandshakeHeader`.
+    /// The checksum seed for handshake frames, which are sent before any `HandshakeHeader` is
+    /// known. Datagrams also use it, because each datagram contains its own `HandshakeHeader`.
     pub const NONE: Seal = Seal(0);
 
     /// Returns the checksum seed for the frames that follow `hello` on a connection.

@@ -45,7 +45,7 @@ impl<S: StateMachine> Handler<'_, '_, S> {
     /// undecided, because a few large entries cost less than many small ones. J. Nagle proposed the
     /// same for TCP segments (RFC 896). On high-latency links, flow control ([`SendLimits`]) lets a
     /// partial batch or a round of reads start earlier. A write that adds data also waits until a
-    /// quorum has [reserved disk space](crate::replica::room) for it.
+    /// quorum has [reserved disk space](crate::replica::free_space) for it.
     pub(crate) fn flush_leader_queues(&mut self) {
         let measured = self.replica.measured;
         let mut credit = if measured.lacks_memory { Some(0) } else { measured.credit };

@@ -2,10 +2,10 @@
 //! directly at a feature level (protocol version) above 0.
 //!
 //! An *initial member* is a node whose disk was created for a new cluster
-//! ([`Durable::of_initial_member`]). The disk begins with the *bootstrap marker*: a no-op in slot 0, at
-//! the lowest ballot. The marker is stored and reported like a vote, and the first vote or decision
-//! in slot 0 replaces it. It is not a real vote, because nobody proposes in that ballot: a leader
-//! may propose any entry instead.
+//! ([`Durable::of_initial_member`]). The disk begins with the *bootstrap marker*: a no-op in slot
+//! 0, at the lowest ballot. The marker is stored and reported like a vote, and the first vote or
+//! decision in slot 0 replaces it. It is not a real vote, because nobody proposes in that ballot: a
+//! leader may propose any entry instead.
 //!
 //! - If every promise that a candidate has counted reports the marker, a quorum consists of initial
 //!   members that never voted in slot 0. So nothing was ever applied, and the cluster is new. The
@@ -56,7 +56,8 @@ impl<S: StateMachine> Durable<S> {
         durable
     }
 
-    /// Like [`Durable::of_initial_member`], for a cluster that starts at `level`, which is 1 or higher.
+    /// Like [`Durable::of_initial_member`], for a cluster that starts at `level`, which is 1 or
+    /// higher.
     pub fn of_initial_member_at(number: u64, level: u32) -> Self {
         let mut durable = Durable::of_initial_member(number);
         if level > 1 {

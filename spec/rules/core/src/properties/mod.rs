@@ -2,8 +2,8 @@
 //! defines the actors of a checked system, such as its clients.
 //!
 //! Most rules are checked on each step of a replica. [`rule`] lists them with their guarantees.
-//! [`step`] checks the rules that need only the step itself. [`step_checker`] checks the rules that also
-//! need the history of the run.
+//! [`step`] checks the rules that need only the step itself. [`step_checker`] checks the rules that
+//! also need the history of the run.
 //!
 //! More rules are checked on states instead of steps: [`progress`], `timers-set` ([`timers`]),
 //! `inductive-invariant` ([`invariant`]), `founded-if-new` ([`bootstrap`]) and `recovery`.

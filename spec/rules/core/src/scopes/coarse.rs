@@ -183,8 +183,8 @@ impl<W: Coarse> Space for CoarseSpace<W> {
     }
 }
 
-/// Runs the search of a [`StandaloneScope`](super::standalone::StandaloneScope) whose world needs no host
-/// configuration.
+/// Runs the search of a [`StandaloneScope`](super::standalone::StandaloneScope) whose world needs
+/// no host configuration.
 pub(crate) fn explore<W: Coarse + Send + Sync>(
     script: Vec<W::Action>,
     moves: Vec<(u8, Vec<W::Action>)>,

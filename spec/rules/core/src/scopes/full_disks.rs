@@ -1,5 +1,5 @@
-//! Checks that full disks never block a delete. Runs the rules of [`paxos_consensus::replica::free_space`] on
-//! real replicas, each with its own disk.
+//! Checks that full disks never block a delete. Runs the rules of
+//! [`paxos_consensus::replica::free_space`] on real replicas, each with its own disk.
 //!
 //! Disk space is counted in values. Nothing ever frees space, which is the worst case. A disk's
 //! reserve can hold the values of one space credit, and all entries without values. Another program

@@ -26,8 +26,8 @@ pub const SCOPES: [StandaloneScope; PLAIN.len() + SCOPES_WITH_CLIENTS.len()] = [
     with_clients::<2>(),
 ];
 
-/// Wraps the scope at `INDEX`. The index is a const parameter because [`StandaloneScope::explore`] is a
-/// function pointer and cannot capture variables.
+/// Wraps the scope at `INDEX`. The index is a const parameter because [`StandaloneScope::explore`]
+/// is a function pointer and cannot capture variables.
 const fn scope<const INDEX: usize>() -> StandaloneScope {
     StandaloneScope {
         name: PLAIN[INDEX].name,

@@ -297,8 +297,8 @@ impl SpaceModel {
         Outcome { found, is_exhausted: !is_cut, limit, seen, discovered, path }
     }
 
-    /// Runs the search of a [`StandaloneScope`](super::standalone::StandaloneScope). A missing witness counts as a
-    /// violation of its only property.
+    /// Runs the search of a [`StandaloneScope`](super::standalone::StandaloneScope). A missing
+    /// witness counts as a violation of its only property.
     pub fn found(mut self) -> Found {
         self.properties[0] = super::standalone::scope::property().unwrap_or(self.properties[0]);
         if is_only_shown(self.ui(), Some(self.clone())) {

@@ -90,7 +90,8 @@ pub enum Action {
     /// The process crashes if it is running. The next process reports its data directory as
     /// damaged, and either asks for a repair or exits. The disk is not changed.
     Damage(usize),
-    /// A snapshot is taken of the running host, with its memory. Its disk is also kept as its image.
+    /// A snapshot is taken of the running host, with its memory. Its disk is also kept as its
+    /// image.
     SnapshotMachine(usize),
     /// The host continues from that snapshot, without a restart.
     RevertMachine(usize),

@@ -1,5 +1,5 @@
-//! Checks bootstrap, admission of peers and fencing, by running [`paxos_consensus::identity`] in front
-//! of the replica.
+//! Checks bootstrap, admission of peers and fencing, by running [`paxos_consensus::identity`] in
+//! front of the replica.
 //!
 //! A [`World`] is a few hosts. Each has a disk, and a process with the real replica and the real
 //! identity code. A search over single messages could not get through several lost or copied disks,

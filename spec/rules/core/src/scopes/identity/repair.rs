@@ -50,7 +50,8 @@ impl World {
         self.hosts[host].process = Some(Process { state, identity, dialing, repairs });
     }
 
-    /// Lets `host` ask for a repair, if it is fenced as a copy. Returns whether it has begun to ask.
+    /// Lets `host` ask for a repair, if it is fenced as a copy. Returns whether it has begun to
+    /// ask.
     fn ask_for_repair_of_copy(&mut self, host: usize) -> bool {
         let successor = self.ghost.latest_runs.len() as u64 + 1;
         let at = &mut self.hosts[host];
@@ -66,7 +67,8 @@ impl World {
     }
 
     /// Whether the store of `host` has asked for a repair, and the log has registered another
-    /// since. If the log has registered the old store again, that counts once `host` has applied it.
+    /// since. If the log has registered the old store again, that counts once `host` has applied
+    /// it.
     pub(super) fn is_repaired(&self, host: usize) -> bool {
         let site = self.site(host);
         let store = self.history(host).store;

@@ -66,7 +66,8 @@ impl HostConfig {
         (0..nodes).map(host_config).collect()
     }
 
-    /// Like [`HostConfig::cluster`], with a horizon of one slot, so that membership changes are short.
+    /// Like [`HostConfig::cluster`], with a horizon of one slot, so that membership changes are
+    /// short.
     pub fn short_horizon(nodes: usize, file: usize) -> Vec<HostConfig> {
         HostConfig::cluster(nodes, file)
             .into_iter()

@@ -9,8 +9,8 @@ use crate::verdict::{Counterexample, PropertyReport, ScopeReport, Verdict, colli
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
-/// The arguments and extra results of [`StandaloneScope::explore`]. They are passed in a thread-local,
-/// because that function's signature is public API and cannot change.
+/// The arguments and extra results of [`StandaloneScope::explore`]. They are passed in a
+/// thread-local, because that function's signature is public API and cannot change.
 #[derive(Default)]
 struct Context {
     property: Option<&'static str>,

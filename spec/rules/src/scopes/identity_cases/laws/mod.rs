@@ -1,4 +1,5 @@
-//! Checks the rules of [`paxos_consensus::identity`] as laws, on seeded records, views and handshakes.
+//! Checks the rules of [`paxos_consensus::identity`] as laws, on seeded records, views and
+//! handshakes.
 //!
 //! The tables of cases change one condition at a time. Here all fields are drawn together, and each
 //! function that a node calls is judged by what it does to the node's record. The laws use their
