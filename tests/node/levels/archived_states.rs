@@ -183,16 +183,21 @@ fn a_delete_that_level_2_refused_for_its_size_stays_without_effect() {
     Archive::open("level-2-write-of-too-many-keys").assert_stays_whole();
 }
 
+/// The raise to level 3 ends such a restore, because level 2 has served clients during it.
 #[test]
-fn a_restore_that_was_begun_at_level_2_is_resumed() {
-    let archive = Archive::open("level-2-unfinished-restore");
+fn a_restore_that_was_begun_at_level_2_keeps_its_keys_and_is_reported() {
+    let mut archive = Archive::unpack("level-2-unfinished-restore");
+    assert_eq!(archive.expected["exchanges"][0]["answer"], json!({"unfinished": true}));
+    archive.expected["exchanges"][0]["answer"]["unfinished"] = false.into();
+    archive.nodes().for_each(|node| archive.start(node));
+    archive.assert_is_whole();
+    let log = |node| std::fs::read_to_string(archive.cluster.log(node)).expect("a log");
+    until("a warning", || archive.nodes().find(|node| log(*node).contains("a restore is unfinished")));
+
     let backup = archive.samples.path().join("backup.ndjson");
     let (status, _, output) = kv(&archive.cluster.http_addresses, &["restore", "--resume", &backup.to_string_lossy()]);
-    assert_eq!(status, 0, "{output}");
-    for node in archive.nodes() {
-        let records = archive.ask(node, "GET", "/range?prefix=&encoding=base64").body["records"].take();
-        assert_eq!(records, archive.expected["restored"], "at node {node}");
-    }
+    assert!(status == 1 && output.contains("nothing was written"), "{status} {output}");
+    archive.assert_is_whole();
 }
 
 #[test]
