@@ -16,6 +16,7 @@ although one of them is killed meanwhile. Afterwards the release must refuse the
 from __future__ import annotations
 
 import argparse
+import json
 import random
 import subprocess
 import time
@@ -146,6 +147,9 @@ class Run:
         if self.has_initial_level:
             options["initial_feature_level"] = self.level
         cluster = Cluster(processes, 3, options, self.released).start()
+        # The changelog's upgrade step: the present version refuses this option.
+        cluster.config.pop("initial_feature_level", None)
+        (processes.folder / "nodes.json").write_text(json.dumps(cluster.config))
         if self.level:
             if not self.has_initial_level:
                 raise_to(cluster, self.level)

@@ -2,7 +2,7 @@
 //! that its event loop publishes.
 
 use super::admission::AdmissionControl;
-use super::reads::{AppliedState, ReadQueue};
+use super::reads::ReadQueue;
 use parking_lot::Mutex;
 use paxos_consensus::replica::configuration::Configuration;
 use paxos_consensus::replica::durable::Durable;

@@ -40,7 +40,7 @@ pub(super) struct ReadQueue {
     pub(super) has_concurrent_reads: bool,
     /// Shows whether a read is running a read barrier by itself, in its own task. Such a read holds
     /// a clone of this `Arc` until its barrier ends, which raises the reference count.
-    pub(super) single_read_guard: std::sync::Arc<()>,
+    pub(super) single_read_guard: Arc<()>,
     /// When the latest read barrier began. `None` before the first one.
     pub(super) last_begun: Option<Instant>,
     /// The read barriers in progress, keyed by the number that [`ReadQueue::begin_barrier`]

@@ -144,7 +144,11 @@ fn a_store_can_be_read_while_a_node_upgrades_it() {
     });
     let PeekedStore { identity, stored: found, journal: format_seen_by_reader } = peeked.unwrap();
     assert_eq!((identity.format, format_seen_by_reader), (FORMAT, FORMAT));
-    assert_eq!(found, Some(Arc::new(stored)));
+    // The last vote is in the journal, which this reader has skipped.
+    let mut in_lmdb = stored;
+    in_lmdb.log.remove(&40).unwrap();
+    in_lmdb.accepted.remove(&40).unwrap();
+    assert_eq!(found, Some(Arc::new(in_lmdb)));
 }
 
 #[test]

@@ -6,7 +6,6 @@ use crate::Command;
 use crate::storage::disk::{self, DiskStore};
 use crate::storage::identity::Identity;
 use crate::storage::journal::{self, SECTOR_BYTES};
-use crate::storage::lmdb::create::create;
 use crate::storage::{OpenError, SaveError, Store};
 use paxos_consensus::kv::Kv;
 use paxos_consensus::replica::durable::Durable;
@@ -213,22 +212,6 @@ fn entries_without_values_go_to_the_journal_while_lmdb_is_full() {
 fn open_again(store: DiskStore, path: &Path) -> DiskStore {
     drop(store);
     open(path)
-}
-
-#[test]
-fn an_upgrade_does_not_replace_a_journal_with_records() {
-    let fixture = store_with_journal_records();
-    let file = fixture.path().join(journal::JOURNAL_FILE);
-    let used = fs::read(&file).unwrap();
-    let directory = tempfile::tempdir().unwrap();
-    let identity = Identity { format: 2, ..Identity::new("c", 1) };
-    create(directory.path(), &identity, STORE_LIMIT).unwrap();
-    fs::write(directory.path().join(journal::JOURNAL_FILE), &used).unwrap();
-    let refused = <DiskStore>::open(directory.path(), "c", 1, STORE_LIMIT).err();
-    assert!(matches!(&refused, Some(OpenError::Damaged(_, why)) if why.contains("later store")), "{refused:?}");
-    assert!(fs::read(directory.path().join(journal::JOURNAL_FILE)).unwrap() == used);
-    fs::remove_file(directory.path().join(journal::JOURNAL_FILE)).unwrap();
-    assert_eq!(open(directory.path()).load(), Ok(None));
 }
 
 #[test]

@@ -172,6 +172,7 @@ impl Features {
             long_polls: random.percent(20),
             watch_streams: random.percent(20),
             reference_model: random.percent(20),
+            new_watches: random.percent(20),
             accident: Accident::draw(random),
             ..Features::default()
         }
