@@ -33,7 +33,7 @@ const CONTAINER_OPTIONS: &str = "--cluster --detach --for --from --from-file --f
 const EXTERNAL_NAMES: &str = "ClientTLSInfo RESOURCE_EXHAUSTED INVALID_ARGUMENT HttpClient HttpURLConnection net/http proxy_next_upstream retryPost \
     LLVM_PROFILE_FILE mem_limit OWNER/REPO ETCD_DATA_DIR member/fixtures member/paxos member/restore member/snap member/snap/db member/wal member/forced \
     member/before-swap member/paxos.new member/abandoned-recovery member.paxos/member/before-swap member/before-recovery \
-    data/dev";
+    data/dev 10.0.0.0/8";
 /// Names that no longer exist. Only the changelog may have them.
 const REMOVED_NAMES: &str = "initial_feature_level --initial-feature-level mode_of_scopes";
 /// The first directories of absolute paths. Any other path that begins with `/` is a route.
