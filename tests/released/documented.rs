@@ -26,7 +26,9 @@ fn cargo(arguments: &str) -> String {
     let mut cargo = Command::new(env!("CARGO"));
     // Cargo sets these for a test. `ring` is built again whenever one of them differs.
     for (name, _) in std::env::vars_os() {
-        if name.to_str().is_some_and(|name| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_")) {
+        if name.to_str().is_some_and(|name| {
+            name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") || name == "OUT_DIR"
+        }) {
             cargo.env_remove(name);
         }
     }

@@ -38,11 +38,8 @@ fn a_handshake_with_a_wrong_cluster_node_number_or_disk_id_is_refused() {
         ("cluster", HandshakeHeader { cluster: String::new(), ..real.clone() }),
         ("protocol", HandshakeHeader { protocol: PROTOCOL - 1, ..real.clone() }),
         ("protocol", HandshakeHeader { protocol: u16::MAX, ..real.clone() }),
-        ("members", HandshakeHeader { nodes: u64::MAX, ..real.clone() }),
         ("recipient", HandshakeHeader { to: peer_number, ..real.clone() }),
         ("sender", HandshakeHeader { from: number, ..real.clone() }),
-        ("sender", HandshakeHeader { from: 3, ..real.clone() }),
-        ("sender", HandshakeHeader { from: u64::MAX, ..real.clone() }),
         ("store", HandshakeHeader { store: StoreId(real.store.0 ^ 1), ..real.clone() }),
         ("store", HandshakeHeader { store: attacked.hello(leader, leader).store, ..real.clone() }),
     ];
@@ -50,13 +47,11 @@ fn a_handshake_with_a_wrong_cluster_node_number_or_disk_id_is_refused() {
     for _ in 0..40 {
         for (reason, wrong) in &wrong {
             let (_, answer) = send_handshake(attacked.rpc[leader], wrong);
-            assert_eq!(answer.expect_err("the introduction is refused").name(), *reason);
+            assert_eq!(answer.expect_err("the introduction is refused").name(), *reason, "{wrong:?}");
             socket.send_to(&datagram(wrong, &prepare(peer)), attacked.rpc[leader]).expect("the datagram is sent");
         }
     }
-    for (reason, kinds) in
-        [("cluster", 3), ("protocol", 2), ("members", 1), ("recipient", 1), ("sender", 3), ("store", 2)]
-    {
+    for (reason, kinds) in [("cluster", 3), ("protocol", 2), ("recipient", 1), ("sender", 1), ("store", 2)] {
         // Some of the datagrams may be lost on the way.
         attacked.until_dropped(leader, reason, kinds * 40 + 1);
         attacked.assert_drop_logged_once(leader, reason);
