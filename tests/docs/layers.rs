@@ -158,8 +158,8 @@ fn the_modules_of_the_service_import_each_other_in_no_cycle() {
 }
 
 /// The modules of the runtime. Each may import only those before it.
-const RUNTIME_LAYERS: &str = "platform util errors host memory machine telemetry storage image_paths typed options \
-                              advice addresses tls node wire identity transport cluster running compat";
+const RUNTIME_LAYERS: &str = "platform util errors host memory machine telemetry storage migration typed options \
+                              advice addresses tls node wire identity transport cluster running";
 
 /// What `code` in the runtime's `file` imports from a later layer.
 fn imported_from_above(file: &str, code: &str) -> Option<String> {

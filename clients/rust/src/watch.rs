@@ -62,7 +62,7 @@ impl Poller {
         if let Some(evidence) = evidence {
             return Ok(Polled::Restored(format!("the cluster was restored or rebuilt: {evidence}")));
         }
-        // Nodes of older releases report no ID, so keep the known one.
+        // A proxy may drop the header with the ID, so keep the known one.
         self.cluster = cluster.or(self.cluster.take());
         self.seen = Some(entry.clone());
         Ok(if entry == seen { Polled::Unchanged } else { Polled::Changed(entry) })

@@ -62,6 +62,9 @@ fn describe_certificate_error(error: &CertificateError) -> String {
                  `openssl x509 -req -extfile FILE`"
                     .into()
             }
+            Some(webpki::Error::NameConstraintViolation) => {
+                "the name constraints of the CA do not allow a name of the certificate: use another name or CA".into()
+            }
             _ => format!("the certificate cannot be used ({other}): issue it again"),
         },
         other => format!("the certificate cannot be used ({other}): issue it again"),

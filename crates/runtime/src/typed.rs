@@ -3,7 +3,7 @@
 //! The binaries, the configuration file and the HTTP API share these parsers, so the same text
 //! means the same everywhere.
 
-use crate::image_paths;
+use crate::migration::image_paths;
 use serde::de::{self, Deserializer};
 use std::fmt;
 use std::io::ErrorKind;

@@ -9,7 +9,6 @@ use super::limits::{PERMISSIONS_MAX, USERS_BYTES_MAX, USERS_MAX};
 use super::permission::{Caller, Permission, Required};
 use super::roles::{Roles, UserRolesAndPassword};
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The maximum length of a user name, a token hash or the cluster's secret, in bytes.
@@ -54,19 +53,19 @@ impl std::ops::Deref for User {
 /// All users of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Users {
-    version: u64,
+    pub(super) version: u64,
     pub(super) enforced: bool,
-    secret: Arc<str>,
-    last_serial: u64,
+    pub(super) secret: Arc<str>,
+    pub(super) last_serial: u64,
     /// The users, ordered by name.
-    users: Vec<User>,
+    pub(super) users: Vec<User>,
     /// The users that [`UserChange::RemoveAll`] removed, kept until a user is added so that their
     /// retried writes are recognised.
-    former: Vec<User>,
+    pub(super) former: Vec<User>,
     /// The last administrator token created with `node token` at each node, as pairs of the node's
     /// number and the token's identifier ([`FirstToken::number`]). This list keeps a token from
     /// being applied twice.
-    first_tokens: Vec<(u64, Arc<str>)>,
+    pub(super) first_tokens: Vec<(u64, Arc<str>)>,
     /// The roles and passwords of etcd's API. A snapshot stores them in a separate record, because
     /// adding a field would change the encoding of this struct, which older releases must be able
     /// to read.
@@ -394,62 +393,8 @@ impl Users {
         if record.is_empty() {
             return Users { version, ..Users::default() };
         }
-        let parse_legacy = |_| serde_json::from_str(record).map(|users: LegacyUsers| users.into_users(version));
-        let users = serde_json::from_str(record).or_else(parse_legacy).ok().or_else(|| Users::parse_with_roles(record));
+        let users = serde_json::from_str(record).ok().or_else(|| Users::parse_unmigrated(version, record));
+        let users = users.or_else(|| Users::parse_with_roles(record));
         users.unwrap_or(Users { version, enforced: true, ..Users::default() })
-    }
-}
-
-/// The format of the user table while the cluster's feature level (protocol version) is below 2.
-/// The table is then stored in the key-value store, as the value of the empty key.
-#[derive(Deserialize)]
-struct LegacyUsers {
-    users: BTreeMap<Arc<str>, LegacyUser>,
-    secret: Arc<str>,
-    #[serde(default)]
-    first_tokens: BTreeMap<u64, Arc<str>>,
-}
-
-#[derive(Deserialize)]
-struct LegacyUser {
-    #[serde(rename = "rights")]
-    permissions: Vec<Permission>,
-    #[serde(default)]
-    token: Option<Arc<str>>,
-}
-
-/// The serial numbers of the users below feature level 2. They are stored as JSON in
-/// [`LegacyUsers::first_tokens`], in an entry whose key is `u64::MAX` instead of a real node
-/// number.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct LegacyUserSerialNumbers {
-    last: u64,
-    by_name: BTreeMap<Arc<str>, u64>,
-    former: Vec<(Arc<str>, Option<Arc<str>>)>,
-}
-
-impl LegacyUsers {
-    fn into_users(mut self, version: u64) -> Users {
-        let serials = self.first_tokens.remove(&u64::MAX).and_then(|text| serde_json::from_str(&text).ok());
-        let LegacyUserSerialNumbers { last: mut last_serial, by_name, former } = serials.unwrap_or_default();
-        let mut user = |name: Arc<str>, permissions, token: Option<Arc<str>>, owner| {
-            last_serial = last_serial.saturating_add(1);
-            User { account: Account { name, permissions, tokens: Vec::from_iter(token) }, serial: last_serial, owner }
-        };
-        let users = self.users.into_iter().map(|(name, LegacyUser { permissions, token })| {
-            let owner = by_name.get(&name).map_or_else(|| name.clone(), |serial| format!("{name}/{serial}").into());
-            user(name, permissions, token, owner)
-        });
-        let users: Vec<User> = users.collect();
-        let former = former.into_iter().map(|(owner, token)| {
-            user(owner.split('/').next().unwrap_or_default().into(), Vec::new(), token, owner.clone())
-        });
-        let former = former.collect();
-        let first_tokens = self.first_tokens.into_iter().collect();
-        let enforced = !users.is_empty();
-        let secret = self.secret;
-        let roles = Arc::default();
-        Users { version, enforced, secret, last_serial, users, former, first_tokens, roles }
     }
 }

@@ -241,7 +241,7 @@ fn a_patch_is_run_by_its_path_with_or_without_a_header() {
         "bare.diff: refuted by agreement in 6 steps",
         "killed: refuted by agreement in 6 steps",
         "harmless: FAILED: survived: the default scopes were exhausted",
-        "old.patch: mutant `old`: it does not apply: hunk 1 of spec/src/model.rs fits nowhere",
+        "old.patch: mutant `old`: it does not apply: spec/src/model.rs: error applying hunk #1",
     ] {
         assert!(err.contains(line), "`{line}` is not in {err}");
     }

@@ -2,8 +2,7 @@
 //!
 //! A stream has two lanes. The first reads the requests, and renews what it can in the memory of a
 //! quorum. It passes the rest to the second, which renews through the log. So a renewal that waits
-//! for a disk holds up none that does not. Clients tell the responses apart by their lease
-//! IDs. Below feature level 5 all renewals take the second lane, and are answered in order.
+//! for a disk holds up none that does not. Clients tell the responses apart by their lease IDs.
 
 use super::call::{Call, LongLivedCallGuard};
 use super::encoding::WireFormat;

@@ -23,8 +23,7 @@ fn query_all_nodes(client: &Client) -> Vec<Answer> {
     for _ in 0..3 {
         answers = query_in_parallel(&Vec::from_iter(nodes_by_address.clone()), |(address, node)| {
             let endpoint = client.endpoint(address);
-            let status =
-                diagnosis::ask(|path| get_from_node(client, &endpoint, path, answer::is_status, extra_timeout));
+            let status = get_from_node(client, &endpoint, diagnosis::STATUS_PATH, answer::is_status, extra_timeout);
             Answer { node: *node, address: address.clone(), status }
         });
         let mut statuses: Vec<_> = answers.iter().filter_map(|answer| answer.status.as_ref().ok()).collect();

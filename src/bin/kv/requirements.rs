@@ -65,9 +65,7 @@ impl RestoreRequirements {
             statuses.iter().filter_map(|status| node_shortage_message(size, status)).collect();
         problems.extend(shared_disk_shortage_message(size.page_bytes, &statuses).filter(|_| problems.is_empty()));
         if !self.accounts.is_empty() {
-            // Earlier releases do not report `takes_certificates`. Assume that such nodes accept
-            // client certificates.
-            let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] != false);
+            let takes_certificates = statuses.iter().any(|status| status["takes_certificates"] == true);
             let needs_tokens = is_enforced && !takes_certificates && !statuses.is_empty();
             problems.extend(self.reason_users_cannot_be_restored(client, needs_tokens, resumes));
         }
@@ -118,10 +116,8 @@ impl RestoreRequirements {
 /// `status`. Prints a warning if it nearly fills one.
 fn node_shortage_message(size: RestoreSize, status: &Value) -> Option<String> {
     let node = &status["node"];
-    // Earlier releases stop a restore where they refuse other values.
+    let limits = RestoreLimits::deserialize(&status["restore_limits"]).ok()?;
     let page_bytes = status["sizes"]["store_limit_bytes"].as_u64()? / 10 * 9;
-    let of_earlier_release = RestoreLimits { page_bytes, quota_bytes: None, memory_bytes: None };
-    let limits = RestoreLimits::deserialize(&status["restore_limits"]).unwrap_or(of_earlier_release);
     let describe = |it: &RestoreNeed| {
         let (what, available_bytes, remedy) = match it.limit {
             RestoreLimit::Pages => ("", page_bytes, "its `store_max_mib`, or free space on its file system"),

@@ -103,8 +103,9 @@ pub(super) fn check_earlier_restore(
     let mut cluster = BackupKeyReader::new(BufReader::new(stream), bad_backup)?;
     let revision = input.revision();
     let refusal = |record: &Record| key_mismatch_error(input_kind, revision, record);
-    let has_revisions = revision.and(cluster.revision()).is_some();
-    let is_revision_raised = cluster.revision() >= Some(RESTORE_REVISION_JUMP_MIN);
+    let has_revisions = revision.is_some();
+    let cluster_revision = cluster.revision().ok_or_else(|| bad_backup("has no revision".into()))?;
+    let is_revision_raised = cluster_revision >= RESTORE_REVISION_JUMP_MIN;
     let may_have_ended_leases = input_kind == RestoreSource::Etcd && is_revision_raised;
     // The first key without a lease that is in the backup but missing from the cluster.
     let mut first_missing = None;
@@ -158,8 +159,7 @@ pub(super) fn check_earlier_restore(
     // A restore begins by raising the revision, so only a raised revision shows that one began in
     // this cluster. Matching keys do not show that, since the cluster from which the backup was
     // taken has the same keys.
-    let never_begun =
-        revision.zip(cluster.revision()).is_some_and(|(backup, now)| now.saturating_sub(backup) < jump_min);
+    let never_begun = revision.is_some_and(|backup| cluster_revision.saturating_sub(backup) < jump_min);
     let has_restored_users = !input.token_hashes.is_disjoint(&cluster.token_hashes);
     // Refuse if no restore has begun here, unless the cluster is empty and has none of the backup's
     // users. If the backup has no keys, refuse even an empty cluster, because the backup may have
@@ -176,8 +176,7 @@ pub(super) fn check_earlier_restore(
     }
     // Only the restore of a file can count as finished here. An import may always be resumed, to
     // add keys that etcd has gained since: it has no users or settings to overwrite.
-    let has_no_restore_running =
-        input_kind == RestoreSource::File && cluster.revision().is_some() && !has_unfinished_restore(client)?;
+    let has_no_restore_running = input_kind == RestoreSource::File && !has_unfinished_restore(client)?;
     let has_ended = has_restored_users || has_no_restore_running && has_revisions && !never_begun;
     match first_missing {
         // A restore writes all keys without a lease before it raises the version floor (the version
@@ -194,9 +193,8 @@ pub(super) fn check_earlier_restore(
             }
             Ok(EarlierRestoreState::Complete { keys, floor })
         }
-        // A backup of format 1 may have been restored below feature level 2, where the cluster does
-        // not record that a restore has begun or ended. So treat it as finished if no key is
-        // missing.
+        // A backup of format 1 has no revision that shows whether its restore has begun. So treat
+        // it as finished if no key is missing.
         None if has_no_restore_running && has_all_keys && (is_revision_raised || !is_empty) => {
             Ok(EarlierRestoreState::Complete { keys, floor })
         }

@@ -5,7 +5,7 @@ use super::flags::Flags;
 use super::urls;
 use crate::daemon::directory::{EtcdDirectory, has_store};
 use crate::daemon::placeholders;
-use paxos_runtime::image_paths;
+use paxos_runtime::migration::image_paths;
 use paxos_runtime::storage::identity_in;
 use paxos_runtime::storage::{BOOTSTRAP_FILE as FILE, ETCD_SUBDIRECTORY, STORE_FILE};
 use paxos_runtime::transport::peer_disk_ids::joined_existing_cluster;

@@ -9,9 +9,9 @@
 //! use of the token.
 //!
 //! A token also contains a number that encodes the log slot at which it was issued.
-//! [`LoginAgeEstimator`] derives the token's age from that slot. Nodes of release 0.3.0 put a
-//! random number there instead, so the age of their tokens is computed from the time of issue and
-//! the wall clock.
+//! [`LoginAgeEstimator`] derives the token's age from that slot. A node that cannot write to the
+//! log puts a random number there instead. The age of such a token is computed from the time of
+//! issue and the wall clock.
 
 use crate::service::node::{INTERNAL_OPERATION_TIMEOUT, Node};
 use crate::service::request::Caller;

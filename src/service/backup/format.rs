@@ -15,7 +15,7 @@
 //! lines, and white space at the ends of lines, so the reader ignores both.
 
 use crc32fast::Hasher;
-use paxos_consensus::kv::{Entry, FLOOR_MAX, Kv, VERSION_MAX};
+use paxos_consensus::kv::{Entry, FLOOR_MAX, VERSION_MAX};
 use paxos_consensus::replica::ballot::Slot;
 use paxos_runtime::{KEY_MAX, VALUE_MAX};
 use paxos_store::{KeyRange, Mvcc, Record, RequestLimits};
@@ -25,7 +25,7 @@ use std::io::{BufRead, Read};
 
 pub mod format2;
 
-/// The version number of the backup format that [`Parts::new`] writes and [`Entries`] reads.
+/// The version number of the backup format that [`Parts`] writes by default and [`Entries`] reads.
 pub const FORMAT: u64 = 1;
 /// The maximum length of a backup line, in bytes. It leaves room for the largest record, which JSON
 /// escapes or base64 make at most three times as long.
@@ -108,7 +108,8 @@ pub struct Parts {
 
 impl Parts {
     /// Starts a backup of `machine`, to which all slots below `slot` are applied.
-    pub fn new(cluster: &str, slot: Slot, machine: Kv) -> Parts {
+    #[cfg(test)]
+    fn new(cluster: &str, slot: Slot, machine: paxos_consensus::kv::Kv) -> Parts {
         Parts::start_format_1(cluster, slot, machine.into(), false)
     }
 
@@ -122,8 +123,6 @@ impl Parts {
     fn start_with_format(format: u64, cluster: &str, slot: Slot, store: Mvcc, protected: bool) -> Parts {
         let mut preamble = Vec::new();
         push_line(&mut preamble, &Head { format, cluster: cluster.into(), slot, floor: store.floor(), protected });
-        // Below feature level 2, the users are stored under the empty key. `KeyRange::all()`
-        // excludes that key, so the users do not appear among the backup's keys.
         Parts { store, format, preamble, rest: Some(KeyRange::all()), entries: 0, hasher: Hasher::new() }
     }
 }
@@ -307,6 +306,7 @@ impl<R: BufRead> Iterator for Entries<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use paxos_consensus::kv::Kv;
     use paxos_consensus::kv::{Command, Put};
     use paxos_consensus::machine::StateMachine;
 

@@ -63,8 +63,8 @@ impl SharedLimits {
         self.measure_api_limits.get_or_init(|| Box::new(measure));
     }
 
-    /// Returns the use of each shared limit, by name. `store` is `None` below feature level 2, and
-    /// if the node loop did not respond in time. The limits that depend on it are then omitted.
+    /// Returns the use of each shared limit, by name. `store` is `None` if the node loop did not
+    /// respond in time. The limits that depend on it are then omitted.
     pub(super) fn measure(&self, store: Option<StoreLimits>) -> Vec<(&'static str, LimitUse)> {
         let status = self.node.status().borrow().clone();
         let settings = self.node.cluster_settings().borrow().settings.clone();

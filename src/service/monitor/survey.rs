@@ -65,7 +65,7 @@ impl Monitor {
         for (node, member) in members.into_iter().filter(|_| !self.is_removed_or_fenced()) {
             let asker = asker.clone();
             let address = member.store.clone();
-            let status = host::spawn_blocking(move || diagnosis::ask(|path| peer_client::ask(&address, path, &asker)));
+            let status = host::spawn_blocking(move || peer_client::ask(&address, diagnosis::STATUS_PATH, &asker));
             asked.push((node, member.store, status));
         }
         let read_status = self.collect_local_status(true).await;

@@ -5,8 +5,7 @@ use paxos_runtime::KEY_MAX;
 use paxos_store::{Bytes, KeyRange};
 use std::fmt::Debug;
 
-/// A key of 1 to [`KEY_MAX`] bytes. The empty key is reserved: below feature level 2, it stores the
-/// user table.
+/// A key of 1 to [`KEY_MAX`] bytes. The empty key is reserved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Key(Bytes);
 

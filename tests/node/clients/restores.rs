@@ -20,7 +20,7 @@ struct MockAnswer {
 /// The answers of the mock node, in order.
 const ANSWERS: [MockAnswer; 13] = [
     MockAnswer { cluster_id: None, val: "first", ver: 5 },
-    // The feature level is raised, and then a node of an earlier release answers without an ID.
+    // Some answers lack the ID, as behind a proxy that drops its header.
     MockAnswer { cluster_id: Some("a"), val: "first", ver: 5 },
     MockAnswer { cluster_id: None, val: "second", ver: 6 },
     MockAnswer { cluster_id: Some("b"), val: "higher", ver: 9 },

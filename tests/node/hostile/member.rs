@@ -10,13 +10,13 @@ use paxos::{Command, Machine, Msg};
 use paxos_consensus::kv::{self, Put, Versioned};
 use paxos_consensus::replica::ballot::Ballot;
 use paxos_consensus::replica::message::{
-    Act, Arrived, Done, Entry, Message, Operation, OperationId, ReadId, SessionId, Vote,
+    Act, Arrived, Done, Entry, Message, MessageOf, Operation, OperationId, ReadId, SessionId, Vote,
 };
 use paxos_consensus::replica::snapshot_items::{SnapshotItem, SnapshotItemOf, SnapshotKey, SnapshotKeyOf};
 use paxos_harness::random::Random;
 use paxos_harness::until;
 use paxos_runtime::transport::codec::{self, MESSAGE_MAX, Seal};
-use paxos_store::Mvcc;
+use paxos_store::{Call, Caller, Mvcc, Request, Txn};
 use serde_json::json;
 use stateright::actor::Id;
 use std::io::Write;
@@ -231,15 +231,24 @@ fn a_forwarded_write_with_an_invalid_key_is_dropped() {
     let peer = (leader + 1) % 3;
     let hello = attacked.hello(peer, leader);
     let socket = socket();
-    for (sequence, length) in (1..).zip([1, 511, 512, 513, 5000]) {
+    // The command of the first releases takes shorter keys than a call does.
+    let old_write = |length: usize| {
         let puts = vec![Put { key: "k".repeat(length).into(), val: "v".into(), ver: Some(1) }];
-        let act = Act::Apply(Command::Write { puts, atomic: false });
+        paxos_store::Command::Write { puts, atomic: false }
+    };
+    let put = paxos_store::Put { key: "k".into(), value: "v".into(), ..Default::default() };
+    let call = Call::new(Caller::default(), Request::Txn(Txn::of(vec![paxos_store::Operation::Put(put)])));
+    for (sequence, command) in (1..).zip([1, 511, 512, 513, 5000].map(old_write).into_iter().chain([call.into()])) {
+        let act = Act::Apply(command);
         let id = OperationId { session, sequence };
         let operation = Operation::InSession { id, by_node: false, acknowledged_below: 1, act };
-        let forward: Msg = Message::Forward { operations: [operation].into(), relayed: false };
-        let bytes = datagram(&hello, &codec::encode(&forward).expect("the message is small enough"));
+        let forward: MessageOf<Mvcc> = Message::Forward { operations: [operation].into(), relayed: false };
+        let bytes = datagram(&hello, &codec::encode_for::<Mvcc>(&forward).expect("the message is small enough"));
         socket.send_to(&bytes, attacked.rpc[leader]).expect("the datagram is sent");
     }
+    until("the valid call to be applied", || {
+        (attacked.cluster.ask(leader, "GET", "/kvstore/k", None)?.body["val"] == "v").then_some(())
+    });
     // Enough writes for a snapshot. It could not hold such a key, if the log did.
     (0..8).for_each(|turn| attacked.assert_serves(&format!("turn {turn}")));
     attacked.until_dropped(leader, "undecodable", 3);

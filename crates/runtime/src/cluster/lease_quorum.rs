@@ -164,7 +164,7 @@ impl LeaseQuorum {
     }
 
     /// Asks all voters, and counts their answers until the result is settled or time is up. Returns
-    /// `None` below feature level 5, and if the node is not running.
+    /// `None` until the node has applied a level that serves, and if the node is not running.
     pub(super) async fn ask(self: &Arc<Self>, question: Question) -> Option<Tally> {
         let node = self.node.lock().clone()?;
         let voters = voters(&node)?;

@@ -24,8 +24,7 @@ pub struct ClusterSummary {
     pub address: String,
     /// The ID of the node's cluster. `None` at feature level 0, which has no cluster IDs.
     pub cluster_id: Option<u64>,
-    /// The node's revision and key count. `None` until the node has counted its keys, or if it runs
-    /// an earlier release that does not report them.
+    /// The node's revision and key count. `None` until the node has counted its keys.
     pub data_summary: Option<DataSummary>,
 }
 

@@ -204,7 +204,7 @@ fn a_ca_created_by_openssl_can_sign_and_revoke_unless_it_is_unsuitable() {
         ("p521", "p521", "P-521"),
         ("nameless", "nameless", "is not a CA"),
         ("expired", "expired", "has expired"),
-        ("constrained", "constrained", "NameConstraintViolation"),
+        ("constrained", "constrained", "name constraints"),
     ] {
         let files = files_with_ca(&[ca], key);
         let why = files.certify().expect_err(expected);

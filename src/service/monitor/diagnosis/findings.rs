@@ -558,15 +558,7 @@ impl FindingCollector<'_> {
                  delete KEY`."
             ));
         }
-        let is_small =
-            |it: &&Status| it.memory.outgrown && Some(it.memory.quota_bytes / 2) == status.memory.data_limit_bytes;
-        if let Some(small) = self.overview.statuses().find(is_small).filter(|_| status.memory.full) {
-            let why = format!(
-                "node {node} rejects puts: it runs an older release, which limits the data to what the voter with \
-                 the least memory can hold. Upgrade node {node}"
-            );
-            self.add_finding(MEMORY_QUOTA_FULL, &[small.node], format!("node {} is out of memory", small.node), why);
-        } else if status.memory.full {
+        if status.memory.full {
             let mib = |bytes: Option<u64>| bytes.map_or("?".into(), |bytes| (bytes >> 20).to_string());
             let MemoryUsage { used_bytes, quota_bytes, data_bytes, data_limit_bytes, .. } = status.memory;
             let [used, quota, data, limit] = [used_bytes, Some(quota_bytes), data_bytes, data_limit_bytes].map(mib);

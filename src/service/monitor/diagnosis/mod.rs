@@ -30,10 +30,9 @@ const LISTED_EVENTS_MAX: usize = 40;
 /// A grace period after an election or after a follower's start, in milliseconds. During it, the
 /// follower counts as in contact even if the leader has not heard from it.
 const FOLLOWER_CONTACT_GRACE_MS: u64 = 2000;
-/// A follower counts as lagging if it is this many log slots behind a leader of an older release. A
-/// newer leader reports how far it had decided a few seconds ago, and a follower is compared with
-/// that slot instead.
-const LAG_THRESHOLD_SLOTS: u64 = 10_000;
+
+/// The request whose answer a diagnosis reads.
+pub const STATUS_PATH: &str = "/status?vitals=true";
 
 /// One node's response to a status request, or the reason why there is none.
 pub struct Answer {
@@ -43,12 +42,6 @@ pub struct Answer {
     pub address: String,
     /// The node's status, or why it did not answer.
     pub status: Result<Value, String>,
-}
-
-/// Requests a node's status by calling `get` with the HTTP path.
-pub fn ask(get: impl Fn(&str) -> Result<Value, String>) -> Result<Value, String> {
-    // Older releases reject the `vitals` parameter and name it in their error. Retry without it.
-    get("/status?vitals=true").or_else(|why| if why.contains("vitals") { get("/status") } else { Err(why) })
 }
 
 /// The state of a cluster. `docs/reference/diagnosis.md` describes the fields.
@@ -150,11 +143,8 @@ impl ClusterOverview {
         });
         let leader = with_leader.max_by_key(|it| it.promised_ballot()).and_then(|it| it.leader);
         let leader_status = leader.and_then(status_of);
-        let expected_applied = leader_status.map_or(0, |it| {
-            it.health_samples.as_ref().map_or(it.decided.saturating_sub(LAG_THRESHOLD_SLOTS), |health_samples| {
-                health_samples.reading.decided_earlier
-            })
-        });
+        let samples = leader_status.and_then(|it| it.health_samples.as_ref());
+        let expected_applied = samples.map_or(0, |it| it.reading.decided_earlier);
         let allowance_ms = leader_status.map_or(0, |it| it.allowance_ms);
         let grace_ms = FOLLOWER_CONTACT_GRACE_MS.saturating_add(allowance_ms);
         // On slow links or disks, the leader extends request timeouts by `allowance_ms`. If that

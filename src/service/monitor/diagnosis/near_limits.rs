@@ -1,5 +1,4 @@
-//! Finds the limits that all clients share and have nearly reached. Nodes of older releases report
-//! no limits, and get no such finding.
+//! Finds the limits that all clients share and have nearly reached.
 
 use super::Severity::Warning;
 use super::findings::format_node_list;

@@ -1,5 +1,4 @@
-//! The parts of a node's `/status` response that a diagnosis reads. Older releases omit many of the
-//! fields.
+//! The parts of a node's `/status` response that a diagnosis reads.
 
 use paxos_runtime::advice::NodeSetup;
 use paxos_runtime::node::health_samples::{Contact, HealthMeasurements};

@@ -172,8 +172,7 @@ pub struct Contact {
     pub silent: bool,
     pub round_trip_ms: Option<f64>,
     pub heartbeat_ms: Option<f64>,
-    /// The measured link to the peer. `None` for a peer of release 0.3.0 or earlier, which sends no
-    /// probes.
+    /// The measured link to the peer. `None` until the peer has sent a probe.
     pub link: Option<LinkMeasurements>,
 }
 

@@ -75,8 +75,8 @@ impl<M: Hosted> NodeHandle<M> {
         self.status.borrow().applied < self.delegator.leader_applied.load(Relaxed)
     }
 
-    /// Sends `command` to `leader`. Returns `None` if nothing was sent, for example because the
-    /// leader runs an older release. The future returns `None` if the outcome is unknown.
+    /// Sends `command` to `leader`. Returns `None` if nothing was sent. The future returns `None` if
+    /// the outcome is unknown.
     pub fn forward_lease_renewal(
         &self,
         leader: Id,

@@ -47,9 +47,10 @@ fn declared_lost_in_error() -> IdentityScope {
         moves: vec![
             (1, vec![Replace(0, 1)]),
             (
-                2,
+                4,
                 vec![
                     BackgroundTask(hosts_in("120")),
+                    BackgroundTask(hosts_in("201")),
                     AllBackgroundTasks(hosts_in("120")),
                     AllBackgroundTasks(hosts_in("201")),
                 ],
@@ -103,7 +104,7 @@ fn first_node_replaced() -> IdentityScope {
     let script: [&[Action]; 4] = [&registered("0"), &joined("01"), &joined("012"), &lost];
     IdentityScope {
         moves: vec![
-            (3, vec![BackgroundTask(hosts_in("120"))]),
+            (4, vec![BackgroundTask(hosts_in("120"))]),
             (2, vec![Call(1, 0), Call(2, 0), Restart(0), write("0")]),
         ],
         recovering: hosts_in("012"),
@@ -167,7 +168,7 @@ pub(super) fn replaced_store_returns() -> IdentityScope {
     let script: [&[Action]; 5] = [&registered("012"), &[write("01")], &joined("013"), &joined("0134"), &lost];
     IdentityScope {
         moves: vec![
-            (1, vec![BackgroundTask(hosts_in("0341")), AllBackgroundTasks(hosts_in("0341"))]),
+            (2, vec![BackgroundTask(hosts_in("0341")), AllBackgroundTasks(hosts_in("0341"))]),
             (2, vec![Call(0, 1), Call(2, 1), read("21"), write("02"), write("52"), Meet(hosts_in("05"))]),
             (1, vec![Restore(1, 5)]),
         ],

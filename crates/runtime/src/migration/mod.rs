@@ -1,0 +1,3 @@
+//! Finds files where earlier releases have left them.
+
+pub mod image_paths;
