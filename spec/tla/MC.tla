@@ -9,6 +9,10 @@ EXTENDS MultiPaxos, FiniteSets, TLC
 \* TLCEval makes TLC count them only once.
 Majorities == TLCEval([M \in Members \cup {First} |-> {Q \in SUBSET M : Cardinality(Q) = Cardinality(M) \div 2 + 1}])
 
+\* Four members in a grid of two by two. Each row intersects each column, but not the other row.
+Rows    == [M \in {First} |-> {{1, 2}, {3, 4}}]
+Columns == [M \in {First} |-> {{1, 3}, {2, 4}}]
+
 \* The names of plain values do not matter, nor do those of nodes that belong to the same sets of
 \* members. So TLC visits only one of several states that differ in such names alone.
 Alike == {p \in Permutations(Node) : \A M \in Members \cup {First} : {p[n] : n \in M} = M} \cup Permutations(Plain)

@@ -31,7 +31,8 @@ SpecReads == Init /\ InitRead /\ [][(NextCounted /\ UNCHANGED read) \/ (NextRead
 LeaderProposed(b, s)        == \E p \in proposals : p.bal = b /\ p.slot = s
 VoteOfAnyBallot(n, b, s, v) == accepted[n][s] # NoVote /\ accepted[n][s].val = v
 AreMembers(n, m, s)         == n # m /\ \E M \in MembersAt[s] : {n, m} \subseteq M
-WereQuorum(n, m, s)         == MembersAt[s] # {} /\ \E Q \in Quorum[First] : Q \subseteq {n, m}
+WereQuorum(n, m, s)         == MembersAt[s] # {} /\ \E Q \in Accepting[First] : Q \subseteq {n, m}
+AreElecting(n, m, s)        == \E Q \in ElectingAt(s) : Q \subseteq {n, m}
 AnyTime                     == TRUE
 AnyPromise(n, c)            == TRUE
 AnyNode(c)                  == Node

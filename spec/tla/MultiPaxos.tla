@@ -22,25 +22,34 @@
 (* The members of the cluster may change while it serves, even all at    *)
 (* once: an entry of the log names the members of later slots. So each   *)
 (* slot has its own quorums.                                             *)
+(*                                                                       *)
+(* There are two sorts of quorum, as in Flexible Paxos: electing quorums *)
+(* for phase 1, and accepting quorums for phase 2 and for reads.         *)
 (*************************************************************************)
 EXTENDS Naturals, Sequences
 
-CONSTANTS Node,     \* The acceptors. Learners and clients take no part here.
-          First,    \* The members of the first slots, a set of acceptors.
-          Members,  \* The sets of members that a value can name. The value is the set itself.
-          Plain,    \* The values that name no members. A no-op is one of them.
-          Quorum,   \* For each set of members its quorums, of which any two have a common member.
-          Window,   \* The number of slots between an entry that names members and the first slot
-                    \* that they rule.
-          Ballot,   \* The ballot numbers. Each belongs to one node, which may lead in it.
-          Slot      \* The positions in the log, from 0.
+CONSTANTS Node,       \* The acceptors. Learners and clients take no part here.
+          First,      \* The members of the first slots, a set of acceptors.
+          Members,    \* The sets of members that a value can name. The value is the set itself.
+          Plain,      \* The values that name no members. A no-op is one of them.
+          Electing,   \* For each set of members, the quorums whose promises allow a proposal.
+          Accepting,  \* For each set of members, the quorums whose votes choose a value.
+          Window,     \* The number of slots between an entry that names members and the first slot
+                      \* that they rule.
+          Ballot,     \* The ballot numbers. Each belongs to one node, which may lead in it.
+          Slot        \* The positions in the log, from 0.
 
 \* The values that a slot can have.
 Value == Plain \cup Members
 
+\* Two electing quorums need not intersect, nor two accepting ones.
+QuorumsIntersect(M) == \A P \in Electing[M], Q \in Accepting[M] : P \cap Q # {}
+
+\* That no accepting quorum is empty follows from the intersection, unless M has no electing quorum.
 ASSUME /\ \A M \in Members \cup {First} : /\ M \subseteq Node
-                                        /\ Quorum[M] \subseteq SUBSET M
-                                        /\ \A Q, R \in Quorum[M] : Q \cap R # {}
+                                          /\ Electing[M] \subseteq SUBSET M
+                                          /\ Accepting[M] \subseteq (SUBSET M) \ {{}}
+                                          /\ QuorumsIntersect(M)
        /\ Window \in Nat
        /\ Ballot \subseteq Nat \ {0}
        /\ Slot \subseteq Nat /\ \A s \in Slot : \A t \in 0..s : t \in Slot
@@ -103,7 +112,8 @@ MembersAt[s \in Slot] ==
     ELSE UNION {IF d.val \in Members THEN {d.val} ELSE MembersAt[s - 1] :
                   d \in {e \in decided : e.slot = s - Window - 1}}
 
-Quorums(s) == UNION {Quorum[M] : M \in MembersAt[s]}
+ElectingAt(s)  == UNION {Electing[M] : M \in MembersAt[s]}
+AcceptingAt(s) == UNION {Accepting[M] : M \in MembersAt[s]}
 -----------------------------------------------------------------------------
 (*************************************************************************)
 (* Phase 1b (on_prepare in acceptor.rs). Acceptor n promises ballot b:   *)
@@ -124,9 +134,9 @@ Promise(n, b) ==
 (*************************************************************************)
 (* Phase 2a (lead_if_promised in proposer.rs, and propose in leader.rs). *)
 (* The leader of ballot b may propose value v in slot s if the promises  *)
-(* of a quorum for b all report on s. If they report votes there, v must *)
-(* be the value of the vote with the highest ballot. If they report      *)
-(* none, v may be any value.                                             *)
+(* of an electing quorum for b all report on s. If they report votes     *)
+(* there, v must be the value of the vote with the highest ballot. If    *)
+(* they report none, v may be any value.                                 *)
 (*                                                                       *)
 (* It has to be a quorum of the members of s. So a leader needs further  *)
 (* promises when it comes to a slot with other members.                  *)
@@ -150,8 +160,8 @@ IsHighest(b, s, v, Q) ==
 Propose(b, s, v) ==
   /\ ~ \E p \in proposals : p.bal = b /\ p.slot = s
   /\ s >= marks[b]
-  /\ \E Q \in Quorums(s) : /\ \A n \in Q : \E r \in Says(b, s) : r.node = n
-                           /\ IsHighest(b, s, v, Q)
+  /\ \E Q \in ElectingAt(s) : /\ \A n \in Q : \E r \in Says(b, s) : r.node = n
+                              /\ IsHighest(b, s, v, Q)
   /\ proposals' = proposals \cup {[bal |-> b, slot |-> s, val |-> v]}
   /\ UNCHANGED <<promised, accepted, log, reports, votes, marks, decided>>
 
@@ -170,11 +180,12 @@ CastVote(n, b, s, v) ==
   /\ UNCHANGED <<log, reports, proposals, marks, decided>>
 
 (*************************************************************************)
-(* A leader decides a value once a quorum of the slot's members has      *)
-(* voted for it in the leader's ballot (decide_chosen in leader.rs).     *)
+(* A leader decides a value once an accepting quorum of the slot's       *)
+(* members has voted for it in the leader's ballot (decide_chosen in     *)
+(* leader.rs).                                                           *)
 (*************************************************************************)
 Decide(b, s, v) ==
-  /\ \E Q \in Quorums(s) : \A n \in Q : [node |-> n, bal |-> b, slot |-> s, val |-> v] \in votes
+  /\ \E Q \in AcceptingAt(s) : \A n \in Q : [node |-> n, bal |-> b, slot |-> s, val |-> v] \in votes
   /\ decided' = decided \cup {[slot |-> s, val |-> v]}
   /\ UNCHANGED <<promised, accepted, log, reports, proposals, votes, marks>>
 
@@ -229,13 +240,13 @@ Next == \/ \E n \in Node, b \in Ballot : Promise(n, b)
 Spec == Init /\ [][Next]_vars
 -----------------------------------------------------------------------------
 (*************************************************************************)
-(* A value is chosen once a quorum of the slot's members has voted for   *)
-(* it in one ballot, even if no node knows that yet.                     *)
+(* A value is chosen once an accepting quorum of the slot's members has  *)
+(* voted for it in one ballot, even if no node knows that yet.           *)
 (*************************************************************************)
 Voted(n, b, s, v) == [node |-> n, bal |-> b, slot |-> s, val |-> v] \in votes
 
 \* The votes in slot s for what is chosen there.
-Choosing(s) == LET quorums == Quorums(s) IN
+Choosing(s) == LET quorums == AcceptingAt(s) IN
   {c \in votes : c.slot = s /\ \E Q \in quorums : \A n \in Q : Voted(n, c.bal, s, c.val)}
 
 chosen == [s \in Slot |-> {c.val : c \in Choosing(s)}]
@@ -256,22 +267,24 @@ MembersAgree == \A s \in Slot : \A M, L \in MembersAt[s] : M = L
 (*************************************************************************)
 (* Linearizable reads (leader.rs). Let s be the next slot in which the   *)
 (* leader of ballot b can propose. The read waits until all slots before *)
-(* s are applied. After it was requested, a quorum R of the members of s *)
-(* tells the leader that it has promised no higher ballot.               *)
+(* s are applied. After it was requested, an accepting quorum R of the   *)
+(* members of s tells the leader that it has promised no higher ballot.  *)
+(* So nothing was proposed in s in a higher ballot: that takes the       *)
+(* promises of an electing quorum, which intersects R.                   *)
 (*                                                                       *)
-(* Suppose that a value was chosen in s before. Let P be the quorum of   *)
-(* the members of s whose promises the leader has counted. Then either   *)
-(* the leader has proposed that value in s itself, or a member of P has  *)
-(* reported a vote in s, or a member of P had already stored s as        *)
-(* decided. In each case the leader knows of it, so s is not its next    *)
-(* slot.                                                                 *)
+(* Suppose that a value was chosen in s before. Let P be the electing    *)
+(* quorum of the members of s whose promises the leader has counted.     *)
+(* Then either the leader has proposed that value in s itself, or a      *)
+(* member of P has reported a vote in s, or a member of P had already    *)
+(* stored s as decided. In each case the leader knows of it, so s is not *)
+(* its next slot.                                                        *)
 (*                                                                       *)
 (* So nothing was chosen in s, and no later slot was applied anywhere.   *)
 (* Every write that was acknowledged before the read is in a slot before *)
 (* s.                                                                    *)
 (*************************************************************************)
 ReadMissesNothing ==
-  \A s \in Slot : \A c \in Choosing(s), b \in Ballot, P, R \in Quorums(s) :
+  \A s \in Slot : \A c \in Choosing(s), b \in Ballot, P \in ElectingAt(s), R \in AcceptingAt(s) :
     /\ \A n \in P : \E r \in Says(b, s) : r.node = n
     /\ \A n \in R : promised[n] <= b
     => \/ [bal |-> b, slot |-> s, val |-> c.val] \in proposals
@@ -291,8 +304,8 @@ PromisesRise == [][\A n \in Node : promised'[n] >= promised[n]]_vars
 (* says so, and MembersAgree is a theorem.                               *)
 (*************************************************************************)
 ProposalIsSafe ==
-  \A p \in proposals : \A Q \in Quorums(p.slot), c \in Ballot, w \in Value :
-    c < p.bal /\ w # p.val => \E n \in Q : promised[n] > c /\ ~ Voted(n, c, p.slot, w)
+  \A p \in proposals : \A Q \in AcceptingAt(p.slot), c \in Ballot, w \in Value :
+    c < p.bal => \E n \in Q : promised[n] > c /\ (Voted(n, c, p.slot, w) => w = p.val)
 
 OneProposal     == \A p, r \in proposals : p.bal = r.bal /\ p.slot = r.slot => p.val = r.val
 ProposalIsRuled == \A p \in proposals : MembersAt[p.slot] # {}

@@ -1,8 +1,8 @@
 ------------------------------ MODULE Shortcuts -----------------------------
 (*************************************************************************)
-(* Where a follower and its leader are a quorum, the follower decides    *)
-(* and reads in one round trip (shortcuts.rs). Neither shortcut adds a   *)
-(* state to MultiPaxos.                                                  *)
+(* Where a follower and its leader are an accepting quorum, the follower *)
+(* decides and reads in one round trip (shortcuts.rs). Neither shortcut  *)
+(* adds a state to MultiPaxos.                                           *)
 (*                                                                       *)
 (* The variables of this module follow one read, which may begin at any  *)
 (* time. No action of the protocol depends on them, so what holds for    *)
@@ -21,7 +21,7 @@ VARIABLES
 
 read == <<begun, due, vouched>>
 
-AreQuorum(n, m, s) == \E Q \in Quorums(s) : Q \subseteq {n, m}
+AreQuorum(n, m, s) == \E Q \in AcceptingAt(s) : Q \subseteq {n, m}
 -----------------------------------------------------------------------------
 (*************************************************************************)
 (* Writes (share_vote and on_shared_vote). The leader of ballot b sends  *)
@@ -42,12 +42,13 @@ DecideAsFollower(n, b, s, v) ==
 \* The guard of DecideAsFollower implies that of Decide, which has the same effect.
 FollowerDecidesChosen ==
   \A n \in Node, b \in Ballot, s \in Slot, v \in Value :
-    MayDecide(n, b, s, v) => \E Q \in Quorums(s) : \A m \in Q : Voted(m, b, s, v)
+    MayDecide(n, b, s, v) => \E Q \in AcceptingAt(s) : \A m \in Q : Voted(m, b, s, v)
 -----------------------------------------------------------------------------
 (*************************************************************************)
-(* Reads (confirms_leadership_of and try_answer_read_at_once). After the read has begun, node n *)
-(* vouches for the owner of a ballot c that it follows: it sends that    *)
-(* node a marked request. The request names no ballot.                   *)
+(* Reads (confirms_leadership_of and try_answer_read_at_once). After the *)
+(* read has begun, node n vouches for the owner of a ballot c that it    *)
+(* follows: it sends that node a marked request. The request names no    *)
+(* ballot.                                                               *)
 (*                                                                       *)
 (* Node n has heard a heartbeat of c. All that matters of the heartbeat  *)
 (* is that the owner has promised c before sending it.                   *)
@@ -76,15 +77,16 @@ Vouch(n, c) ==
 (* waits until all slots before s are applied.                           *)
 (*                                                                       *)
 (* Suppose that s was decided before the read began, by votes in ballot  *)
-(* d. One of the two nodes cast such a vote. If the receiver did, then d *)
-(* <= b. If the sender did, then d <= c, and c <= b because the          *)
-(* receiver's promise only rises. So the leader has proposed in s, or    *)
-(* phase 1 has reported a vote there, and s is not its next slot.        *)
+(* d. An electing quorum had promised d by then, and one of the two      *)
+(* nodes belongs to it. If the receiver does, then d <= b. If the sender *)
+(* does, then d <= c, and c <= b because the receiver's promise only     *)
+(* rises. So the leader has proposed in s, or phase 1 has reported a     *)
+(* vote there, and s is not its next slot.                               *)
 (*                                                                       *)
 (* Slots are applied in order. So every write that was acknowledged      *)
 (* before the read is in a slot before s.                                *)
 (*************************************************************************)
-NoneReported(b, s) == \E P \in Quorums(s) : \A n \in P : \E r \in Says(b, s) : r.node = n /\ r.vote = NoVote
+NoneReported(b, s) == \E P \in ElectingAt(s) : \A n \in P : \E r \in Says(b, s) : r.node = n /\ r.vote = NoVote
 IsNext(b, s)       == NoneReported(b, s) /\ ~ \E p \in proposals : p.bal = b /\ p.slot = s
 
 MayAnswer(request, b, s) ==

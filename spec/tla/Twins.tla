@@ -1,9 +1,9 @@
 -------------------------------- MODULE Twins --------------------------------
 (*************************************************************************)
 (* Broken twins of the protocol. Each has one more action, which breaks  *)
-(* one rule. TLC must refute each twin by the invariant that its file in *)
-(* scopes/ names. This shows that TLC would notice such a mistake in the *)
-(* protocol.                                                             *)
+(* one rule, or lacks an assumption. TLC must refute each twin by the    *)
+(* invariant that its file in scopes/ names. This shows that TLC would   *)
+(* notice such a mistake in the protocol.                                *)
 (*************************************************************************)
 EXTENDS MC
 
@@ -22,7 +22,7 @@ SpecVoteDespitePromise ==
 ProposeUnheeding(b, s, v) ==
   /\ ~ \E p \in proposals : p.bal = b /\ p.slot = s
   /\ s >= marks[b]
-  /\ \E Q \in Quorums(s) : \A n \in Q : \E r \in Says(b, s) : r.node = n
+  /\ \E Q \in ElectingAt(s) : \A n \in Q : \E r \in Says(b, s) : r.node = n
   /\ proposals' = proposals \cup {[bal |-> b, slot |-> s, val |-> v]}
   /\ UNCHANGED <<promised, accepted, log, reports, votes, marks, decided>>
 
@@ -34,8 +34,8 @@ SpecProposeUnheeding ==
 ProposeBehind(b, s, v) ==
   /\ ~ \E p \in proposals : p.bal = b /\ p.slot = s
   /\ s >= marks[b]
-  /\ \E Q \in Quorums(s) : /\ \A n \in Q : promised[n] = b
-                           /\ IsHighest(b, s, v, Q)
+  /\ \E Q \in ElectingAt(s) : /\ \A n \in Q : promised[n] = b
+                              /\ IsHighest(b, s, v, Q)
   /\ proposals' = proposals \cup {[bal |-> b, slot |-> s, val |-> v]}
   /\ UNCHANGED <<promised, accepted, log, reports, votes, marks, decided>>
 
@@ -68,8 +68,8 @@ SpecMarkOverruled ==
 ProposeByFirst(b, s, v) ==
   /\ ~ \E p \in proposals : p.bal = b /\ p.slot = s
   /\ s >= marks[b]
-  /\ \E Q \in Quorum[First] : /\ \A n \in Q : \E r \in Says(b, s) : r.node = n
-                              /\ IsHighest(b, s, v, Q)
+  /\ \E Q \in Electing[First] : /\ \A n \in Q : \E r \in Says(b, s) : r.node = n
+                                /\ IsHighest(b, s, v, Q)
   /\ proposals' = proposals \cup {[bal |-> b, slot |-> s, val |-> v]}
   /\ UNCHANGED <<promised, accepted, log, reports, votes, marks, decided>>
 
@@ -84,10 +84,13 @@ SpecProposeByOldMembers ==
 \* A leader counts votes of the old members in a slot that has other ones.
 DecideByFirst(b, s, v) ==
   /\ MembersAt[s] # {}
-  /\ \E Q \in Quorum[First] : \A n \in Q : Voted(n, b, s, v)
+  /\ \E Q \in Accepting[First] : \A n \in Q : Voted(n, b, s, v)
   /\ decided' = decided \cup {[slot |-> s, val |-> v]}
   /\ UNCHANGED <<promised, accepted, log, reports, proposals, votes, marks>>
 
 SpecDecideByOldMembers ==
   Init /\ [][Next \/ \E b \in Ballot, s \in Slot, v \in Value : DecideByFirst(b, s, v)]_vars
+
+\* Replaces QuorumsIntersect, so that TLC runs the protocol with quorums that do not intersect.
+AnyQuorums(M) == TRUE
 ==============================================================================
