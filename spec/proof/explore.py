@@ -10,6 +10,7 @@ out are taken as soon as they can be, so that the members follow from what is de
 """
 
 import functools
+import itertools
 import math
 import multiprocessing
 import re
@@ -70,10 +71,19 @@ def found_in(pattern: str, text: str, flags: int = 0) -> str:
     raise ValueError(f"nothing fits {pattern}")
 
 
-class Bounds:
-    """The size of each sort, and the members that each value names, from a file in scopes/.
+def quorums_by(definition: str, members: frozenset[str]) -> list[frozenset[str]]:
+    """The quorums that a definition of MC.tla gives these members. It is `Majorities`, or it lists
+    the quorums.
+    """
+    if definition == "Majorities":
+        return [frozenset(quorum) for quorum in itertools.combinations(members, len(members) // 2 + 1)]
+    listed = found_in(rf"^{definition} +== .* \|-> {{(.*)}}\]", (MODULE.parent / "MC.tla").read_text(), re.M)
+    return [frozenset(re.findall(r"\w+", quorum)) for quorum in re.findall(r"{(.*?)}", listed)]
 
-    Quorums are the smallest majorities.
+
+class Bounds:
+    """The size of each sort, the quorums, and the members that each value names, from a file in
+    scopes/.
     """
 
     def __init__(self, path: Path) -> None:
@@ -87,15 +97,20 @@ class Bounds:
 
         nodes = re.findall(r"\w+", listed("Node"))
         sets = [listed("First"), *re.findall(r"{(.*?)}", listed("Members"))]
-        members = [sum(1 << nodes.index(node) for node in re.findall(r"\w+", one)) for one in sets]
-        majorities = [
-            [q for q in range(1 << len(nodes)) if not q & ~one and q.bit_count() == one.bit_count() // 2 + 1]
-            for one in members
-        ]
+        members = [frozenset(re.findall(r"\w+", one)) for one in sets]
+
+        def quorums(constant: str) -> list[set[int]]:
+            """For each set of members its quorums, each with a bit for each of its nodes."""
+            definition = found_in(rf"^ *{constant} <- (\w+)", text, re.M)
+            return [{sum(1 << nodes.index(node) for node in q) for q in quorums_by(definition, one)} for one in members]
+
+        electing = quorums("Electing")
+        accepting = quorums("Accepting")
         self.nodes = len(nodes)
-        self.quorums = sorted({quorum for one in majorities for quorum in one})
-        # For each set of members, the indices of its quorums, as bits.
-        self.quorums_of = [sum(1 << self.quorums.index(quorum) for quorum in one) for one in majorities]
+        self.quorums = sorted({quorum for one in electing + accepting for quorum in one})
+        # For each set of members, the indices of its quorums of each sort, as bits.
+        self.electing = [sum(1 << self.quorums.index(quorum) for quorum in one) for one in electing]
+        self.accepting = [sum(1 << self.quorums.index(quorum) for quorum in one) for one in accepting]
         # For each value, the index of the members that it names, or None. The first members have
         # index 0.
         self.names = [*[None] * count("Plain"), *range(1, len(members))]
@@ -122,7 +137,8 @@ FIXED = {
     "window_before": "{} + {window} + 1 == {}",
     "early": "{} <= {window}",
     "member": "QUORUMS[{1}] >> {0} & 1",
-    "quorum_of": "QUORUMS_OF[{1}] >> {0} & 1",
+    "electing": "ELECTING[{1}] >> {0} & 1",
+    "accepting": "ACCEPTING[{1}] >> {0} & 1",
     "names": "NAMES[{}] == {}",
     "plain": "NAMES[{}] is None",
 }
@@ -248,7 +264,7 @@ class Translator:
         source = f"def evaluate({', '.join(looks_at)}):\n" + textwrap.indent(body, "    ")
         bounds = self.bounds
         scope: dict[str, Any] = dict(
-            QUORUMS=bounds.quorums, QUORUMS_OF=bounds.quorums_of, NAMES=bounds.names, first=0
+            QUORUMS=bounds.quorums, ELECTING=bounds.electing, ACCEPTING=bounds.accepting, NAMES=bounds.names, first=0
         )
         exec(source, scope)
         evaluate = functools.cache(scope["evaluate"])
@@ -286,7 +302,7 @@ def main() -> int:
         return 1
     print("\nThe same states as TLC finds")
     wrong = 0
-    paths = sorted(SCOPES.glob("exact-*.cfg"))
+    paths = [*sorted(SCOPES.glob("exact-*.cfg")), SCOPES / "grid.cfg"]
     with multiprocessing.Pool() as pool:
         for path, (found, seconds) in zip(paths, pool.imap(explore, paths), strict=True):
             expected = Bounds(path).states

@@ -38,7 +38,8 @@ def relation(name: str, *sorts: Any) -> Any:
 member = relation("member", Node, Quorum)
 lower = relation("lower", Ballot, Ballot)
 before = relation("before", Slot, Slot)
-quorum_of = relation("quorum_of", Quorum, Members)
+electing = relation("electing", Quorum, Members)  # [Electing] its promises allow a proposal
+accepting = relation("accepting", Quorum, Members)  # [Accepting] its votes choose a value
 first = z3.Const("first", Members)  # [First]
 names = relation("names", Value, Members)  # the value names these members
 plain = relation("plain", Value)  # [Plain] the value names no members
@@ -112,13 +113,23 @@ def total_order(less: Any, x: Any, y: Any, z: Any) -> list[Any]:
     ]
 
 
-AXIOMS = [
-    every(
-        "x q r",
-        lambda x, q, r: implies(
-            quorum_of(q, x), quorum_of(r, x), some("n", lambda n: z3.And(member(n, q), member(n, r)))
-        ),
+def intersect(q: Any, r: Any) -> Any:
+    """The two quorums have a common node."""
+    return some("n", lambda n: z3.And(member(n, q), member(n, r)))
+
+
+# All that is assumed of quorums. Two electing quorums need not intersect, nor two accepting ones.
+QUORUM_AXIOMS = {
+    "electing and accepting quorums intersect": every(
+        "x p q", lambda x, p, q: implies(electing(p, x), accepting(q, x), intersect(p, q))
     ),
+    # This follows from the intersection, unless the members have no electing quorum.
+    "no accepting quorum is empty": every(
+        "x q", lambda x, q: implies(accepting(q, x), some("n", lambda n: member(n, q)))
+    ),
+}
+
+AXIOMS = [
     every("v x y", lambda v, x, y: implies(names(v, x), names(v, y), x == y)),
     every("v x", lambda v, x: implies(plain(v), z3.Not(names(v, x)))),
     *total_order(lower, *z3.Consts("b c d", Ballot)),
@@ -194,13 +205,13 @@ ACTIONS = [
             ),
         },
     ),
-    # Phase 2a, where a quorum reports no vote.
+    # Phase 2a, where an electing quorum reports no vote.
     Action(
         "ProposeAny",
         "b s v q x",
         lambda old, b, s, v, q, x: {
             "the members are known": old.rules(x, s),
-            "a quorum of them": quorum_of(q, x),
+            "an electing quorum of them": electing(q, x),
             "once in a ballot": no("w", lambda w: old.proposal(b, s, w)),
             "not marked": z3.Not(old.mark(b, s)),
             "it speaks of the slot": every("n", lambda n: implies(member(n, q), old.speaks(n, b, s))),
@@ -208,14 +219,14 @@ ACTIONS = [
         },
         lambda old, b, s, v, q, x: {"proposal": added(old.proposal, b, s, v)},
     ),
-    # Phase 2a, where node m reports a vote in ballot c, and no node of a quorum reports a higher
-    # one.
+    # Phase 2a, where node m reports a vote in ballot c, and no node of an electing quorum reports
+    # a higher one.
     Action(
         "ProposeHighest",
         "b s v q x m c",
         lambda old, b, s, v, q, x, m, c: {
             "the members are known": old.rules(x, s),
-            "a quorum of them": quorum_of(q, x),
+            "an electing quorum of them": electing(q, x),
             "once in a ballot": no("w", lambda w: old.proposal(b, s, w)),
             "not marked": z3.Not(old.mark(b, s)),
             "it speaks of the slot": every("n", lambda n: implies(member(n, q), old.speaks(n, b, s))),
@@ -251,7 +262,7 @@ ACTIONS = [
         "b s v q x",
         lambda old, b, s, v, q, x: {
             "the members are known": old.rules(x, s),
-            "a quorum of them": quorum_of(q, x),
+            "an accepting quorum of them": accepting(q, x),
             "it voted": every("n", lambda n: implies(member(n, q), old.vote(n, b, s, v))),
         },
         lambda old, b, s, v, q, x: {"decided": added(old.decided, s, v)},
@@ -320,23 +331,24 @@ ACTIONS = [
 
 
 def chosen(at: State, x: Any, q: Any, b: Any, s: Any, v: Any) -> Any:
-    """In ballot b, quorum q of the members x of slot s has voted for value v."""
-    return z3.And(at.rules(x, s), quorum_of(q, x), every("n", lambda n: implies(member(n, q), at.vote(n, b, s, v))))
+    """In ballot b, the accepting quorum q of the members x of slot s has voted for value v."""
+    return z3.And(at.rules(x, s), accepting(q, x), every("n", lambda n: implies(member(n, q), at.vote(n, b, s, v))))
 
 
 # The inductive invariant, clause by clause. `Inv` of MultiPaxos.tla has the same clauses and names.
 INVARIANT: dict[str, Callable[[State], Any]] = {
-    # The heart of Paxos: while a value is proposed, no quorum of the slot's members has voted for
-    # another one in a lower ballot, and none ever will.
+    # The heart of Paxos: while a value is proposed, no accepting quorum of the slot's members has
+    # voted for another one in a lower ballot, and none ever will. The case v = w says that each of
+    # these quorums has a node that has left the lower ballot. Reads rely on that, and it follows
+    # from the other cases only if there is a second value.
     "ProposalIsSafe": lambda at: every(
         "q x b c s v w",
         lambda q, x, b, c, s, v, w: implies(
             at.proposal(b, s, v),
             at.rules(x, s),
-            quorum_of(q, x),
+            accepting(q, x),
             lower(c, b),
-            v != w,
-            some("n", lambda n: z3.And(member(n, q), at.above(n, c), z3.Not(at.vote(n, c, s, w)))),
+            some("n", lambda n: z3.And(member(n, q), at.above(n, c), implies(at.vote(n, c, s, w), v == w))),
         ),
     ),
     "OneProposal": lambda at: every(
@@ -438,11 +450,12 @@ def promises_rise(old: State, new: State) -> Any:
 
 
 # Why a read misses nothing (leader.rs). The read waits for the slots before s, where s is the next
-# slot in which the leader of ballot b can propose. After the read arrived, every node of a quorum r
-# of the members of s told the leader that it has promised nothing higher. Promises only rise, so
-# this held before, too. Suppose that by then a value was chosen in s, by a quorum q in ballot c.
-# Then a vote for it was reported in phase 1, where the leader heard a quorum p of the same members,
-# or the leader proposed the value itself. In both cases s is not its next slot.
+# slot in which the leader of ballot b can propose. After the read arrived, every node of an
+# accepting quorum r of the members of s told the leader that it has promised nothing higher.
+# Promises only rise, so this held before, too. Suppose that by then a value was chosen in s, by an
+# accepting quorum q in ballot c. An electing quorum had promised c, and it intersects r, so c <= b.
+# Then a vote for the value was reported in phase 1, where the leader heard an electing quorum p of
+# the same members, or the leader proposed the value itself. In both cases s is not its next slot.
 #
 # So nothing was chosen in s before the read arrived. No later slot was applied then, since a
 # replica applies the slots in order. Hence every write that was acknowledged is in a slot before s.
@@ -450,11 +463,11 @@ def promises_rise(old: State, new: State) -> Any:
 READ: dict[str, Callable[..., Any]] = {
     "chosen": lambda at, x, p, q, r, b, c, s, v: chosen(at, x, q, c, s, v),
     "confirmed": lambda at, x, p, q, r, b, c, s, v: every("n", lambda n: implies(member(n, r), z3.Not(at.above(n, b)))),
-    "by a quorum of the slot's members": lambda at, x, p, q, r, b, c, s, v: quorum_of(r, x),
+    "by an accepting quorum of the slot's members": lambda at, x, p, q, r, b, c, s, v: accepting(r, x),
     "phase 1 speaks of it": lambda at, x, p, q, r, b, c, s, v: every(
         "n", lambda n: implies(member(n, p), at.speaks(n, b, s))
     ),
-    "phase 1 heard a quorum of them": lambda at, x, p, q, r, b, c, s, v: quorum_of(p, x),
+    "phase 1 heard an electing quorum of them": lambda at, x, p, q, r, b, c, s, v: electing(p, x),
 }
 
 

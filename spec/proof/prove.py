@@ -1,5 +1,5 @@
-"""Proves with Z3 that the invariant of protocol.py always holds, and that every guard and clause is
-needed.
+"""Proves with Z3 that the invariant of protocol.py always holds, and that every guard, clause and
+assumption on quorums is needed.
 
 Each question asks whether some formulas can hold together. `unsat` means that they can't, for any
 number of nodes, ballots, slots and values. `sat` means that Z3 has found an example. Any other
@@ -22,10 +22,14 @@ from protocol import (
     CLAIMS,
     INITIALLY,
     INVARIANT,
+    QUORUM_AXIOMS,
     READ,
     SORTS,
     Action,
+    accepting,
+    electing,
     first,
+    intersect,
     promises_rise,
     read_misses_nothing,
     some,
@@ -74,9 +78,12 @@ def is_decided(formulas: Iterable[Any]) -> bool:
     return not left
 
 
-def ask(*formulas: Any) -> Any:
-    """Whether the axioms and these formulas can hold together: sat, unsat or unknown."""
-    together = [*AXIOMS, *formulas]
+def ask(*formulas: Any, dropped: str | None = None) -> Any:
+    """Whether the axioms and these formulas can hold together: sat, unsat or unknown.
+
+    If `dropped` names an axiom on quorums, that axiom is left out.
+    """
+    together = [*(axiom for name, axiom in QUORUM_AXIOMS.items() if name != dropped), *AXIOMS, *formulas]
     assert is_decided(together), "a sort depends on itself"
     solver = z3.Solver()
     solver.set("timeout", TIMEOUT_MS)
@@ -98,7 +105,7 @@ def kept(action: Action, clause: str, *, guard: str | None = None, dropped: str 
     before, after = INVARIANT[clause](BEFORE), INVARIANT[clause](action.after(BEFORE))
     if clause != dropped and after.eq(before):
         return z3.unsat  # The action changes nothing that the clause speaks of.
-    return ask(*invariant(dropped), *guards(action, guard), z3.Not(after))
+    return ask(*invariant(dropped), *guards(action, guard), z3.Not(after), dropped=dropped)
 
 
 def lowers(action: Action, guard: str | None = None) -> Any:
@@ -108,7 +115,7 @@ def lowers(action: Action, guard: str | None = None) -> Any:
 
 def follows(claim: str, dropped: str | None = None) -> Any:
     """Asks for a state in which the invariant holds and the claim does not."""
-    return ask(*invariant(dropped), z3.Not(CLAIMS[claim](BEFORE)))
+    return ask(*invariant(dropped), z3.Not(CLAIMS[claim](BEFORE)), dropped=dropped)
 
 
 class Report:
@@ -151,13 +158,24 @@ def counterexample(questions: Iterable[tuple[str, Callable[[], Any]]]) -> str | 
     return next((name for name, question in questions if question() == z3.sat), None)
 
 
+def are_disjoint(is_quorum: Any) -> Any:
+    """The first members have two quorums of this sort without a common node."""
+    return some("q r", lambda q, r: z3.And(is_quorum(q, first), is_quorum(r, first), z3.Not(intersect(q, r))))
+
+
 def doubt(report: Report) -> None:
-    """Checks that the proof is not vacuous, and that its guards and clauses are needed."""
+    """Checks that the proof is not vacuous, and that its guards, clauses and axioms on quorums are
+    needed.
+    """
     print("\nThe invariant holds where members have changed, and each action can be taken there (sat)")
     changed = some("x s", lambda x, s: z3.And(BEFORE.rules(x, s), x != first))
     report.line("the invariant", z3.sat, lambda: ask(*invariant(), changed))
     for action in ACTIONS:
         report.line(action.name, z3.sat, lambda: ask(*invariant(), changed, *guards(action)))
+    print("\nThe invariant holds after a decision, with disjoint quorums of each sort (sat)")
+    disjoint = [are_disjoint(electing), are_disjoint(accepting)]
+    decided = some("s v", lambda s, v: z3.And(BEFORE.rules(first, s), BEFORE.decided(s, v)))
+    report.line("the invariant", z3.sat, lambda: ask(*invariant(), *disjoint, decided))
     print("\nWithout a guard some clause is not kept")
     for action in ACTIONS:
         for guard in action.guards(BEFORE, *action.constants()):
@@ -168,8 +186,8 @@ def doubt(report: Report) -> None:
     for premise in READ:
         claim = read_misses_nothing(premise)
         report.line(premise, z3.sat, lambda: ask(*invariant(), z3.Not(claim(BEFORE))))
-    print("\nWithout a clause something is not proved any more")
-    for dropped in INVARIANT:
+    print("\nWithout an axiom on quorums or a clause something is not proved any more")
+    for dropped in [*QUORUM_AXIOMS, *INVARIANT]:
         claims = ((f"{c} does not follow", lambda c=c: follows(c, dropped)) for c in CLAIMS if c != dropped)
         steps = (
             (f"{a.name} breaks {c}", lambda a=a, c=c: kept(a, c, dropped=dropped))

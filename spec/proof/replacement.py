@@ -9,7 +9,8 @@ one of stores.
 But a replica counts promises and votes by node number. This file has the rules by which it takes
 and drops them, and proves CountedIsMember: whatever a replica counts in a slot under the number of
 a member, that member's store has sent. A quorum by numbers is then a quorum of stores, as the
-guards of ProposeAny, ProposeHighest and Decide demand.
+guards of ProposeAny, ProposeHighest and Decide demand. The theorem speaks of single stores, so it
+holds for electing and accepting quorums alike.
 
 The log is a constant here. A step depends only on slots that were decided before it, and on those
 all replicas agree by protocol.py. The first stores are registered, and the first members named, in

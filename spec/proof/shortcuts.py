@@ -21,16 +21,19 @@ STATE = {
     "begun": (),
     "due": (Slot,),  # the slot was decided when the read began
     "vouched": (Node, Node),  # the first has sent the second a marked request
+    # Only the proof has these two. No guard reads them.
+    "was_above": (Node, Ballot),  # the node had promised a higher ballot when the read began
+    "was_elected": (protocol.Members, Ballot),  # the ballot had proposed for these members
 }
 BEFORE = State({**vars(protocol.BEFORE), **{name: relation(name, *sorts) for name, sorts in STATE.items()}})
 INITIALLY = State({**vars(protocol.INITIALLY), **{name: lambda *terms: z3.BoolVal(False) for name in STATE}})
 
 
 def are_quorum(at: State, n: Any, m: Any, s: Any, q: Any, x: Any) -> dict[str, Any]:
-    """The guards by which nodes n and m contain quorum q of the members x of slot s."""
+    """The guards by which nodes n and m contain accepting quorum q of the members x of slot s."""
     return {
         "the members are the slot's": at.rules(x, s),
-        "a quorum of them": protocol.quorum_of(q, x),
+        "an accepting quorum of them": protocol.accepting(q, x),
         "the two contain it": every("l", lambda node: implies(member(node, q), z3.Or(node == n, node == m))),
     }
 
@@ -54,7 +57,12 @@ BEGIN_READ = Action(
     "BeginRead",
     "",
     lambda old: {"only once": z3.Not(old.begun())},
-    lambda old: {"begun": lambda: z3.BoolVal(True), "due": lambda s: some("w", lambda w: old.decided(s, w))},
+    lambda old: {
+        "begun": lambda: z3.BoolVal(True),
+        "due": lambda s: some("w", lambda w: old.decided(s, w)),
+        "was_above": old.above,
+        "was_elected": lambda x, b: some("t w", lambda t, w: z3.And(old.rules(x, t), old.proposal(b, t, w))),
+    },
 )
 
 # Node n follows ballot c, and sends m a marked request.
@@ -70,14 +78,15 @@ VOUCH = Action(
     lambda old, n, m, c, s: {"vouched": added(old.vouched, n, m)},
 )
 
-# [MayAnswer] Node m leads in ballot b by the promises of quorum p, and answers n with slot s.
+# [MayAnswer] Node m leads in ballot b by the promises of the electing quorum p, and answers n with
+# slot s.
 ANSWER = Action(
     "Answer",
     "n m b s p y q x",
     lambda old, n, m, b, s, p, y, q, x: {
         "the request is marked": old.vouched(n, m),
         "nothing higher is promised": z3.Not(old.above(m, b)),
-        "phase 1 heard a quorum": z3.And(old.rules(y, s), protocol.quorum_of(p, y)),
+        "phase 1 heard an electing quorum": z3.And(old.rules(y, s), protocol.electing(p, y)),
         "it speaks of the slot": every("l", lambda node: implies(member(node, p), old.speaks(node, b, s))),
         "no vote is reported": no("l c", lambda node, c: z3.And(member(node, p), old.report_to(node, b, s, c))),
         "nothing is proposed": no("v", lambda v: old.proposal(b, s, v)),
@@ -87,18 +96,28 @@ ANSWER = Action(
 )
 
 
-def is_passed_on(at: State, q: Any, d: Any) -> Any:
-    """Every node for which a node of quorum q has vouched has promised ballot d or a higher one."""
-    return every("n m", lambda n, m: implies(member(n, q), at.vouched(n, m), at.reached(m, d)))
-
-
 INVARIANT: dict[str, Callable[[State], Any]] = {
     "VouchedIsBegun": lambda at: every("n m", lambda n, m: implies(at.vouched(n, m), at.begun())),
-    "DueIsPassedOn": lambda at: every(
+    "DueIsChosen": lambda at: every(
         "s",
         lambda s: implies(
-            at.due(s), some("x q d v", lambda x, q, d, v: z3.And(chosen(at, x, q, d, s, v), is_passed_on(at, q, d)))
+            at.due(s), some("x q d v", lambda x, q, d, v: z3.And(chosen(at, x, q, d, s, v), at.was_elected(x, d)))
         ),
+    ),
+    # The two nodes of a shortcut need not include a node that voted for what is due. But one of
+    # them belongs to the electing quorum of that ballot, so it had left every lower one.
+    "ElectedIsPromised": lambda at: every(
+        "x r c d",
+        lambda x, r, c, d: implies(
+            at.was_elected(x, d),
+            protocol.accepting(r, x),
+            protocol.lower(c, d),
+            some("n", lambda n: z3.And(member(n, r), at.was_above(n, c))),
+        ),
+    ),
+    "PromiseIsKept": lambda at: every("n c", lambda n, c: implies(at.was_above(n, c), at.above(n, c))),
+    "PromiseIsPassedOn": lambda at: every(
+        "n m c", lambda n, m, c: implies(at.was_above(n, c), at.vouched(n, m), at.above(m, c))
     ),
 }
 
