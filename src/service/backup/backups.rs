@@ -159,9 +159,10 @@ impl BackupService {
         let (sender, parts) = host::blocking_channel(2);
         let store = state.machine.clone();
         let settings = runtime_changeable_settings(&state);
+        let is_guarded = self.node.deployment.is_guarded();
         host::spawn_blocking(move || {
             let _permit = permit;
-            let export = EtcdSnapshotExport::new(store, settings)?;
+            let export = EtcdSnapshotExport::new(store, settings, is_guarded)?;
             let _ = length_sender.send(export.file_bytes());
             // Writing fails only if the receiver was dropped.
             let mut output = BufWriter::with_capacity(CHUNK_BYTES, ChannelWriter(sender));

@@ -13,6 +13,7 @@ use std::io::{self, Write};
 pub(crate) struct EtcdSnapshotExport {
     store: Mvcc,
     settings: BTreeMap<String, u64>,
+    is_guarded: bool,
     layout: FileLayout,
 }
 
@@ -46,9 +47,14 @@ fn to_etcd_record(item: (ItemKey, Item)) -> Option<KeyValue> {
 }
 
 impl EtcdSnapshotExport {
-    /// Computes the layout of the snapshot, which scans the whole state.
-    pub(crate) fn new(store: Mvcc, settings: BTreeMap<String, u64>) -> io::Result<EtcdSnapshotExport> {
-        let export = EtcdSnapshotExport { store, settings, layout: FileLayout::default() };
+    /// Computes the layout of the snapshot, which scans the whole state. `is_guarded` says that the
+    /// node refuses strangers even while permissions are not enforced.
+    pub(crate) fn new(
+        store: Mvcc,
+        settings: BTreeMap<String, u64>,
+        is_guarded: bool,
+    ) -> io::Result<EtcdSnapshotExport> {
+        let export = EtcdSnapshotExport { store, settings, is_guarded, layout: FileLayout::default() };
         Ok(EtcdSnapshotExport { layout: export.write(io::sink())?, ..export })
     }
 
@@ -89,6 +95,7 @@ impl EtcdSnapshotExport {
             settings: self.settings.clone(),
             users: accounts.collect(),
             roles,
+            protected: self.is_guarded && !users.are_enforced(),
         };
         file.put("state", serde_json::to_vec(&extra_state)?)?;
         let all = KeyRange::all();

@@ -165,10 +165,10 @@ impl EtcdSnapshot {
         let extra_state = extra_state.filter(|extra_state| extra_state.changes == changes);
         let has_extra_state = extra_state.is_some();
         let mut preamble = BackupPreamble { revision, enforced: changes.is_enforced, ..BackupPreamble::default() };
-        if let Some(ExtraStoreState { floor, settings, users, roles, .. }) = extra_state {
+        if let Some(ExtraStoreState { floor, settings, users, roles, protected, .. }) = extra_state {
             let accounts = users.into_iter().map(Account::from).collect();
             let roles = roles.try_into()?;
-            preamble = BackupPreamble { floor, settings, accounts, roles, ..preamble };
+            preamble = BackupPreamble { floor, settings, accounts, roles, protected, ..preamble };
         } else {
             (preamble.accounts, preamble.roles) = read_users_and_roles(&file)?;
         }
@@ -360,7 +360,7 @@ mod tests {
                 ),
             }
         }
-        let export = EtcdSnapshotExport::new(store.clone(), BTreeMap::new()).unwrap();
+        let export = EtcdSnapshotExport::new(store.clone(), BTreeMap::new(), false).unwrap();
         let file = tempfile::tempfile().unwrap();
         export.write(&file).unwrap();
         let mut snapshot = EtcdSnapshot::open(file, export.file_bytes()).unwrap();
@@ -374,6 +374,18 @@ mod tests {
             };
             snapshot.for_each_record(visit).unwrap();
             assert_eq!(found, Vec::from_iter(store.records_with_deleted(&KeyRange::all())), "with {bytes} bytes");
+        }
+    }
+
+    #[test]
+    fn the_backup_of_a_guarded_nodes_snapshot_says_that_its_data_was_protected() {
+        for is_guarded in [false, true] {
+            let export = EtcdSnapshotExport::new(Mvcc::default(), BTreeMap::new(), is_guarded).unwrap();
+            let file = tempfile::tempfile().unwrap();
+            export.write(&file).unwrap();
+            let mut backup = Vec::new();
+            EtcdSnapshot::open(file, export.file_bytes()).unwrap().write_backup(&mut backup).unwrap();
+            assert_eq!(String::from_utf8(backup).unwrap().contains(r#""protected":true"#), is_guarded);
         }
     }
 }

@@ -44,6 +44,9 @@ struct ExtraStoreState {
     settings: BTreeMap<String, u64>,
     users: Vec<User>,
     roles: RolesLine,
+    /// See [`Head::protected`](crate::service::backup::format::Head::protected).
+    #[serde(default)]
+    protected: bool,
 }
 
 /// Values that show whether etcd has modified the data since this store exported the snapshot. Each

@@ -182,6 +182,7 @@ pub struct BackupPreamble {
     pub accounts: Vec<Account>,
     pub roles: Roles,
     pub enforced: bool,
+    pub protected: bool,
 }
 
 impl BackupPreamble {
@@ -364,7 +365,7 @@ impl<W: Write> Writer<W> {
 
     /// Like [`Writer::new`], but takes the revision, the users and the settings from `preamble`.
     pub fn with_preamble(output: W, cluster: &str, preamble: &BackupPreamble) -> io::Result<Self> {
-        let BackupPreamble { revision, floor, settings, accounts, roles, enforced } = preamble.clone();
+        let BackupPreamble { revision, floor, settings, accounts, roles, enforced, protected } = preamble.clone();
         let roles = (roles != Roles::default()).then(|| RolesLine::from(&roles));
         let users = match enforced {
             true => Users::Enforced,
@@ -373,7 +374,7 @@ impl<W: Write> Writer<W> {
         };
         let mut writer = Writer { output, entries: 0, hasher: Hasher::new() };
         let format = if roles.is_some() { FORMAT_WITH_ROLES } else { FORMAT };
-        writer.write_line(&Head { format, cluster: cluster.into(), slot: 0, floor, protected: false })?;
+        writer.write_line(&Head { format, cluster: cluster.into(), slot: 0, floor, protected })?;
         writer.write_line(&State { revision, settings, users })?;
         accounts.into_iter().try_for_each(|account| writer.write_line(&User::from(account)))?;
         roles.iter().try_for_each(|roles| writer.write_line(roles)).map(|()| writer)
