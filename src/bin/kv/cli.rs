@@ -249,8 +249,8 @@ pub(crate) enum KvSubcommand {
     },
     /// Saves a point-in-time backup of the whole store to a file.
     ///
-    /// The backup includes deleted keys, and the version of each key. From feature level 2 on, it
-    /// also includes revisions, leases and settings, and the users if an administrator takes it.
+    /// The backup includes deleted keys, and the version of each key. It also includes revisions,
+    /// leases and settings, and the users if an administrator takes it.
     Backup {
         /// The file. It appears only when the backup is complete, and only its owner may read it.
         /// `-` is the standard output. If the file is a pipe, the backup is streamed into it.
@@ -337,7 +337,7 @@ impl KvSubcommand {
     }
 }
 
-/// The options of `kv put` that need feature level 2.
+/// The options of `kv put` for revisions and leases.
 #[derive(Args, Default)]
 pub(crate) struct PutOptions {
     /// Allows binary data in the file. By default, it must be UTF-8 text.

@@ -174,12 +174,10 @@ enum NodeCommand {
         #[arg(long, value_name = "NAME", default_value = "admin")]
         user: String,
         /// Does not begin to enforce permissions, so that all users can get their tokens first.
-        /// This needs feature level 2.
         #[arg(long)]
         prepare: bool,
     },
     /// Lets a node accept a peer that has got a new store. Run this while the node is stopped.
-    /// At feature level 0, run it for every node that refuses the peer.
     Replace {
         /// The configuration file; or the data directory of a node that joined without one.
         #[arg(value_name = "CONFIG")]

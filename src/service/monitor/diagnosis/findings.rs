@@ -209,6 +209,11 @@ const UPGRADE_UNFINISHED: FindingKind = (
     "upgrade",
     "Install the same version on all nodes, one at a time. Then run `kv upgrade finish`, which cannot be undone.",
 );
+const RAISE_UNFINISHED: FindingKind = (
+    Warning,
+    "upgrade",
+    "Stop every node of the old version, and start a majority of the voters with this one. They finish by themselves.",
+);
 const NO_TLS: FindingKind =
     (Warning, "no_tls", "Make certificates with `node certs`, and require TLS for peers and clients.");
 const LOGIN_NOT_REQUIRED: FindingKind = (
@@ -234,6 +239,11 @@ const DAMAGED_FILES_KEPT: FindingKind = (
     "repaired",
     "Check the repaired node's disk. Once the node votes, move the subdirectory `damaged` aside, out of its data \
      directory.",
+);
+const PROTOCOLS_DIFFER: FindingKind = (
+    Warning,
+    "protocols",
+    "Install the same build on all nodes. If the quorums differ, stop all nodes before you start the new build.",
 );
 const PROTOCOL_NOT_MODEL_CHECKED: FindingKind = (
     Note,
@@ -916,6 +926,25 @@ impl FindingCollector<'_> {
         }
     }
 
+    /// Two releases are tested together, but two builds of one release are not.
+    fn check_protocols(&mut self) {
+        let mut versions: BTreeMap<&str, BTreeMap<&str, Vec<u64>>> = BTreeMap::new();
+        for status in self.overview.statuses().filter(|it| it.protocol.digest != "unknown") {
+            versions.entry(&status.version).or_default().entry(&status.protocol.digest).or_default().push(status.node);
+        }
+        for (version, digests) in versions.into_iter().filter(|(_, digests)| digests.len() > 1) {
+            let each =
+                digests.iter().map(|(digest, nodes)| format!("digest {digest:.12} at {}", format_node_list(nodes)));
+            let detail = format!("{}. Each was checked only with peers of its own kind", join_with_semicolons(each));
+            self.add_finding(
+                PROTOCOLS_DIFFER,
+                &[],
+                format!("nodes of version {version} run different protocols"),
+                detail,
+            );
+        }
+    }
+
     fn check_upgrade_and_build_status(&mut self) {
         let all = || self.overview.statuses();
         let level = all().filter(|it| it.applied > 0 || it.leader.is_some()).map(|it| it.level.present).max();
@@ -924,13 +953,13 @@ impl FindingCollector<'_> {
             let each = versions.iter().map(|(version, supported)| {
                 let same = all().filter(|it| (&it.version, it.level.supported) == (*version, *supported));
                 let nodes = format_node_list(&same.map(|it| it.node).collect::<Vec<_>>());
-                let version =
-                    if version.is_empty() { "the first release".into() } else { format!("version {version}") };
-                format!("{version} at {nodes} supports feature level {supported}")
+                format!("version {version} at {nodes} supports feature level {supported}")
             });
             let detail = format!("the cluster has feature level {level}; {}", join_with_semicolons(each));
-            self.add_finding(UPGRADE_UNFINISHED, &[], "an upgrade is unfinished", detail);
+            let kind = if level < paxos_store::LEVEL_MIN { RAISE_UNFINISHED } else { UPGRADE_UNFINISHED };
+            self.add_finding(kind, &[], "an upgrade is unfinished", detail);
         }
+        self.check_protocols();
         self.add_for_matching_nodes(
             PROTOCOL_NOT_MODEL_CHECKED,
             "a build whose consensus protocol is unchecked runs at",

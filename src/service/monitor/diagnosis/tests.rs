@@ -11,7 +11,7 @@ fn diagnose(count: u64, fault: impl Fn(&mut [Value])) -> Diagnosis {
         json!({
             "node": node, "cluster": "c", "cluster_id": "1", "role": if node == 0 { "leader" } else { "follower" },
             "leader": 0, "ballot": "9.0", "decided": 100, "applied": 100, "uptime_seconds": 60,
-            "level": {"present": 2, "supported": 2}, "protocol": {"digest": "", "checked": true},
+            "level": {"present": 2, "supported": 2}, "protocol": {"digest": "a1", "checked": true},
             "members": each(|node| json!({"node": node, "rpc": format!("peer{node}"), "store": "", "votes": true})),
             "vitals": {
                 "sync_ms": 1, "decided_earlier": 90, "connected": each(Value::from),
@@ -54,6 +54,8 @@ fn each_fault_has_its_finding_and_no_other() {
         (1, "refuses", json!([{"node": 2, "why": ""}]), "store_refused", 1),
         (1, "level supported", json!(3), "upgrade", 1),
         (1, "version", json!("9"), "upgrade", 1),
+        (1, "protocol digest", json!("b2"), "protocols", 1),
+        (1, "protocol digest", json!("unknown"), "", 1),
         (1, "protocol checked", json!(false), "unchecked", 1),
         (0, "vitals", Value::Null, "", 1),
         (0, "vitals peers", json!([{"node": 1, "round_trip_ms": 150}]), "cut_off slow_link", 0),
@@ -228,4 +230,24 @@ fn a_replacement_that_has_begun_is_not_advised_again() {
         assert_eq!(codes(&found), "silent silent");
         assert!(found.findings.iter().all(|it| it.remedy.contains("kv member replace") == is_advised), "{found:?}");
     }
+}
+
+#[test]
+fn another_version_may_have_another_protocol() {
+    let found = diagnose(3, |statuses| {
+        statuses[1]["version"] = json!("9");
+        statuses[1]["protocol"]["digest"] = json!("b2");
+    });
+    assert_eq!(codes(&found), "upgrade");
+}
+
+#[test]
+fn a_cluster_below_the_served_level_is_not_told_to_upgrade_node_by_node() {
+    let remedy = |present: u32| {
+        let level = json!({"present": present, "supported": present + 1});
+        let found = diagnose(3, |statuses| statuses.iter_mut().for_each(|status| status["level"] = level.clone()));
+        serde_json::to_string(&found.findings).unwrap()
+    };
+    assert!(remedy(paxos_store::LEVEL_MIN - 1).contains("finish by themselves"));
+    assert!(remedy(paxos_store::LEVEL_MIN).contains("kv upgrade finish"));
 }
